@@ -114,14 +114,14 @@ def compare(
     seed: int | None = None,
     precision: float = 0.01,
     confidence: float = 0.95,
-    workers: int | None = None,
+    n_jobs: int | None = None,
     progress: Progress | None = None,
     executor: object = None,
 ) -> Comparison:
     """Solve every model file at every value of the parameter ``over = (name, values)``.
 
     ``parameters`` are set in all models that have them (each must be known to at least one). Simulated points reach the relative half-width
-    ``precision`` at ``confidence``; each has its own stream, derived from ``seed``, whatever the number of ``workers`` (threads, all cores
+    ``precision`` at ``confidence``; each has its own stream, derived from ``seed``, whatever ``n_jobs`` (threads, all cores
     by default) or the ``executor`` (as :func:`spn.simulate` takes it). An interruption (Ctrl-C) returns what was done, marked incomplete.
 
     A point that a model or a method refuses, or whose answer fails, is among the ``failures``, and the others are answered; its error is
@@ -137,7 +137,7 @@ def compare(
     if executor is None and method != "ctmc" and sum(bool(may_solve(j.model)) for j in jobs) >= WORTH_LOADING:
         load_kernels()
     row = partial(_row, measure=measure, seed=master, options=options)
-    done, failed, complete = answered(jobs, row, workers=workers, progress=progress, executor=executor)
+    done, failed, complete = answered(jobs, row, n_jobs=n_jobs, progress=progress, executor=executor)
     check_any(done, failed)
     failures = recorded([*refused, *failed], names)
     scaling = all(scales(job.model, name, measure) for job in jobs)
@@ -433,7 +433,7 @@ def answered(
     jobs: Sequence[Job],
     answer: Callable[[Job, Event | None], A],
     *,
-    workers: int | None = None,
+    n_jobs: int | None = None,
     progress: Progress | None = None,
     executor: object = None,
 ) -> tuple[list[A], list[Refused], bool]:
@@ -443,7 +443,7 @@ def answered(
     Long jobs (many workers) start first, so that no core idles at the end."""
     found: dict[int, A | SpnError] = {}
     ordered = sorted(jobs, key=lambda j: -j.at)
-    named = {"workers": workers or all_cores()} if executor is None else {"executor": executor}
+    named = {"n_jobs": n_jobs or all_cores()} if executor is None else {"executor": executor}
     by = _threads if executor is None else _elsewhere
 
     def take(k: int, one: A | SpnError) -> None:
@@ -511,10 +511,10 @@ def failure_notes(failures: Iterable[Failure], axes: Sequence[Axis]) -> Iterator
         yield f"{mechanism} failed at {'; '.join(ats[:NAMED])}{more}: {alike[0].reason}{help} [{code}]"
 
 
-def _threads(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], take: Callable[[int, Any], None], workers: int) -> bool:
+def _threads(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], take: Callable[[int, Any], None], n_jobs: int) -> bool:
     complete = False
     stop = Event()
-    pool = ThreadPoolExecutor(max_workers=workers)
+    pool = ThreadPoolExecutor(max_workers=n_jobs)
     futures: dict[Future[Any], int] = {}
     try:
         for k, job in enumerate(jobs):
@@ -551,7 +551,7 @@ def _elsewhere(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], 
 
 def _row(job: Job, stop: Event | None, *, measure: str, seed: int, options: Mapping[str, Any]) -> Reading:
     only = replace(job.model, measures=tuple(m for m in job.model.measures if m.name == measure), properties=())
-    sampling = {"seed": seed_of(seed, job), "workers": 1, "progress": None if stop is None else stopper(stop)}
+    sampling = {"seed": seed_of(seed, job), "n_jobs": 1, "progress": None if stop is None else stopper(stop)}
     result = solved(only, {**options, **sampling})
     return reading(
         result.measures[measure],

@@ -85,7 +85,7 @@ def study(
     precision: float = 0.01,
     confidence: float = 0.95,
     max_seconds: float = 60.0,
-    workers: int | None = None,
+    n_jobs: int | None = None,
     progress: Progress | None = None,
     executor: object = None,
 ) -> Study:
@@ -117,7 +117,7 @@ def study(
         staleness=staleness,
         seed=fresh_seed() if seed is None else seed,
         options={"method": method, "precision": precision, "confidence": confidence, "max_seconds": max_seconds},
-        by={"workers": workers, "executor": executor},
+        by={"n_jobs": n_jobs, "executor": executor},
     )
     if executor is None and sum(bool(may_solve(j.model)) for j in jobs) > 1:
         load_kernels()
@@ -167,7 +167,7 @@ class _Asked:
 
     def sampling(self, job: Job, stop: Event | None) -> dict[str, Any]:
         """The options of a job, which one thread answers."""
-        return {**self.options, "seed": seed_of(self.seed, job), "workers": 1, "progress": None if stop is None else stopper(stop)}
+        return {**self.options, "seed": seed_of(self.seed, job), "n_jobs": 1, "progress": None if stop is None else stopper(stop)}
 
 
 def _told(
@@ -297,7 +297,7 @@ def _distribution(model: Model, measures: Mapping[str, Value], options: Mapping[
         return (Share(updates=0, share=1.0),)
     if model.variant is None or not any(p.name == VERSIONS for p in model.parameters):
         return ()
-    sampling = {k: options[k] for k in ("seed", "workers", "confidence", "max_seconds", "progress")}
+    sampling = {k: options[k] for k in ("seed", "n_jobs", "confidence", "max_seconds", "progress")}
     found = histogram(model.variant({VERSIONS: 1}), f"#{AGE} | {GRADIENT}", precision=options["precision"], **sampling)
     return tuple(Share(updates=round(b.low), share=b.share, half_width=b.half_width) for b in found.bins)
 

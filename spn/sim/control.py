@@ -25,7 +25,7 @@ class Control:
     """Shared by all threads of a run. ``site`` is where units of work are sent (None: threads of this process), ``record`` keeps what was
     done (None: nobody will ask)."""
 
-    workers: int
+    n_jobs: int
     max_seconds: float
     max_firings: float
     progress: Callable[[Progress], None] | None = None

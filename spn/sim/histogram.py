@@ -134,7 +134,7 @@ def _ranges(model: Model, average: Average, bins: Sequence[float] | int | None, 
     if isinstance(bins, Sequence):
         return [_Range(a, b) for a, b in pairwise([-math.inf, *map(float, bins), math.inf])]
     most = bins or MOST
-    control = Control(workers=1, max_seconds=options.get("max_seconds", 60.0), max_firings=math.inf)
+    control = Control(n_jobs=1, max_seconds=options.get("max_seconds", 60.0), max_firings=math.inf)
     horizon, engine = options.get("horizon"), options.get("engine", "auto")
     trial = Trial(model.net, average.value, average.given, options["seed"], horizon, control, engine)
     support = trial.support(marking_graph(model.net))

@@ -167,7 +167,7 @@ def path(
     AnalysisError for a horizon that is no positive time and for a seed that is no whole number from 0.
     """
     seed = checked_run(checked(model), horizon, seed, engine)
-    control = Control(workers=1, max_seconds=max_seconds, max_firings=max_firings)
+    control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Follower(model, float(horizon), seed, control, engine)
     lots: list[_Lot] = []
     with suppress(Stopped, KeyboardInterrupt):
@@ -295,7 +295,7 @@ def write_path(
     if kind is None:
         raise refuse(DataError, "E0916", f"no trajectory is written to {target.name}", help="give it the suffix .csv or .parquet")
     seed = checked_run(checked(model), horizon, seed, engine)
-    control = Control(workers=1, max_seconds=max_seconds, max_firings=max_firings)
+    control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Follower(model, float(horizon), seed, control, engine)
     firings, stopped = 0, ""
     try:

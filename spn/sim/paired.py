@@ -96,7 +96,7 @@ def difference(
     seed = fresh_seed() if seed is None else seed
     _check(models, names)
     check_span(horizon, warmup, replications, confidence, seed, max_seconds)
-    control = Control(workers=all_cores(), max_seconds=max_seconds, max_firings=math.inf)
+    control = Control(n_jobs=all_cores(), max_seconds=max_seconds, max_firings=math.inf)
     span = Span(horizon=horizon, warmup=warmup, seed=seed)
     runs = [paired_runs(m, measure, span, control) for m in models]
     control.started = time.monotonic()

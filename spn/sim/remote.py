@@ -66,7 +66,7 @@ def recipe(crew: Crew) -> bytes:
 @lru_cache(maxsize=4)
 def _made(made_of: bytes) -> Crew:
     net, primitives, seed = pickle.loads(made_of)
-    return Crew(net, primitives, seed, Control(workers=1, max_seconds=0.0, max_firings=0.0), "compiled")
+    return Crew(net, primitives, seed, Control(n_jobs=1, max_seconds=0.0, max_firings=0.0), "compiled")
 
 
 def crew_of(made_of: bytes, left: Limits) -> Crew:
@@ -76,7 +76,7 @@ def crew_of(made_of: bytes, left: Limits) -> Crew:
     if not made.begun:
         made.trajectory(0, kernel=True)  # what all trajectories share is made once
     crew = copy(made)
-    crew.control = Control(workers=1, max_seconds=left.seconds, max_firings=left.firings)
+    crew.control = Control(n_jobs=1, max_seconds=left.seconds, max_firings=left.firings)
     return crew
 
 

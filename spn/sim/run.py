@@ -81,7 +81,7 @@ def simulate(
     warmup: float | None = None,
     max_seconds: float = 60.0,
     max_firings: float = 1e9,
-    workers: int | None = None,
+    n_jobs: int | None = None,
     progress: Callable[[Progress], None] | None = None,
     until: Callable[[Estimates], bool] | None = None,
     engine: Choice = "auto",
@@ -102,7 +102,7 @@ def simulate(
     batches of equally many firings ("batches"). Measures at times and of first passage are estimated by replications of their own;
     seconds and firings are shared out evenly.
 
-    Equal seeds give equal results, whatever the number of ``workers`` (threads; all cores if not given) and the ``engine`` ("python" or
+    Equal seeds give equal results, whatever ``n_jobs`` (threads; all cores if not given) and the ``engine`` ("python" or
     "compiled"; "auto" takes the first for small jobs). The seed used is in ``Result.provenance``. An interruption (Ctrl-C) ends the run
     and keeps what was estimated: ``details["interrupted"]``.
 
@@ -119,7 +119,7 @@ def simulate(
     if refused:
         raise AnalysisError(*refused)
     check_types(
-        whole={"seed": seed, "replications": replications, "workers": workers},
+        whole={"seed": seed, "replications": replications, "n_jobs": n_jobs},
         real={
             "precision": precision,
             "absolute": absolute,
@@ -152,7 +152,7 @@ def simulate(
     try:
         for sort, part in parts.items():
             control = Control(
-                workers=workers or all_cores(),
+                n_jobs=n_jobs or all_cores(),
                 max_seconds=max_seconds / len(parts),
                 max_firings=max_firings / len(parts),
                 progress=progress,
@@ -534,7 +534,7 @@ class _Run:
             "batches": sample.batches,
             "warm_up": sample.warm_up,
             "halves": sample.halves,
-            "workers": self.control.workers,
+            "n_jobs": self.control.n_jobs,
             "method": self.crew.method,
             "interrupted": self.control.interrupted,
         }
@@ -702,7 +702,7 @@ def trajectory(model: Model, horizon: float, seed: int, *, engine: Choice = "aut
 
     ``averages`` has the time averages, or firings per second, of the primitives of the measures and of ``extra``."""
     wanted = tuple(dict.fromkeys((*questions([m.body for m in model.measures], model), *extra)))
-    control = Control(workers=1, max_seconds=math.inf, max_firings=math.inf)
+    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
     crew = Crew(model.net, wanted, seed, control, engine)
     followed = crew.trajectory(0, kernel=engine == "compiled")
     ending = crew.run(followed, 2**62 if engine == "python" else 20_000, horizon)

@@ -187,7 +187,7 @@ def select_best(
     check_span(horizon, warmup, first, confidence, seed, max_seconds)
     if first < 3:
         raise refuse(AnalysisError, "E0705", f"first is {first}; variances are estimated from at least 3 replications")
-    control = Control(workers=1, max_seconds=max_seconds, max_firings=math.inf)
+    control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=math.inf)
     span = Span(horizon=horizon, warmup=warmup, seed=seed)
     runs = [paired_runs(m, measure, span, control) for m in models]
     sign = 1.0 if goal == "max" else -1.0

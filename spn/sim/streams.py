@@ -181,11 +181,11 @@ class Crew:
 
     def each(self, work: Callable[[int], T], items: Sequence[int], *, kernel: bool) -> list[T]:
         """``work`` of every item, in order; by threads where the kernel runs (it does not hold the interpreter's lock)."""
-        if not kernel or self.control.workers == 1 or len(items) < 2:
+        if not kernel or self.control.n_jobs == 1 or len(items) < 2:
             return [work(i) for i in items]
-        size = max(1, min(LOT, len(items) // (4 * self.control.workers)))
+        size = max(1, min(LOT, len(items) // (4 * self.control.n_jobs)))
         lots = [items[k : k + size] for k in range(0, len(items), size)]
-        with ThreadPoolExecutor(self.control.workers) as pool:
+        with ThreadPoolExecutor(self.control.n_jobs) as pool:
             tasks = [pool.submit(lambda lot: [work(i) for i in lot], lot) for lot in lots]
             try:
                 self._wait(tasks)

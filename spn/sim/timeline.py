@@ -284,7 +284,7 @@ def write_timeline(
     if horizon > FURTHEST:
         raise refuse(AnalysisError, "E0705", f"a trace has no times after {FURTHEST:g} s", help="give a nearer --horizon")
     steps = completing(model, step)
-    control = Control(workers=1, max_seconds=max_seconds, max_firings=max_firings)
+    control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     number = {t.name: i for i, t in enumerate(model.net.transitions)}
     tracks = Tracks(model.net, model.name or "model")
     crew = Crew(model.net, (), seed, control)

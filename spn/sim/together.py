@@ -22,7 +22,7 @@ def extend(crew: Crew, streams: Sequence[Stream], count: int, *, kernel: bool) -
     waiting = [s for s in streams if not s.still and len(s.rows) < count]
     if kernel and crew.control.site is not None and all(s.TRACED for s in waiting):
         _extend_elsewhere(crew, waiting, count)
-    elif kernel and 1 < crew.control.workers < len(waiting):
+    elif kernel and 1 < crew.control.n_jobs < len(waiting):
         _take_turns(crew, waiting, count)
     else:
         crew.each(lambda k: waiting[k].extend(count), range(len(waiting)), kernel=kernel)
@@ -44,7 +44,7 @@ def _take_turns(crew: Crew, streams: Sequence[Stream], count: int) -> None:
                 with lock:
                     free.append(s)
 
-    crew.each(work, range(crew.control.workers), kernel=True)
+    crew.each(work, range(crew.control.n_jobs), kernel=True)
 
 
 def _extend_elsewhere(crew: Crew, streams: Sequence[Stream], count: int) -> None:

@@ -265,7 +265,7 @@ def _known(method: str, options: Mapping[str, Any]) -> None:
 
 def one_thread(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
     """The options of :func:`solve`, for one among many that are answered at a time: by one thread. The answer is the same."""
-    return {**options, "workers": 1} if method in (AUTO, simulation.NAME) else dict(options)
+    return {**options, "n_jobs": 1} if method in (AUTO, simulation.NAME) else dict(options)
 
 
 def _unknown(what: str, name: str, known: list[str]) -> SpnError:

@@ -180,7 +180,7 @@ def crossing(
     started = time.monotonic()
     labels = names or _labels(first, second)
     whole = _checked(first, second, over, low, high, measure, method)
-    control = Control(workers=all_cores(), max_seconds=max_seconds, max_firings=math.inf)
+    control = Control(n_jobs=all_cores(), max_seconds=max_seconds, max_firings=math.inf)
     seed = fresh_seed() if seed is None else seed
     check_span(1.0 if horizon is None else horizon, 0.0 if horizon is None else warmup, replications, confidence, seed, max_seconds)
     pair = _Pair(first=first, second=second, over=over, measure=measure, whole=whole)

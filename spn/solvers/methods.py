@@ -102,7 +102,7 @@ SIMULATION_OPTIONS: Final = frozenset(
         "warmup",
         "max_seconds",
         "max_firings",
-        "workers",
+        "n_jobs",
         "progress",
         "until",
         "engine",

@@ -130,7 +130,7 @@ def variance_reduced(
     if control not in CONTROLS:
         raise refuse(AnalysisError, "E0705", f"control is {control!r}; it is one of {', '.join(CONTROLS)}")
     asked, skipped = _long_run(checked(model))
-    limits = Control(workers=1, max_seconds=max_seconds, max_firings=math.inf)
+    limits = Control(n_jobs=1, max_seconds=max_seconds, max_firings=math.inf)
     made = _Sampler(asked, Span(horizon=horizon, warmup=warmup, seed=seed), limits, antithetic=antithetic)
     rows = math.ceil(replications / 2) if antithetic else replications
     plan = _planned(made, asked, control, rows)

@@ -27,9 +27,9 @@ def main() -> None:
             made = time.perf_counter()
             model = replace(spn.parse(built.text), properties=())
             loaded = time.perf_counter()
-            spn.simulate(model, seed=1, workers=1, horizon=1.0, replications=2, engine="compiled")  # which loads the kernel
+            spn.simulate(model, seed=1, n_jobs=1, horizon=1.0, replications=2, engine="compiled")  # which loads the kernel
             cpu = time.process_time()
-            result = spn.simulate(model, seed=1, workers=1, horizon=HORIZON, warmup=0.0, replications=2)
+            result = spn.simulate(model, seed=1, n_jobs=1, horizon=HORIZON, warmup=0.0, replications=2)
             rate = result.details["firings"] / (time.process_time() - cpu)
             steps = result.measures["steps"]
             print(

@@ -27,7 +27,7 @@ ROUNDS = 3
 def speed(path: str, parameters: dict[str, int], workers: int, seconds: float) -> float:
     model = spn.load(path, **parameters)
     found = spn.simulate(
-        model, seed=1, precision=1e-9, max_seconds=seconds, max_firings=1e15, workers=workers, engine="compiled", estimator="batches"
+        model, seed=1, precision=1e-9, max_seconds=seconds, max_firings=1e15, n_jobs=workers, engine="compiled", estimator="batches"
     )
     return float(found.details["firings"]) / found.seconds
 

@@ -30,7 +30,7 @@ def speed(model: Model, engine: Choice, horizon: float) -> float:
     """The best of a few replications after a first one, in which the lists of works find their lengths."""
     measures = model.measures[:1]
     span = Span(horizon=horizon, warmup=0.0, seed=1)
-    control = Control(workers=1, max_seconds=math.inf, max_firings=math.inf)
+    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
     runs = Runs(model, measures, questions([m.body for m in measures], model), span, control)
     runs.crew.engine = engine
     runs.row(0)

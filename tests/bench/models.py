@@ -30,7 +30,7 @@ def speed(name: str, parameters: dict[str, int]) -> float:
     """The best of several turns, since the load of a shared machine only ever slows one down."""
     model = load(f"{name}.spn", params=dict(parameters))
     wanted = primitives(model.measures[0].body, model.net)
-    crew = Crew(model.net, wanted, 1, Control(workers=1, max_seconds=3600, max_firings=1e12))
+    crew = Crew(model.net, wanted, 1, Control(n_jobs=1, max_seconds=3600, max_firings=1e12))
     engine = crew.trajectory(0, kernel=True)
     engine.run(1000, float("inf"))
     best = 0.0

@@ -49,7 +49,7 @@ def finished(plan: Plan, graph: StepGraph, until: float, **params: float) -> flo
     text += f"\nmeasure done = sum(throughput(w[i].finish) total over 0 s..{until} s for i in 1..workers)\n"
     model = spn.parse(text, **params)
     model = replace(model, measures=tuple(m for m in model.measures if m.name == "done"), properties=())
-    return spn.simulate(model, replications=2, seed=1, workers=1).measures["done"].value
+    return spn.simulate(model, replications=2, seed=1, n_jobs=1).measures["done"].value
 
 
 # (mechanism, workers, servers, updates, all of them as one): nothing here depends on whom a server takes first
@@ -191,7 +191,7 @@ def trace(tmp_path_factory):
 def steps_of(found: Built, precision: float = 0.01) -> tuple[float, float]:
     model = spn.parse(found.text)
     model = replace(model, measures=tuple(m for m in model.measures if m.name == "steps"), properties=())
-    value = spn.simulate(model, seed=3, precision=precision, max_seconds=20, workers=1).measures["steps"]
+    value = spn.simulate(model, seed=3, precision=precision, max_seconds=20, n_jobs=1).measures["steps"]
     assert value.half_width is not None
     return value.value, value.half_width
 

@@ -40,7 +40,7 @@ def test_exact_points_equal_mean_value_analysis():
 
 def test_simulated_points_are_the_same_for_any_number_of_threads():
     one, two = (
-        compare([SHARED_LINK], ("jobs", [1, 2, 3]), measure="rate", method="simulate", seed=7, precision=0.05, workers=w) for w in (1, 2)
+        compare([SHARED_LINK], ("jobs", [1, 2, 3]), measure="rate", method="simulate", seed=7, precision=0.05, n_jobs=w) for w in (1, 2)
     )
     assert [r.value for r in one.rows] == [r.value for r in two.rows]
     assert {r.method for r in one.rows} == {"simulate"}
@@ -97,7 +97,7 @@ def test_an_interruption_keeps_what_was_done(monkeypatch: pytest.MonkeyPatch):
         return solve(model, **options)
 
     monkeypatch.setattr(module, "solve", interrupted)
-    found = compare([CENTRAL], ("customers", range(1, 9)), measure="rate", workers=1)
+    found = compare([CENTRAL], ("customers", range(1, 9)), measure="rate", n_jobs=1)
     assert not found.complete
     assert 1 <= len(found.rows) < 8
     assert all(r.value == pytest.approx(mva(int(r.at), 1, 0.5)) for r in found.rows)
@@ -109,7 +109,7 @@ def test_an_interruption_before_the_first_point_is_an_error(monkeypatch: pytest.
 
     monkeypatch.setattr(module, "solve", interrupted)
     with pytest.raises(AnalysisError, match="interrupted"):
-        compare([CENTRAL], ("customers", [1]), measure="rate", workers=1)
+        compare([CENTRAL], ("customers", [1]), measure="rate", n_jobs=1)
 
 
 def test_an_interruption_does_not_wait_for_an_exact_solution(monkeypatch: pytest.MonkeyPatch):
@@ -126,7 +126,7 @@ def test_an_interruption_does_not_wait_for_an_exact_solution(monkeypatch: pytest
     monkeypatch.setattr(module, "PATIENCE", 0.01)
     try:
         with pytest.raises(AnalysisError, match="interrupted"):
-            compare([CENTRAL], ("customers", [1, 2]), measure="rate", workers=2)
+            compare([CENTRAL], ("customers", [1, 2]), measure="rate", n_jobs=2)
         assert not released.is_set()
     finally:
         released.set()

@@ -228,7 +228,7 @@ def test_of_another_run(kept: Path) -> None:
     )
     assert "its precision is 0.2, not 0.1" in refused(MODEL, kept, **{**asked, "precision": 0.1})
     assert "its horizon is None, not 5.0" in refused(MODEL, kept, **asked, horizon=5.0)
-    assert spn.simulate(MODEL, checkpoint=kept, workers=1, max_seconds=7, **asked).converged
+    assert spn.simulate(MODEL, checkpoint=kept, n_jobs=1, max_seconds=7, **asked).converged
 
 
 def test_of_another_version(kept: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -71,7 +71,7 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
 def told(result: Result) -> dict[str, Any]:
     """All of a result but what may differ: the time that it took, and the number of threads."""
     data = result.to_dict()
-    del data["seconds"], data["details"]["workers"]
+    del data["seconds"], data["details"]["n_jobs"]
     return data
 
 
@@ -109,9 +109,9 @@ def test_equal_to_the_local_answer(kind: str, case: str, request: pytest.Fixture
     assert answer(case, executor=request.getfixturevalue(kind)) == answer(case)
 
 
-@pytest.mark.parametrize("workers", [1, 2, 3, 5])
-def test_equal_for_any_number_of_threads(workers: int) -> None:
-    assert answer("batches", workers=workers) == answer("batches")
+@pytest.mark.parametrize("n_jobs", [1, 2, 3, 5])
+def test_equal_for_any_number_of_threads(n_jobs: int) -> None:
+    assert answer("batches", n_jobs=n_jobs) == answer("batches")
 
 
 def test_units_of_a_moment(threads: Executor, monkeypatch: pytest.MonkeyPatch) -> None:

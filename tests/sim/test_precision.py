@@ -76,6 +76,6 @@ def test_what_needs_no_precision_does_not_prolong_a_run() -> None:
     """Workers that are hardly ever too far ahead: whether their waiting has settled does not matter to the steps. It took 11 million
     firings until it had."""
     model = load("models/sgd/stale_sync.spn", params={"workers": 15})
-    found = simulate(model, seed=4585032308844390387, precision=0.01, precise_for=["steps"], workers=1)
+    found = simulate(model, seed=4585032308844390387, precision=0.01, precise_for=["steps"], n_jobs=1)
     assert found.measures["steps"].half_width <= 0.01 * found["steps"]
     assert found.details["firings"] < 3_000_000

@@ -205,7 +205,7 @@ def test_over_a_horizon() -> None:
 
 def test_workers_and_engines_agree() -> None:
     asked = QUEUE + "measure x = quantile(0.7, #q)"
-    one, two = (simulate(parse(asked), seed=10, precision=0.3, workers=w, max_firings=1e5, max_seconds=600) for w in (1, 2))
+    one, two = (simulate(parse(asked), seed=10, precision=0.3, n_jobs=w, max_firings=1e5, max_seconds=600) for w in (1, 2))
     assert one.measures == two.measures
 
 

@@ -52,7 +52,7 @@ def figures(result: Any) -> dict[str, tuple[float, float]]:
 
 def test_workers_and_engine_do_not_change_the_result() -> None:
     runs = [
-        simulate(mm1k(), seed=5, precision=0.05, workers=w, engine=e)
+        simulate(mm1k(), seed=5, precision=0.05, n_jobs=w, engine=e)
         for w, e in ((1, "python"), (1, "compiled"), (3, "compiled"), (2, "auto"))
     ]
     first = figures(runs[0])
@@ -64,7 +64,7 @@ def test_workers_and_engine_do_not_change_the_result() -> None:
 
 
 def test_replications_do_not_depend_on_workers() -> None:
-    runs = [simulate(dying(), seed=5, precision=0.05, horizon=7.0, workers=w, engine="compiled") for w in (1, 3)]
+    runs = [simulate(dying(), seed=5, precision=0.05, horizon=7.0, n_jobs=w, engine="compiled") for w in (1, 3)]
     assert figures(runs[0]) == figures(runs[1])
 
 

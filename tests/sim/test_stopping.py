@@ -270,7 +270,7 @@ def test_chances_by_many_short_runs(engine: Any) -> None:
 def test_engines_and_workers_agree_on_classes() -> None:
     model = spn.parse(RACE.format(law="erlang(2, mean = 1)"))
     first, *others = [
-        simulate(model, seed=3, precision=0.2, workers=w, engine=e).measures for w, e in ((1, "python"), (1, "compiled"), (3, "compiled"))
+        simulate(model, seed=3, precision=0.2, n_jobs=w, engine=e).measures for w, e in ((1, "python"), (1, "compiled"), (3, "compiled"))
     ]
     for other in others:
         for name, v in other.items():
@@ -322,7 +322,7 @@ def test_compiling_a_kernel_costs_the_run_no_time(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
     monkeypatch.setattr(streams, "import_module", lambda name: clock.__setitem__(0, clock[0] + 50.0))
     monkeypatch.delitem(sys.modules, streams.DIRECT_KERNELS, raising=False)
-    control = Control(workers=1, max_seconds=1.0, max_firings=1e9, started=0.0)
+    control = Control(n_jobs=1, max_seconds=1.0, max_firings=1e9, started=0.0)
     crew = streams.Crew(spn.load("basics/mm1k.spn").net, (), 1, control)
     assert crew.use_kernel(10**9)
     assert (clock[0], control.seconds(), control.exhausted()) == (50.0, 0.0, "")
@@ -383,7 +383,7 @@ def test_the_clock_stands_while_any_thread_does_what_is_not_counted(monkeypatch:
     """Two overlapping stretches from 3 to 20 s and from 10 to 25 s: of 30 s, 8 are the run's; in between none passes, for nobody."""
     now = [0.0]
     monkeypatch.setattr("time.monotonic", lambda: now[0])
-    control = Control(workers=2, max_seconds=5, max_firings=math.inf)
+    control = Control(n_jobs=2, max_seconds=5, max_firings=math.inf)
     control.started = now[0]
     first, second = control.uncounted(), control.uncounted()
     now[0] = 3
@@ -422,5 +422,5 @@ def test_waiting_for_the_kernel_costs_no_seconds(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(CompiledTrajectory, "run", run)
     monkeypatch.setattr(Crew, "_compiled", lambda self: bool(counted))
     net = f"units none place a = 1 place b timed t : a -> b ~ {law} timed u : b -> a ~ exp(mean = 1) measure x = throughput(t)"
-    simulate(spn.parse(net), seed=1, precision=0.1, workers=1, engine="compiled", **options)
+    simulate(spn.parse(net), seed=1, precision=0.1, n_jobs=1, engine="compiled", **options)
     assert counted[0] is False and counted.count(False) == 1

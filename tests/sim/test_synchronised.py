@@ -40,7 +40,7 @@ measure used = utilisation(line)
 def runs(model: Model, seed: int, horizon: float = 60.0) -> Runs:
     span = Span(horizon=horizon, warmup=5.0, seed=seed)
     wanted = questions([m.body for m in model.measures], model)
-    return Runs(model, model.measures, wanted, span, Control(workers=1, max_seconds=600, max_firings=math.inf))
+    return Runs(model, model.measures, wanted, span, Control(n_jobs=1, max_seconds=600, max_firings=math.inf))
 
 
 def test_the_kernel_makes_the_same_runs() -> None:
@@ -98,7 +98,7 @@ def test_threads_make_the_same_runs_and_limits_end_them(monkeypatch: pytest.Monk
     load_kernels()
     model = spn.parse(MANY)
     one, two = runs(model, 5, horizon=20.0), runs(model, 5, horizon=20.0)
-    two.crew.control.workers = 2
+    two.crew.control.n_jobs = 2
     assert all_done([one], 40) == all_done([two], 40) == 40
     assert one.rows(40).tolist() == two.rows(40).tolist()
     broken, made = runs(model, 5, horizon=20.0), Runs._made

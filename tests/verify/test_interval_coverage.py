@@ -112,7 +112,7 @@ def misses(name: str, seeds: range, **options: object) -> tuple[int, int, float]
     model = spn.parse(case.text)
     model = replace(model, name=name)
     found = [
-        simulate(model, seed=seed, **{"precision": case.precision, "workers": 1, "max_seconds": 900.0, **options}).measures["answer"]
+        simulate(model, seed=seed, **{"precision": case.precision, "n_jobs": 1, "max_seconds": 900.0, **options}).measures["answer"]
         for seed in seeds
     ]
     width = float(np.mean([f.half_width / f.value for f in found if f.half_width is not None]))

@@ -45,6 +45,6 @@ def test_coverage(net: str, question: str, right: float, firings: int) -> None:
     model = parse(f"{net} measure x = {question}")
     missed = 0
     for seed in range(SEEDS):
-        low, high = ends(simulate(model, seed=seed, max_firings=firings, workers=1).measures["x"])
+        low, high = ends(simulate(model, seed=seed, max_firings=firings, n_jobs=1).measures["x"])
         missed += not low <= right <= high
     assert missed <= MOST, f"{missed} of {SEEDS} intervals miss {right:g}"

@@ -123,7 +123,7 @@ def slopes(
     check_engine(engine)
     chosen = long_run_measures(checked(model), measures)
     which = _valid(model, estimator)
-    control = Control(workers=1, max_seconds=max_seconds, max_firings=max_firings, progress=progress)
+    control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings, progress=progress)
     return _Asked(model, chosen, which, control, seed, confidence, precision, engine).answer()
 
 

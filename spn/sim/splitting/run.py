@@ -100,7 +100,7 @@ def splitting(
     parts = _parts(model, asked.importance)
     results = []
     for (sort, how), part in parts.items():
-        control = Control(workers=1, max_seconds=max_seconds / len(parts), max_firings=max_firings / len(parts), progress=progress)
+        control = Control(n_jobs=1, max_seconds=max_seconds / len(parts), max_firings=max_firings / len(parts), progress=progress)
         run = _LongRun if math.isinf(sort.horizon) else _ToHorizon
         results.append(run(part, options, control, engine, sort, how, asked.thresholds).result())
         if control.interrupted:

@@ -99,7 +99,7 @@ def test_kernel_and_plain_python_agree_draw_for_draw() -> None:
     levels = Levels(thresholds=(2.0, 4.0, 5.0, 7.0), factors=(3, 4, 1, 5))
     found = []
     for engine, kind in (("python", PlainRestart), ("compiled", KernelRestart)):
-        control = Control(workers=1, max_seconds=math.inf, max_firings=math.inf)
+        control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
         crew = SplittingCrew(model.net, wanted, given(model, "#q"), 7, control, engine)  # type: ignore[arg-type]
         crew.set_levels(levels)
         run = crew.restart(0, crew.made)
