@@ -13,7 +13,9 @@ from pathlib import Path
 
 from spn.resources import cache_folder
 
-KERNEL_FILES = frozenset({"kernels.py", "layout.py", "kinds.py", "random.py", "jit.py"})  # sources whose constants or code are compiled in
+KERNEL_FILES = frozenset(
+    {"kernels.py", "layout.py", "kinds.py", "instants.py", "random.py", "jit.py"}
+)  # sources whose constants or code are compiled in
 ENTRY = "kernels.run-*.nbi"  # the simulator's entry: the last and largest to be compiled
 EXPLORATION = "kernels.expand-*.nbi"
 

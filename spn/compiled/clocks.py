@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.compiled.layout import J_SIZE
+from spn.dist.deterministic import Deterministic
 from spn.dist.family import cumulative
 from spn.dist.joint import Column
 from spn.dist.law import Law
@@ -18,6 +19,7 @@ from spn.net.joint import rows as rows_of
 from spn.net.model import Net, Timed
 
 MAX_TICKS = 2**40  # ticks per second; a finer common tick is not kept exact
+MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of weeks stay exact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,9 +113,24 @@ def clockwork(net: Net) -> Clockwork:
     known: dict[tuple[int, Exact, Exact, Exact], int | None] = {}
     needs = {i: _denominator(t, factors[i], known) for i, t in timed.items()}
     ticks, exact_ones = common_tick(needs)
+    ticks = _refine_tick(net, ticks)
     rows = {i: tuple(_rows(t.law, t.transfer is None and i in exact_ones)) for i, t in timed.items()}
     left_out = tuple(timed[i].name for i, n in needs.items() if n is not None and i not in exact_ones)
     return Clockwork(ticks=ticks, rows=rows, factors={i: float(f) for i, f in factors.items()}, inexact=left_out, joint=_joint(net))
+
+
+def _refine_tick(net: Net, ticks: int) -> int:
+    """Subdivide the tick so that constant work on links or at varying speeds can tie with other delays."""
+    capacities = {link.name: link.capacity for link in net.links}
+    members = [t for t in net.transitions if isinstance(t, Timed) and _key(t) is not None and isinstance(t.law, Deterministic)]
+    for t in members:
+        if t.transfer is not None and isinstance(t.law, Deterministic):
+            rate = min(t.transfer.cap or math.inf, *(capacities[name] for name in t.transfer.links))
+            refined = math.lcm(ticks, _common([t.law.value * _factor(t) / rate]) or 1)
+            ticks = refined if refined <= MAX_REFINED_TICKS else ticks
+    for prime in (2, 3, 2, 5, 7, 2, 3) if members else ():  # speeds and shares from 2 to 10
+        ticks *= prime if ticks * prime <= MAX_REFINED_TICKS else 1
+    return ticks
 
 
 def _joint(net: Net) -> dict[str, JointRow]:

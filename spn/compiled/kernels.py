@@ -232,6 +232,8 @@ def fire(net: int, t: int, m: int, stack: int) -> int:
         for i in range(delta + 1, delta + 1 + geti(net, delta), 2):
             p = geti(net, i)
             seti(m, p, geti(m, p) + geti(net, i + 1))
+            if geti(m, p) > MAX_TOKENS:
+                return WRONG
         return 0
     return _fire_read(net, r, m, stack)
 
@@ -260,9 +262,9 @@ def _fire_read(net: int, r: int, m: int, stack: int) -> int:
             seti(m, p, 0)
         elif kind == OUTPUT:
             after = geti(m, p) + geti(stack, read)
+            seti(m, p, after)
             if after > MAX_TOKENS:
                 return WRONG
-            seti(m, p, after)
             read += 1
     return 0
 

@@ -106,7 +106,7 @@ F_AFFECTED_GROUPS = 64  # list of speed groups whose speed or share may change
 F_CROWDS_TIMED = 65  # list of the crowds of timed transitions whose place a firing changes
 F_CROWDS_IMMEDIATE = 66  # list of those of immediate transitions
 F_ORDER = 67  # of an immediate: its place in the list of all
-F_LATENCY = 68  # double seconds outside the ticks, then double ticks
+F_LATENCY = 68  # double, in ticks
 F_SIZE = 72
 
 # crowd record

@@ -17,7 +17,7 @@ from spn.dist import kinds
 from spn.dist.joint import Column
 from spn.dist.leaves import encode
 from spn.expr.evaluate import fold
-from spn.expr.nodes import ONE, Exact, Node, constant
+from spn.expr.nodes import ONE, Exact, Node, constant, exact
 from spn.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Net, Timed, Transition, initial_marking, place_index
 
 Integers = NDArray[np.int64]
@@ -269,7 +269,7 @@ class _Compiler:
         image.set_float(record + at.F_FACTOR, self.clockwork.factors[i])
         plain = t.servers == 1 and t.memory is Memory.RESTART and i not in self.group_of
         image.set(record + at.F_PLAIN, int(plain))
-        self._latency(i, t, record)
+        image.set_float(record + at.F_LATENCY, latency(t, self.clockwork))
         rows = self.clockwork.rows[i]
         coded = [(row, *self._coded(row)) for row in rows]
         words = at.L_SIZE * len(rows) + len(coded[0][2])
@@ -294,11 +294,6 @@ class _Compiler:
             self.tables[id(law.values)] = self._block([word(float(v)) for v in law.values])
         place = [joint.offset, joint.marks[law.column], len(law.values), self.tables[id(law.values)]]
         return kinds.COLUMN, [word(float(row.leaf.scale)), word(float(row.leaf.shift)), *place]
-
-    def _latency(self, i: int, t: Timed, record: int) -> None:
-        seconds, ticks = latency(t, self.clockwork)
-        self.image.set_float(record + at.F_LATENCY, seconds)
-        self.image.set_float(record + at.F_LATENCY + 1, ticks)
 
     def _arcs(self, t: Transition, record: int) -> None:
         grouped: dict[tuple[int, int], list[Arc]] = {}
@@ -390,13 +385,9 @@ class _Compiler:
             image.set(record + at.G_COMPONENT, image.listed(linked[k]))
 
 
-def latency(t: Timed, work: Clockwork) -> tuple[float, float]:
-    """The latency of a transfer as (seconds, ticks): one of them 0; both 0 where there is none."""
-    if t.transfer is None:
-        return 0.0, 0.0
-    if t.name in work.inexact:
-        return float(t.transfer.latency), 0.0
-    return 0.0, float(round(float(t.transfer.latency) * work.ticks))
+def latency(t: Timed, work: Clockwork) -> float:
+    """Return the latency of a transfer in ticks, or 0 for any other transition."""
+    return 0.0 if t.transfer is None else float(exact(t.transfer.latency) * work.ticks)
 
 
 def _argument(op: at.Op, argument: float) -> int:

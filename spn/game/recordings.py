@@ -83,7 +83,7 @@ def _followed(view: View, first: Marking, steps: Iterable[tuple[float | None, in
             raise _strange(view, f"{view.net.transitions[t].name} cannot fire in marking {semantics.marking_text(view.net, marking)}")
         if time is not None and time > now:
             running = {r.transitions[i].transition.name: semantics.running_clocks(r, i, marking) for i in r.timed}
-            meter.changed(marking, running, dict.fromkeys(r.links, math.nan))
+            meter.changed(marking, running, dict.fromkeys(r.links, math.nan), ())
             meter.pass_time(time - now)
             now = time
         meter.fired(t, marking)

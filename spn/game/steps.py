@@ -17,7 +17,8 @@ from spn.measure import Primitive
 from spn.net import semantics
 from spn.net.model import Marking
 from spn.sim.engine import Ending
-from spn.sim.reference import Clock, Station, Trajectory, minus
+from spn.sim.instants import elapsed
+from spn.sim.reference import Clock, Station, Trajectory
 from spn.sim.snapshot import Snapshot
 
 SOONEST = 3  # clocks of a transition that are told one by one
@@ -64,7 +65,7 @@ class Steps(Trajectory):
 
     def _soonest(self, s: Station) -> list[int]:
         """The running clocks of a transition by their places in the list, those that end first at its present speed before the others."""
-        return sorted(range(len(s.running)), key=lambda i: (s.running[i].entering, *self._order(s.running[i].due)))
+        return sorted(range(len(s.running)), key=lambda i: (s.running[i].entering, s.running[i].due))
 
     def clocks(self) -> dict[int, tuple[int, list[Due]]]:
         """For each timed transition whose clocks run: how many, and those that end soonest. None in a vanishing marking."""
@@ -76,12 +77,12 @@ class Steps(Trajectory):
     def _left(self, s: Station, clock: Clock) -> Due:
         """What is left to a clock at its present speed. A transfer that waits to enter its links has its latency left, and all its work."""
         if s.group is None or clock.entering:
-            left = self.seconds(minus(clock.due, self.now))
-            return left, 1.0 if clock.entering else _part(left, self.seconds(clock.total))
+            left = elapsed(self.now, clock.due) / self.ticks
+            return left, 1.0 if clock.entering else _part(left, clock.total / self.ticks)
         pace = self.paces[s.group]
-        passed = pace.rate * self.seconds(minus(self.now, pace.since))
-        work = max(0.0, self.seconds(minus(clock.due, pace.attained)) - passed)
-        return work / pace.rate if pace.rate else math.inf, _part(work, self.seconds(clock.total))
+        passed = pace.rate * elapsed(pace.since, self.now) / self.ticks
+        work = max(0.0, elapsed(pace.attained, clock.due) / self.ticks - passed)
+        return work / pace.rate if pace.rate else math.inf, _part(work, clock.total / self.ticks)
 
     def snapshot(self) -> Snapshot:
         """See :meth:`spn.sim.engine.Engine.snapshot`."""

@@ -28,7 +28,7 @@ from spn.sim.longrun import Ended
 from spn.sim.record import Finished, Reached, Record, Track
 from spn.sim.snapshot import Snapshot
 
-FORMAT = b"spn checkpoint 1\n"
+FORMAT = b"spn checkpoint 2\n"
 
 Arrays = Mapping[str, NDArray[Any]]
 
@@ -229,6 +229,7 @@ def _track_of(told: Mapping[str, Any], arrays: Arrays) -> tuple[int, Track]:
 def _section(label: str, number: int, done: Mapping[int, Finished], arrays: dict[str, NDArray[Any]]) -> dict[str, Any]:
     """Its replications as columns; where they ended by the numbers of a list of the different keys."""
     found = list(done.values())
+    arrays.update({f"{label}.activity.{k}": f.activity for k, f in done.items() if f.activity is not None})
     keys = list(dict.fromkeys(f.end.key for f in found))
     index = {key: i for i, key in enumerate(keys)}
     columns: dict[str, NDArray[Any]] = {
@@ -250,7 +251,7 @@ def _section_of(told: Mapping[str, Any], arrays: Arrays) -> tuple[int, dict[int,
     done = {}
     for k, row, firings, flags, key, marking, size in zip(arrays[f"{label}.numbers"].tolist(), *columns, strict=True):
         end = Ended(key=keys[key], marking=tuple(marking.tolist()), still=bool(flags & 2), size=int(size))
-        done[k] = Finished(row=row, end=end, firings=int(firings), drew=bool(flags & 1))
+        done[k] = Finished(row=row, end=end, firings=int(firings), drew=bool(flags & 1), activity=arrays.get(f"{label}.activity.{k}"))
     return told["number"], done
 
 

@@ -45,6 +45,11 @@ class MarkingGraph:
         """Whether every run ends in one and the same class, in which things go on happening."""
         return len(self.closed) == 1 and not self.closed[0].absorbing
 
+    @property
+    def ergodic(self) -> bool:
+        """Whether all runs provably have the same long-run averages, because timing excludes no firing."""
+        return self.one_long_run and not any(map(_is_bounded, self.net.transitions))
+
     def class_of(self) -> dict[Marking, int]:
         """The index of the closed class of every marking that is in one."""
         return {m: i for i, c in enumerate(self.closed) for m in c.markings}

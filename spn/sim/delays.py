@@ -24,6 +24,7 @@ from spn.sim.engine import Ending, Engine, Floats
 from spn.sim.estimate import Function, Interval, regroup, unseen_chance
 from spn.sim.longrun import FIRST_BATCH, GROUPS, STREAMS, Batches, Irregular, Outcome, Sample
 from spn.sim.quantiles import QuantileInterval, between
+from spn.sim.record import now_of
 from spn.sim.run import Estimates, Options, _Run
 from spn.sim.streams import Choice, Crew, Stream
 from spn.structural.way import Way, way
@@ -74,6 +75,7 @@ class TokenStream(Stream):
                 times, self.open = np.array(self.open[: self.batch]), self.open[self.batch :]
                 self.rows.append(np.array([float(len(times)), *self.tell(times)]))
                 self.times.append(times)
+                self.log.record(now_of(self.engine))
 
     def _some(self) -> None:
         """Step on till a batch is full, or to the next look at the limits."""

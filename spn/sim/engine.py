@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
+from enum import IntEnum, StrEnum
 from typing import Protocol
 
 import numpy as np
@@ -21,6 +21,17 @@ class Ending(StrEnum):
     HORIZON = "horizon"  # all events up to and at the horizon have happened; the state is held to it
     CROSSED = "crossed"  # a watched expression left its bounds (only where one is watched: see spn.sim.splitting)
     STILL = "still"  # nothing will ever happen: a dead or stuck marking
+
+
+class Counter(IntEnum):
+    """What engines record about every transition for the convergence checks."""
+
+    FIRINGS = 0
+    CLOCK_TIME = 1  # integral of the number of running clocks, in seconds
+    PROGRESS_TIME = 2  # seconds at a positive speed; only for transfers and marking-dependent speeds
+    STARTS = 3  # delays drawn; 0 in the direct method
+    OFFERS = 4  # random choices in which the transition was an unlikely branch
+    EXPECTED = 5  # sum of its probabilities in those choices
 
 
 class Engine(Protocol):
@@ -47,6 +58,10 @@ class Engine(Protocol):
 
     def totals(self) -> Floats:
         """The integrals over time (or sums over firings) of the primitives from 0 to ``time``, in the order given."""
+        ...
+
+    def counters(self) -> Floats:
+        """Return each :class:`Counter` of each transition since time 0, shape (counters, transitions)."""
         ...
 
     def rates(self) -> Floats:

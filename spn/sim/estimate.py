@@ -142,15 +142,14 @@ def jackknife(rows: Floats, function: Function, centre: float, *, streams: int =
         moved = max((abs(function(row[1:] / row[0]) - centre) for row in later), default=0.0)
         variance = max(variance, (moved / 2) ** 2) if math.isfinite(moved) else variance
     correlation = _autocorrelation(pseudo.reshape(streams, -1))
-    less = _as_independent(correlation, n)
+    # Batches of a long run are known to be correlated; other rows only count as such beyond the standard error.
+    less = _effective_fraction(correlation if later is not None else correlation - 1 / math.sqrt(n))
     return Part(variance=variance / less, freedom=max(1.0, less * n - 1), correlation=correlation, third=_third(pseudo, variance))
 
 
-def _as_independent(correlation: float, n: int) -> float:
-    """What share of n rows with this lag-1 autocorrelation would say as much if they were independent: (1 - r) / (1 + r), as for an
-    autoregression of the first order (Law and Kelton, Simulation Modeling and Analysis, section 4.4), where r is what exceeds the
-    standard error of a correlation of independent rows."""
-    r = min(MOST_CORRELATED, max(0.0, correlation - 1 / math.sqrt(n)))
+def _effective_fraction(correlation: float) -> float:
+    """Return the effective sample size per row of a first-order autoregression (Law and Kelton, section 4.4)."""
+    r = min(MOST_CORRELATED, max(0.0, correlation))
     return (1 - r) / (1 + r)
 
 

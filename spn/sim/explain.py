@@ -10,11 +10,27 @@ from spn.net import semantics
 from spn.net.model import Marking, Net
 from spn.sim.meter import measured
 
+MAX_TOKENS = 2**53  # expressions read token counts as doubles
+
+
+def check_token_counts(net: Net, marking: Marking) -> None:
+    """Raise an AnalysisError if a place holds more tokens than can be counted exactly."""
+    if marking and max(marking) > MAX_TOKENS:
+        place = net.places[marking.index(max(marking))]
+        raise refuse(
+            AnalysisError,
+            "E0703",
+            f"token count overflow: place {place.name} holds more than 2^53 tokens",
+            span=place.span,
+            help="give the place a capacity, or let each token stand for a larger amount",
+        )
+
 
 def explain(net: Net, m: Marking, t: int, primitives: Sequence[Primitive]) -> SpnError:
     """The error that the definition raises in a marking in which the kernel gave up; ``t`` is the transition concerned, if known."""
     r = semantics.rules(net)
     try:
+        check_token_counts(net, m)
         for _ in _everything(r, m, t):
             pass
         for p in primitives:
@@ -26,7 +42,7 @@ def explain(net: Net, m: Marking, t: int, primitives: Sequence[Primitive]) -> Sp
         AnalysisError,
         "E0703",
         f"a quantity left the range of double precision in marking {semantics.marking_text(net, m)}",
-        help="the net may be unbounded, or a multiplicity grows without limit",
+        help="the net may be unbounded, or a delay, rate or multiplicity may be too large",
     )
 
 

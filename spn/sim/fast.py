@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import ClassVar
+from functools import cached_property
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,6 +24,7 @@ from spn.sim.room import ALWAYS, most_clocks, too_many
 from spn.sim.snapshot import Snapshot, kind
 
 Words = NDArray[np.int64]
+ENDINGS = {z.DONE: Ending.FIRINGS, z.HORIZON: Ending.HORIZON, z.STILL: Ending.STILL, z.CROSSED: Ending.CROSSED}
 LOOK = 1000  # further firings watched to see who takes part in a zero-time loop
 FIRST_ROOM = 4  # clocks for which a transition of several servers has room at first
 
@@ -66,8 +67,6 @@ class CompiledTrajectory:
 
     ``compiled`` must have been compiled with :func:`spn.sim.setup.expressions_of` of the same primitives; ``start`` is its
     :func:`beginning`, which many trajectories can share."""
-
-    ARRAYS: ClassVar[tuple[str, ...]] = ("state", "begun")  # the attributes that hold all of the state, without addresses
 
     def __init__(
         self, compiled: CompiledNet, primitives: Sequence[Primitive], rng: np.random.Generator, start: Start | None = None
@@ -137,7 +136,7 @@ class CompiledTrajectory:
             raise self._loop(until, horizon)
         if status < 0:
             raise explain(self.compiled.net, self.marking, int(self.state[z.Z_PROBLEM]), self.primitives)
-        return {z.DONE: Ending.FIRINGS, z.HORIZON: Ending.HORIZON, z.STILL: Ending.STILL, z.CROSSED: Ending.CROSSED}[status]
+        return ENDINGS[status]
 
     def _call(self, until: int, horizon: float) -> int:
         from spn.sim.kernels import run
@@ -178,6 +177,26 @@ class CompiledTrajectory:
         """Where the integral of primitive ``k`` is found in ``state``: track, clocks, count or sum, and the offset."""
         return self._places[k].kind, self._places[k].offset
 
+    def counters(self) -> Floats:
+        """See :meth:`spn.sim.engine.Engine.counters`."""
+        count, time = len(self.compiled.net.transitions), self.time
+        stations = self.state[self.state[z.Z_STATIONS] :][: count * z.S_SIZE].reshape(count, z.S_SIZE).T
+        activity = self.state[self.state[z.Z_ACTIVITY] :][: count * z.A_SIZE].view(np.float64).reshape(count, z.A_SIZE).T
+        doubles = stations.view(np.float64)
+        clock_time = doubles[z.S_INTEGRAL] + stations[z.S_RUNNING] * (time - doubles[z.S_SINCE])
+        progress_time = activity[z.X_INTEGRAL] + activity[z.X_VALUE] * (time - activity[z.X_SINCE])
+        if not self.state[z.Z_DIRECT]:
+            progress_time = progress_time[self._group_leaders]
+        return np.array([self.counts(), clock_time, progress_time, stations[z.S_STARTS], activity[z.A_OFFERS], activity[z.A_EXPECTED]])
+
+    @cached_property
+    def _group_leaders(self) -> Words:
+        """For each transition, the first member of its speed group, or itself."""
+        leaders = np.arange(len(self.compiled.net.transitions), dtype=np.int64)
+        for group in self.compiled.groups:
+            leaders[list(group.members)] = group.members[0]
+        return leaders
+
     def rates(self) -> Floats:
         """See :meth:`spn.sim.engine.Engine.rates`."""
         return np.array([self._rate(p) for p in self._places], dtype=np.float64)
@@ -189,16 +208,21 @@ class CompiledTrajectory:
 
     def snapshot(self) -> Snapshot:
         """See :meth:`spn.sim.engine.Engine.snapshot`."""
-        arrays = {name: getattr(self, name).copy() for name in self.ARRAYS}
+        arrays = {"state": self.state.copy(), "begun": self.begun.copy()}
         return Snapshot(kind(self), self.firings, arrays, {})
 
     def restore(self, snapshot: Snapshot, *, draws: bool = True) -> None:
         """See :meth:`spn.sim.engine.Engine.restore`."""
-        stream, begun = self.state[self._generator : self._generator + 4].copy(), self.begun
-        for name, array in snapshot.of(self).arrays.items():
-            setattr(self, name, aligned(array))
-        if not draws:
-            self.state[self._generator : self._generator + 4], self.begun = stream, begun
+        arrays = snapshot.of(self).arrays
+        stream = self.state[self._generator : self._generator + 4].copy()
+        if len(self.state) == len(arrays["state"]):
+            self.state[:] = arrays["state"]
+        else:
+            self.state = aligned(arrays["state"])
+        if draws:
+            self.begun = arrays["begun"].copy()
+        else:
+            self.state[self._generator : self._generator + 4] = stream
 
     def _grow(self, t: int) -> None:
         """Give a station room for the clocks it asks for: new regions at the end of the block."""
@@ -280,7 +304,7 @@ def _state(compiled: CompiledNet, primitives: Sequence[Primitive]) -> tuple[_Blo
         words[s + z.S_STREAM] = words[s + z.S_CHOICES] = words[z.Z_STREAM]
         words[s + z.S_ACTIVE] = 1
     _crowds(compiled, block)
-    words[z.Z_RESTART] = z.RESTART_AFTER
+    region(z.Z_ACTIVITY, count * z.A_SIZE)
     words[z.Z_PHASE] = z.START
     words[z.Z_LIMIT] = zero_time_limit(len(net.places), count, int(compiled.initial.sum()))
     _stations(compiled, block, stations)
@@ -348,7 +372,6 @@ def _places(compiled: CompiledNet, primitives: Sequence[Primitive], block: _Bloc
                 places.append(_Place("track", words[z.Z_TRACKS] + z.X_SIZE * next(programs)))
             case RunningClocks(transition=name):
                 s = words[z.Z_STATIONS] + names[name] * z.S_SIZE
-                words[s + z.S_TRACKED] = 1
                 places.append(_Place("clocks", s))
             case LinkRate(link=name):
                 places.append(_Place("track", words[z.Z_LINK_TRACKS] + z.X_SIZE * links[name]))

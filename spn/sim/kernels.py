@@ -64,7 +64,9 @@ from spn.compiled.layout import (
 from spn.dist.kernels import draw, uniform
 from spn.dist.kinds import COLUMN
 from spn.jit import getf, geti, helper, inlined, kernel, prefetch, setf, seti, trailing_zeros
+from spn.sim import instants
 from spn.sim.common.kernels import (
+    activity,
     address,
     choose,
     choose_immediate,
@@ -80,10 +82,12 @@ from spn.sim.common.kernels import (
     station,
     track,
 )
+from spn.sim.instants import ZERO, Instant
 from spn.sim.layout import (
     BITS,
     C_ENTERING,
     C_SIZE,
+    C_STARTED,
     C_TOTAL,
     CLOCKS,
     DONE,
@@ -91,15 +95,13 @@ from spn.sim.layout import (
     GROW,
     HORIZON,
     K_AT,
-    K_BASE,
+    K_LOW,
     K_SIZE,
-    K_TICKS,
     K_VALUE,
     LOOP,
     P_ATTAINED,
     P_DIRTY,
     P_DONE,
-    P_FINISHES,
     P_HEAP,
     P_KEYS,
     P_LIMIT,
@@ -115,6 +117,7 @@ from spn.sim.layout import (
     Q_ENTERING,
     Q_LEFT,
     Q_SIZE,
+    Q_STARTED,
     Q_TOTAL,
     READY,
     S_CHANGED,
@@ -126,13 +129,13 @@ from spn.sim.layout import (
     S_RESET,
     S_ROOM,
     S_RUNNING,
+    S_STARTS,
     S_STREAM,
     S_WORKING,
     START,
     STILL,
     WRONG,
     X_SIZE,
-    Z_BASE,
     Z_COUNTS,
     Z_DIRTY,
     Z_DIRTY_EXPRESSIONS,
@@ -150,15 +153,14 @@ from spn.sim.layout import (
     Z_LINK_WORK,
     Z_LOOK,
     Z_MARKING,
+    Z_NOW,
     Z_OUT,
     Z_PACES,
     Z_PHASE,
     Z_PROBLEM,
-    Z_RESTART,
     Z_STACK,
     Z_STREAM,
     Z_TARGET,
-    Z_TICKS,
     Z_TIES,
     Z_TIME,
 )
@@ -166,8 +168,22 @@ from spn.sim.layout import (
 Ints = NDArray[np.int64]
 MOST_ASKED = 4  # transitions that are asked for ahead
 LINKED = -3  # no status: see contend
-MOST_TICKS = 2.0**50
 NEARLY_FULL = 1e-12  # as in spn.net.semantics
+
+add = inlined(instants.add)
+elapsed = inlined(instants.elapsed)
+snap = inlined(instants.snap)
+
+
+@inlined
+def get_instant(block: int, word: int) -> Instant:
+    return getf(block, word), getf(block, word + 1)
+
+
+@inlined
+def set_instant(block: int, word: int, instant: Instant) -> None:
+    setf(block, word, instant[0])
+    setf(block, word + 1, instant[1])
 
 
 # --- heaps of ids ordered by key, then id ---------------------------------------------------------------------------------
@@ -176,17 +192,9 @@ NEARLY_FULL = 1e-12  # as in spn.net.semantics
 @helper
 def tie_before(keys: int, stride: int, i: int, j: int) -> bool:
     """The order of two items whose keys begin with the same number."""
-    a = i * stride
-    b = j * stride
-    x = getf(keys, a + K_BASE)
-    y = getf(keys, b + K_BASE)
-    if x != y:
-        return x < y
-    x = getf(keys, a + K_TICKS)
-    y = getf(keys, b + K_TICKS)
-    if x != y:
-        return x < y
-    return i < j
+    x = getf(keys, i * stride + K_LOW)
+    y = getf(keys, j * stride + K_LOW)
+    return x < y if x != y else i < j
 
 
 @inlined
@@ -196,13 +204,7 @@ def before(keys: int, stride: int, x: float, i: int, y: float, j: int) -> bool:
 
 @helper
 def same(keys: int, stride: int, i: int, j: int) -> bool:
-    a = i * stride
-    b = j * stride
-    return (
-        getf(keys, a) == getf(keys, b)
-        and getf(keys, a + K_BASE) == getf(keys, b + K_BASE)
-        and getf(keys, a + K_TICKS) == getf(keys, b + K_TICKS)
-    )
+    return get_instant(keys, i * stride) == get_instant(keys, j * stride)
 
 
 @inlined
@@ -279,13 +281,6 @@ def heap_remove(keys: int, stride: int, heap: int, item: int) -> None:
     remove_inline(keys, stride, heap, item)
 
 
-@helper
-def revalue(keys: int, stride: int, heap: int) -> None:
-    """After all keys were moved by the same amount: the numbers that the heap keeps of them."""
-    for i in range(geti(heap, 0)):
-        setf(heap, 1 + 2 * i, getf(keys, geti(heap, 2 + 2 * i) * stride + K_VALUE))
-
-
 @inlined
 def is_alone(heap: int) -> bool:
     """Whether the first item certainly ties with no other."""
@@ -345,23 +340,8 @@ def group_record(net: int, g: int) -> int:
 
 
 @inlined
-def seconds(net: int, base: float, ticks: float) -> float:
-    return base + ticks / getf(net, H_TICKS) if ticks != 0.0 else base
-
-
-@inlined
-def set_key(net: int, keys: int, stride: int, item: int, base: float, ticks: float) -> None:
-    k = item * stride
-    setf(keys, k + K_VALUE, seconds(net, base, ticks))
-    setf(keys, k + K_BASE, base)
-    setf(keys, k + K_TICKS, ticks)
-
-
-@inlined
 def copy_key(keys: int, to: int, source: int) -> None:
-    setf(keys, to, getf(source, K_VALUE))
-    setf(keys, to + K_BASE, getf(source, K_BASE))
-    setf(keys, to + K_TICKS, getf(source, K_TICKS))
+    set_instant(keys, to, get_instant(source, K_VALUE))
 
 
 # --- groups ---------------------------------------------------------------------------------------------------------------
@@ -382,18 +362,11 @@ def mark_pace(z: int, g: int) -> None:
 def touch(net: int, z: int, g: int) -> None:
     """Bring the attained work of a group up to now."""
     p = pace(z, g)
-    base = getf(z, Z_BASE) - getf(p, P_SINCE)
-    ticks = getf(z, Z_TICKS) - getf(p, P_SINCE + 1)
-    rate = getf(p, P_RATE)
-    if base != 0.0 or ticks != 0.0:
-        done = rate * ticks
-        if done == math.floor(done):
-            setf(p, P_ATTAINED, getf(p, P_ATTAINED) + rate * base)
-            setf(p, P_ATTAINED + 1, getf(p, P_ATTAINED + 1) + done)
-        else:
-            setf(p, P_ATTAINED, getf(p, P_ATTAINED) + (rate * base + done / getf(net, H_TICKS)))
-    setf(p, P_SINCE, getf(z, Z_BASE))
-    setf(p, P_SINCE + 1, getf(z, Z_TICKS))
+    now = get_instant(z, Z_NOW)
+    ticks = elapsed(get_instant(p, P_SINCE), now)
+    if ticks != 0.0:
+        set_instant(p, P_ATTAINED, add(get_instant(p, P_ATTAINED), snap(getf(p, P_RATE) * ticks)))
+    set_instant(p, P_SINCE, now)
     seti(p, P_TOUCHED, 1)
     mark_pace(z, g)
 
@@ -402,11 +375,8 @@ def touch(net: int, z: int, g: int) -> None:
 def begin_work(net: int, z: int, g: int) -> None:
     p = pace(z, g)
     if geti(p, P_WORKING) == 0:
-        setf(p, P_ATTAINED, 0.0)
-        setf(p, P_ATTAINED + 1, 0.0)
-        seti(p, P_FINISHES, 0)
-        setf(p, P_SINCE, getf(z, Z_BASE))
-        setf(p, P_SINCE + 1, getf(z, Z_TICKS))
+        set_instant(p, P_ATTAINED, ZERO)
+        set_instant(p, P_SINCE, get_instant(z, Z_NOW))
     touch(net, z, g)
     seti(p, P_WORKING, geti(p, P_WORKING) + 1)
 
@@ -523,17 +493,23 @@ def next_finish(net: int, z: int, g: int) -> None:
     keys = address(z, Z_KEYS)
     entity = geti(net, H_TRANSITIONS) + g
     rate = getf(p, P_RATE)
-    if geti(p, P_WORKING) == 0 or rate == 0.0:
+    members = geti(net, group_record(net, g) + G_MEMBERS) + 1
+    progressing = geti(p, P_WORKING) > 0 and rate > 0.0
+    track(activity(z, geti(net, members)), 1.0 if progressing else 0.0, getf(z, Z_TIME))
+    if not progressing:
         heap_remove(keys, K_SIZE, address(z, Z_HEAP), entity)
         return
-    first = z + 8 * (geti(p, P_KEYS) + K_SIZE * geti(z + 8 * geti(p, P_HEAP), 2))
-    base = getf(first, K_BASE) - getf(p, P_ATTAINED)
-    ticks = getf(first, K_TICKS) - getf(p, P_ATTAINED + 1)
-    after = ticks / rate
-    if after == math.floor(after):
-        set_key(net, keys, K_SIZE, entity, getf(z, Z_BASE) + base / rate, getf(z, Z_TICKS) + after)
-    else:
-        set_key(net, keys, K_SIZE, entity, getf(z, Z_BASE) + (base + ticks / getf(net, H_TICKS)) / rate, getf(z, Z_TICKS))
+    s = station(z, geti(net, members + geti(z + 8 * geti(p, P_HEAP), 2)))
+    clock = z + 8 * (geti(s, S_CLOCKS) + C_SIZE * geti(z + 8 * geti(s, S_WORKING), 2))
+    due = now = get_instant(z, Z_NOW)
+    work = elapsed(get_instant(p, P_ATTAINED), get_instant(clock, K_VALUE))
+    if work > 0.0:
+        due = add(now, snap(work / rate))
+        started = get_instant(clock, C_STARTED)
+        lifetime = snap(elapsed(started, due))
+        if lifetime == np.floor(lifetime) and lifetime > elapsed(started, now):
+            due = add(started, lifetime)
+    set_instant(keys, entity * K_SIZE, due)
     heap_put(keys, K_SIZE, address(z, Z_HEAP), entity)
 
 
@@ -624,13 +600,13 @@ def pace_all(net: int, z: int) -> int:
 
 
 @helper
-def add_clock(net: int, z: int, s: int, base: float, ticks: float, total: float, total_ticks: float, entering: int) -> None:
+def add_clock(z: int, s: int, due: Instant, total: float, started: Instant, entering: int) -> None:
     slot = geti(s, S_RUNNING)
     all_clocks = z + 8 * geti(s, S_CLOCKS)
     clock = all_clocks + 8 * C_SIZE * slot
-    set_key(net, all_clocks, C_SIZE, slot, base, ticks)
+    set_instant(clock, K_VALUE, due)
     setf(clock, C_TOTAL, total)
-    setf(clock, C_TOTAL + 1, total_ticks)
+    set_instant(clock, C_STARTED, started)
     seti(clock, C_ENTERING, entering)
     seti(clock, K_AT, -1)
     heap_put(all_clocks, C_SIZE, z + 8 * geti(s, S_ENTERING if entering else S_WORKING), slot)
@@ -672,8 +648,10 @@ def draw_column(net: int, z: int, p: int) -> float:
 
 
 @inlined
-def draw_work(net: int, z: int, t: int) -> tuple[float, float, int]:
-    """The work of a new clock: (seconds, ticks, status)."""
+def draw_work(net: int, z: int, t: int) -> float:
+    """Draw the work of a new clock in ticks; negative if its scale is undefined."""
+    s = station(z, t)
+    seti(s, S_STARTS, geti(s, S_STARTS) + 1)
     r = record(net, t)
     d = stream(z, t)
     leaf = geti(net, r + F_LAW)
@@ -691,33 +669,28 @@ def draw_work(net: int, z: int, t: int) -> tuple[float, float, int]:
     scale = quantity(net, r + F_SCALE, address(z, Z_MARKING), address(z, Z_STACK))
     if math.isnan(scale):
         seti(z, Z_PROBLEM, t)
-        return 0.0, 0.0, WRONG
-    if geti(net, leaf + L_DISCRETE) == 0:
-        return x * scale, 0.0, 0
-    ticks = np.rint(x * getf(net, H_TICKS)) * scale
-    if ticks == math.floor(ticks):
-        return 0.0, ticks, 0
-    return ticks / getf(net, H_TICKS), 0.0, 0
+        return -1.0
+    x *= getf(net, H_TICKS)
+    return x * scale if geti(net, leaf + L_DISCRETE) == 0 else snap(np.rint(x) * scale)
 
 
 @helper
-def start_work(net: int, z: int, t: int, work: float, ticks: float) -> None:
+def join_group(net: int, z: int, g: int, entering: int) -> Instant:
+    """Return the origin of a starting clock: the attained work of the group that it joins, or now."""
+    if g < 0 or entering != 0:
+        return get_instant(z, Z_NOW)
+    begin_work(net, z, g)
+    return get_instant(pace(z, g), P_ATTAINED)
+
+
+@helper
+def start_work(net: int, z: int, t: int, work: float) -> None:
     """Start a clock with all its work (and latency) before it."""
     r = record(net, t)
-    s = station(z, t)
-    g = geti(net, r + F_GROUP)
-    late = getf(net, r + F_LATENCY)
-    late_ticks = getf(net, r + F_LATENCY + 1)
-    if late != 0.0 or late_ticks != 0.0:
-        add_clock(net, z, s, getf(z, Z_BASE) + late, getf(z, Z_TICKS) + late_ticks, work, ticks, 1)
-    elif g >= 0:
-        begin_work(net, z, g)
-        p = pace(z, g)
-        add_clock(net, z, s, getf(p, P_ATTAINED) + work, getf(p, P_ATTAINED + 1) + ticks, work, ticks, 0)
-    elif ticks != 0.0:
-        add_clock(net, z, s, getf(z, Z_BASE) + work, getf(z, Z_TICKS) + ticks, work, ticks, 0)
-    else:
-        add_clock(net, z, s, getf(z, Z_TIME) + work, 0.0, work, 0.0, 0)
+    latency = getf(net, r + F_LATENCY)
+    entering = 1 if latency > 0.0 else 0
+    origin = join_group(net, z, geti(net, r + F_GROUP), entering)
+    add_clock(z, station(z, t), add(origin, latency if entering else work), work, get_instant(z, Z_NOW), entering)
 
 
 @helper
@@ -726,29 +699,24 @@ def start_one(net: int, z: int, t: int) -> int:
     r = record(net, t)
     parked = geti(s, S_PARKED)
     if parked == 0:
-        work, ticks, status = draw_work(net, z, t)
-        if status < 0:
+        work = draw_work(net, z, t)
+        if work < 0.0:
             return WRONG
-        start_work(net, z, t, work, ticks)
+        start_work(net, z, t, work)
         return 0
     which = pick(z, parked)
     park = z + 8 * geti(s, S_PARK)
     q = park + 8 * Q_SIZE * which
-    left, left_ticks = getf(q, Q_LEFT), getf(q, Q_LEFT + 1)
-    total, total_ticks = getf(q, Q_TOTAL), getf(q, Q_TOTAL + 1)
+    left, total, started = get_instant(q, Q_LEFT), getf(q, Q_TOTAL), get_instant(q, Q_STARTED)
     entering = geti(q, Q_ENTERING)
     for w in range(Q_SIZE):
         seti(q, w, geti(park, (parked - 1) * Q_SIZE + w))
     seti(s, S_PARKED, parked - 1)
     g = geti(net, r + F_GROUP)
     if geti(net, r + F_MEMORY) == REPEAT:
-        start_work(net, z, t, total, total_ticks)
-    elif entering != 0 or g < 0:
-        add_clock(net, z, s, getf(z, Z_BASE) + left, getf(z, Z_TICKS) + left_ticks, total, total_ticks, entering)
+        start_work(net, z, t, total)
     else:
-        begin_work(net, z, g)
-        p = pace(z, g)
-        add_clock(net, z, s, getf(p, P_ATTAINED) + left, getf(p, P_ATTAINED + 1) + left_ticks, total, total_ticks, 0)
+        add_clock(z, s, add(add(join_group(net, z, g, entering), left[0]), left[1]), total, started, entering)
     return 0
 
 
@@ -764,19 +732,18 @@ def stop_one(net: int, z: int, t: int, keep: int) -> None:
     clock = z + 8 * (geti(s, S_CLOCKS) + C_SIZE * which)
     g = geti(net, r + F_GROUP)
     entering = geti(clock, C_ENTERING)
-    base, ticks = getf(z, Z_BASE), getf(z, Z_TICKS)
+    reached = get_instant(z, Z_NOW)
     if g >= 0 and entering == 0:
         end_work(net, z, g)
         p = pace(z, g)
-        base, ticks = getf(p, P_ATTAINED), getf(p, P_ATTAINED + 1)
+        reached = get_instant(p, P_ATTAINED)
     memory = geti(net, r + F_MEMORY)
     if memory in (RESUME, REPEAT):
         parked = geti(s, S_PARKED)
         q = z + 8 * (geti(s, S_PARK) + Q_SIZE * parked)
-        setf(q, Q_LEFT, getf(clock, K_BASE) - base)
-        setf(q, Q_LEFT + 1, getf(clock, K_TICKS) - ticks)
+        set_instant(q, Q_LEFT, add(add(get_instant(clock, K_VALUE), -reached[0]), -reached[1]))
+        set_instant(q, Q_STARTED, get_instant(clock, C_STARTED))
         setf(q, Q_TOTAL, getf(clock, C_TOTAL))
-        setf(q, Q_TOTAL + 1, getf(clock, C_TOTAL + 1))
         seti(q, Q_ENTERING, entering)
         seti(s, S_PARKED, parked + 1)
     remove_clock(z, s, which)
@@ -857,13 +824,10 @@ def align_plain(net: int, z: int, t: int, n: int) -> int:
             count_clocks(z, s, 0)
         remove_inline(keys, K_SIZE, address(z, Z_HEAP), t)
     elif geti(s, S_RUNNING) == 0:
-        work, ticks, status = draw_work(net, z, t)
-        if status < 0:
+        work = draw_work(net, z, t)
+        if work < 0.0:
             return WRONG
-        if ticks != 0.0:
-            set_key(net, keys, K_SIZE, t, getf(z, Z_BASE) + work, getf(z, Z_TICKS) + ticks)
-        else:
-            set_key(net, keys, K_SIZE, t, getf(z, Z_TIME) + work, 0.0)
+        set_instant(keys, t * K_SIZE, add(get_instant(z, Z_NOW), work))
         put_inline(keys, K_SIZE, address(z, Z_HEAP), t)
         count_clocks(z, s, 1)
         if geti(net, H_LARGE) != 0:
@@ -1129,12 +1093,11 @@ def begin(net: int, z: int) -> int:
 @inlined
 def advance(net: int, z: int, key: int) -> None:
     """Time passes to the instant of a key."""
-    time = getf(key, K_VALUE)
+    time = getf(key, K_VALUE) / getf(net, H_TICKS)
     if time > getf(z, Z_TIME):
         setf(z, Z_TIME, time)
         seti(z, Z_INSTANT, 0)
-    setf(z, Z_BASE, getf(key, K_BASE))
-    setf(z, Z_TICKS, getf(key, K_TICKS))
+    set_instant(z, Z_NOW, get_instant(key, K_VALUE))
 
 
 @helper
@@ -1142,37 +1105,8 @@ def settle_group(net: int, z: int, g: int) -> None:
     """A group whose next finish is now: its attained work is exactly that of the clock that finishes."""
     p = pace(z, g)
     first = z + 8 * (geti(p, P_KEYS) + K_SIZE * geti(z + 8 * geti(p, P_HEAP), 2))
-    setf(p, P_ATTAINED, getf(first, K_BASE))
-    setf(p, P_ATTAINED + 1, getf(first, K_TICKS))
-    setf(p, P_SINCE, getf(z, Z_BASE))
-    setf(p, P_SINCE + 1, getf(z, Z_TICKS))
-    seti(p, P_FINISHES, geti(p, P_FINISHES) + 1)
-    if geti(p, P_FINISHES) >= geti(z, Z_RESTART):
-        restart_group(net, z, g)
-
-
-@helper
-def restart_group(net: int, z: int, g: int) -> None:
-    """Let the attained work of a group begin anew at 0. The differences are exact, so that no order and no coincidence changes."""
-    p = pace(z, g)
-    base, ticks = getf(p, P_ATTAINED), getf(p, P_ATTAINED + 1)
-    members = geti(net, group_record(net, g) + G_MEMBERS)
-    keys = z + 8 * geti(p, P_KEYS)
-    for i in range(geti(net, members)):
-        s = station(z, geti(net, members + 1 + i))
-        all_clocks = z + 8 * geti(s, S_CLOCKS)
-        for slot in range(geti(s, S_RUNNING)):
-            clock = all_clocks + 8 * C_SIZE * slot
-            if geti(clock, C_ENTERING) == 0:
-                set_key(net, clock, 0, 0, getf(clock, K_BASE) - base, getf(clock, K_TICKS) - ticks)
-        working = z + 8 * geti(s, S_WORKING)
-        revalue(all_clocks, C_SIZE, working)
-        if geti(working, 0) > 0:
-            copy_key(keys, i * K_SIZE, all_clocks + 8 * C_SIZE * geti(working, 2))
-    revalue(keys, K_SIZE, z + 8 * geti(p, P_HEAP))
-    setf(p, P_ATTAINED, 0.0)
-    setf(p, P_ATTAINED + 1, 0.0)
-    seti(p, P_FINISHES, 0)
+    set_instant(p, P_ATTAINED, get_instant(first, K_VALUE))
+    set_instant(p, P_SINCE, get_instant(z, Z_NOW))
 
 
 @helper
@@ -1198,13 +1132,12 @@ def enter_station(net: int, z: int, t: int) -> None:
     while geti(heap, 0) > 0:
         slot = geti(heap, 2)
         clock = all_clocks + 8 * C_SIZE * slot
-        if getf(clock, K_BASE) != getf(z, Z_BASE) or getf(clock, K_TICKS) != getf(z, Z_TICKS):
+        if get_instant(clock, K_VALUE) != get_instant(z, Z_NOW):
             break
         heap_remove(all_clocks, C_SIZE, heap, slot)
         begin_work(net, z, g)
         p = pace(z, g)
-        base, ticks = getf(p, P_ATTAINED) + getf(clock, C_TOTAL), getf(p, P_ATTAINED + 1) + getf(clock, C_TOTAL + 1)
-        set_key(net, all_clocks, C_SIZE, slot, base, ticks)
+        set_instant(clock, K_VALUE, add(get_instant(p, P_ATTAINED), getf(clock, C_TOTAL)))
         seti(clock, C_ENTERING, 0)
         heap_put(all_clocks, C_SIZE, z + 8 * geti(s, S_WORKING), slot)
     post_station(net, z, t)
@@ -1255,36 +1188,6 @@ def expire_clock(net: int, z: int, s: int, g: int) -> None:
 
 
 @helper
-def rebase(net: int, z: int) -> None:
-    """Move all instants to a base at the present one: fewer ticks, the same coincidences."""
-    ticks = getf(z, Z_TICKS)
-    by = ticks / getf(net, H_TICKS)
-    setf(z, Z_BASE, getf(z, Z_BASE) + by)
-    setf(z, Z_TICKS, 0.0)
-    for t in range(geti(net, H_TRANSITIONS)):
-        s = station(z, t)
-        fixed = geti(net, record(net, t) + F_GROUP) < 0
-        plain = geti(net, record(net, t) + F_PLAIN) != 0  # its key is moved below
-        for slot in range(0 if plain else geti(s, S_RUNNING)):
-            clock = z + 8 * (geti(s, S_CLOCKS) + C_SIZE * slot)
-            if fixed or geti(clock, C_ENTERING) != 0:
-                set_key(net, clock, 0, 0, getf(clock, K_BASE) + by, getf(clock, K_TICKS) - ticks)
-        if not plain and geti(s, S_RUNNING) > 0:
-            all_clocks = z + 8 * geti(s, S_CLOCKS)
-            revalue(all_clocks, C_SIZE, z + 8 * geti(s, S_WORKING))
-            revalue(all_clocks, C_SIZE, z + 8 * geti(s, S_ENTERING))
-    for g in range(geti(net, H_GROUPS)):
-        p = pace(z, g)
-        setf(p, P_SINCE, getf(p, P_SINCE) + by)
-        setf(p, P_SINCE + 1, getf(p, P_SINCE + 1) - ticks)
-    heap = address(z, Z_HEAP)
-    for i in range(geti(heap, 0)):
-        key = address(z, Z_KEYS) + 8 * K_SIZE * geti(heap, 2 + 2 * i)
-        set_key(net, key, 0, 0, getf(key, K_BASE) + by, getf(key, K_TICKS) - ticks)
-    revalue(address(z, Z_KEYS), K_SIZE, heap)
-
-
-@helper
 def hold(z: int, horizon: float) -> None:
     if horizon < math.inf and horizon > getf(z, Z_TIME):
         setf(z, Z_TIME, horizon)
@@ -1302,8 +1205,6 @@ def contend(net: int, z: int) -> int:
         g = geti(ties, i) - transitions
         if 0 <= g < groups:
             settle_group(net, z, g)
-    if getf(z, Z_TICKS) > MOST_TICKS:
-        rebase(net, z)
     if enter_links(net, z, ties, found) > 0:
         return LINKED
     out = address(z, Z_OUT)
@@ -1328,16 +1229,12 @@ def step(net: int, z: int) -> int:
     heap = address(z, Z_HEAP)
     t = geti(heap, 2)
     advance(net, z, address(z, Z_KEYS) + 8 * K_SIZE * t)
-    if is_alone(heap) and t < geti(net, H_TRANSITIONS):
-        if getf(z, Z_TICKS) > MOST_TICKS:
-            rebase(net, z)
-    elif is_alone(heap) and finishes_alone(net, z, t - geti(net, H_TRANSITIONS)):
-        g = t - geti(net, H_TRANSITIONS)
+    g = t - geti(net, H_TRANSITIONS)
+    alone = is_alone(heap)
+    if alone and g >= 0 and finishes_alone(net, z, g):
         settle_group(net, z, g)
-        if getf(z, Z_TICKS) > MOST_TICKS:
-            rebase(net, z)
         t = geti(net, geti(net, group_record(net, g) + G_MEMBERS) + 1 + geti(z + 8 * geti(pace(z, g), P_HEAP), 2))
-    else:
+    elif not alone or g >= 0:
         t = contend(net, z)
         if t == LINKED:
             return LINKED if pace_all(net, z) == 0 else WRONG
@@ -1386,9 +1283,12 @@ def run(image: Ints, state: Ints, firings: int, horizon: float) -> int:
         if geti(heap, 0) == 0:
             hold(z, horizon)
             return STILL
-        if getf(heap, 1) > horizon:
+        if horizon < math.inf and getf(heap, 1) / getf(net, H_TICKS) > horizon:
             hold(z, horizon)
             return HORIZON
+        if not getf(heap, 1) < math.inf:
+            seti(z, Z_PROBLEM, -1)
+            return WRONG
         status = step(net, z)
         if status in (WRONG, LOOP):
             return status

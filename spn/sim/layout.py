@@ -9,8 +9,7 @@ from __future__ import annotations
 
 # header
 Z_TIME = 0  # double: the time reached
-Z_BASE = 1  # double
-Z_TICKS = 2  # double
+Z_NOW = 1  # instant: two doubles (spn.sim.instants)
 Z_FIRINGS = 3
 Z_INSTANT = 4  # firings since time last passed
 Z_LIMIT = 5  # of them
@@ -45,7 +44,7 @@ Z_MEMBER_AT = 32  # place of each membership in that list, -1 outside
 Z_SEPARATE = 35  # 1 where transitions have streams of their own
 Z_TARGET = 34  # clocks for which it has no room (GROW)
 Z_JOINT = 36  # of the rows that joint laws draw: a record each, and the columns of each after it
-Z_RESTART = 33  # finishes of a group after which its attained work begins anew at 0
+Z_ACTIVITY = 33  # one A_ record per transition
 Z_SIZE = 40
 
 # phases
@@ -55,37 +54,45 @@ START = 2
 FIRING = 3  # immediates may be enabled
 
 # key, at the head of a clock's record too
-K_VALUE = 0
-K_BASE = 1
-K_TICKS = 2
-K_AT = 3  # place in the heap, -1 outside
+K_VALUE = 0  # instant
+K_LOW = 1  # its second double
+K_AT = 2  # place in the heap, -1 outside
 K_SIZE = 4
 
-C_TOTAL = 4  # pair
+C_TOTAL = 3  # work drawn
+C_STARTED = 4  # instant
 C_ENTERING = 6
 C_SIZE = 8
 
 Q_LEFT = 0  # pair
-Q_TOTAL = 2  # pair
-Q_ENTERING = 4
-Q_SIZE = 5
+Q_STARTED = 2  # instant
+Q_TOTAL = 4
+Q_ENTERING = 5
+Q_SIZE = 6
+
+# activity of a transition, see spn.sim.engine.Counter
+A_PROGRESS = 0  # track: 1 while the speed is positive; a speed group uses that of its first member
+A_OFFERS = 3  # double
+A_EXPECTED = 4  # double
+A_SIZE = 5
+UNLIKELY = 0.1  # a branch is unlikely if its weight is below this fraction of the largest weight
 
 S_RUNNING = 0
 S_RESET = 1
-S_TRACKED = 2
+S_STARTS = 2  # number of delays drawn
 S_CHANGED = 3  # its clocks changed since it was last posted
 S_STREAM = 4  # offset of the stream that it draws from
-S_CHOICES = 5  # and of the one for choices among several of which it is the first
+S_SINCE = 5
 S_ACTIVE = 6  # 1 where only places of crowds may disable it
-S_MEMBER = 7  # place among the members of its group
+S_INTEGRAL = 7
 S_PARKED = 8
 S_ROOM = 9
 S_CLOCKS = 10
 S_PARK = 11
 S_WORKING = 12  # heap of the clocks that work
 S_ENTERING = 13  # heap of the clocks in their latency
-S_SINCE = 14
-S_INTEGRAL = 15
+S_CHOICES = 14  # offset of the stream for choices among several of which it is the first
+S_MEMBER = 15  # place among the members of its group
 S_SIZE = 16
 
 P_ATTAINED = 0  # pair
@@ -102,11 +109,9 @@ P_WEIGHT = 12
 P_SPEED = 13
 P_LIMIT = 14
 P_RISING = 15
-P_FINISHES = 16  # since the attained work began at 0
-P_SIZE = 18
+P_SIZE = 16
 
 BITS = 62  # of a word that sets of transitions use
-RESTART_AFTER = 2**20  # finishes of a group: a million roundings of the attained work at most
 
 X_VALUE = 0
 X_SINCE = 1

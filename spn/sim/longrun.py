@@ -18,6 +18,7 @@ from typing import Protocol
 import numpy as np
 
 from spn.net.model import Marking
+from spn.sim.activity import Activity
 from spn.sim.classes import ClosedClass
 from spn.sim.control import Control, Stopped
 from spn.sim.engine import Ending, Engine, Floats
@@ -82,6 +83,9 @@ class Sample:
     later: Floats | None = None
     exposure: float = 0.0
     random: bool = True
+    activity: tuple[tuple[Activity, ...], ...] = ()  # of each long run, by recurrent class
+    mean_activity: Floats | None = None  # of the first replications: final time and flattened counters
+    disagree: bool = False  # the long runs persistently have different means
 
     def averages(self) -> Floats:
         """The averages of the primitives."""
@@ -136,6 +140,10 @@ class Outcome(Protocol):
     def streams(self) -> int: ...
     @property
     def random(self) -> bool: ...
+    @property
+    def activity(self) -> tuple[tuple[Activity, ...], ...]: ...
+    @property
+    def disagree(self) -> bool: ...
     def constant(self, column: int) -> float | None: ...
     def groups(self) -> list[Group]: ...
 
@@ -204,7 +212,7 @@ class Batches:
         kept = [regroup(run[cut:], GROUPS) for run in runs if n - cut >= GROUPS]
         if not kept:
             return None
-        self._compare(kept)
+        self._disagreed = self._disagreed + 1 if disagreement([self._watched(run) for run in kept]) < DISAGREE else 0
         differ = halves([self._watched(run) for run in kept])
         time = float(np.mean([run[:cut, 0].sum() for run in runs]))
         return Sample(
@@ -218,6 +226,8 @@ class Batches:
             warm_up=time,
             warmed=cut <= 0.4 * n and differ <= UNLIKE,
             halves=differ,
+            activity=(self.summarise(cut),),
+            disagree=self._disagreed >= 4,
         )
 
     def _watched(self, run: Floats) -> Floats:
@@ -229,10 +239,9 @@ class Batches:
             return int(max(np.searchsorted(np.cumsum(run[:, 0]), self.warmup) + 1 for run in runs)) if self.warmup > 0 else 0
         return warm_up(np.mean([run[:, 1:] / run[:, :1] for run in runs], axis=0))
 
-    def _compare(self, runs: Sequence[Floats]) -> None:
-        self._disagreed = self._disagreed + 1 if disagreement(runs) < DISAGREE else 0
-        if self._disagreed >= 4:
-            raise Irregular("independent runs settle at different values")
+    def summarise(self, warm_up: int) -> tuple[Activity, ...]:
+        """Return the activity of each run after its first ``warm_up`` batches."""
+        return tuple(s.log.summarise(warm_up, GROUPS) for s in self.streams)
 
 
 def _later(runs: Sequence[Floats], cut: int) -> Floats:
@@ -245,11 +254,12 @@ def _later(runs: Sequence[Floats], cut: int) -> Floats:
 
 class Replications:
     """Independent replications, ever more of them. ``task`` makes of a crew what runs a replication and gives its row (1, averages) and
-    where it ended; ``span`` is the time that each averages over, 0 where they differ."""
+    where it ended; ``span`` is the time that each averages over, 0 where they differ. Each row is the mean of ``repeats``
+    trajectories."""
 
-    def __init__(self, crew: Crew, task: Task, fixed: int | None, *, span: float = 0.0) -> None:
+    def __init__(self, crew: Crew, task: Task, fixed: int | None, *, span: float = 0.0, repeats: int = 1) -> None:
         self.crew = crew
-        self.runs = Runs(crew, task)
+        self.runs = Runs(crew, task, repeats)
         self.fixed = fixed
         self.span = span
         self.count = fixed or REPLICATIONS
@@ -280,7 +290,7 @@ class Replications:
             except TooLongError:
                 self.kernel = self.crew.use_kernel(2**62)
                 self.runs.run([0], kernel=self.kernel)
-        made = self.crew.control.firings
+        made = self.crew.control.firings + len(self.done) * self.runs.repeats
         self.kernel = self.kernel or self.crew.use_kernel(made * self.count // max(1, len(self.done)))
         self.runs.run([k for k in range(self.count) if k not in self.done], kernel=self.kernel)
 
@@ -295,7 +305,8 @@ class Replications:
             streams=1,
             exposure=n * self.span,
             random=any(f.drew for f in self.done.values()),
-            replications=n,
+            replications=n * self.runs.repeats,
+            mean_activity=np.mean([a for k in range(n) if (a := self.done[k].activity) is not None], axis=0),
             ends=tuple(self.done[k].end for k in range(n)),
             each=each,
         )
@@ -316,10 +327,16 @@ def over_horizon(crew: Crew, horizon: float, start: float) -> Callable[[Engine],
     return one
 
 
-def until_settled(crew: Crew, classes: Sequence[ClosedClass] | None, warmup: float | None) -> Callable[[Engine], tuple[Floats, Ended]]:
-    """Replications that run until they are settled in a long run and are averaged there."""
-    most = SETTLE if classes is None else SETTLE_PER_MARKING * max(len(c.markings) for c in classes)
-    length = min(SETTLE, max(SETTLE_LEAST, most))
+def settling_length(classes: Sequence[ClosedClass] | None) -> int:
+    """Return the first guess of the firings that a replication needs to reach its steady state."""
+    firings = SETTLE if classes is None else SETTLE_PER_MARKING * max(len(c.markings) for c in classes)
+    return min(SETTLE, max(SETTLE_LEAST, firings))
+
+
+def until_settled(
+    crew: Crew, classes: Sequence[ClosedClass] | None, warmup: float | None, length: int
+) -> Callable[[Engine], tuple[Floats, Ended]]:
+    """Return a task that discards a warm-up of ``length`` firings and averages over as many more."""
 
     def settle(engine: Engine) -> bool:
         """Whether the engine came to rest."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 import numpy as np
 
@@ -13,7 +14,8 @@ from spn.measure import FiringRate, LinkRate, Primitive, RunningClocks, TimeAver
 from spn.net import semantics
 from spn.net.model import Marking
 from spn.net.semantics import Rules
-from spn.sim.engine import Floats
+from spn.sim.engine import Counter, Floats
+from spn.sim.layout import UNLIKELY
 
 
 def measured(r: Rules, node: Node, m: Marking) -> float:
@@ -38,11 +40,14 @@ class Meter:
         self.primitives = tuple(primitives)
         self.sums = [0.0] * len(self.primitives)
         self.rates = [0.0] * len(self.primitives)
-        names = {t.name: i for i, t in enumerate(rules.net.transitions)}
+        self.counters = [[0.0] * len(rules.transitions) for _ in Counter]
+        self._clocks: list[tuple[int, int]] = []  # (transition, running clocks)
+        self._progressing: Sequence[int] = ()
+        self._index = {t.name: i for i, t in enumerate(rules.net.transitions)}
         self._rewards: dict[int, list[tuple[int, Node]]] = {}
         for i, p in enumerate(self.primitives):
             if isinstance(p, FiringRate):
-                self._rewards.setdefault(names[p.transition], []).append((i, p.value))
+                self._rewards.setdefault(self._index[p.transition], []).append((i, p.value))
         self._known: dict[tuple[int, Marking], float] = {}
 
     def _read(self, i: int, node: Node, m: Marking) -> float:
@@ -56,8 +61,10 @@ class Meter:
         if len(self._known) > most:
             self._known.clear()
 
-    def changed(self, m: Marking, running: Mapping[str, int], used: Mapping[str, float]) -> None:
+    def changed(self, m: Marking, running: Mapping[str, int], used: Mapping[str, float], progressing: Sequence[int]) -> None:
         """The state has changed: read the rates at which the integrals grow."""
+        self._clocks = [(self._index[name], n) for name, n in running.items() if n]
+        self._progressing = progressing
         for i, p in enumerate(self.primitives):
             match p:
                 case TimeAverage(value=v):
@@ -70,18 +77,44 @@ class Meter:
     def pass_time(self, seconds: float) -> None:
         for i, rate in enumerate(self.rates):
             self.sums[i] += rate * seconds
+        for t, clocks in self._clocks:
+            self.counters[Counter.CLOCK_TIME][t] += clocks * seconds
+        for t in self._progressing:
+            self.counters[Counter.PROGRESS_TIME][t] += seconds
+
+    def record_start(self, t: int) -> None:
+        """Count a delay drawn for transition ``t``."""
+        self.counters[Counter.STARTS][t] += 1
+
+    def record_choice(self, weighted: Sequence[tuple[int, float]]) -> None:
+        """Count the unlikely branches of a choice among (transition, weight) pairs."""
+        weights = [weight for _, weight in weighted]
+        threshold, total = UNLIKELY * max(weights), sum(weights)
+        for t, weight in weighted:
+            if weight < threshold:
+                self.counters[Counter.OFFERS][t] += 1
+                self.counters[Counter.EXPECTED][t] += weight / total
 
     def fired(self, t: int, before: Marking) -> None:
+        self.counters[Counter.FIRINGS][t] += 1
         for i, node in self._rewards.get(t, ()):
             self.sums[i] += self._read(i, node, before)
 
     def totals(self) -> Floats:
         return np.array(self.sums)
 
-    def held(self) -> dict[str, list[float]]:
+    def held(self) -> dict[str, Any]:
         """The sums and what they grow by, for a snapshot."""
-        return {"sums": list(self.sums), "rates": list(self.rates)}
+        return {
+            "sums": list(self.sums),
+            "rates": list(self.rates),
+            "counters": [list(row) for row in self.counters],
+            "clocks": self._clocks,
+            "progressing": self._progressing,
+        }
 
-    def hold(self, held: Mapping[str, Sequence[float]]) -> None:
+    def hold(self, held: Mapping[str, Any]) -> None:
         """Go on from what was :meth:`held`."""
         self.sums, self.rates = list(held["sums"]), list(held["rates"])
+        self.counters = [list(row) for row in held["counters"]]
+        self._clocks, self._progressing = held["clocks"], held["progressing"]

@@ -19,6 +19,7 @@ import numpy as np
 from spn.measure import Primitive, RunningClocks, TimeAverage
 from spn.net import semantics
 from spn.net.model import Marking, Net
+from spn.sim.activity import Activity
 from spn.sim.chances import chances, entries
 from spn.sim.classes import MarkingGraph
 from spn.sim.engine import Ending, Engine, Floats
@@ -55,6 +56,8 @@ class Mixture:
     exposure: float = 0.0  # what was never seen was not looked for equally long in all classes
     streams: int = 1
     random: bool = True
+    activity: tuple[tuple[Activity, ...], ...] = ()
+    disagree: bool = False
 
     def averages(self) -> Floats:
         return self._mixed(self.chance, self._known())
@@ -175,6 +178,8 @@ class ByClass:
             warm_up=max((s.warm_up for s in inside.values()), default=0.0),
             halves=max((s.halves for s in inside.values()), default=0.0),
             warmed=all(s.warmed for s in inside.values()),
+            activity=tuple(runs for s in inside.values() for runs in s.activity),
+            disagree=any(s.disagree for s in inside.values()),
             still=frozenset(self.resting),
         )
 

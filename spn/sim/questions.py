@@ -115,7 +115,8 @@ def at_times(crew: Crew, questions: tuple[Primitive, ...], net: Net) -> Callable
     """Replications that read the questions off one trajectory."""
     asked = [q for q in questions if isinstance(q, Horizon)]
     times = sorted({float(t) for q in asked for t in (q.start, q.end) if t is not None})
-    column = {p: i for i, p in enumerate(crew.primitives)}
+    columns = [crew.primitives.index(ratio(q.measure, net).numerators[0]) for q in asked]
+    integrates = any(q.start is not None for q in asked)
 
     def one(engine: Engine) -> tuple[Floats, Ended]:
         totals: dict[float, Floats] = {}
@@ -123,8 +124,10 @@ def at_times(crew: Crew, questions: tuple[Primitive, ...], net: Net) -> Callable
         ending = Ending.HORIZON
         for time in times:
             ending = crew.run(engine, 2**62, time)
-            totals[time], rates[time] = engine.totals(), engine.rates()
-        row = [_read(q, totals, rates, column[ratio(q.measure, net).numerators[0]]) for q in asked]
+            rates[time] = engine.rates()
+            if integrates:
+                totals[time] = engine.totals()
+        row = [_read(q, totals, rates, column) for q, column in zip(asked, columns, strict=True)]
         return np.array([1.0, *row]), Ended(key=None, marking=engine.marking, still=ending is Ending.STILL, size=0)
 
     return one

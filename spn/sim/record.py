@@ -33,6 +33,7 @@ class Finished:
     end: Ended
     firings: int
     drew: bool
+    activity: Floats | None = None  # final time and flattened counters, for the first replications only
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,5 +132,5 @@ def in_memory(kernels: Iterable[str]) -> frozenset[str]:
 
 
 def now_of(engine: Engine) -> Floats:
-    """A trajectory's time and totals in one array."""
-    return np.array([engine.time, *engine.totals()])
+    """Return a trajectory's time, totals, flattened counters and marking as one array."""
+    return np.concatenate([[engine.time], engine.totals(), engine.counters().ravel(), engine.marking])

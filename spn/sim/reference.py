@@ -3,15 +3,13 @@
 It defines the dynamics; the kernel (:mod:`spn.sim.kernels`) is compared with it draw for draw, so the order of everything that draws
 or compares is fixed here.
 
-*Instants* are pairs (base, ticks): ``base`` seconds in floating point plus a whole number of exact ticks (a tick is one over the least
-common multiple of the denominators of all discrete delays). Discrete delays add ticks, continuous ones start a new base. So three
-delays of 0.1 s meet one of 0.3 s exactly, and purely deterministic nets never drift. Two expiries coincide when time, base and ticks
-are all equal.
+*Time* and work are counted in ticks, with the exact addition of :mod:`spn.sim.instants`. Three delays of 0.1 s therefore tie with one
+of 0.3 s, and deterministic nets do not drift.
 
 *Virtual time.* Transitions whose clocks always run at the same rate (one speed expression; for transfers also one share, cap and set of
 links) form a group. A group keeps the work attained per clock, its clocks keep the attained work at which they finish: a change of rate
 touches no clock. (Fair queueing's virtual time: Demers, Keshav, Shenker, SIGCOMM 1989.) The attained work begins at 0 whenever the group
-was idle, and anew after a million finishes, so that it never grows large beside the works added to it.
+was idle.
 
 *Order of draws.* After each firing (with the immediates that it enables) the timed transitions are brought in line in the order of the
 net: clocks in excess are stopped, missing ones are started. A choice among n draws one uniform number where n > 1 and none otherwise.
@@ -45,25 +43,15 @@ from spn.measure import Primitive
 from spn.net import semantics
 from spn.net.model import Marking, Memory, Timed, initial_marking
 from spn.sim.engine import Ending, Floats, zero_time_limit
-from spn.sim.layout import RESTART_AFTER
+from spn.sim.explain import check_token_counts, explain
+from spn.sim.instants import ZERO, Instant, add, elapsed, snap
 from spn.sim.loop import zero_time_loop
 from spn.sim.meter import Meter
 from spn.sim.room import ALWAYS, most_clocks, too_many
 from spn.sim.snapshot import Snapshot, kind, set_source, source_state
 
 Item = TypeVar("Item")
-Instant = tuple[float, float]  # (base, ticks); also for amounts of work and differences
-NOTHING: Instant = (0.0, 0.0)
-PROGRESS = ("attained", "since", "rate", "share", "working", "due", "touched", "finishes")  # what changes of a pace
-MOST_TICKS = 2.0**50  # beyond it all instants are moved to a later base
-
-
-def plus(a: Instant, b: Instant) -> Instant:
-    return a[0] + b[0], a[1] + b[1]
-
-
-def minus(a: Instant, b: Instant) -> Instant:
-    return a[0] - b[0], a[1] - b[1]
+PROGRESS = ("attained", "since", "rate", "share", "working", "due", "touched")  # what changes of a pace
 
 
 @dataclass(slots=True)
@@ -72,7 +60,8 @@ class Clock:
     entering the links while ``entering``; ``total`` is the work drawn."""
 
     due: Instant
-    total: Instant
+    total: float
+    started: Instant
     entering: bool = False
 
 
@@ -81,7 +70,8 @@ class Parked:
     """A stopped clock: ``left`` of its latency while ``entering``, else of its work."""
 
     left: Instant
-    total: Instant
+    total: float
+    started: Instant
     entering: bool = False
 
 
@@ -94,7 +84,7 @@ class Station:
     group: int | None
     factor: float
     scaled: bool
-    latency: Instant
+    latency: float
     running: list[Clock] = field(default_factory=list)
     parked: list[Parked] = field(default_factory=list)
 
@@ -114,14 +104,13 @@ class Pace:
 
     members: tuple[int, ...]
     transfer: bool
-    attained: Instant = NOTHING
-    since: Instant = NOTHING
+    attained: Instant = ZERO
+    since: Instant = ZERO
     rate: float = 0.0
     share: float = 0.0
     working: int = 0
     due: Instant | None = None
     touched: bool = False
-    finishes: int = 0  # instants of finishes since the attained work began at 0
 
 
 class Trajectory:
@@ -130,8 +119,6 @@ class Trajectory:
     It draws from the stream (:class:`spn.dist.random.Random`) that has the seed of ``rng``, as the kernel does; with ``library`` from
     ``rng`` itself. Streams of their own for single transitions can be put into ``work_streams`` and ``choice_streams`` (for choices among
     several of which it is the first), and for the rows of joint laws into ``row_streams``."""
-
-    restart_after = RESTART_AFTER
 
     def __init__(self, compiled: CompiledNet, primitives: Sequence[Primitive], rng: np.random.Generator, *, library: bool = False) -> None:
         self.compiled = compiled
@@ -144,7 +131,7 @@ class Trajectory:
         self.reseed(rng)
         self.rules = semantics.rules(compiled.net)
         self.ticks = float(compiled.ticks)
-        self.now: Instant = NOTHING
+        self.now: Instant = ZERO
         self.time = 0.0
         self.firings = 0
         self.marking: Marking = initial_marking(compiled.net)
@@ -192,6 +179,10 @@ class Trajectory:
         """See :meth:`spn.sim.engine.Engine.totals`."""
         return self.meter.totals()
 
+    def counters(self) -> Floats:
+        """See :meth:`spn.sim.engine.Engine.counters`."""
+        return np.array(self.meter.counters)
+
     def rates(self) -> Floats:
         """See :meth:`spn.sim.engine.Engine.rates`."""
         return np.array(self.meter.rates)
@@ -225,8 +216,8 @@ class Trajectory:
         self.marking = tuple(rest["marking"])
         self._started, self._limit, self._at_instant = rest["started"], rest["limit"], list(rest["at_instant"])
         for s, running, parked in zip(self.stations.values(), rest["running"], rest["parked"], strict=True):
-            s.running = [Clock(_instant(due), _instant(total), entering) for due, total, entering in running]
-            s.parked = [Parked(_instant(left), _instant(total), entering) for left, total, entering in parked]
+            s.running = [Clock(_instant(due), total, _instant(started), entering) for due, total, started, entering in running]
+            s.parked = [Parked(_instant(left), total, _instant(started), entering) for left, total, started, entering in parked]
         for pace, held in zip(self.paces, rest["paces"], strict=True):
             for name in PROGRESS:
                 setattr(pace, name, _instant(held[name]) if isinstance(held[name], Sequence) else held[name])
@@ -256,8 +247,7 @@ class Trajectory:
         self.meter.forget(most)
 
     def seconds(self, instant: Instant) -> float:
-        base, ticks = instant
-        return base + ticks / self.ticks if ticks else base
+        return instant[0] / self.ticks
 
     def _start(self) -> None:
         self._started = True
@@ -271,6 +261,8 @@ class Trajectory:
 
     def _advance(self, instant: Instant) -> None:
         time = self.seconds(instant)
+        if not time < math.inf:
+            raise explain(self.compiled.net, self.marking, -1, ())
         if time > self.time:
             self.meter.pass_time(time - self.time)
             self.time = time
@@ -278,44 +270,12 @@ class Trajectory:
         self.now = instant
         for pace in self.paces:
             if pace.due == instant:
-                pace.attained, pace.since = min(self._finishes(pace), key=self._order), instant
-                pace.finishes += 1
-                if pace.finishes >= self.restart_after:
-                    self._restart(pace)
-        if instant[1] > MOST_TICKS:
-            self._rebase()
-
-    def _restart(self, pace: Pace) -> None:
-        """Let the attained work of a group begin anew at 0: the more it grows, the more the sums with new work are rounded."""
-        for t in pace.members:
-            for c in self.stations[t].running:
-                if not c.entering:
-                    c.due = minus(c.due, pace.attained)
-        pace.attained, pace.finishes = NOTHING, 0
-
-    def _rebase(self) -> None:
-        """Move all instants to a base at the present one: fewer ticks, the same coincidences."""
-        ticks = self.now[1]
-
-        def moved(instant: Instant) -> Instant:
-            return instant[0] + ticks / self.ticks, instant[1] - ticks
-
-        self.now = moved(self.now)
-        for s in self.stations.values():
-            for c in s.running:
-                if s.group is None or c.entering:
-                    c.due = moved(c.due)
-        for pace in self.paces:
-            pace.since = moved(pace.since)
-            pace.due = None if pace.due is None else moved(pace.due)
+                pace.attained, pace.since = min(self._finishes(pace)), instant
 
     # --- what happens next ---------------------------------------------------------------------------------------------
 
-    def _order(self, instant: Instant) -> tuple[float, float, float]:
-        return self.seconds(instant), *instant
-
     def _next(self) -> Instant | None:
-        return min(self._dues(), key=self._order, default=None)
+        return min(self._dues(), default=None)
 
     def _dues(self) -> Iterable[Instant]:
         for s in self.stations.values():
@@ -337,10 +297,10 @@ class Trajectory:
                 if c.entering and c.due == self.now:
                     assert s.group is not None
                     self._begin_work(self.paces[s.group])
-                    c.due, c.entering, entered = plus(self.paces[s.group].attained, c.total), False, True
+                    c.due, c.entering, entered = add(self.paces[s.group].attained, c.total), False, True
         if entered:
             self._pace_all()
-            self.meter.changed(self.marking, self._running(), self._used())
+            self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
         return entered
 
     def _expired(self, s: Station) -> list[int]:
@@ -384,6 +344,7 @@ class Trajectory:
     def _fire_one(self, t: int, reset: set[int], *, counted: bool) -> None:
         before = self.marking
         self.marking = semantics.fire(self.rules, t, before)
+        check_token_counts(self.compiled.net, self.marking)
         names = self.rules.transitions[t].transition.resets
         reset.update(i for i, tr in enumerate(self.rules.transitions) if tr.transition.name in names)
         self._at_instant.append(t)
@@ -414,7 +375,7 @@ class Trajectory:
             while len(s.running) < needed[t]:
                 self._start_one(s)
         self._pace_all()
-        self.meter.changed(self.marking, self._running(), self._used())
+        self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
 
     def _immediates(self) -> list[tuple[int, float]]:
         found = self._choices.get(self.marking)
@@ -434,6 +395,7 @@ class Trajectory:
         """One of several, with probability in proportion to its weight."""
         if len(weighted) == 1:
             return weighted[0][0]
+        self.meter.record_choice(weighted)
         u = self.choice_streams.get(weighted[0][0], self.random).random() * _total(weighted)
         reached = 0.0
         for t, w in weighted:
@@ -465,48 +427,48 @@ class Trajectory:
             reached = self.now
         _take(s.running, which)
         if s.transition.memory is Memory.RESUME:
-            s.parked.append(Parked(minus(clock.due, reached), clock.total, clock.entering))
+            s.parked.append(Parked(add(add(clock.due, -reached[0]), -reached[1]), clock.total, clock.started, clock.entering))
         elif s.transition.memory is Memory.REPEAT:
-            s.parked.append(Parked(NOTHING, clock.total))
+            s.parked.append(Parked(ZERO, clock.total, clock.started))
 
     def _start_one(self, s: Station) -> None:
         if not s.parked:
+            self.meter.record_start(s.index)
             self._start_work(s, self._draw(s))
             return
         parked = _take(s.parked, self._pick(len(s.parked)))
         if s.transition.memory is Memory.REPEAT:
             self._start_work(s, parked.total)
-        elif parked.entering or s.group is None:
-            s.running.append(Clock(plus(self.now, parked.left), parked.total, parked.entering))
         else:
-            self._begin_work(self.paces[s.group])
-            s.running.append(Clock(plus(self.paces[s.group].attained, parked.left), parked.total))
+            due = add(add(self._join_group(s, entering=parked.entering), parked.left[0]), parked.left[1])
+            s.running.append(Clock(due, parked.total, parked.started, parked.entering))
 
-    def _start_work(self, s: Station, work: Instant) -> None:
+    def _start_work(self, s: Station, work: float) -> None:
         """Start a clock with all its work (and latency) before it."""
-        if s.latency != NOTHING:
-            s.running.append(Clock(plus(self.now, s.latency), work, entering=True))
-        elif s.group is not None:
-            self._begin_work(self.paces[s.group])
-            s.running.append(Clock(plus(self.paces[s.group].attained, work), work))
-        elif work[1]:
-            s.running.append(Clock(plus(self.now, work), work))
-        else:
-            s.running.append(Clock((self.time + work[0], 0.0), work))
+        entering = s.latency > 0
+        due = add(self._join_group(s, entering=entering), s.latency if entering else work)
+        s.running.append(Clock(due, work, self.now, entering))
 
-    def _draw(self, s: Station) -> Instant:
-        """Draw the work of a new clock: continuous as (seconds, 0), discrete as (0, ticks)."""
+    def _join_group(self, s: Station, *, entering: bool) -> Instant:
+        """Return the origin of a starting clock: the attained work of the group that it joins, or now."""
+        if s.group is None or entering:
+            return self.now
+        self._begin_work(self.paces[s.group])
+        return self.paces[s.group].attained
+
+    def _draw(self, s: Station) -> float:
+        """Draw the work of a new clock, in ticks."""
         rows, source = self.compiled.clockwork.rows[s.index], self.work_streams.get(s.index, self.random)
         row = rows[0]
         if len(rows) > 1:
             u = source.random()
             row = next(r for r in rows if u < r.upto)
-        x = self._draw_leaf(row.leaf, source) * s.factor
+        return self._to_ticks(s, self._draw_leaf(row.leaf, source), discrete=row.discrete)
+
+    def _to_ticks(self, s: Station, work: float, *, discrete: bool) -> float:
+        ticks = work * s.factor * self.ticks
         scale = float(semantics.scale(self.rules, s.index, self.marking)) if s.scaled else 1.0
-        if not row.discrete:
-            return x * scale, 0.0
-        ticks = float(round(x * self.ticks)) * scale
-        return (0.0, ticks) if ticks == math.floor(ticks) else (ticks / self.ticks, 0.0)
+        return snap(round(ticks, 0) * scale) if discrete else ticks * scale
 
     def _draw_leaf(self, leaf: Leaf, source: Source) -> float:
         return self._draw_column(leaf, leaf.law) if isinstance(leaf.law, Column) else draw_leaf(leaf, source)
@@ -524,20 +486,14 @@ class Trajectory:
 
     def _touch(self, pace: Pace) -> None:
         """Bring the attained work of a group up to now."""
-        passed = minus(self.now, pace.since)
-        if passed != NOTHING:
-            ticks = pace.rate * passed[1]
-            if ticks == math.floor(ticks):
-                pace.attained = plus(pace.attained, (pace.rate * passed[0], ticks))
-            else:
-                pace.attained = plus(pace.attained, (pace.rate * passed[0] + ticks / self.ticks, 0.0))
+        pace.attained = add(pace.attained, snap(pace.rate * elapsed(pace.since, self.now)))
         pace.since = self.now
         pace.touched = True
 
     def _begin_work(self, pace: Pace) -> None:
         """A clock joins a group; an idle group begins again at 0."""
         if pace.working == 0:
-            pace.attained, pace.since, pace.finishes = NOTHING, self.now, 0
+            pace.attained, pace.since = ZERO, self.now
         self._touch(pace)
         pace.working += 1
 
@@ -562,6 +518,9 @@ class Trajectory:
     def _running(self) -> dict[str, int]:
         return {s.transition.name: len(s.running) for s in self.stations.values()}
 
+    def _progressing(self) -> list[int]:
+        return [t for pace in self.paces if pace.due is not None for t in pace.members]
+
     def _used(self) -> dict[str, float]:
         """The rate used on each link."""
         used = dict.fromkeys(self.rules.links, 0.0)
@@ -578,17 +537,23 @@ class Trajectory:
     def _due(self, pace: Pace) -> Instant | None:
         if not pace.working or pace.rate == 0:
             return None
-        base, ticks = minus(min(self._finishes(pace), key=self._order), pace.attained)
-        after = ticks / pace.rate
-        if after == math.floor(after):
-            return plus(self.now, (base / pace.rate, after))
-        return plus(self.now, ((base + ticks / self.ticks) / pace.rate, 0.0))
+        clock = min((c for t in pace.members for c in self.stations[t].running if not c.entering), key=lambda c: c.due)
+        work = elapsed(pace.attained, clock.due)
+        if work <= 0:
+            return self.now
+        due = add(self.now, snap(work / pace.rate))
+        # Every change of rate rounds. If the clock's lifetime is an integer up to that rounding,
+        # make it exact, so that it ties with discrete delays that started with it.
+        lifetime = snap(elapsed(clock.started, due))
+        if lifetime.is_integer() and lifetime > elapsed(clock.started, self.now):
+            return add(clock.started, lifetime)
+        return due
 
 
 def _instant(pair: Sequence[float]) -> Instant:
     """An instant that may have come as a list."""
-    base, ticks = pair
-    return base, ticks
+    high, low = pair
+    return high, low
 
 
 def _take(items: list[Item], which: int) -> Item:

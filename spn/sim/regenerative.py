@@ -295,5 +295,6 @@ class Regenerative(Batches):
             streams=len(self.blocks),
             replications=len(self.blocks),
             batches=n,
+            activity=(self.summarise(0),),
             warm_up=float(np.mean([s.begun for s in self.blocks])),
         )

@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
+import numpy as np
+
 from spn.sim.control import Control, Stopped
 from spn.sim.engine import Engine, Floats
 from spn.sim.record import Finished, Track
@@ -24,6 +26,7 @@ from spn.sim.streams import Crew, Stream
 if TYPE_CHECKING:
     from spn.sim.longrun import Ended
 
+OBSERVED = 64  # replications whose activity is kept for the convergence checks
 LONGEST = 2.0  # seconds of a unit, as far as its parts allow
 One = Callable[[Engine], "tuple[Floats, Ended]"]
 Task = Callable[[Crew], One]  # how replications are run: of a crew, what makes one of a trajectory. Can be pickled.
@@ -94,21 +97,28 @@ def stretch(made_of: bytes, asked: Stretch, left: Limits) -> Track:
     return track
 
 
-def replications(made_of: bytes, task: Task, numbers: Sequence[int], left: Limits) -> dict[int, Finished]:
+def replications(made_of: bytes, task: Task, numbers: Sequence[int], left: Limits, repeats: int = 1) -> dict[int, Finished]:
     """The first of some replications, as many as a unit may do."""
     crew = crew_of(made_of, left)
     one = task(crew)
     done: dict[int, Finished] = {}
     with suppress(Stopped):
         for k in numbers:
-            done[k] = replication(crew, one, k, kernel=True)
+            done[k] = replication(crew, one, k, kernel=True, repeats=repeats)
             if crew.control.seconds() > LONGEST:
                 break
     return done
 
 
-def replication(crew: Crew, one: One, number: int, *, kernel: bool) -> Finished:
-    """One replication."""
+def replication(crew: Crew, one: One, number: int, *, kernel: bool, repeats: int = 1) -> Finished:
+    """Run ``repeats`` consecutive trajectories from one random stream and average their rows."""
     engine = crew.trajectory(number, kernel=kernel)
+    restarts = [engine.snapshot()] * (repeats - 1) if repeats > 1 else []
     row, end = one(engine)
-    return Finished(row=row, end=end, firings=engine.firings, drew=crew.drew(engine, number))
+    firings = engine.firings
+    activity = np.append(engine.time, engine.counters()) if number < OBSERVED else None
+    for start in restarts:
+        engine.restore(start, draws=False)
+        row = row + one(engine)[0]
+        firings += engine.firings
+    return Finished(row=row / repeats, end=end, firings=firings, drew=crew.drew(engine, number), activity=activity)

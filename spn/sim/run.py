@@ -6,16 +6,17 @@ import math
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
-from functools import partial
+from functools import cached_property, partial
 from os import PathLike
 from typing import Any, get_args
 
 import numpy as np
 
 from spn.delay import with_means
-from spn.errors import AnalysisError, SpnError, nearest, refuse
+from spn.errors import AnalysisError, nearest, refuse
+from spn.expr.dims import NUMBER
 from spn.expr.nodes import Node, constant
-from spn.measure import Delay, FiringRate, Horizon, Measure, Passage, Primitive, Quantile, primitives, ratio
+from spn.measure import Average, Delay, FiringRate, Horizon, Measure, Passage, Primitive, Quantile, Utilisation, atoms, primitives, ratio
 from spn.model import Model, checked
 from spn.net import semantics
 from spn.net.stopped import stopped_when
@@ -24,12 +25,27 @@ from spn.result import RecurrentClass, Result, Value
 from spn.sim.checkpoint import Identity, identity, opened, seed_in
 from spn.sim.classes import marking_graph
 from spn.sim.control import Control, Progress, all_cores
-from spn.sim.engine import Ending, Floats
+from spn.sim.convergence import PATIENCE, RULE_OF_THREE, ConvergenceChecker, Problem, Severity
+from spn.sim.engine import Counter, Ending, Floats
 from spn.sim.estimate import Function, Interval, averages, measure_function, never_seen, unseen_chance
 from spn.sim.executors import site_of
-from spn.sim.longrun import Batches, Collector, Group, Irregular, Outcome, Replications, Sample, collect, over_horizon, until_settled
+from spn.sim.longrun import (
+    FIRST_BATCH,
+    STREAMS,
+    Batches,
+    Collector,
+    Group,
+    Irregular,
+    Outcome,
+    Replications,
+    Sample,
+    collect,
+    over_horizon,
+    settling_length,
+    until_settled,
+)
 from spn.sim.magnitude import magnitude
-from spn.sim.mixture import MOST_CLASSES, ByClass, Evaded
+from spn.sim.mixture import MOST_CLASSES, ByClass, Evaded, Mixture
 from spn.sim.options import check_engine, check_types
 from spn.sim.proof import FEW, Proofs
 from spn.sim.quantiles import QuantileInterval, of_times
@@ -37,9 +53,13 @@ from spn.sim.questions import LONG_RUN, TIMES, Sort, at_times, by_sort, length, 
 from spn.sim.questions import until as until_met
 from spn.sim.record import in_memory
 from spn.sim.regenerative import REGENERATIVE, Entries, Estimator, Regenerative, Unregenerative, described, find_point, unregenerative
-from spn.sim.streams import ALL_KERNELS, Choice, Crew, fresh_seed
+from spn.sim.streams import ALL_KERNELS, Choice, Crew, Stream, fresh_seed
 
 PRECISION = 0.01  # relative half-width, where nothing else is asked for
+NEAR_ZERO = 0.001  # default absolute half-width of probabilities, utilisations and mean token counts
+MAX_REPORTED = 3  # convergence problems listed in a result
+SHORT_TRAJECTORY = 50  # firings below which setting up a replication costs more than running it
+REPEATS = 64  # short trajectories that share one set-up
 CORRELATED = 0.3  # lag-1 autocorrelation of the groups above which batches count as too short
 MARGIN = 1.1  # how much more than the estimated need is simulated
 
@@ -59,6 +79,7 @@ class Options:
     absolute: float | None = None
     precise_for: tuple[str, ...] | None = None
     estimator: Estimator = "auto"
+    default_tolerance: bool = False  # neither precision nor absolute was given
 
     def excess(self, i: Interval, unit_factor: float) -> float:
         """How many times wider an interval is than was asked for, by the rule that it meets more easily; 0 without a width."""
@@ -102,6 +123,10 @@ def simulate(
     batches of equally many firings ("batches"). Measures at times and of first passage are estimated by replications of their own;
     seconds and firings are shared out evenly.
 
+    With neither ``precision`` nor ``absolute``, a half-width of 0.001 is also enough for probabilities, utilisations and mean token
+    counts. A run does not converge while slow transitions, unlikely branches or rare long delays are unsampled or token counts drift;
+    the notes of the result then name the cause.
+
     Equal seeds give equal results, whatever ``n_jobs`` (threads; all cores if not given) and the ``engine`` ("python" or
     "compiled"; "auto" takes the first for small jobs). The seed used is in ``Result.provenance``. An interruption (Ctrl-C) ends the run
     and keeps what was estimated: ``details["interrupted"]``.
@@ -137,6 +162,7 @@ def simulate(
         seed=chosen_seed(seed, checkpoint),
         precision=PRECISION if precision is None and absolute is None else precision,
         absolute=absolute,
+        default_tolerance=precision is None and absolute is None,
         precise_for=_chosen(model, precise_for),
         confidence=confidence,
         replications=replications,
@@ -259,6 +285,13 @@ def questions(bodies: Iterable[Node], model: Model) -> tuple[Primitive, ...]:
     return tuple(dict.fromkeys(p for body in bodies for p in primitives(body, model.net)))
 
 
+def _is_fraction(atom: Node) -> bool:
+    """Return whether an atom is a probability, a utilisation or the mean of a marking expression."""
+    if isinstance(atom, Horizon):
+        return not atom.total and _is_fraction(atom.measure)
+    return isinstance(atom, Average | Utilisation) or (isinstance(atom, Passage | Delay) and atom.within is not None)
+
+
 class _Run:
     """One call of :func:`simulate`."""
 
@@ -272,7 +305,12 @@ class _Run:
         self.functions = {m.name: measure_function(m.body, model.net, self.wanted) for m in model.measures}
         self.magnitudes = {name: measure_function(body, model.net, self.wanted) for name, body in terms.items()}
         self.units = {m.name: float(m.unit_factor) for m in model.measures}
+        self.fractions = {m.name for m in model.measures if m.dimension == NUMBER and all(map(_is_fraction, atoms(m.body)))}
         self.intervals: dict[str, Interval] = {}
+        self.problems: list[Problem] = []
+        self.settling_problems: list[Problem] = []  # why replications are too short for long-run averages
+        self.min_replications = 0
+        self.effort = 0  # firings, plus an allowance for setting up each replication
         self.settled = False
         self.reason = ""
         self.graph = marking_graph(model.net)
@@ -283,17 +321,21 @@ class _Run:
     def _crew(self, engine: Choice) -> Crew:
         return Crew(self.model.net, self.wanted, self.options.seed, self.control, engine)
 
+    @cached_property
+    def checker(self) -> ConvergenceChecker:
+        return ConvergenceChecker(self.crew.compiled, self.model.measures, self.options.precision or PRECISION)
+
     def result(self) -> Result:
         started = time.monotonic()
         sample = self._sample()
         if sample is None:
             raise self._nothing()
-        self._estimate(sample)
+        self._assess(sample)
         return Result(
             method="simulate",
             reason=self.reason,
             measures=self._values(),
-            converged=self.settled and not self.control.interrupted,
+            converged=self.settled and not self.control.interrupted and not self._blocked(Severity.UNSAMPLED),
             classes=self._classes(sample),
             details=self._details(sample),
             notes=tuple(self._notes(sample)),
@@ -318,11 +360,62 @@ class _Run:
                 self.reason = f"long-run averages, by independent replications, since {why.why}"
         else:
             self.reason = "long-run averages, by independent replications" + ("" if one_long_run else f", since {self._ends()}")
-        known = self.graph.closed if self.graph is not None and not one_long_run else None
-        sample = self._collect(Replications(self.crew, partial(until_settled, classes=known, warmup=o.warmup), o.replications))
+        sample = self._replicate_long_runs()
         if one_long_run and sample is not None and not sample.random and not all(g.still for g in sample.groups()):
             return self._without_chance(sample)
         return sample
+
+    def _replicate_long_runs(self) -> Outcome | None:
+        """Run replications, and repeat them with a greater length until they reach their steady state."""
+        classes = self.graph.closed if self.graph is not None and not self.graph.one_long_run else None
+        length = required = settling_length(classes)
+        verified: list[int] = []
+
+        def judge(sample: Outcome) -> Sequence[float]:
+            nonlocal required, verified
+            assert isinstance(sample, Sample)
+            survivors = [k for k, end in enumerate(sample.ends) if not end.still][:STREAMS]
+            self.settling_problems = []
+            if survivors and survivors != verified:
+                required, verified = self._required_length(survivors, length), survivors
+            return [1.0] if self.settling_problems else self._judge(sample)
+
+        sample = None
+        while True:
+            task = partial(until_settled, classes=classes, warmup=self.options.warmup, length=length)
+            sample = collect(Replications(self.crew, task, self.options.replications), judge, self.control) or sample
+            if required <= length or self.control.exhausted():
+                return sample
+            length, verified = required, []
+
+    def _required_length(self, numbers: Sequence[int], length: int) -> int:
+        """Follow some replications until they pass the convergence checks, and return the firings that each needs.
+
+        Sets ``settling_problems`` unless ``length`` is enough.
+        """
+        streams = [Stream(self.crew, k, FIRST_BATCH) for k in numbers]
+        too_short = Problem(Severity.UNSAMPLED, "the replications end before they reach a steady state", frozenset(self.functions))
+        self.settling_problems = [too_short]
+        required = length
+
+        def judge(sample: Outcome) -> Sequence[float]:
+            nonlocal required
+            self.problems = self._diagnose_long_runs(sample)
+            if self._blocked(Severity.UNSAMPLED):
+                self.settling_problems = self.problems
+                # The margin keeps the bias of each replication's ratio estimate small.
+                required = max(length, 4 * streams[0].firings)
+                return [1.0 if self._blocked(Severity.HOPELESS) else 2.0]
+            if streams[0].firings < 4 * length and required == length:
+                return [4.0]  # look beyond the end of the replications
+            self.settling_problems = [too_short] if required > length else []
+            return [1.0]
+
+        try:
+            collect(Batches(self.crew, self.options.warmup, streams, self._watched()), judge, self.control)
+        except Irregular:  # one of them is absorbed later
+            return 4 * max(length, *(s.firings for s in streams if s.still))
+        return length if self._blocked(Severity.UNSAMPLED) else required
 
     def _without_chance(self, sample: Outcome) -> Outcome | None:
         """Replications that draw nothing are one and the same, cut at a moment that need not end a period: a long run tells how far off
@@ -384,20 +477,70 @@ class _Run:
 
     def _judge(self, sample: Outcome) -> Sequence[float]:
         """By which factor the work of each source should grow; none above 1 when all is estimated well enough."""
-        self._estimate(sample)
+        self._assess(sample)
         if self.control.progress is not None:
             self.control.reporter.tell(self._progress())
+        hopeless = self._blocked(Severity.HOPELESS) if self.effort >= FEW else set()
+        if self._blocked(Severity.SUSPICION if self.effort < PATIENCE else Severity.UNSAMPLED) - hopeless:
+            self.settled = not self._blocked(Severity.UNSAMPLED) and self.until is None and not sample.batches and self._worst() <= 1
+            return [2.0]
+        if hopeless:
+            self.settled = False
+            return [2.0 if any(self._excess(name) > 1 for name in self._relevant().keys() - hopeless - self._doubtful()) else 1.0]
+        self._check_ergodicity(sample)
         independent = all(i.correlation < CORRELATED or i.half_width == 0 for i in self._relevant().values())
         steady = independent and sample.warmed
         if self.until is not None:
             self.settled = steady and self.until(self._values())
             return [1.0 if self.settled else 1.6]
-        enough = not self._doubtful() & set(self._relevant()) or self.control.firings >= FEW
+        enough = not self._doubtful() & set(self._relevant()) or self.effort >= FEW
         self.settled = self._worst() <= 1 and steady and enough
         if self.settled:
             return [1.0]
         least = 1.2 if steady and enough else 2.0
         return self._needs(least)
+
+    def _check_ergodicity(self, sample: Outcome) -> None:
+        """Raise Irregular if runs may end in different recurrent classes, which a few long runs cannot weight."""
+        if self.graph is None and sample.random and any(map(self.checker.made_irreversible_choice, sample.activity)):
+            self.min_replications = self._rule_of_three()
+            raise Irregular("runs make an irreversible choice")
+        if sample.disagree and not (self.graph is not None and self.graph.ergodic):
+            raise Irregular("independent runs settle at different values")
+
+    def _rule_of_three(self) -> int:
+        """Return the replications after which an unobserved outcome is well below the precision."""
+        return math.ceil(3 * RULE_OF_THREE / (self.options.precision or PRECISION))
+
+    def _assess(self, sample: Outcome) -> None:
+        """Update the intervals and the convergence problems."""
+        self.effort = self.control.firings + 10 * sample.replications
+        self._estimate(sample)
+        self.problems = [*self.settling_problems, *self._diagnose_long_runs(sample)]
+        # Behaviour that a long run has not sampled can move its averages by any amount.
+        for name in {name for p in self.problems if p.severity >= Severity.UNSAMPLED for name in p.measures}:
+            self.intervals[name] = self.intervals[name].with_width(math.inf)
+        self.problems += self._diagnose_replications(sample)
+
+    def _diagnose_long_runs(self, sample: Outcome) -> list[Problem]:
+        max_growth = self.control.max_firings / max(1, self.control.firings)
+        return [problem for runs in sample.activity for problem in self.checker.check_long_runs(runs, max_growth)]
+
+    def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
+        missed_class = isinstance(sample, Mixture) and sample.ends is not None and not sample.ends.all()
+        if sample.random and sample.replications < (self._rule_of_three() if missed_class else self.min_replications):
+            message = f"{sample.replications} replications are too few to find the unlikely recurrent classes"
+            return [Problem(Severity.UNSAMPLED, message, frozenset(self.functions))]
+        if not isinstance(sample, Sample) or sample.mean_activity is None or not sample.random:
+            return []
+        duration, counters = float(sample.mean_activity[0]), sample.mean_activity[1:].reshape(len(Counter), len(self.crew.net.transitions))
+        mean_time = any(isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.wanted)
+        return self.checker.check_replications(counters, duration, sample.replications, open_ended=mean_time)
+
+    def _blocked(self, severity: Severity) -> set[str]:
+        """Return the measures that must be precise and have a problem of at least this severity."""
+        names = {name for problem in self.problems if problem.severity >= severity for name in problem.measures}
+        return names if self.options.precise_for is None else names.intersection(self.options.precise_for)
 
     def _needs(self, least: float) -> list[float]:
         """The factor for each source, shared out so that the largest contributions to the variance shrink most; the neediest grows by
@@ -464,7 +607,12 @@ class _Run:
 
     def _excess(self, name: str) -> float:
         """How many times wider its interval is than was asked for."""
-        return self.options.excess(self.intervals[name], self.units[name])
+        interval = self.intervals[name]
+        excess = self.options.excess(interval, self.units[name])
+        # Small values keep their relative precision as long as that is cheap.
+        if self.options.default_tolerance and self.effort >= FEW and name in self.fractions:
+            return min(excess, interval.half_width / NEAR_ZERO)
+        return excess
 
     def _progress(self) -> Progress:
         return Progress(
@@ -494,6 +642,8 @@ class _Run:
         )
 
     def _note(self, name: str, i: Interval) -> str:
+        if any(p.severity >= Severity.UNSAMPLED and name in p.measures for p in self.problems):
+            return "not converged"
         if name in self.unseen:
             return "never seen to vary"
         if isinstance(i, QuantileInterval) and i.half_width > 0:
@@ -542,12 +692,14 @@ class _Run:
     def _notes(self, sample: Outcome) -> Iterable[str]:
         if stopped := self.control.exhausted():
             yield stopped
-        if not self.settled and sample.batches:
-            wild = [name for name, i in self.intervals.items() if i.correlation >= CORRELATED and i.half_width > 0]
-            if wild or not sample.warmed:
-                yield (
-                    self._filling() or "the runs still drift or vary slowly: there may be no steady state, or it takes much longer to reach"
-                )
+        messages = list(dict.fromkeys(p.message for p in sorted(self.problems, key=lambda p: -p.severity)))
+        yield from messages[:MAX_REPORTED]
+        if len(messages) > MAX_REPORTED:
+            yield f"{len(messages) - MAX_REPORTED} more places or transitions have convergence warnings"
+        if not self.settled and sample.batches and not messages:
+            correlated = any(i.correlation >= CORRELATED and i.half_width > 0 for i in self.intervals.values())
+            if correlated or not sample.warmed:
+                yield "the estimates still drift: there is no steady state, or reaching it takes a longer run"
         if undefined := [name for name, i in self.intervals.items() if math.isnan(i.value)]:
             yield f"{', '.join(undefined)}: undefined, a division by 0 or the like"
         if self.unseen:
@@ -560,17 +712,6 @@ class _Run:
             yield f"the discrete delays of {names} have no common tick with the others; ties between them are up to rounding"
         if len(self._classes(sample)) > 1:
             yield "runs end in different classes; the values are mixed with the probabilities of ending in each"
-
-    def _filling(self) -> str:
-        """Which places fill for ever, by bounds of throughputs; empty where none is shown to."""
-        from spn.structural.throughput import overfull  # loads the linear programs
-
-        try:
-            found = overfull(self.model.net)
-        except SpnError:
-            return ""
-        told = (f"tokens come to {p} at {come:.4g}/s or more and leave at {leave:.4g}/s at most" for p, come, leave in found[:3])
-        return f"there is no steady state: {'; '.join(told)}" if found else ""
 
     def _asked(self) -> dict[str, Any]:
         o = self.options
@@ -605,7 +746,10 @@ class _Times(_Run):
     def _sample(self) -> Outcome | None:
         self.reason = "values at times, by independent replications"
         task = partial(at_times, questions=self.wanted, net=self.model.net)
-        return self._collect(Replications(self.crew, task, self.options.replications))
+        end = max(float(p.end) for p in self.wanted if isinstance(p, Horizon))
+        trial = self.crew.trajectory(0, kernel=self.crew.use_kernel(0))
+        short = self.options.replications is None and trial.run(SHORT_TRAJECTORY, end) is not Ending.FIRINGS
+        return self._collect(Replications(self.crew, task, self.options.replications, repeats=REPEATS if short else 1))
 
     def _may_vary(self, p: Primitive, value: float) -> bool:
         assert isinstance(p, Horizon)

@@ -15,6 +15,7 @@ import numpy as np
 from spn.errors import AnalysisError, refuse
 from spn.measure import Primitive
 from spn.net.model import INFINITE, Marking, Net, timed
+from spn.sim.activity import ActivityLog
 from spn.sim.control import Control, Stopped
 from spn.sim.direct.plan import Plan, obstacle, plan, slower
 from spn.sim.direct.reference import DirectTrajectory
@@ -226,6 +227,7 @@ class Stream:
         self.kernel = not isinstance(self.engine, IN_PYTHON)
         self.track = track if track is not None or not self.TRACED else crew.track()
         self.rows: list[Floats] = []
+        self.log = ActivityLog(crew.net)
         self.still = False
         self.firings = self.engine.firings
         self.last = now_of(self.engine)
@@ -258,7 +260,8 @@ class Stream:
             if now is None:
                 return
             if not self.still and now[0] > self.last[0]:
-                self.rows.append(now - self.last)
+                width = self.log.record(now)
+                self.rows.append(now[:width] - self.last[:width])
                 self.last = now
 
     def go(self, target: int, *, simulate: bool) -> Floats | None:
@@ -321,6 +324,7 @@ class Stream:
         """Join neighbouring batches: half as many, twice as long. An odd one at the end is undone by leaving it out."""
         pairs = len(self.rows) // 2
         self.rows = [self.rows[2 * i] + self.rows[2 * i + 1] for i in range(pairs)]
+        self.log.merge()
         self.batch *= 2
 
 

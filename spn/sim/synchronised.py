@@ -25,7 +25,6 @@ from spn.dist.random import Random, Words
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.measure import Measure, Primitive
 from spn.model import Model
-from spn.net import semantics
 from spn.net.model import Timed
 from spn.sim.control import Control, Stopped
 from spn.sim.engine import Ending, Floats
@@ -33,7 +32,7 @@ from spn.sim.estimate import Function, measure_function
 from spn.sim.options import check_types
 from spn.sim.questions import LONG_RUN, sorts_of
 from spn.sim.recorded import RanOut, Recorded, Recorder, recordable
-from spn.sim.reference import Instant, Station, Trajectory
+from spn.sim.reference import Station, Trajectory
 from spn.sim.streams import KERNELS, Crew
 
 FIRST_BLOCK, LARGEST_BLOCK = 16, 1024  # numbers that a stream makes at a time: ever more, so that inversion is cheap in long runs
@@ -112,7 +111,7 @@ class Synchronised(Trajectory):
     def excess(self) -> Floats:
         return np.array(self._excess)
 
-    def _draw(self, s: Station) -> Instant:
+    def _draw(self, s: Station) -> float:
         rows, name = self.compiled.clockwork.rows[s.index], s.transition.name
         which = 0
         if len(rows) > 1:
@@ -129,12 +128,7 @@ class Synchronised(Trajectory):
         else:
             drawn = float(row.leaf.shift) + float(row.leaf.scale) * self._works[s.index, which].next()
             self._excess[s.index] += drawn - self._means[s.index]
-        x = drawn * s.factor
-        scale = float(semantics.scale(self.rules, s.index, self.marking)) if s.scaled else 1.0
-        if not row.discrete:
-            return x * scale, 0.0
-        ticks = float(round(x * self.ticks)) * scale
-        return (0.0, ticks) if ticks == math.floor(ticks) else (ticks / self.ticks, 0.0)
+        return self._to_ticks(s, drawn, discrete=row.discrete)
 
     def _choose(self, weighted: Sequence[tuple[int, float]]) -> int:
         first = weighted[0][0]

@@ -138,7 +138,7 @@ class Recording(Trajectory):
         arguments: Event = {"transition": transition.name, "step": self.step}
         category = SIMULATED
         if clock is not None and isinstance(transition, Timed) and transition.transfer is not None:
-            arguments |= {"bytes": round(clock.total[0] + clock.total[1] / self.ticks), "links": list(transition.transfer.links)}
+            arguments |= {"bytes": round(clock.total / self.ticks), "links": list(transition.transfer.links)}
             category = SENT
         found = self.tracks.place(process, track, start, now)
         place: Event = {"name": name, "cat": category, "pid": found.process, "tid": found.thread, "ts": micros(start), "args": arguments}

@@ -77,7 +77,8 @@ def _asked(s: Stream, count: int) -> Stretch:
 class Runs:
     """Replications of one kind, by number in ``done``; those that a record has are not run again."""
 
-    def __init__(self, crew: Crew, task: Task) -> None:
+    def __init__(self, crew: Crew, task: Task, repeats: int = 1) -> None:
+        self.repeats = repeats
         self.crew = crew
         self.task = task
         self.done: dict[int, Finished] = {}
@@ -95,7 +96,10 @@ class Runs:
             self._elsewhere(missing)
             return
         one = self.task(self.crew)
-        self.crew.each(lambda k: self._take(k, replication(self.crew, one, k, kernel=kernel)), missing, kernel=kernel)
+        threaded = kernel and self.repeats == 1  # threads would only compete for the GIL on short trajectories
+        self.crew.each(
+            lambda k: self._take(k, replication(self.crew, one, k, kernel=kernel, repeats=self.repeats)), missing, kernel=threaded
+        )
 
     def _take(self, k: int, found: Finished) -> None:
         self.done[k] = found
@@ -109,7 +113,7 @@ class Runs:
         lots = [list(numbers[k : k + size]) for k in range(0, len(numbers), size)]
 
         def unit(k: int) -> Unit:
-            return Unit(replications, (recipe(self.crew), self.task, tuple(lots[k]), limits(control)))
+            return Unit(replications, (recipe(self.crew), self.task, tuple(lots[k]), limits(control), self.repeats))
 
         def take(k: int, found: dict[int, Finished]) -> Unit | None:
             for number, finished in found.items():

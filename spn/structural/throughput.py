@@ -91,25 +91,6 @@ def throughput_bounds(net: Net, transitions: tuple[str, ...] | None = None, *, d
     return tuple(_bound(program, net, name, index[name]) for name in chosen)
 
 
-def overfull(net: Net) -> tuple[tuple[str, float, float], ...]:
-    """Places that fill for ever, each with the least rate (per second) at which tokens come and the most at which they can leave, by
-    :func:`throughput_bounds`: the net has no steady state then. Nothing is told of places that marking-dependent arcs change.
-
-    AnalysisError as for the bounds."""
-    matrix, known = incidence(net), throughput_bounds(net)
-    varying = {p for c in matrix.columns if c.amount is not None for p in c.changes}
-    come, leave = [0.0] * len(net.places), [0.0] * len(net.places)
-    for c in matrix.columns:
-        for p, change in c.changes.items() if c.amount is None else ():
-            bound = known[c.transition]
-            if change > 0:
-                come[p] += change * bound.lower
-            else:
-                leave[p] -= change * bound.upper
-    full = (p for p in range(len(net.places)) if p not in varying and come[p] > leave[p] * (1 + ROUNDING))
-    return tuple((net.places[p].name, come[p], leave[p]) for p in full)
-
-
 def _bound(program: _Program, net: Net, name: str, t: int) -> ThroughputBound:
     x = program.variable("x", t)
     low = _solved(program, {x: 1.0}, name)

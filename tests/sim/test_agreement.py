@@ -33,6 +33,7 @@ def story(engine: Trajectory | CompiledTrajectory, chunk: int, horizon: float) -
         told.append(engine.totals().tolist())
         told.append(engine.random.words if isinstance(engine, Trajectory) else engine.words)
         told.append(engine.drew)
+        told.append(engine.counters().ravel().tolist())
     except SpnError as error:
         told.append([d.code for d in error.diagnostics])
     return told

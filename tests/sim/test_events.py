@@ -15,9 +15,8 @@ from spn.compiled import layout as at
 from spn.dist.families import Lognormal
 from spn.dist.random import Random, seeded
 from spn.expr.nodes import ONE, tokens
-from spn.measure import FiringRate, LinkRate, RunningClocks, TimeAverage
-from spn.net.model import INFINITE, Arc, Immediate, Link, Net, Place, Timed, Transfer, Transition
-from spn.sim import layout as z
+from spn.measure import FiringRate, RunningClocks, TimeAverage
+from spn.net.model import Arc, Immediate, Net, Place, Timed, Transition
 from spn.sim.fast import CompiledTrajectory
 from spn.sim.reference import Trajectory
 from spn.sim.setup import prepare
@@ -116,37 +115,6 @@ def test_a_lock_taken_by_one_of_many_at_random() -> None:
     engine = CompiledTrajectory(prepare(net, primitives), primitives, np.random.default_rng(4))
     engine.run(80_000, math.inf)
     assert stats.chisquare(engine.totals()).pvalue > 1e-6
-
-
-@settings(max_examples=40, **EVERY)
-@given(random_nets(), st.integers(0, 2**32), st.integers(1, 4))
-def test_attained_work_may_begin_anew_at_any_finish(net: Net, seed: int, finishes: int) -> None:
-    """Kernel and reference agree when groups begin anew ever so often."""
-    fast, slow = pair(net, seed)
-    fast.state[z.Z_RESTART] = slow.restart_after = finishes
-    same(story(fast, CHUNK, math.inf), story(slow, CHUNK, math.inf))
-
-
-def test_beginning_anew_changes_nothing_but_roundings() -> None:
-    """40 transfers that never leave their link idle: with and without, the same firings at the same times, to rounding."""
-    transitions = tuple(
-        Timed(
-            name=f"t{i}",
-            law=Lognormal(mu=0.0, sigma=1.0),
-            arcs=(takes("a"), gives("a")),
-            servers=INFINITE,
-            transfer=Transfer(links=("up",)),
-        )
-        for i in range(2)
-    )
-    net = Net(places=(Place(name="a", initial=20),), transitions=transitions, links=(Link(name="up", capacity=3),))
-    often, never = (pair(net, 9, (TimeAverage(tokens("a")), FiringRate("t0"), LinkRate("up")))[0] for _ in range(2))
-    often.state[z.Z_RESTART] = 5
-    for engine in (often, never):
-        engine.run(20_000, math.inf)
-    assert often.words == never.words
-    assert often.time == pytest.approx(never.time, rel=1e-12)
-    assert often.totals() == pytest.approx(never.totals(), rel=1e-9)
 
 
 @settings(max_examples=25, **EVERY)

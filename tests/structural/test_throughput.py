@@ -14,11 +14,10 @@ from spn.loading import load, parse
 from spn.measure import Average, Measure, Throughput
 from spn.model import Model
 from spn.net.model import Net, timed
-from spn.sim import simulate
 from spn.solvers import may_solve, solve
 from spn.structural.analysis import bounds
 from spn.structural.bottleneck import asymptotic
-from spn.structural.throughput import overfull, throughput_bounds, violation
+from spn.structural.throughput import throughput_bounds, violation
 from tests.structural.nets import conserving
 
 MODELS = sorted((Path(__file__).resolve().parents[2] / "models").rglob("*.spn"))
@@ -106,14 +105,6 @@ def test_a_program_without_a_limit_is_not_called_one_without_a_solution() -> Non
         "immediate c : 2*q -> 2*p immediate d : 2*p -> p, q"
     )
     assert found["d"][1] == float("inf") and found["b"][1] == pytest.approx(0.5)
-
-
-def test_places_that_fill_for_ever() -> None:
-    queue = "place q timed arrive : -> q ~ exp(rate = {rate}/s) timed serve : 2*q -> ~ det(1 s) servers 1"
-    assert overfull(parse(queue.format(rate=3)).net) == (("q", pytest.approx(3), pytest.approx(2)),)
-    assert overfull(parse(queue.format(rate=1.9)).net) == ()
-    stopped = simulate(parse(queue.format(rate=3) + " measure mean = E(#q)"), seed=1, max_firings=1e5)
-    assert any("no steady state: tokens come to q at 3/s or more and leave at 2/s at most" in note for note in stopped.notes)
 
 
 def test_links_are_shared() -> None:

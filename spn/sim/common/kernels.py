@@ -29,6 +29,9 @@ from spn.compiled.layout import (
 from spn.dist.kernels import uniform
 from spn.jit import getf, geti, helper, inlined, set_bits, setf, seti, trailing_zeros
 from spn.sim.layout import (
+    A_EXPECTED,
+    A_OFFERS,
+    A_SIZE,
     BITS,
     S_ACTIVE,
     S_CHANGED,
@@ -37,12 +40,13 @@ from spn.sim.layout import (
     S_RUNNING,
     S_SINCE,
     S_SIZE,
-    S_TRACKED,
+    UNLIKELY,
     WRONG,
     X_INTEGRAL,
     X_SINCE,
     X_SIZE,
     X_VALUE,
+    Z_ACTIVITY,
     Z_BAD,
     Z_CROWDS,
     Z_ENABLED,
@@ -72,6 +76,11 @@ def station(z: int, t: int) -> int:
 
 
 @inlined
+def activity(z: int, t: int) -> int:
+    return z + 8 * (geti(z, Z_ACTIVITY) + t * A_SIZE)
+
+
+@inlined
 def track(x: int, value: float, time: float) -> None:
     """An integrand takes another value at ``time``."""
     old = getf(x, X_VALUE)
@@ -84,10 +93,9 @@ def track(x: int, value: float, time: float) -> None:
 @inlined
 def count_clocks(z: int, s: int, n: int) -> None:
     """The number of running clocks changes from that in the record to ``n``."""
-    if geti(s, S_TRACKED) != 0:
-        time = getf(z, Z_TIME)
-        setf(s, S_INTEGRAL, getf(s, S_INTEGRAL) + geti(s, S_RUNNING) * (time - getf(s, S_SINCE)))
-        setf(s, S_SINCE, time)
+    time = getf(z, Z_TIME)
+    setf(s, S_INTEGRAL, getf(s, S_INTEGRAL) + geti(s, S_RUNNING) * (time - getf(s, S_SINCE)))
+    setf(s, S_SINCE, time)
     seti(s, S_RUNNING, n)
 
 
@@ -291,6 +299,15 @@ def choose(net: int, z: int, out: int, found: int) -> int:
     kept = weigh(net, address(z, Z_MARKING), address(z, Z_STACK), out, found)
     if kept <= 1:
         return geti(out, 0) if kept == 1 else WRONG
+    total = largest = 0.0
+    for i in range(kept):
+        total += getf(out, 2 * i + 1)
+        largest = max(largest, getf(out, 2 * i + 1))
+    for i in range(kept):
+        if getf(out, 2 * i + 1) < UNLIKELY * largest:
+            counters = activity(z, geti(out, 2 * i))
+            setf(counters, A_OFFERS, getf(counters, A_OFFERS) + 1.0)
+            setf(counters, A_EXPECTED, getf(counters, A_EXPECTED) + getf(out, 2 * i + 1) / total)
     return by_weight(out, kept, uniform(z + 8 * geti(station(z, geti(out, 0)), S_CHOICES)))
 
 

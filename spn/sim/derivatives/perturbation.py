@@ -24,7 +24,7 @@ from spn.sim.control import Control
 from spn.sim.derivatives.changes import Change
 from spn.sim.derivatives.rows import Rows
 from spn.sim.engine import Ending, Floats
-from spn.sim.reference import Clock, Instant, Station, Trajectory, _take
+from spn.sim.reference import Clock, Station, Trajectory, _take
 from spn.sim.setup import prepare
 from spn.sim.streams import generator
 
@@ -183,11 +183,11 @@ class Perturbed(Trajectory):
         self._of: dict[int, tuple[Clock, Floats]] = {}
         super().__init__(compiled, primitives, rng)
 
-    def _start_work(self, s: Station, work: Instant) -> None:
+    def _start_work(self, s: Station, work: float) -> None:
         super()._start_work(s, work)
         clock = s.running[-1]
         effect = self.effects.get(s.index)
-        slope = self.moved if effect is None else self.moved + (work[0] + work[1] / self.ticks) * effect
+        slope = self.moved if effect is None else self.moved + work / self.ticks * effect
         self._of[id(clock)] = clock, slope
 
     def _expire(self) -> None:

@@ -12,7 +12,7 @@ import math
 import numpy as np
 from numpy.typing import NDArray
 
-from spn.compiled.kernels import bounded, clocks, fire, quantity, record
+from spn.compiled.kernels import MAX_TOKENS, bounded, clocks, fire, quantity, record
 from spn.compiled.layout import (
     F_AFFECTED_EXPRESSIONS,
     F_DELTA,
@@ -27,6 +27,7 @@ from spn.compiled.layout import (
 from spn.dist.kernels import exponential, uniform
 from spn.jit import getf, geti, helper, inlined, kernel, setf, seti
 from spn.sim.common.kernels import (
+    activity,
     address,
     choose_immediate,
     collect_rewards,
@@ -35,6 +36,7 @@ from spn.sim.common.kernels import (
     look_at_immediates,
     read_expression,
     station,
+    track,
 )
 from spn.sim.direct.layout import (
     B_KIND,
@@ -117,6 +119,8 @@ def read_rate(net: int, table: int, z: int, m: int, tree: int, k: int) -> int:
     if n < 0 or math.isnan(rate):
         seti(z, Z_PROBLEM, t)
         return WRONG
+    if geti(slot, B_MOVING) != 0:
+        track(activity(z, t), 1.0 if rate > 0.0 else 0.0, getf(z, Z_TIME))
     s = station(z, t)
     if n != geti(s, S_RUNNING):
         count_running(z, s, n)
@@ -185,6 +189,8 @@ def fire_one(net: int, z: int, m: int, d: int, t: int) -> int:
         for i in range(delta + 1, delta + 1 + geti(net, delta), 2):
             p = geti(net, i)
             seti(m, p, geti(m, p) + geti(net, i + 1))
+            if geti(m, p) > MAX_TOKENS:
+                return WRONG
     elif fire(net, t, m, address(z, Z_STACK)) < 0:
         seti(z, Z_PROBLEM, t)
         return WRONG

@@ -21,7 +21,7 @@ from spn.net import semantics
 from spn.net.model import Marking, initial_marking
 from spn.sim.direct.plan import Plan
 from spn.sim.engine import Ending, Floats, zero_time_limit
-from spn.sim.explain import explain
+from spn.sim.explain import check_token_counts, explain
 from spn.sim.loop import zero_time_loop
 from spn.sim.meter import Meter
 from spn.sim.snapshot import Snapshot, kind, set_source, source_state
@@ -81,6 +81,10 @@ class DirectTrajectory:
     def totals(self) -> Floats:
         """See :meth:`spn.sim.engine.Engine.totals`."""
         return self.meter.totals()
+
+    def counters(self) -> Floats:
+        """See :meth:`spn.sim.engine.Engine.counters`."""
+        return np.array(self.meter.counters)
 
     def rates(self) -> Floats:
         """See :meth:`spn.sim.engine.Engine.rates`."""
@@ -165,6 +169,7 @@ class DirectTrajectory:
             self.meter.fired(t, self.marking)
             self.firings += 1
         self.marking = semantics.fire(self.rules, t, self.marking)
+        check_token_counts(self.compiled.net, self.marking)
         self._at_instant.append(t)
         if counted and self.on_firing is not None:
             self.on_firing(t, self.marking, self.time)
@@ -174,7 +179,8 @@ class DirectTrajectory:
         while choices := self._immediates():
             self._fire(self._choose(choices), counted=counted)
         self.sums, running = self._sums()
-        self.meter.changed(self.marking, running, dict.fromkeys(self.rules.links, 0.0))
+        progressing = [t for k, t in enumerate(self.plan.slots) if self.plan.moving[k] and self.sums[self.plan.leaves + k] > 0]
+        self.meter.changed(self.marking, running, dict.fromkeys(self.rules.links, 0.0), progressing)
 
     def _sums(self) -> tuple[list[float], dict[str, int]]:
         """What :meth:`_read` finds in the present marking."""
@@ -194,6 +200,7 @@ class DirectTrajectory:
         """One of several, with probability in proportion to its weight."""
         if len(weighted) == 1:
             return weighted[0][0]
+        self.meter.record_choice(weighted)
         total = 0.0
         for _, w in weighted:
             total += w

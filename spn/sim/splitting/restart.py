@@ -122,6 +122,10 @@ class Restart(ABC):
         """See :meth:`spn.sim.engine.Engine.totals`."""
         return np.array(self.sums[at.SUMS])
 
+    def counters(self) -> Floats:
+        """See :meth:`spn.sim.engine.Engine.counters`."""
+        return self.path.engine.counters()
+
     def rates(self) -> Floats:
         """The weighted rates of all paths at the horizon that they came to."""
         return np.array(self.sums[at.ENDS])

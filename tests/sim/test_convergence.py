@@ -1,0 +1,170 @@
+"""A simulation either samples the slow behaviour of a net or says that it has not converged."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+import spn
+
+MODES = """
+    place fast = 1, slow
+    timed work : -> ~ scale(uniform(0.9, 1.1), 1 + 3 * #slow)
+    measure x = throughput(work)
+"""
+STALL = """
+    place a = 1, b, stalled
+    timed work : a -> b ~ uniform(0.9, 1.1)
+    immediate ok : b -> a weight 1 - 1 / n
+    immediate hang : b -> stalled weight 1 / n
+    timed recover : stalled -> a ~ det(n / 10)
+    measure x = throughput(work)
+"""
+LARGE = "place q  timed arrive : -> q ~ exp(rate = 0.1)  timed serve : q -> ~ exp(rate = 1)  "  # infinitely many markings
+
+# Net with a slow time scale n, its long-run value by the renewal-reward theorem, and the cause to name.
+SLOW_NETS = {
+    "slow periods": (MODES + "timed fall : fast -> slow ~ exp(mean = n)  timed rise : slow -> fast ~ exp(mean = n / 9)", 0.925, "fall"),
+    "marking-dependent rate": (
+        MODES + "timed fall : fast -> slow ~ exp(rate = #fast / n)  timed rise : slow -> fast ~ det(n / 9)",
+        0.925,
+        "fall",
+    ),
+    "pending clock": (LARGE + MODES + "timed throttle : fast -> slow ~ det(n)", 0.25, "throttle"),
+    "nearly decomposable": (
+        """place a = 1, b, c, d
+        timed ab : a -> b ~ exp(rate = 1)  timed ba : b -> a ~ exp(rate = 2)
+        timed cd : c -> d ~ exp(rate = 1)  timed dc : d -> c ~ exp(rate = 1)
+        timed leave : a -> c ~ exp(mean = n)  timed back : c -> a ~ exp(mean = n)
+        measure x = P(#a > 0)""",
+        2 / 7,
+        "leave",
+    ),
+    "unlikely branch": (STALL, 1 / 1.1, "hang"),
+    "mixture": (
+        "timed step : -> ~ mix(1 - 1 / n: uniform(0.9, 1.1), 1 / n: det(n / 10 + 1))  measure x = throughput(step)",
+        1 / 1.1,
+        "step",
+    ),
+    "draining credit": (
+        """place credit = 10 * n
+        timed earn : -> credit ~ uniform(1.9, 2.1)  timed spend : credit -> ~ uniform(0.9, 1.1)
+        measure x = throughput(spend)""",
+        0.5,
+        "credit",
+    ),
+    "late absorption": (
+        LARGE
+        + "place up = 1  timed work : ?up -> ~ uniform(0.9, 1.1)  timed fail : up -> ~ exp(mean = n)  measure x = 1 + throughput(work)",
+        1.0,
+        "fail",
+    ),
+}
+
+
+def parse(text: str, n: int = 1) -> spn.Model:
+    return spn.parse(f"units none  param n : count = {n}\n{text}")
+
+
+def assert_covers(result: spn.Result, expected: float, name: str = "x") -> None:
+    """Twice the 95 % half-width: false-alarm probability about 1e-4."""
+    estimate = result.measures[name]
+    assert result.converged, result.notes
+    assert abs(estimate.value - expected) <= 2 * estimate.half_width + 1e-9
+
+
+@pytest.mark.parametrize("case", SLOW_NETS)
+def test_slow_behaviour_is_sampled(case: str) -> None:
+    text, expected, _ = SLOW_NETS[case]
+    assert_covers(spn.simulate(parse(text, 20_000), seed=1, precision=0.15), expected)
+
+
+@pytest.mark.parametrize("case", SLOW_NETS)
+@pytest.mark.parametrize("replications", [None, 4])
+def test_unsampled_behaviour_is_named(case: str, replications: int | None) -> None:
+    text, _, cause = SLOW_NETS[case]
+    result = spn.simulate(parse(text, 10**9), seed=1, max_firings=3e5, replications=replications)
+    assert not result.converged
+    assert result.measures["x"].half_width == math.inf
+    assert any(cause in note.split() for note in result.notes)
+
+
+def test_hopeless_run_stops_early() -> None:
+    result = spn.simulate(parse(STALL, 10**12), seed=1)
+    assert not result.converged
+    assert result.details["firings"] < 1e7
+
+
+@pytest.mark.parametrize("arrival_rate", [1, 1.5])
+def test_net_without_steady_state_does_not_converge(arrival_rate: float) -> None:
+    model = parse(f"""place queue, stock
+        timed arrive : -> queue ~ exp(rate = {arrival_rate})  timed serve : queue -> stock ~ exp(rate = 1)
+        measure waiting = E(#queue)  measure stocked = E(#stock)""")
+    result = spn.simulate(model, seed=1, max_firings=5e6)
+    assert not result.converged
+    assert [estimate.half_width for estimate in result.measures.values()] == [math.inf, math.inf]
+
+
+@pytest.mark.parametrize(("shape", "moment"), [(0.9, "mean"), (1.5, "variance")])
+def test_infinite_moments_are_reported(shape: float, moment: str) -> None:
+    result = spn.simulate(parse(f"timed t : -> ~ pareto(alpha = {shape}, scale = 1)  measure x = throughput(t)"), seed=1)
+    assert not result.converged
+    assert any(f"infinite {moment}" in note for note in result.notes)
+
+
+@pytest.mark.parametrize(
+    "addition",
+    [
+        "timed timeout : a -> b ~ det(1e9)",
+        "timed frozen : a -> b ~ exp(rate = #never)",
+        "timed unreachable : never -> a ~ det(1e9)",
+        "place other = 1  timed unrelated : other -> ~ exp(mean = 1e9)",
+        "timed downstream : made -> ~ det(1e9)",
+    ],
+)
+def test_harmless_slow_transitions_do_not_prolong_a_run(addition: str) -> None:
+    cycle = "place a = 1, b, never, made  timed t : a -> b ~ uniform(0.9, 1.1)  timed u : b -> a, made ~ det(1)"
+    result = spn.simulate(parse(f"{cycle}  {addition}  measure x = throughput(t)"), seed=1)
+    assert_covers(result, 0.5)
+    assert result.details["firings"] < 1e5
+
+
+def test_irreversible_choice_in_a_large_net_is_weighted() -> None:
+    choice = "place s = 1  immediate good : s -> weight 19  immediate bad : s -> slow"
+    assert_covers(spn.simulate(parse(LARGE + MODES + choice), seed=1, precision=0.03), 0.95 + 0.05 / 4)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "timed t : a -> done ~ mix(0.999: uniform(0.99, 1.01), 0.001: det(101))",
+        """place b, c  timed t : a -> b ~ uniform(0.99, 1.01)  immediate ok : b -> done weight 999
+        immediate hang : b -> c  timed recover : c -> done ~ det(100)""",
+    ],
+)
+def test_first_passage_samples_rare_delays(path: str) -> None:
+    model = parse(f"place a = 1, done  {path}  measure x = E(time until #done > 0)")
+    assert_covers(spn.simulate(model, seed=1, precision=0.05, n_jobs=1), 1.1)
+
+
+def test_stale_synchronous_workers_use_up_their_credit() -> None:
+    """The slower worker sets the pace, 3.852 steps/s, for any large bound (measured after a warm-up of 2,000 s)."""
+    params = {"workers": 2, "bound": 100, "slowest": 1.2}
+    result = spn.simulate(spn.load("sgd/stale_sync.spn", params=params), seed=1, precise_for=["steps"])
+    assert result.converged
+    assert result["steps"] == pytest.approx(3.852, rel=0.01)
+
+
+def test_small_probability_has_a_default_absolute_tolerance() -> None:
+    """P(q >= 4) = 0.1^4 in an M/M/1 queue at load 0.1."""
+    model = parse(LARGE + "measure x = P(#q >= 4)")
+    assert_covers(spn.simulate(model, seed=1, max_firings=1e7), 1e-4)
+    assert not spn.simulate(model, seed=1, max_firings=1e7, precision=0.01).converged
+
+
+def test_short_replications_are_independent() -> None:
+    """Replications that share their set-up still have the binomial standard error."""
+    result = spn.simulate(parse("place a = 1, b  timed t : a -> b ~ uniform(0, 10)  measure x = P(#b > 0) at 1"), seed=1, precision=0.05)
+    assert_covers(result, 0.1)
+    assert result.measures["x"].half_width == pytest.approx(2 * math.sqrt(0.09 / result.details["replications"]), rel=0.4)

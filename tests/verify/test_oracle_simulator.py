@@ -1,0 +1,10 @@
+"""The simulator agrees with an independent one on many random nets over long horizons."""
+
+import pytest
+
+from tests.sim.test_time import assert_agrees_with_oracle
+
+
+@pytest.mark.parametrize("seed", range(100, 200))
+def test_random_nets_agree_with_the_oracle(seed: int) -> None:
+    assert_agrees_with_oracle(seed, horizon=5000.0 if seed % 10 == 0 else 500.0)
