@@ -29,6 +29,8 @@ class Activity:
         Firings since time 0.
     tokens : ndarray, shape (groups, places)
         Mean of the markings at the ends of the batches, for consecutive groups of batches.
+    extremes : ndarray, shape (2, 2, places)
+        Maxima of the negated and the plain token counts, in the first quarter and in the whole run.
     marking : ndarray, shape (places,)
         The last marking.
     """
@@ -37,6 +39,7 @@ class Activity:
     counters: Floats
     total_firings: float
     tokens: Floats
+    extremes: Floats
     marking: Floats
 
 
@@ -75,11 +78,12 @@ class ActivityLog:
         earliest = self._times[warm_up - 1] if warm_up else 0.0
         start, before = next((stored for stored in self._stored if stored[0] >= earliest), self._stored[-1])
         end, counters = self._latest
-        changes = np.array(self._token_changes[warm_up:], dtype=np.float64)
+        markings = self._initial + np.array(self._token_changes)
         return Activity(
             duration=end - start,
             counters=counters - before,
             total_firings=float(counters[Counter.FIRINGS].sum()),
-            tokens=self._initial + regroup(changes, groups) / (len(changes) // groups),
+            tokens=regroup(markings[warm_up:], groups) / ((len(markings) - warm_up) // groups),
+            extremes=np.array([(-part.min(axis=0), part.max(axis=0)) for part in (markings[: len(markings) // 4], markings)]),
             marking=self._marking,
         )

@@ -7,21 +7,21 @@ rare long delays and drifting token counts. The rules are described in docs/simu
 
 from __future__ import annotations
 
-import collections
 import math
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn.compiled import CompiledNet
 from spn.errors import SpnError
 from spn.measure import Measure
 from spn.net import semantics
-from spn.net.model import Timed, initial_marking
+from spn.net.model import ArcKind, Timed, initial_marking, transition_index
 from spn.sim.activity import Activity
 from spn.sim.chances import memoryless
 from spn.sim.engine import Counter, Floats
@@ -55,6 +55,11 @@ class Problem:
     measures: frozenset[str]
 
 
+def family_labels(names: Iterable[str]) -> NDArray[np.intp]:
+    """Return one integer per name, equal for names that differ only in their indices."""
+    return np.unique([re.sub(r"\[.*?\]", "", name) for name in names], return_inverse=True)[1]
+
+
 class ConvergenceChecker:
     """Finds the problems of a simulation from the activity of its runs.
 
@@ -74,6 +79,7 @@ class ConvergenceChecker:
         self._graph = InfluenceGraph(net)
         self._measured = {m.name: set(measured_elements(m.body, net)) for m in measures}
         self._cones = {name: self._graph.cone(elements) for name, elements in self._measured.items()}
+        self._index = transition_index(net)
         self._rules = semantics.rules(net)
         self._typical_marking = tuple(max(1, tokens) for tokens in initial_marking(net))
         self._timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
@@ -82,9 +88,9 @@ class ConvergenceChecker:
         self._moments = {key: (d.mean(), d.variance()) for key, d in distributions.items()}
         self._tails: dict[int, Tail] = {}
         self._time_scales: dict[int, float] = {}
-        families = [re.sub(r"\[.*?\]", "", t.name) for t in net.transitions]
-        sizes = collections.Counter(families)
-        self._replicas = np.array([sizes[family] for family in families])
+        families = family_labels(t.name for t in net.transitions)
+        self._replicas = np.bincount(families)[families]
+        self._place_families = family_labels(p.name for p in net.places)
 
     def check_long_runs(self, runs: Sequence[Activity], max_growth: float) -> list[Problem]:
         """Return the problems of independent long runs that can grow by at most the factor ``max_growth``."""
@@ -93,6 +99,7 @@ class ConvergenceChecker:
         problems = [
             *self._check_moments(counters),
             *self._check_places(runs),
+            *self._check_resolution(counters, duration),
             *self._check_firings(runs, counters, duration, max_growth),
             *self._check_draws(counters, duration, len(runs), max_growth),
         ]
@@ -150,23 +157,35 @@ class ConvergenceChecker:
                     i, Severity.HOPELESS, f"{message}, so no confidence interval is valid; bound the delay or set a horizon"
                 )
 
+    def _check_resolution(self, counters: Floats, duration: float) -> Iterator[Problem]:
+        """Report delays that vanish in the time averages, which are accumulated in double precision."""
+        for i, transition in self._timed.items():
+            if counters[Counter.FIRINGS, i] and 0 < self._mean_delay(i) < math.ulp(duration):
+                elements = {
+                    ("transition", transition.name),
+                    *(("place", arc.place) for arc in transition.arcs if arc.kind is ArcKind.INPUT),
+                }
+                message = f"the delay of {transition.name} is below the time resolution of the run; make it an immediate transition"
+                yield Problem(Severity.HOPELESS, message, frozenset(m for m, read in self._measured.items() if read & elements))
+
     def _check_places(self, runs: Sequence[Activity]) -> Iterator[Problem]:
         """Report token counts that move like a trend or a random walk (von Neumann's ratio)."""
         tokens = np.array([run.tokens for run in runs])
         steps = np.diff(tokens, axis=1)
         variance = (tokens - tokens[:, :1]).var(axis=1, ddof=1).mean(axis=0)
         drifting = (steps**2).mean(axis=(0, 1)) < 2 * (1 - MAX_TOKEN_CORRELATION) * variance
-        growing = (steps > 0).all(axis=1).any(axis=0)
+        growing, shrinking = (steps > 0).all(axis=1).any(axis=0), (steps < 0).all(axis=1).any(axis=0)
         saturated = tokens[:, 1:].min(axis=(0, 1)) > [self._graph.saturation[place.name] for place in self._net.places]
         # Growth may end when another place runs empty or reaches a threshold.
-        may_end = ((steps < 0).all(axis=1).any(axis=0) | (growing & ~saturated)).any()
+        may_end = (shrinking | (growing & ~saturated)).any()
         long_enough = sum(run.total_firings for run in runs) >= PATIENCE
-        for p in np.flatnonzero(drifting):
+        for p in np.flatnonzero(drifting & (growing | shrinking | self._exploring(runs))):
             name = self._net.places[p].name
             affected = self._affected(("place", name))
+            direct = frozenset(m for m in affected if ("place", name) in self._measured[m])
             if not growing[p]:
                 message = f"the token count of {name} still drifts: there is no steady state, or reaching it takes a longer run"
-                yield Problem(Severity.UNSAMPLED, message, affected)
+                yield Problem(Severity.UNSAMPLED, message, affected if shrinking[p] or not self._is_balanced(int(p), runs) else direct)
                 continue
             message = (
                 f"the token count of {name} keeps growing (now {max(run.marking[p] for run in runs):,.0f}): no steady state was reached"
@@ -174,8 +193,28 @@ class ConvergenceChecker:
             if saturated[p]:
                 # Further tokens change nothing, so only measures of this place are undefined.
                 yield Problem(Severity.NOTE, message, affected)
-                affected = frozenset(m for m in affected if ("place", name) in self._measured[m])
+                affected = direct
             yield Problem(Severity.HOPELESS if long_enough and not may_end else Severity.UNSAMPLED, message, affected)
+
+    def _is_balanced(self, p: int, runs: Sequence[Activity]) -> bool:
+        """Return whether a place is a plain buffer whose inflow and outflow agree within the precision.
+
+        If such a buffer runs empty, it slows its consumers by no more than that difference.
+        """
+        name = self._net.places[p].name
+        writers = [self._index[writer] for writer in self._graph.writers(name)]
+        flow = sum(run.counters[Counter.FIRINGS, writers].sum() for run in runs) / 2
+        return self._graph.saturation[name] <= 1 and bool(sum(np.ptp(run.tokens[:, p]) for run in runs) < self._precision * flow / 2)
+
+    def _exploring(self, runs: Sequence[Activity]) -> NDArray[np.bool_]:
+        """Return which places, together with their replicas, still reach new token counts.
+
+        A count that wanders within a range that it has covered reveals no new behaviour, so the
+        autocorrelation of the measures shows whether it matters.
+        """
+        extremes = np.full((len(self._net.places), 2, 2), -np.inf)
+        np.maximum.at(extremes, self._place_families, np.max([run.extremes for run in runs], axis=0).transpose(2, 0, 1))
+        return np.asarray((extremes[:, 1] > extremes[:, 0]).any(axis=1))[self._place_families]
 
     def _check_firings(self, runs: Sequence[Activity], counters: Floats, duration: float, max_growth: float) -> Iterator[Problem]:
         """Report transitions that fired too rarely for their effect to be known."""

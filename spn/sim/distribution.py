@@ -112,6 +112,9 @@ class Distribution(_Run):
         self.reason += f"; quantiles from the distribution over {over} at {len(self.cuts.at)} values"
         return outcome
 
+    def _watched(self) -> list[list[int]]:
+        return [[k] for k in range(len(self.wanted))]
+
     def _judge(self, sample: Outcome) -> list[float]:
         """A run that begins anew is first made as long as the last one, and twice as long before the next beginning: a short one knows less
         of where to look than the one before it, and all beginnings together cost no more than the run that counts."""

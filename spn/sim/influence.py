@@ -72,6 +72,10 @@ class InfluenceGraph:
                 tokens = float(constant(arc.multiplicity) or "inf") * servers
                 self.saturation[arc.place] = max(self.saturation[arc.place], tokens)
 
+    def writers(self, place: str) -> set[str]:
+        """Return the names of the transitions that change the token count of a place."""
+        return {name for _, name in self._sources["place", place]}
+
     def cone(self, elements: Iterable[Element]) -> set[Element]:
         """Return the cone of influence: the given elements and all that can affect them."""
         cone = set(elements)

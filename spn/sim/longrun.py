@@ -168,11 +168,15 @@ class Batches:
     """Long runs that grow until the sample is good enough."""
 
     def __init__(
-        self, crew: Crew, warmup: float | None, streams: Sequence[Stream] | None = None, watched: Sequence[int] | None = None
+        self,
+        crew: Crew,
+        warmup: float | None,
+        streams: Sequence[Stream] | None = None,
+        watched: Callable[[], list[list[int]]] | None = None,
     ) -> None:
-        """``watched``: the primitives (by index) that must have settled; all if not given."""
+        """``watched`` returns the groups of primitives, by index, whose sums must be stationary. The default is every primitive."""
         self.crew = crew
-        self.columns = None if watched is None else [0, *(1 + k for k in watched)]
+        self.watched = watched
         self.warmup = warmup
         self.streams = list(streams) if streams is not None else [Stream(crew, k, FIRST_BATCH) for k in range(STREAMS)]
         refuse_equal([generator(crew.seed, s.number) for s in self.streams])
@@ -231,7 +235,9 @@ class Batches:
         )
 
     def _watched(self, run: Floats) -> Floats:
-        return run if self.columns is None else run[:, self.columns]
+        if self.watched is None:
+            return run
+        return np.column_stack([run[:, 0], *(run[:, 1:][:, group].sum(axis=1) for group in self.watched())])
 
     def _cut(self, runs: Sequence[Floats]) -> int:
         """Batches to leave out."""

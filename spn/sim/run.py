@@ -24,8 +24,8 @@ from spn.provenance import provenance
 from spn.result import RecurrentClass, Result, Value
 from spn.sim.checkpoint import Identity, identity, opened, seed_in
 from spn.sim.classes import marking_graph
-from spn.sim.control import Control, Progress, all_cores
-from spn.sim.convergence import PATIENCE, RULE_OF_THREE, ConvergenceChecker, Problem, Severity
+from spn.sim.control import Control, Progress, Stopped, all_cores
+from spn.sim.convergence import PATIENCE, RULE_OF_THREE, ConvergenceChecker, Problem, Severity, family_labels
 from spn.sim.engine import Counter, Ending, Floats
 from spn.sim.estimate import Function, Interval, averages, measure_function, never_seen, unseen_chance
 from spn.sim.executors import site_of
@@ -188,12 +188,19 @@ def simulate(
             results.append(_run_of(sort)(part, options, control, until, engine).result())
             if control.interrupted:
                 break
+    except Stopped:  # during a pilot run
+        raise _no_estimate(control) from None
     finally:
         if kept is not None:
             kept.record.write()
     result = results[0] if len(results) == 1 else _joined(model, results)
     notes = (*(site.notes if site is not None else ()), *(kept.notes(done=result.converged) if kept is not None else ()))
     return replace(result, notes=(*result.notes, *notes)) if notes else result
+
+
+def _no_estimate(control: Control) -> Exception:
+    message = f"{control.exhausted() or 'stopped'} before there was anything to estimate from"
+    return refuse(AnalysisError, "E0706", message, help="allow more seconds or firings, or a shorter horizon")
 
 
 def chosen_seed(given: int | None, checkpoint: str | PathLike[str] | None) -> int:
@@ -329,7 +336,7 @@ class _Run:
         started = time.monotonic()
         sample = self._sample()
         if sample is None:
-            raise self._nothing()
+            raise _no_estimate(self.control)
         self._assess(sample)
         return Result(
             method="simulate",
@@ -412,7 +419,7 @@ class _Run:
             return [1.0]
 
         try:
-            collect(Batches(self.crew, self.options.warmup, streams, self._watched()), judge, self.control)
+            collect(Batches(self.crew, self.options.warmup, streams, self._watched), judge, self.control)
         except Irregular:  # one of them is absorbed later
             return 4 * max(length, *(s.firings for s in streams if s.still))
         return length if self._blocked(Severity.UNSAMPLED) else required
@@ -459,15 +466,32 @@ class _Run:
                 if asked:
                     raise unregenerative(why) from None
         self.reason = "long-run averages, by batches of independent long runs"
-        return self._collect(Batches(self.crew, self.options.warmup, watched=self._watched()))
+        return self._collect(Batches(self.crew, self.options.warmup, watched=self._watched))
 
-    def _watched(self) -> list[int] | None:
-        """The primitives of the measures for which a precision is due: whether rarer things have settled does not matter to them."""
-        chosen = self.options.precise_for
-        if chosen is None:
-            return None
-        due = {p for m in self.model.measures if m.name in chosen for p in primitives(m.body, self.model.net)}
-        return [k for k, p in enumerate(self.wanted) if p in due]
+    def _watched(self) -> list[list[int]]:
+        """Return the groups of primitives whose sums must be stationary."""
+        names = [name for name in self.options.precise_for or self.functions if not self._is_negligible(name)]
+        return [group for name in names for group in self._primitive_groups.get(name, ())]
+
+    @cached_property
+    def _primitive_groups(self) -> dict[str, list[list[int]]]:
+        """Each measure's primitives, with replicas pooled: among hundreds of separate series, one always looks transient."""
+        index = {p: k for k, p in enumerate(self.wanted)}
+        groups = {}
+        for m in self.model.measures:
+            own = primitives(m.body, self.model.net)
+            columns, labels = np.array([index[p] for p in own]), family_labels(map(repr, own))
+            groups[m.name] = [columns[labels == label].tolist() for label in np.unique(labels)]
+        return groups
+
+    def _is_negligible(self, name: str) -> bool:
+        """Return whether a measure's whole interval is within the default absolute tolerance of 0."""
+        interval = self.intervals.get(name)
+        return interval is not None and self._has_absolute_tolerance(name) and abs(interval.value) + interval.half_width <= NEAR_ZERO
+
+    def _has_absolute_tolerance(self, name: str) -> bool:
+        # Small values keep their relative precision as long as that is cheap.
+        return self.options.default_tolerance and self.effort >= FEW and name in self.fractions
 
     def _ends(self) -> str:
         return "runs may end in different ways" if self.graph is None or len(self.graph.closed) > 1 else "every run comes to rest"
@@ -488,7 +512,9 @@ class _Run:
             self.settled = False
             return [2.0 if any(self._excess(name) > 1 for name in self._relevant().keys() - hopeless - self._doubtful()) else 1.0]
         self._check_ergodicity(sample)
-        independent = all(i.correlation < CORRELATED or i.half_width == 0 for i in self._relevant().values())
+        independent = all(
+            i.correlation < CORRELATED or i.half_width == 0 or self._is_negligible(name) for name, i in self._relevant().items()
+        )
         steady = independent and sample.warmed
         if self.until is not None:
             self.settled = steady and self.until(self._values())
@@ -609,8 +635,7 @@ class _Run:
         """How many times wider its interval is than was asked for."""
         interval = self.intervals[name]
         excess = self.options.excess(interval, self.units[name])
-        # Small values keep their relative precision as long as that is cheap.
-        if self.options.default_tolerance and self.effort >= FEW and name in self.fractions:
+        if self._has_absolute_tolerance(name):
             return min(excess, interval.half_width / NEAR_ZERO)
         return excess
 
@@ -726,14 +751,6 @@ class _Run:
             "estimator": None if o.estimator == "auto" else o.estimator,
         }
         return {name: value for name, value in asked.items() if value is not None}
-
-    def _nothing(self) -> Exception:
-        return refuse(
-            AnalysisError,
-            "E0706",
-            f"{self.control.exhausted() or 'stopped'} before there was anything to estimate from",
-            help="allow more seconds or firings, or a shorter horizon",
-        )
 
 
 class _Times(_Run):

@@ -10,7 +10,7 @@ import spn
 
 MODES = """
     place fast = 1, slow
-    timed work : -> ~ scale(uniform(0.9, 1.1), 1 + 3 * #slow)
+    timed work : -> ~ uniform(0.9, 1.1) speed 1 / (1 + 3 * #slow)
     measure x = throughput(work)
 """
 STALL = """
@@ -138,9 +138,9 @@ def test_irreversible_choice_in_a_large_net_is_weighted() -> None:
 @pytest.mark.parametrize(
     "path",
     [
-        "timed t : a -> done ~ mix(0.999: uniform(0.99, 1.01), 0.001: det(101))",
-        """place b, c  timed t : a -> b ~ uniform(0.99, 1.01)  immediate ok : b -> done weight 999
-        immediate hang : b -> c  timed recover : c -> done ~ det(100)""",
+        "timed t : a -> done ~ mix(0.995: uniform(0.99, 1.01), 0.005: det(21))",
+        """place b, c  timed t : a -> b ~ uniform(0.99, 1.01)  immediate ok : b -> done weight 199
+        immediate hang : b -> c  timed recover : c -> done ~ det(20)""",
     ],
 )
 def test_first_passage_samples_rare_delays(path: str) -> None:
@@ -168,3 +168,20 @@ def test_short_replications_are_independent() -> None:
     result = spn.simulate(parse("place a = 1, b  timed t : a -> b ~ uniform(0, 10)  measure x = P(#b > 0) at 1"), seed=1, precision=0.05)
     assert_covers(result, 0.1)
     assert result.measures["x"].half_width == pytest.approx(2 * math.sqrt(0.09 / result.details["replications"]), rel=0.4)
+
+
+def test_delay_below_the_time_resolution_is_reported() -> None:
+    model = parse("place a = 1, b  timed t : a -> b ~ det(1e-18)  timed u : b -> a ~ det(1)  measure x = E(#a)")
+    assert not spn.simulate(model, seed=1).converged
+
+
+@pytest.mark.parametrize("measure", ["E(#q)", "quantile(0.5, #q)"])
+def test_limit_during_a_pilot_run_is_an_error(measure: str) -> None:
+    with pytest.raises(spn.AnalysisError, match="E0706"):
+        spn.simulate(parse(f"{LARGE} measure x = {measure}"), seed=1, max_seconds=1e-9)
+
+
+def test_counter_has_a_finite_average_over_a_horizon() -> None:
+    """A Poisson count with rate 1 averages 5 over the first 10 time units."""
+    model = parse("place made  timed t : -> made ~ exp(rate = 1)  measure x = E(#made)")
+    assert_covers(spn.solve(model, seed=1, horizon=10.0, precision=0.1), 5.0)

@@ -97,7 +97,7 @@ def test_cycles_against_the_exact_values() -> None:
 
 def test_both_engines_and_any_number_of_threads_agree() -> None:
     results = [
-        simulate(spn.parse(MD1K), seed=5, precision=0.2, engine=engine, n_jobs=workers).measures
+        simulate(spn.parse(MD1K), seed=5, precision=0.2, precise_for=["n"], engine=engine, n_jobs=workers).measures
         for engine, workers in (("python", 1), ("compiled", 1), ("compiled", 2))
     ]
     assert results[0] == results[1] == results[2]

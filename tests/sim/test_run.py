@@ -266,7 +266,7 @@ def test_interruption_keeps_what_there_is() -> None:
 
     def interrupt(progress: Progress) -> None:
         seen.append(progress)
-        assert "firings" in str(progress)
+        assert progress.firings > 0
         if len(seen) == 2:
             raise KeyboardInterrupt
 

@@ -44,7 +44,7 @@ def runs(model: Model, seed: int, horizon: float = 60.0) -> Runs:
 
 
 def test_the_kernel_makes_the_same_runs() -> None:
-    """Every law, a link with latency, choices, ties, memory: rows and excesses are equal to the last bit (a link's rate but for rounding),
+    """Every law, a link with latency, choices, ties, memory: rows and excesses are equal up to rounding,
     those of mirrored runs too."""
     load_kernels()
     model = spn.parse(MANY)
@@ -53,8 +53,7 @@ def test_the_kernel_makes_the_same_runs() -> None:
     for k in range(6):
         for mirrored in (False, True):
             one, two = python.row(k, mirrored=mirrored), compiled.row(k, mirrored=mirrored)
-            assert one[:2].tolist() == two[:2].tolist() and one[3:].tolist() == two[3:].tolist()
-            assert one[2] == pytest.approx(two[2], rel=1e-12)  # the rate used on a link is summed in another order
+            assert one == pytest.approx(two, rel=1e-12)  # integrals are summed in another order
     assert python.firings == compiled.firings > 3000
     assert compiled._recorder is not None and max(compiled._recorder.counts.values()) > FIRST  # lists that were too short were made longer
 

@@ -1,0 +1,44 @@
+"""Coverage of 95 % intervals on nets with slow behaviour.
+
+Run ``python -m tests.verify.test_slow_behaviour_coverage 1000 [CASE...]`` to print the coverage over 1,000 seeds.
+"""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import replace
+
+import pytest
+from scipy import stats
+
+import spn
+from tests.sim.test_convergence import SLOW_NETS, parse
+
+CASES = ("slow periods", "nearly decomposable", "unlikely branch", "mixture", "draining credit", "async_ps")
+
+
+def count_covering_intervals(case: str, seeds: int) -> int:
+    if case == "async_ps":
+        model = spn.load("sgd/async_ps.spn", params={"spread": 0.01})
+        model = replace(model, measures=model.measures[:1], properties=())
+        expected, precision = 8.0892134341, 0.01  # mean value analysis
+    else:
+        text, expected, _ = SLOW_NETS[case]
+        model, precision = parse(text, 10_000 if case == "mixture" else 1000), 0.15
+    covering = 0
+    for seed in range(seeds):
+        result = spn.simulate(model, seed=seed, precision=precision, n_jobs=1, engine="compiled")
+        (estimate,) = result.measures.values()
+        covering += result.converged and abs(estimate.value - expected) <= estimate.half_width
+    return covering
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_coverage(case: str) -> None:
+    """False-alarm probability 1e-4 per case."""
+    assert count_covering_intervals(case, 200) >= stats.binom.ppf(1e-4, 200, 0.95)
+
+
+if __name__ == "__main__":
+    for name in sys.argv[2:] or CASES:
+        print(f"{name}: {count_covering_intervals(name, int(sys.argv[1]))} of {sys.argv[1]}", flush=True)
