@@ -5,7 +5,9 @@ Import this module inside functions only: it costs about 0.3 s.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, TypeVar, cast
 
 import numba
@@ -17,32 +19,46 @@ from spn import kernel_cache
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-setattr(numba.config, "CACHE_DIR", str(kernel_cache.folder()))  # noqa: B010  # numba makes the attribute at run time: no type knows it
+if kernel_cache.folder() is None:
+    logging.getLogger("spn").warning(
+        "warning: no private cache folder, so kernels are compiled in every run; set XDG_CACHE_HOME to a folder that only you can write to"
+    )
 
-
-# Without the interpreter's lock, with the cache, and with arithmetic as in C (a division by 0 gives inf or nan).
-_OPTIONS: dict[str, Any] = {"cache": True, "nogil": True, "error_model": "numpy"}
+# Without the interpreter's lock, and with arithmetic as in C (a division by 0 gives inf or nan).
+_OPTIONS: dict[str, Any] = {"nogil": True, "error_model": "numpy"}
 _INSIDE: dict[str, Any] = {"no_cpython_wrapper": True, "no_cfunc_wrapper": True}
+
+
+def _compile(function: F, **options: Any) -> F:
+    """Compile on first use, with a cache in the private folder or not at all."""
+    folder = kernel_cache.folder()
+    if folder is not None:
+        # numba resets this whenever a NUMBA_* variable changes, and may pick another folder anyway.
+        vars(numba.config)["CACHE_DIR"] = str(folder)
+        cached: Any = numba.njit(cache=True, **_OPTIONS, **options)(function)
+        if cached is function or Path(cached.stats.cache_path).is_relative_to(folder):
+            return cast(F, cached)
+    return cast(F, numba.njit(**_OPTIONS, **options)(function))
 
 
 def kernel(function: F) -> F:
     """A function that Python calls."""
-    return cast(F, numba.njit(**_OPTIONS)(function))
+    return _compile(function)
 
 
 def summing(function: F) -> F:
     """A kernel whose sums may be taken in any order, so that vector instructions are used; infinities and nan keep their meaning."""
-    return cast(F, numba.njit(**_OPTIONS, fastmath={"reassoc", "contract", "nsz"})(function))
+    return _compile(function, fastmath={"reassoc", "contract", "nsz"})
 
 
 def helper(function: F) -> F:
     """A function that only kernels call: without the entries for Python and C, it compiles faster."""
-    return cast(F, numba.njit(**_OPTIONS, **_INSIDE)(function))
+    return _compile(function, **_INSIDE)
 
 
 def inlined(function: F) -> F:
     """A helper that the compiler merges into its callers: for what every event goes through, and calls would spill registers in."""
-    return cast(F, numba.njit(**_OPTIONS, **_INSIDE, forceinline=True)(function))
+    return _compile(function, **_INSIDE, forceinline=True)
 
 
 # --- raw memory ------------------------------------------------------------------------------------------------------------

@@ -19,19 +19,24 @@ EXPLORATION = "kernels.expand-*.nbi"
 
 
 @cache
-def folder() -> Path:
-    """The folder of this version of the kernels."""
+def folder() -> Path | None:
+    """The folder of this version of the kernels, or None if there is no safe one."""
     return cache_folder(f"kernels/{_digest()}")
 
 
 def simulator_is_compiled() -> bool:
     """Whether the compiled simulator only has to be loaded."""
-    return next(folder().rglob(ENTRY), None) is not None
+    return _is_cached(ENTRY)
 
 
 def exploration_is_compiled() -> bool:
     """Whether the kernel of state spaces only has to be loaded."""
-    return next(folder().rglob(EXPLORATION), None) is not None
+    return _is_cached(EXPLORATION)
+
+
+def _is_cached(pattern: str) -> bool:
+    path = folder()
+    return path is not None and any(path.rglob(pattern))
 
 
 def _digest() -> str:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from hashlib import sha256
 from typing import Any
 
@@ -128,9 +128,13 @@ def _from(text: str, at: int) -> str:
 def _machine() -> tuple[lark.Lark, _Builder]:
     """The parser. Its tables take a quarter of a second to make, and are kept between runs; a file of them appears whole or not at all."""
     text, builder = grammar(), _Builder()
-    tables = cache_folder("grammar") / f"{sha256(f'{text} {lark.__version__} {sys.version}'.encode()).hexdigest()[:16]}.lark"
+    build = partial(lark.Lark, text, parser="lalr", start=["start", "constant"], maybe_placeholders=False, transformer=builder)
+    folder = cache_folder("grammar")
+    if folder is None:
+        return build(), builder
+    tables = folder / f"{sha256(f'{text} {lark.__version__} {sys.version}'.encode()).hexdigest()[:16]}.lark"
     new = tables if tables.exists() else tables.with_suffix(f".{os.getpid()}")
-    machine = lark.Lark(text, parser="lalr", start=["start", "constant"], maybe_placeholders=False, transformer=builder, cache=str(new))
+    machine = build(cache=str(new))
     if new != tables:
         with suppress(OSError):  # nothing can be kept there
             new.replace(tables)

@@ -1,0 +1,82 @@
+"""Nothing is loaded from a cache that another user could have written."""
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from spn.resources import cache_folder
+
+pytestmark = pytest.mark.skipif(os.name != "posix", reason="POSIX permissions")
+
+
+@pytest.fixture(params=["user", "temporary"])
+def folder(request, tmp_path, monkeypatch):
+    """A cache folder in one of the two locations; the other is unusable."""
+    base = tmp_path / "outer" / "base"
+    base.parent.mkdir(mode=0o700)
+    base.mkdir(mode=0o700)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(base) if request.param == "user" else os.devnull)
+    monkeypatch.setenv("TMPDIR", str(base))
+    monkeypatch.setattr(tempfile, "tempdir", os.devnull if request.param == "user" else str(base))
+    return cache_folder("grammar")
+
+
+@pytest.mark.parametrize("level", range(4))
+@pytest.mark.parametrize("mode", [0o770, 0o707])
+def test_writable_folder_or_parent_is_rejected(folder, level, mode):
+    (folder, *folder.parents)[level].chmod(mode)
+    assert cache_folder("grammar") is None
+
+
+def test_sticky_bit_protects_parents_only(folder):
+    folder.parents[1].chmod(0o1777)
+    assert cache_folder("grammar") == folder
+    folder.parent.chmod(0o1777)
+    assert cache_folder("grammar") is None
+
+
+def test_folder_of_another_user_is_rejected(folder, monkeypatch):
+    other = os.getuid() + 1
+    monkeypatch.setattr(os, "getuid", lambda: other)
+    assert cache_folder("grammar") is None
+
+
+def test_link_out_of_the_cache_is_rejected(folder, tmp_path):
+    (folder / "tables").symlink_to(tmp_path)
+    assert cache_folder("grammar") is None
+
+
+def test_readable_cache_is_adopted_only_if_no_entry_is_writable(folder):
+    folder.parent.chmod(0o755)
+    (folder / "tables").touch()
+    (folder / "tables").chmod(0o666)
+    assert cache_folder("grammar") is None
+    (folder / "tables").chmod(0o644)
+    assert cache_folder("grammar") == folder
+    assert folder.parent.stat().st_mode & 0o777 == 0o700
+
+
+def test_planted_pickle_is_not_executed(folder, tmp_path):
+    command = [sys.executable, "-c", "import spn; spn.parse('place p')"]
+    subprocess.run(command, check=True)
+    (tables,) = folder.iterdir()
+    marker = tmp_path / "executed"
+    tables.write_text(f"header\ncos\nmkdir\n(V{marker}\ntR.")
+    folder.parent.chmod(0o777)
+    subprocess.run(command, check=True)
+    assert not marker.exists()
+
+
+def test_numba_settings_cannot_redirect_the_cache(tmp_path, monkeypatch):
+    import numba
+
+    from spn import jit, kernel_cache
+
+    monkeypatch.setattr(numba.config, "CACHE_DIR", str(tmp_path))
+    assert Path(jit.kernel(lambda: 1).stats.cache_path).is_relative_to(kernel_cache.folder())
+    monkeypatch.setattr(kernel_cache, "folder", lambda: None)
+    assert jit.kernel(lambda: 1).stats.cache_path is None
