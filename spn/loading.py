@@ -14,7 +14,10 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from spn import resources
-from spn.errors import DataError, Diagnostic, ModelError, SpnError, nearest, refuse
+from spn.dist.empirical import Empirical
+from spn.dist.joint import Column
+from spn.dist.law import SAMPLES_PER_MEMBER, Law, largest_supported_group
+from spn.errors import DataError, Diagnostic, ModelError, Severity, SpnError, nearest, refuse
 from spn.expr.nodes import Exact, Node
 from spn.interop import TARGETS, Choice, Format, as_bytes, format_of, target_of
 from spn.interop.plain import Written, unwritten
@@ -25,7 +28,8 @@ from spn.lang.laws import Fitted, Resolver
 from spn.lang.libraries import Reader
 from spn.lang.parameters import Declared, Given
 from spn.lang.parse import parse as parse_text
-from spn.model import Model
+from spn.model import RECORDED_STEPS, Model
+from spn.net.model import timed
 from spn.source import Source
 
 MAX_FILE = 32 * 2**20  # bytes
@@ -153,7 +157,37 @@ def elaborated(file: File, base: Path) -> Model:
 def _model(file: File, name: str, base: Path, given: Mapping[str, Setting]) -> Model:
     files = Files(base)
     model = elaborate(file, name=name, given=given, resolver=files, reader=files)
+    model = _flag_extrapolation(model, [*files.sample_sizes, *(getattr(value, "sample_size", 0) for value in given.values())])
     return replace(model, variant=partial(_variant, file, name, base, given), reader=partial(_question, file, name, base, given))
+
+
+def _flag_extrapolation(model: Model, sample_sizes: list[int]) -> Model:
+    """Add W0403 if the model has more workers than its smallest sample supports."""
+    counts = {p.name: int(p.value) for p in model.parameters if p.name in ("workers", RECORDED_STEPS)}
+    n = min((size for size in (*sample_sizes, counts.get(RECORDED_STEPS, 0)) if size > 0), default=0)
+    if not n:
+        return model
+    k = counts.get("workers") or _count_measured_clocks(model)
+    limit = largest_supported_group(n)
+    if k <= limit:
+        return model
+    warning = Diagnostic(
+        code="W0403",
+        severity=Severity.WARNING,
+        message=f"predictions for more than {limit} worker{'s' * (limit > 1)} extrapolate the tail beyond the sample of size {n}",
+        help=f"record at least {SAMPLES_PER_MEMBER * k} durations for {k} workers",
+    )
+    return replace(model, warnings=(*model.warnings, warning), extrapolation=warning)
+
+
+def _count_measured_clocks(model: Model) -> int:
+    """How many clocks with a measured distribution run at once in the first markings."""
+    from spn.reach.early import together
+
+    def is_measured(law: Law) -> bool:
+        return law.sample_size > 0 or isinstance(law, Empirical | Column) or any(is_measured(part) for *_, part in law.components() or ())
+
+    return sum(together(model.net, [t for t in timed(model.net) if is_measured(t.law)]))
 
 
 def _question(file: File, name: str, base: Path, given: Mapping[str, Setting], text: str) -> Node:
@@ -319,6 +353,7 @@ class Files(Resolver, Reader):
 
     def __init__(self, base: Path) -> None:
         self.base = base
+        self.sample_sizes: list[int] = []
 
     def library(self, file: str, importer: Source) -> Source:
         """The text of an imported file: looked for beside the file that imports it, then in the current folder, then among the shipped
@@ -343,12 +378,14 @@ class Files(Resolver, Reader):
 
         given: dict[str, Any] = dict(options)
         found = fit_file(self._find(file), **given)
+        self.sample_sizes.append(found.n)
         return Fitted(law=found.law, description=found.describe(), warnings=found.warnings)
 
     def rows(self, file: str, options: Mapping[str, str]) -> dict[str, tuple[Exact, ...]]:
         from spn.trace import read_rows
 
         found = read_rows(self._find(file), options.get("mark"), options.get("unit"))
+        self.sample_sizes.extend(len(values) for values in found.values())
         return {name: tuple(Fraction(v, 10**9) for v in values.tolist()) for name, values in found.items()}
 
     def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:
@@ -357,4 +394,5 @@ class Files(Resolver, Reader):
 
         reading = {k: v for k, v in options.items() if k in ("column", "unit")}
         seconds, _ = durations(read(self._find(file), **reading), options.get("name"), options.get("mark"))
+        self.sample_sizes.append(len(seconds))
         return tuple(Fraction(round(float(v) * 10**9), 10**9) for v in seconds)

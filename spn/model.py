@@ -14,6 +14,8 @@ from spn.net.model import Net
 from spn.rich import Rich
 from spn.source import Source, Span
 
+RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parameter:
@@ -59,6 +61,7 @@ class Sweep:
 class Model(Rich):
     """What a file means once parameters have values. ``unitless`` marks a ``units none`` file: results carry no units.
     ``warnings`` are the findings of the checks that do not make the model wrong; ``fits`` describes every fitted law used.
+    ``extrapolation`` is the one among them, if any, that also qualifies results (W0403).
     ``variant`` makes the same model with other values of parameters, in base units; ``reader`` reads the text of a question about it,
     such as ``E(#q)``; a net built by hand has neither."""
 
@@ -73,6 +76,7 @@ class Model(Rich):
     doc: str = field(default="", compare=False)
     fits: tuple[str, ...] = field(default=(), compare=False)
     warnings: tuple[Diagnostic, ...] = field(default=(), compare=False, repr=False)
+    extrapolation: Diagnostic | None = field(default=None, compare=False, repr=False)
     source: Source | None = field(default=None, compare=False, repr=False)
     variant: Callable[[Mapping[str, Exact]], Model] | None = field(default=None, compare=False, repr=False)
     reader: Callable[[str], Node] | None = field(default=None, compare=False, repr=False)

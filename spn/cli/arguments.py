@@ -461,7 +461,12 @@ def _sgd_build(actions: Any) -> None:
     p.add_argument(
         "--threshold", type=_typed(part), default=0.002, metavar="R", help="share of a step below which operations merge (0.2%%)"
     )
-    p.add_argument("--laws", default="gamma", metavar="L", help="of times: gamma (mean and cv, the default), fit, empirical, det")
+    p.add_argument(
+        "--laws",
+        default="auto",
+        metavar="L",
+        help="of times: auto (default: gamma if it matches the tail, else empirical), gamma, fit, empirical, det",
+    )
     p.add_argument("--bandwidth", metavar="RATE", help="of the links, as '10 Gbit/s' (default: fitted to the transfers)")
     p.add_argument("--bandwidth-up", metavar="RATE", help="of the links from workers to servers, where it is another")
     p.add_argument("--delay", metavar="TIME", help="of a message, as '50 us' (default: fitted, or none)")

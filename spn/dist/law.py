@@ -8,7 +8,7 @@ is the one table of them.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import TYPE_CHECKING, ClassVar
 
@@ -50,10 +50,22 @@ class Style:
     digits: int = 6
 
 
+SAMPLES_PER_MEMBER = 4
+
+
+def largest_supported_group(n: int) -> int:
+    """The largest k for which ``n`` samples determine the expected maximum of k values.
+
+    That maximum exceeds all samples with probability k / (n + k), which this keeps at 1/5 or less.
+    """
+    return max(1, n // SAMPLES_PER_MEMBER)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Law(ABC):
     """A distribution on [0, inf). Subclasses are frozen, slotted, keyword-only dataclasses."""
 
-    __slots__ = ()
+    sample_size: int = field(default=0, init=False, compare=False, repr=False)  # of a fit; otherwise 0
     family: ClassVar[str]
 
     @abstractmethod

@@ -49,6 +49,7 @@ class Fit(Rich):
     ``warnings``: what to know before trusting it. ``independence``: None where there are too few durations. ``zeros``: how many durations
     of 0 the law holds as a mass there; figures of fit are then those of the others. ``censored``: how many were cut short; ``mean`` and
     ``cv`` are then those of the law. ``source``: file and operation.
+    ``matches_mean``: ``law`` is the estimate rescaled to the sample mean.
     """
 
     law: Law
@@ -75,6 +76,7 @@ class Fit(Rich):
     zeros: int = 0
     censored: int = 0
     method: str = "likelihood"
+    matches_mean: bool = False
 
     def describe(self) -> str:
         """One line: the law, what it was fitted to, and how well."""

@@ -13,6 +13,7 @@ from spn.errors import DataError, refuse
 from spn.fitting.families import ESTIMATED
 from spn.fitting.goodness import grid_of, unrounded
 from spn.fitting.independence import in_blocks, length_of_blocks
+from spn.fitting.maxima import match_mean
 from spn.fitting.method_of_moments import by_moments
 from spn.fitting.model import Fit
 from spn.fitting.select import NOT_BY_LIKELIHOOD, fit
@@ -116,7 +117,8 @@ def _refitted(found: Fit, law: Law, x: Floats) -> Law:
         return fit(x, found.family, samples=0).law
     if found.method == "moments":
         return by_moments(found.family, x)
-    return ESTIMATED[found.family].refit(law, unrounded(x, grid_of(x)))
+    estimate = ESTIMATED[found.family].refit(law, unrounded(x, grid_of(x)))
+    return match_mean(estimate, float(x.mean())) if found.matches_mean else estimate
 
 
 def _numbers(law: Law) -> Iterator[tuple[str, float]]:
@@ -128,7 +130,7 @@ def _numbers(law: Law) -> Iterator[tuple[str, float]]:
 
 def _fields(value: object, name: str) -> Iterator[tuple[str, float]]:
     if isinstance(value, Law):
-        known = value.__dataclass_fields__  # type: ignore[attr-defined]  # all laws are dataclasses
+        known = value.__dataclass_fields__
         fields: Mapping[str, object] = {k: getattr(value, k) for k, f in known.items() if f.init}
         for key, inner in fields.items():
             yield from _fields(inner, f"{name}.{key}" if name else key)

@@ -12,6 +12,7 @@ from spn.dist.coxian import Coxian
 from spn.dist.deterministic import Deterministic
 from spn.dist.erlang import Erlang
 from spn.dist.exponential import Exponential
+from spn.dist.family import assign
 from spn.dist.hyperexponential import HyperExponential
 from spn.dist.hypoexponential import HypoExponential
 from spn.dist.law import Floats, Law
@@ -26,6 +27,7 @@ from spn.fitting.estimate import DISCRETE
 from spn.fitting.families import AUTO, ESTIMATED
 from spn.fitting.goodness import SAMPLES, Goodness, Steps, assess, distance, grid_of, steps_of, unrounded
 from spn.fitting.independence import independence
+from spn.fitting.maxima import STANDARD_ERRORS, find_mismatch, match_mean
 from spn.fitting.method_of_moments import MOMENTS, by_moments
 from spn.fitting.model import Alternative, Fit
 from spn.fitting.smooth import smooth
@@ -108,6 +110,11 @@ def fit(
     that one is far off (KS distance above 0.2 with p below 0.01, cv above 1 %) the empirical law, with a warning. A constant and an
     empirical law have no density, so the criteria cannot weigh them against the others.
 
+    The distribution that ``auto`` returns is rescaled to the sample mean. Families that miss the
+    mean or the expected maximum of up to n / 4 durations by more than sampling error are skipped
+    (:mod:`spn.fitting.maxima`); if all do, the empirical distribution is used. Likelihoods and
+    tests of fit describe the estimate before rescaling. Censored durations are exempt.
+
     ``zeros``: mass (the default) makes the law mix(p: det(0), 1 - p: …) with the share of zeros for p; drop leaves them out with a
     warning; refuse refuses. ``censored``: which durations were cut short, so that only a lower bound is known; then exp, erlang, gamma,
     lognormal, weibull and hyperexp are fitted, the distance is that from the product-limit estimate, and there are no p-values.
@@ -133,7 +140,9 @@ def fit(
     tested = independence(sample.x) if sample.cut is None else None
     warnings = [*sample.warnings, *(remarks(sample.x, sample.numbers, resolution, tested) if sample.cut is None else [])]
     found = replace(_positive(sample, wish, warnings), independence=tested)
-    return _with_zeros(found, sample) if sample.zeros and sample.keeps_zeros else found
+    result = _with_zeros(found, sample) if sample.zeros and sample.keeps_zeros else found
+    assign(result.law, sample_size=result.n)
+    return result
 
 
 def _positive(sample: Sample, wish: _Wish, warnings: list[str]) -> Fit:
@@ -165,16 +174,40 @@ def _chosen(x: Floats, warnings: list[str], wish: _Wish) -> Fit:
     few = len(x) <= MOST
     part = _data(x if few else wish.rng().choice(x, TAKEN, replace=False, shuffle=False))
     tried = sorted((_estimated(name, part, wish.criterion, auto=True) for name in AUTO), key=lambda a: getattr(a, wish.criterion))
-    chosen, reason = _choice(tried, wish.criterion, float(part.x.std() / part.x.mean()))
+    chosen, reason = _choose_matching(tried, wish.criterion, part.x)
     if wish.every:
         tried = [_detailed(a, part, wish) for a in tried]
+    if chosen is None:
+        return _without_density(x, "empirical", reason, [*warnings, f"{reason}; the durations themselves are used"], wish, tuple(tried))
     if few:
         result = _finished(part, chosen, reason, tuple(tried), warnings, wish)
     else:
         told = f"of {len(x)} durations {TAKEN}, drawn at random, were used to compare the families; the one chosen was fitted to all"
         whole = _data(x)
         result = _finished(whole, _to_all(chosen, whole), reason, tuple(tried), [told, *warnings], wish)
-    return result if not _hopeless(result) else _fallback(x, result, wish)
+    if _hopeless(result):
+        return _fallback(x, result, wish)
+    law = match_mean(result.law, result.mean)
+    return replace(result, law=law, parameters=_parameters(law), matches_mean=True)
+
+
+def _choose_matching(tried: Sequence[Alternative], criterion: str, x: Floats) -> tuple[Alternative | None, str]:
+    """The preferred family that reproduces the mean and the maxima of ``x``, and the reason."""
+    mean, deviation = float(x.mean()), float(x.std())
+    remaining = [a for a in tried if a.law is not None]
+    skipped: list[str] = []
+    while any(math.isfinite(a.cv) for a in remaining):
+        chosen, reason = _choice(remaining, criterion, deviation / mean)
+        assert chosen.law is not None
+        if abs(chosen.law.mean() - mean) > STANDARD_ERRORS * deviation / math.sqrt(len(x)):
+            mismatch: str | None = f"its mean is {chosen.law.mean():.4g} s, the sample's {mean:.4g} s"
+        else:
+            mismatch = find_mismatch(match_mean(chosen.law, mean), x)
+        if mismatch is None:
+            return chosen, f"skipped {', '.join(skipped)}; of the rest: {reason}" if skipped else reason
+        skipped.append(chosen.family if skipped else f"{chosen.family} ({mismatch})")
+        remaining.remove(chosen)
+    return None, "no family reproduces the mean and the expected maxima of the sample"
 
 
 def _to_all(chosen: Alternative, data: _Data) -> Alternative:
@@ -317,8 +350,6 @@ def _choice(tried: Sequence[Alternative], criterion: str, cv: float) -> tuple[Al
     """The best family with a variance, or one as good: without one no mean of a queue exists, and recorded durations always have one.
     Of durations that hardly vary the mean counts and not the shape: a family of two parameters does."""
     finite = [a for a in tried if a.law is None or math.isfinite(a.cv)]
-    if all(a.law is None for a in finite):
-        return tried[0], "the only family that can be fitted"
     chosen, reason = _among(finite, criterion)
     simple = [a for a in finite if a.law is not None and a.parameters <= 2]
     if cv < STEADY and chosen.parameters > 2 and simple:
@@ -481,4 +512,4 @@ def _censored(name: str, x: Floats, cut: Flags) -> Alternative:
 
 
 def _parameters(law: Law) -> dict[str, object]:
-    return {f.name: getattr(law, f.name) for f in fields(law) if f.init}  # type: ignore[arg-type]  # every law is a dataclass
+    return {f.name: getattr(law, f.name) for f in fields(law) if f.init}

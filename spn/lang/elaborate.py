@@ -30,7 +30,7 @@ from spn.lang.scope import Home, Kind, Report, Scope, declare
 from spn.lang.studies import Study, check_question
 from spn.lang.words import TRANSFER_ONLY, quoted
 from spn.measure import Delay, Expectation, Horizon, Measure, Passage, Quantile, Sojourn, Utilisation, atoms
-from spn.model import Model, Parameter, Property, Sweep
+from spn.model import RECORDED_STEPS, Model, Parameter, Property, Sweep
 from spn.net.check import check as check_net
 from spn.net.model import INFINITE, Arc, ArcKind, Immediate, Link, Memory, Net, Place, Servers, Timed, Transfer, Transition
 from spn.source import Span
@@ -522,7 +522,7 @@ def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:
     values = () if replaced else ((Kind.PARAM, scope.values), (Kind.DIST, scope.values))
     for kind, space in (*values, (Kind.LINK, scope.links)):
         for symbol in space.values():
-            if symbol.kind is kind and (kind, symbol.name.text) not in scope.used:
+            if symbol.kind is kind and (kind, symbol.name.text) not in scope.used and symbol.name.text != RECORDED_STEPS:
                 yield _warning("W0202", f"{kind} {quoted(symbol.name.text)} is not used", symbol.name.span)
     yield from _unused_parts(file, scope)
 

@@ -74,7 +74,7 @@ def build_model(
     order: str = "auto",
     placement: str | Mapping[str, int] = "round-robin",
     threshold: float = THRESHOLD,
-    laws: str = "gamma",
+    laws: str = "auto",
     bandwidth: Given | None = None,
     bandwidth_up: Given | None = None,
     delay: Given | None = None,
@@ -95,7 +95,7 @@ def build_model(
 
     ``order`` of the downloads: recorded, random, layer or tic (:func:`spn.sgd.transmission.ordered`), or auto: recorded where it was the
     same in all steps, else random. ``placement`` of tensors on ``shards`` servers: round-robin, balanced, or the server (from 0) of every
-    tensor. Operations below ``threshold`` of a step are merged; ``laws`` is one of gamma, fit, empirical, det (:func:`spn.sgd.plan.law`).
+    tensor. Operations below ``threshold`` of a step are merged; ``laws`` is auto, gamma, fit, empirical, det (:func:`spn.sgd.plan.law`).
     ``bandwidth``, ``bandwidth_up`` in bytes/s and ``delay`` in seconds are fitted to the transfers unless given. ``sizes``: bytes of
     tensors by name, where the trace does not tell them; ``free``: operations of a recorded graph need not keep the order in which they
     ran. ``bucket``: bytes of gradients that a collective takes together (:func:`spn.sgd.transmission.bucketed`); ``slow_periods``: workers

@@ -159,7 +159,12 @@ def compare(
         failures=failures,
         uneven=tuple(lacking(models, names, parameters or {})),
         complete=complete,
-        notes=(*failure_notes(failures, [axis]), *lacking_notes(models, names, parameters or {}), *_notes(rows, over_unit, over_factor)),
+        notes=(
+            *failure_notes(failures, [axis]),
+            *lacking_notes(models, names, parameters or {}),
+            *warning_notes(jobs),
+            *_notes(rows, over_unit, over_factor),
+        ),
         seconds=time.perf_counter() - started,
     )
 
@@ -497,6 +502,16 @@ def lacking_notes(models: Sequence[str | Path], names: Sequence[str], parameters
         if without:
             mark, ranked = (UNEVEN, ", and not ranked") if mechanism in uneven else ("", "")
             yield f"{mechanism}{mark} has no parameter {' or '.join(without)}, so it is answered without{ranked}"
+
+
+def warning_notes(jobs: Sequence[Job]) -> Iterator[str]:
+    """The warnings of the compared models, each once, with the models that it concerns."""
+    mechanisms: dict[tuple[str, str], dict[str, None]] = {}
+    for job in jobs:
+        for warning in job.model.warnings:
+            mechanisms.setdefault((warning.code, warning.message), {})[job.mechanism] = None
+    for (code, message), names in mechanisms.items():
+        yield f"warning[{code}] for {', '.join(names)}: {message}"
 
 
 def failure_notes(failures: Iterable[Failure], axes: Sequence[Axis]) -> Iterator[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from spn.model import RECORDED_STEPS
 from spn.sgd.joinnet import dropped, joined, parameters, race_begins
 from spn.sgd.opgraph import Course, StepGraph
 from spn.sgd.opnet import Worker, arcs, arrived, worker
@@ -38,7 +39,9 @@ def written(plan: Plan, detail: str, graph: StepGraph, alone: Course, source: st
         graph, server = phases_of(graph, alone, server, plan.shards)
         plan = replace(plan, order="recorded")
     body = _net(plan, worker(plan, graph, server))
-    return "\n".join([*_head(plan, detail, graph, source), *_parameters(plan), *body, *_questions(plan, graph, own)]) + "\n"
+    return (
+        "\n".join([*_head(plan, detail, graph, source), *_parameters(plan, len(graph.steps)), *body, *_questions(plan, graph, own)]) + "\n"
+    )
 
 
 def _head(plan: Plan, detail: str, graph: StepGraph, source: str) -> list[str]:
@@ -80,7 +83,7 @@ def _corrections(graph: StepGraph) -> list[str]:
     ]
 
 
-def _parameters(plan: Plan) -> list[str]:
+def _parameters(plan: Plan, steps: int) -> list[str]:
     up = "bandwidth" if plan.bandwidth_up == plan.bandwidth else f"{plan.bandwidth_up:.9g} B/s"
     lines = [f"param workers : count = {plan.workers} in 1..{max(MOST, plan.workers)}"]
     if not plan.served:
@@ -101,6 +104,7 @@ def _parameters(plan: Plan) -> list[str]:
     lines += parameters(plan.mechanism, plan.bound)
     if plan.batch is not None:
         lines.append(f"param batch : count = {plan.batch}  // examples in a step")
+    lines.append(f"param {RECORDED_STEPS} : count = {steps}  // for the warning about extrapolated tails")
     return [*lines, ""]
 
 

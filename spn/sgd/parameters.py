@@ -13,6 +13,7 @@ from spn.fitting.link import LEVEL, Interval, LinkFit
 from spn.lang import ast
 from spn.lang.elaborate import declarations
 from spn.lang.parse import parse
+from spn.model import RECORDED_STEPS
 from spn.sgd.calibrate import BANDWIDTH, DELAY, MEANS, PARTS, SIZE, SPREADS, STEADY, Calibration
 from spn.sgd.plan import duration
 from spn.source import Source
@@ -30,6 +31,10 @@ def written(found: Calibration) -> str:
     lines = list(_head(found))
     for name in dict.fromkeys((*PARTS, *found.laws)):
         lines += _law(name, found) if name in found.laws else ["", f"// {name}: not in the trace; the model's default stays"]
+    lines += [
+        "",
+        f"param {RECORDED_STEPS} : count = {min(fit.n for fit in found.laws.values())}  // for the warning about extrapolated tails",
+    ]
     lines += _size(found)
     lines += _link(found)
     return "\n".join(lines) + "\n"
@@ -142,6 +147,12 @@ def _param(name: str, value: Law | float, comment: str) -> str:
     return f"param {name} : {KINDS[name][0]} = {texts_of({name: value})[name]}  {comment}".rstrip()
 
 
+class _FittedText(str):
+    """The text of a fitted value, which knows its sample size as a fitted distribution does."""
+
+    sample_size = 0
+
+
 def settings(path: str | Path) -> dict[str, str]:
     """The values of a parameter file by name, as text for :func:`spn.load`. DataError E0801 where it cannot be read, E0802 where
     it holds something else than ``param`` with a value and ``dist``, or a name twice."""
@@ -163,4 +174,10 @@ def settings(path: str | Path) -> dict[str, str]:
         if name.text in values:
             raise refuse(DataError, "E0802", f"{path} gives {name.text} twice", span=name.span, help="keep one of them")
         values[name.text] = given
+    size = values.pop(RECORDED_STEPS, "0")
+    if not size.isdecimal():
+        raise refuse(DataError, "E0802", f"{RECORDED_STEPS} in {path} must be a non-negative integer, got {size}")
+    for key in values.keys() - KINDS.keys():
+        values[key] = fitted = _FittedText(values[key])
+        fitted.sample_size = int(size)
     return values

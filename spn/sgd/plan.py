@@ -7,7 +7,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from spn.dist.gamma import Gamma
 from spn.fitting import fit
+from spn.fitting.maxima import find_mismatch
 from spn.sgd.opgraph import Floats
 
 SERVED = ("async-ps", "sync-ps", "ssp", "backup-workers", "k-async", "k-batch")  # by parameter servers
@@ -16,7 +18,7 @@ COLLECTIVES = ("all-reduce", "tree", "halving-doubling", "hierarchical")
 APART = ("local-sgd", "gossip")  # a step exchanges nothing
 MECHANISMS = (*SERVED, *COLLECTIVES, *APART)
 DETAILS = ("fine", "coarse")
-LAWS = ("gamma", "fit", "empirical", "det")
+LAWS = ("auto", "gamma", "fit", "empirical", "det")
 PER_NODE, INSIDE = 4, 8  # of a hierarchical all-reduce: workers of a node, and the rate of its bus over that of the network
 LEAST = 10  # samples for a fit
 STEADY = 1e-3  # cv below which a time is a constant
@@ -72,15 +74,16 @@ class Plan:
 
 def law(samples: Floats, laws: str) -> str:
     """A law for the samples of a time, as text. ``gamma``: by mean and cv, so that means are preserved; ``fit``: the best family if there
-    are enough samples, all positive; ``empirical``: the samples; ``det``: their mean. A time that hardly varies is a constant in all."""
+    are enough samples, all positive; ``empirical``: the samples; ``det``: their mean. A time that hardly varies is a constant in all.
+    ``auto``, and ``fit`` otherwise: gamma if that reproduces the expected maxima, else the samples."""
     mean = float(samples.mean())
     spread = float(samples.std(ddof=1)) / mean if len(samples) > 1 and mean > 0 else 0.0
     if spread < STEADY or laws == "det":
         return f"det({duration(mean)})"
-    if laws == "empirical":
-        return f"empirical([{', '.join(duration(float(x)) for x in samples)}])"
     if laws == "fit" and len(samples) >= LEAST and np.all(samples > 0):
         return fit(samples, samples=0).literal()
+    if laws == "empirical" or (laws != "gamma" and find_mismatch(Gamma(shape=spread**-2, scale=mean * spread**2), samples)):
+        return f"empirical([{', '.join(duration(float(x)) for x in samples)}])"
     return f"gamma(mean = {duration(mean)}, cv = {spread:.4g})"
 
 

@@ -44,6 +44,7 @@ from spn.sgd.compare import (
     seed_of,
     solved,
     stopper,
+    warning_notes,
 )
 from spn.show.study import at_text
 from spn.show.table import UNEVEN
@@ -130,7 +131,13 @@ def study(
     proved = tuple(_proofs(jobs)) if proofs and complete else ()
     proving = time.perf_counter() - started - answering
     told = tuple(_axis(name, jobs) for name in axes)
-    notes = [*failure_notes(failures, told), *lacking_notes(models, names, known), *_notes(jobs, points, told), *_slow(proving, answering)]
+    notes = [
+        *failure_notes(failures, told),
+        *lacking_notes(models, names, known),
+        *warning_notes(jobs),
+        *_notes(jobs, points, told),
+        *_slow(proving, answering),
+    ]
     return Study(
         axes=told,
         mechanisms=tuple(_mechanism(n, m, jobs, axes, uneven.get(n, ())) for n, m in zip(names, models, strict=True)),
