@@ -21,6 +21,7 @@ from spn.errors import DataError, Diagnostic, ModelError, Severity, SpnError, ne
 from spn.expr.nodes import Exact, Node
 from spn.interop import TARGETS, Choice, Format, as_bytes, format_of, target_of
 from spn.interop.plain import Written, unwritten
+from spn.keywords import strict_keywords
 from spn.lang.ast import File
 from spn.lang.elaborate import declarations, elaborate
 from spn.lang.given import Setting, names
@@ -228,6 +229,7 @@ def written(model: Model, to: str = "", path: str = "") -> Written:
     return target.write(model)
 
 
+@strict_keywords
 def export(model: Model, path: str | os.PathLike[str], /, *, to: str = "") -> tuple[Diagnostic, ...]:
     """Write a model in another format: ``export(model, "net.pnpro")``, ``export(model, "chain.tra")``; ``to`` is one of spn, pnpro, pnml,
     tra, drn, mtx, prism, jani where the suffix does not say it.

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from spn.errors import AnalysisError, refuse
+from spn.keywords import check_keywords
 from spn.model import Model, checked
 from spn.report.account import Answered, of_comparison, of_models, of_study
 from spn.report.document import Document
@@ -40,7 +41,11 @@ def write_report(
     does not end in .html is an AnalysisError, a file that cannot be written a DataError.
     """
     check_page(path)
+    if not isinstance(subject, Model | Sequence):
+        check_keywords([*options, *(["method"] if method != AUTO else [])], ("models", "commands"), "a report of finished results")
     if isinstance(subject, Model | Sequence):
+        if not subject or models is not None:
+            raise refuse(AnalysisError, "E0705", "pass at least one model as the subject; models= is for comparisons and studies")
         asked = [subject] if isinstance(subject, Model) else list(subject)
         put(of_models([answered(m, method, **options) for m in asked], commands), path)
     elif isinstance(subject, Study):

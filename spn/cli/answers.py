@@ -12,7 +12,7 @@ from typing import Any
 from spn.cli.calibration import parameters
 from spn.cli.codes import Code
 from spn.cli.inputs import model_file
-from spn.cli.terminal import note, prose, say, show
+from spn.cli.terminal import note, prose, report, say, show
 from spn.errors import ModelError, refuse
 from spn.expr.dims import NUMBER, RATE, base_unit
 from spn.expr.nodes import Tokens
@@ -23,12 +23,11 @@ from spn.report.draw import writable, write
 from spn.report.plot import FORMATS, plot
 from spn.result import Result
 from spn.show.table import classes_grid, counterexamples, figures, headline, measures_grid, parameters_text, properties_grid, warnings_of
-from spn.show.text import count
 
 
 def loaded(arguments: argparse.Namespace) -> Model:
-    """The model of the file named, with its parameters set; warnings are counted on stderr."""
-    from spn.loading import STDIN, load
+    """The model of the file named, with its parameters set; warnings are printed on stderr."""
+    from spn.loading import load
 
     path = model_file(arguments.file)
     if (output := getattr(arguments, "output", None)) and output != "-":
@@ -37,9 +36,7 @@ def loaded(arguments: argparse.Namespace) -> Model:
     model = load(path, params=given)
     for line in calibration:
         note(f"calibrated: {line}")
-    if model.warnings:
-        file = "-" if path == STDIN else path
-        note(f"{file}: {count(len(model.warnings), 'warning')}; `spn check {file}` shows {'it' if len(model.warnings) == 1 else 'them'}")
+    report(*model.warnings)
     return model
 
 
@@ -127,5 +124,6 @@ def print_result(result: Result, model: Model) -> None:
         show(grid)
     say()
     for line in (*counterexamples(result.properties), *model.fits, *warnings_of(result)):
-        prose(f"note: {line}")
+        if model.extrapolation is None or line != model.extrapolation.message:  # printed on loading
+            prose(f"note: {line}")
     prose(figures(result))

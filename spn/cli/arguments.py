@@ -49,6 +49,22 @@ exit codes:
 class _Parser(argparse.ArgumentParser):
     """A parser whose errors look like all others, with the nearest word that exists."""
 
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        """Parse, and record in ``typed`` the spelling of every argument that was given."""
+        self._typed: dict[str, str] = {}
+        parsed, unknown = super().parse_known_args(args, namespace)
+        parsed.typed = {**getattr(parsed, "typed", {}), **self._typed}
+        return parsed, unknown
+
+    def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
+        if action.dest in self._typed and action.nargs != 0 and not isinstance(action, argparse._AppendAction):
+            raise argparse.ArgumentError(action, "may be given only once")
+        if action.option_strings and not all(text.strip(", ") for text in arg_strings):
+            raise argparse.ArgumentError(action, "must not be empty")
+        if action.option_strings or arg_strings:
+            self._typed[action.dest] = action.option_strings[-1] if action.option_strings else str(action.metavar)
+        return super()._get_values(action, arg_strings)
+
     def error(self, message: str) -> NoReturn:
         complain(message, f"see `{self.prog} --help`")
         raise SystemExit(int(Code.USAGE))
@@ -366,7 +382,7 @@ def _fit(commands: Any) -> None:
     examples = "  spn fit trace.json.gz            # lists the operations\n  spn fit trace.json.gz --name compute --plot fit.svg"
     p = _command(commands, "fit", "Fit a law to the durations in a trace or a CSV file.", examples)
     p.add_argument("file", metavar="FILE", help="a Chrome (Kineto) trace or a CSV file of durations, also gzipped")
-    p.add_argument("--name", metavar="OP", help="the operation or column; without it those found are listed")
+    p.add_argument("--name", metavar="OP", help="the operation or column; without it or any option of a fit, those found are listed")
     p.add_argument("--family", default="auto", help="the family of laws (default: auto, the best by the criterion)")
     p.add_argument("--criterion", choices=("aicc", "bic"), default="aicc", help="how families are ranked (default: aicc)")
     p.add_argument("--method", choices=("likelihood", "moments"), default="likelihood", help="how a named family is fitted")
@@ -470,7 +486,7 @@ def _sgd_build(actions: Any) -> None:
     p.add_argument("--bandwidth", metavar="RATE", help="of the links, as '10 Gbit/s' (default: fitted to the transfers)")
     p.add_argument("--bandwidth-up", metavar="RATE", help="of the links from workers to servers, where it is another")
     p.add_argument("--delay", metavar="TIME", help="of a message, as '50 us' (default: fitted, or none)")
-    p.add_argument("--bound", type=_whole(0), default=3, metavar="S", help="of ssp: steps that a worker may be ahead (default: 3)")
+    p.add_argument("--bound", type=_whole(0), metavar="S", help="of ssp: steps that a worker may be ahead (default: 3)")
     p.add_argument("--bucket", metavar="BYTES", help="of gradients that an all-reduce takes together, as '25 MiB' (default: as recorded)")
     p.add_argument("--slow-periods", action="store_true", help="workers have random slow periods, by parameters of the model")
     p.add_argument(
@@ -630,7 +646,12 @@ def _uncertainty(p: argparse.ArgumentParser) -> None:
 
 
 def _trace(p: argparse.ArgumentParser) -> None:
-    p.add_argument("--trace", metavar="FILE", help="take the parameters that `spn calibrate` finds in a profiling trace")
+    p.add_argument(
+        "--trace",
+        action="append",
+        metavar="FILE",
+        help="take the parameters that `spn calibrate` finds in a profiling trace; several are pooled",
+    )
 
 
 def _sampling(p: argparse.ArgumentParser) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from spn.cli.inputs import existing_file, settings
 from spn.cli.terminal import note, prose, say
+from spn.errors import ModelError, refuse
 from spn.loading import Setting
 from spn.source import Source
 
@@ -32,36 +33,44 @@ class Given:
 
     def of(self, *models: Path | Source) -> dict[str, Setting]:
         """The values to load some models with: what is typed, and of what was found the names that any of them has a use for."""
-        if not self.found:
+        if not self.found and self.file is None:
             return dict(self.typed)
         from spn.loading import settable
 
         known = {name for model in models for name in settable(model)}
+        if known.isdisjoint(self.found):
+            source = "--trace" if self.lines else f"--params {self.file}"
+            raise refuse(
+                ModelError, "E0201", f"{source} sets no parameter of the model", help=f"it provides {', '.join(self.found) or 'nothing'}"
+            )
         return {**{k: v for k, v in self.found.items() if k in known}, **self.typed}
 
 
 def given(arguments: argparse.Namespace) -> Given:
     """All values from the command line. DataError where the file or the trace is none."""
     typed = settings(arguments.parameter)
-    file, trace = (existing_file(name) if (name := getattr(arguments, option, None)) else None for option in ("params", "trace"))
+    file = existing_file(arguments.params) if arguments.params else None
+    traces = [existing_file(name) for name in getattr(arguments, "trace", None) or ()]
     found: dict[str, Setting] = {}
     lines: tuple[str, ...] = ()
     if file is not None:
         from spn.sgd.parameters import settings as values
 
         found.update(values(file))
-    if trace is not None:
-        calibration = _calibrated(trace)
+    if traces:
+        calibration = _calibrated(*traces)
+        if replaced := [name for name in calibration.settings() if name in found]:
+            note(f"--trace overrides {', '.join(replaced)} of {file}")
         found.update(calibration.settings())
         lines = calibration.lines()
     return Given(typed=typed, found=found, lines=lines, file=file)
 
 
 @cache  # a report asks again, for the durations
-def _calibrated(trace: Path) -> Calibration:
+def _calibrated(*traces: Path) -> Calibration:
     from spn.sgd.calibrate import calibrate
 
-    return calibrate(trace)
+    return calibrate(traces)
 
 
 def with_fits(document: Document, arguments: argparse.Namespace) -> Document:
@@ -70,7 +79,7 @@ def with_fits(document: Document, arguments: argparse.Namespace) -> Document:
         return document
     from spn.report.account import Sample, fitted
 
-    found = _calibrated(existing_file(arguments.trace))
+    found = _calibrated(*map(existing_file, arguments.trace))
     samples = (Sample(name, fit.describe(), fit.law, found.observed.laws[name].values.tolist()) for name, fit in found.laws.items())
     return fitted(document, tuple(samples))
 
@@ -80,10 +89,10 @@ def parameters(arguments: argparse.Namespace, *models: Path | Source) -> tuple[d
     chosen = given(arguments)
     values = chosen.of(*models)
     unused = [name for name in chosen.found if name not in values]
-    if chosen.file is not None and unused:
+    if unused:
         used = [name for name in chosen.found if name in values and name not in chosen.typed]
         models_have = "the model has" if len(models) == 1 else "the models have"
-        note(f"{chosen.file} sets {', '.join(used) or 'nothing'}; {models_have} no {', '.join(unused)}")
+        note(f"{chosen.file or 'the trace'} sets {', '.join(used) or 'nothing'}; {models_have} no {', '.join(unused)}")
     return values, chosen.lines
 
 

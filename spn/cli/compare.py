@@ -12,7 +12,7 @@ from spn.cli import study
 from spn.cli.answers import print_json
 from spn.cli.calibration import parameters, print_calibration
 from spn.cli.codes import Code
-from spn.cli.inputs import interval, model_file, sweep
+from spn.cli.inputs import interval, model_file, settings, sweep
 from spn.cli.report import page_of
 from spn.cli.sampling import executor, forbid
 from spn.cli.terminal import Progress, note, prose, say, show, terminal_width
@@ -30,6 +30,9 @@ from spn.show.text import duration, number
 
 def run(arguments: argparse.Namespace) -> int:
     """Compare the models, print the table, write the plot."""
+    varied = {text.partition("=")[0].strip() for text in (*(arguments.over or ()), arguments.crossing or "")}
+    if both := sorted(varied & settings(arguments.parameter).keys()):
+        raise refuse(ModelError, "E0903", f"{both[0]} is both varied and set with -p", help="leave out one of the two")
     if study.wanted(arguments):
         return study.run(arguments)
     arguments.over = arguments.over[0] if arguments.over else None

@@ -34,7 +34,8 @@ def _solver(arguments: argparse.Namespace) -> Solver | None:
     def solved(model: Model) -> Result:
         with Progress() as progress:
             sampling = options(arguments, progress, simulating=arguments.method in ("auto", "simulate"))
-            return solve(model, method=arguments.method, **{"precision": PRECISION, "absolute": ABSOLUTE, **sampling})
+            rough = {"precision": PRECISION, "absolute": ABSOLUTE} if "progress" in sampling else {}
+            return solve(model, method=arguments.method, **{**rough, **sampling})
 
     return solved
 

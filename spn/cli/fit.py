@@ -13,7 +13,7 @@ from spn.cli.codes import Code
 from spn.cli.inputs import existing_file
 from spn.cli.terminal import note, prose, say, show
 from spn.dist.law import Style
-from spn.errors import SpnError
+from spn.errors import DataError, SpnError, refuse
 from spn.expr.dims import TIME
 from spn.fitting import Alternative, Bootstrap, Fit, bootstrap, durations, fit_file
 from spn.report.draw import chosen_format
@@ -24,6 +24,7 @@ from spn.trace.records import Kind, Trace
 from spn.trace.steps import PHASES, steps
 
 _STYLE = Style(unit="s")
+_FIT_OPTIONS = ("family", "criterion", "method", "zeros", "censored", "bootstrap", "plot")
 _LISTED = 25  # operations
 _LITERAL = 1200  # characters
 
@@ -33,7 +34,14 @@ def run(arguments: argparse.Namespace) -> int:
     path = existing_file(arguments.file)
     options: dict[str, Any] = {k: v for k in ("column", "unit") if (v := getattr(arguments, k)) is not None}
     if arguments.name is None:
-        return _list(read(path, **options), arguments)
+        trace = read(path, **options)
+        flags = [arguments.typed[name] for name in _FIT_OPTIONS if name in arguments.typed]
+        if not flags:
+            return _list(trace, arguments)
+        if len(trace.operations) != 1:
+            message = f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
+            raise refuse(DataError, "E0804", message, help=f"`spn fit {path}` lists them")
+        (arguments.name,) = trace.operations
     return _fit(path, options, arguments)
 
 

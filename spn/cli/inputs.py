@@ -164,6 +164,8 @@ def prices(texts: Iterable[str]) -> dict[str, float]:
     found: dict[str, float] = {}
     for part in (p for text in texts for p in text.split(",")):
         setting = _SETTING.match(part)
+        if setting and setting[1] in found:
+            raise refuse(ModelError, "E0904", f"the price of {setting[1]} is given twice", help="give every price once")
         try:
             found[setting[1] if setting else ""] = float(setting[2]) if setting else math.nan
         except ValueError:

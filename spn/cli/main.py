@@ -15,6 +15,7 @@ from importlib import import_module
 from spn.cli.arguments import parse
 from spn.cli.codes import Code, is_interruption
 from spn.cli.inputs import spare_inputs
+from spn.cli.modes import check_modes
 from spn.cli.terminal import complain, report
 from spn.errors import AnalysisError, SemanticsError, SpnError
 
@@ -63,6 +64,7 @@ def _guarded(argv: Sequence[str] | None) -> int:
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed; its module is imported only now."""
+    check_modes(arguments)
     spare_inputs(arguments)
     command: Callable[[argparse.Namespace], int] = import_module(f"spn.cli.{arguments.command}").run
     try:

@@ -52,9 +52,8 @@ def executor(arguments: argparse.Namespace) -> dict[str, Any]:
 def forbid(arguments: argparse.Namespace, names: Iterable[str], what: str, help: str) -> None:
     """AnalysisError E0705 where an option was given that ``what`` does not have: it would be ignored in silence."""
     for name in names:
-        if getattr(arguments, name, None) not in (None, False):
-            option = "for" if name == "precise_for" else name.replace("_", "-")
-            raise refuse(AnalysisError, "E0705", f"--{option} is no option of {what}", help=help)
+        if name in arguments.typed:
+            raise refuse(AnalysisError, "E0705", f"{arguments.typed[name]} is no option of {what}", help=help)
 
 
 def progress_line(progress: Progress) -> Callable[[State], None]:

@@ -7,9 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from spn.cli.answers import answer, keep, loaded, only_data, pictured, print_json, with_questions
-from spn.cli.calibration import parameters
 from spn.cli.codes import Code
-from spn.cli.inputs import model_file
 from spn.cli.sampling import forbid, options
 from spn.cli.terminal import Progress, note, prose, say, show
 from spn.errors import AnalysisError, refuse
@@ -53,6 +51,8 @@ def run(arguments: argparse.Namespace) -> int:
     model = with_questions(loaded(arguments))
     if model.properties:
         note(f"properties are decided by `spn solve {arguments.file}`, not by simulation")
+    if model.sweeps:
+        note(f"this is a single point; `spn solve {arguments.file} --method simulate` runs the model's sweeps")
     with Progress() as progress:
         result = simulate(model, **options(arguments, progress))
     return answer(result, model, arguments)
@@ -63,7 +63,7 @@ def _uncertain(arguments: argparse.Namespace) -> int:
     from spn.sim import simulate
 
     forbid(arguments, ("path", "histogram", *_ALONE), "--uncertainty", "leave it out, or --uncertainty")
-    parameters(arguments, model_file(arguments.file))  # says what of the file the model has no use for
+    loaded(arguments)  # for its warnings and its notes on unused parameters
     return uncertain(arguments, simulate, options(arguments, Progress(), simulating=False), "simulate")
 
 
@@ -72,6 +72,8 @@ def _histogram(arguments: argparse.Namespace) -> int:
     from spn.sim.histogram import histogram
 
     forbid(arguments, _ALONE, "a histogram", "leave it out, or --histogram")
+    if arguments.absolute is not None:
+        forbid(arguments, ("precision",), "a histogram with --absolute", "give one of the two")
     model = loaded(arguments)
     with Progress() as progress:
         given = options(arguments, progress)
@@ -150,7 +152,8 @@ def _trace_out(arguments: argparse.Namespace) -> None:
     could be meant either way, and is neither read nor lost."""
     from spn.sim.timeline import replaceable
 
-    file, bounded = arguments.trace, arguments.horizon is not None or arguments.max_firings is not None
+    file = arguments.trace[0] if len(arguments.trace or ()) == 1 else None
+    bounded = arguments.horizon is not None or arguments.max_firings is not None
     if file is None or arguments.timeline is not None or not bounded or not replaceable(file):
         return
     if Path(file).exists():

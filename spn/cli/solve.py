@@ -43,9 +43,12 @@ def run(arguments: argparse.Namespace) -> int:
         return uncertainty.run(arguments, partial(solve, method=arguments.method), {**given, **exact}, arguments.method)
     with Progress() as progress:
         if any(True for _ in open_sweeps(model)):
+            forbid(arguments, ("verify",), "a sweep", "set the swept parameters with -p to verify one point")
             return sweep.run(model, arguments, progress, {**options(arguments, progress, simulating=False), **exact})
         only_data(arguments)
         sampling = options(arguments, progress, simulating=arguments.method in ("auto", "simulate"))
+        if arguments.verify and arguments.method not in ("auto", "simulate"):
+            sampling.pop("seed", None)  # it is for the second method
         result = solve(model, method=arguments.method, **sampling, **exact)
         second = verify(model, result, seed=arguments.seed) if arguments.verify else None
     if second is None:

@@ -29,7 +29,7 @@ Claims = Mapping[str, Finding]
 def run(arguments: argparse.Namespace) -> int:
     """Judge every expectation and every property of every file.
 
-    Exit code 1 where one fails, 3 where one stays undecided or a file cannot be answered."""
+    Exit code 1 where one fails, 3 where one stays undecided or a file cannot be answered, 2 where there is none."""
     chosen = given(arguments)
     found: list[Found] = []
     files = model_files(arguments.files)
@@ -49,7 +49,16 @@ def run(arguments: argparse.Namespace) -> int:
         _print(found, arguments.verbose)
     if interrupted:
         complain(f"interrupted: {len(found)} of {count(len(files), 'file')} looked at")
+    elif untested := _untested(found, arguments.files):
+        complain(f"no expectation or property to test in {', '.join(untested)}", "add one, for example `expect steps == 8/s within 1 %`")
+        return _code(found) or Code.USAGE
     return Code.INTERRUPTED if interrupted else _code(found)
+
+
+def _untested(results: list[Found], names: list[str]) -> list[str]:
+    """The arguments in which nothing was tested. A folder may also hold libraries without tests."""
+    tested = {path for path, *outcomes in results if any(outcomes)}
+    return [name for name in names if tested.isdisjoint(model_files([name]))]
 
 
 def _judged(
@@ -61,6 +70,7 @@ def _judged(
     answer = by_method(arguments.method, arguments.seed, arguments.max_seconds, progress_line(progress))
     try:
         model = load(path, params=chosen.of(path))
+        report(*model.warnings)
         return judge(model, answer), _claims(model), ()
     except SpnError as error:
         if is_interruption(error):

@@ -77,6 +77,8 @@ def durations(trace: Trace, name: str | None = None, mark: str | None = None) ->
         name = trace.operations[0] if len(trace.operations) == 1 else "step"
     chosen = trace.select(name)
     if chosen.any():
+        if mark is not None:
+            raise refuse(DataError, "E0804", f"mark has no effect: {name} is an operation, not a phase of a step", help="leave out mark")
         return np.asarray(trace.duration_ns[chosen] / 1e9), name
     if name not in PHASES:
         raise unknown_operation(trace, name)

@@ -11,6 +11,7 @@ from spn.game.games import Games
 from spn.game.page import asset, described
 from spn.game.recordings import Recording, counterexample, trajectory
 from spn.game.standalone import standalone
+from spn.keywords import strict_keywords
 from spn.model import Model
 from spn.sim.history import History
 from spn.sim.streams import fresh_seed
@@ -29,6 +30,7 @@ class Played:
         return f'<iframe srcdoc="{escape(self.page)}" style="width: 100%; height: {HEIGHT}px; border: 1px solid #ccc"></iframe>'
 
 
+@strict_keywords
 def play(model: Model, *, seed: int | None = None, follow: History | str | None = None) -> Any:
     """The token game of a model, to be the last line of a notebook's cell.
 

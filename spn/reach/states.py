@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.keywords import strict_keywords
 from spn.model import Model
 from spn.net import semantics
 from spn.net.model import Net
@@ -111,6 +112,7 @@ class States(Rich):
         }
 
 
+@strict_keywords
 def states(model: Model | Net, *, max_states: int | None = None, max_memory: float | None = None) -> States:
     """All reachable markings of a model or a net, whatever the laws of its clocks: every clock that runs may expire next.
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from spn.errors import DataError, ModelError, nearest, refuse
+from spn.keywords import strict_keywords
 from spn.model import Model
 from spn.net.model import Net
 from spn.report.diagram import Diagram, diagram
@@ -102,6 +103,7 @@ class Drawing:
         return self.svg()
 
 
+@strict_keywords
 def draw(
     subject: Net | Model | States,
     path: str | os.PathLike[str] | None = None,

@@ -19,7 +19,7 @@ from spn.sgd.nettext import written
 from spn.sgd.observed import rounds_of_rings
 from spn.sgd.opextract import step_graph, worker_node
 from spn.sgd.opgraph import Course, Floats, Operation, StepGraph, contract, course, least
-from spn.sgd.plan import APART, DETAILS, INSIDE, LAWS, MECHANISMS, PER_NODE, SEGMENTED, SERVED, Plan
+from spn.sgd.plan import APART, COLLECTIVES, DETAILS, INSIDE, LAWS, MECHANISMS, PER_NODE, SEGMENTED, SERVED, Plan
 from spn.sgd.transmission import ORDERS, bucketed, one_of, ordered, placed
 from spn.source import Source
 from spn.trace import Trace, phases, read, steps
@@ -78,7 +78,7 @@ def build_model(
     bandwidth: Given | None = None,
     bandwidth_up: Given | None = None,
     delay: Given | None = None,
-    bound: int = 3,
+    bound: int | None = None,
     batch: int | None = None,
     sizes: Mapping[str, int] | None = None,
     free: bool = False,
@@ -88,7 +88,7 @@ def build_model(
 ) -> Built:
     """The model of a cluster that trains as the worker in a trace does.
 
-    ``source``: a trace or its files. ``mechanism``: with parameter servers async-ps, sync-ps, ssp (staleness at most ``bound``),
+    ``source``: a trace or its files. ``mechanism``: with parameter servers async-ps, sync-ps, ssp (staleness at most ``bound``, default 3),
     backup-workers, k-async and k-batch; with collectives all-reduce (a ring), tree, halving-doubling and hierarchical; local-sgd and
     gossip. What they have of their own (backups, K, steps between averages, neighbours) are parameters of the model. ``detail``: fine
     (operations and tensors) or coarse (phases that overlap, :mod:`spn.sgd.phasenet`).
@@ -106,8 +106,18 @@ def build_model(
     """
     for name, value, known in (("mechanism", mechanism, MECHANISMS), ("detail", detail, DETAILS), ("laws", laws, LAWS)):
         one_of(name, value, known)
-    if workers < 1 or shards < 1 or bound < 0 or not 0 <= threshold <= 1:
+    if workers < 1 or shards < 1 or (bound or 0) < 0 or not 0 <= threshold <= 1:
         raise ValueError("workers and shards are at least 1, bound at least 0, threshold a share")
+    for name, changed, mechanisms in (
+        ("shards", shards != 1, SERVED),
+        ("placement", placement != "round-robin", SERVED),
+        ("order", order != "auto", SERVED),
+        ("bandwidth_up", bandwidth_up is not None, SERVED),
+        ("bound", bound is not None, ("ssp",)),
+        ("bucket", bucket is not None, COLLECTIVES),
+    ):
+        if changed and mechanism not in mechanisms:
+            raise refuse(DataError, "E0842", f"{name} has no effect on {mechanism}", help=f"it applies to {', '.join(mechanisms)}")
     trace = source if isinstance(source, Trace) else read(source)
     recorded = step_graph(trace, sizes=sizes, free=free)
     (down, up, latency), doubts = _links(trace, recorded, bandwidth, bandwidth_up, delay)
@@ -116,7 +126,7 @@ def build_model(
     plan = Plan(
         mechanism=mechanism,
         workers=workers,
-        shards=shards if mechanism in SERVED else 1,
+        shards=shards,
         order=order,
         placement=placement,
         threshold=threshold,
@@ -124,7 +134,7 @@ def build_model(
         bandwidth=down,
         bandwidth_up=up,
         delay=latency,
-        bound=bound,
+        bound=3 if bound is None else bound,
         batch=batch,
         moved=recorded.size(up=True),
         slow_periods=slow_periods,

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from spn.dist.law import Law
+from spn.errors import DataError, refuse
 from spn.fitting import Fit, fit
 from spn.fitting.clean import equal
 from spn.fitting.files import RESOLUTION
@@ -179,6 +180,8 @@ def link_of(messages: Messages, bandwidth: float | None, delay: float | None) ->
 def _given(bandwidth: float | None, delay: float | None) -> LinkFit | None:
     """The link of which the traces tell nothing, as far as it is known."""
     if bandwidth is None:
+        if delay is not None:
+            raise refuse(DataError, "E0804", "delay has no effect: the traces contain no transfers", help="set it on the model: -p delay=…")
         return None
     return LinkFit(capacity=bandwidth, latency=delay, n=0, outliers=0, given="capacity", note="no transfers in the traces: as given")
 

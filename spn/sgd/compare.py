@@ -16,6 +16,7 @@ import numpy as np
 
 from spn.errors import AnalysisError, ModelError, SpnError, nearest, refuse
 from spn.expr.dims import BANDWIDTH, NUMBER, RATE
+from spn.keywords import strict_keywords
 from spn.loading import Setting, load, settable
 from spn.model import Model
 from spn.result import Result, plain, plain_value
@@ -26,6 +27,7 @@ from spn.show.text import common_unit, number, with_unit
 from spn.sim import load_kernels
 from spn.sim.control import all_cores
 from spn.sim.executors import Patient, Unit, do_all, site_of
+from spn.sim.options import check_types
 from spn.sim.paired import REPLICATIONS, Differences, difference
 from spn.sim.selection import Selection, select_best
 from spn.sim.streams import fresh_seed
@@ -104,6 +106,7 @@ Progress = Callable[[int, int, str], None]
 A = TypeVar("A")
 
 
+@strict_keywords
 def compare(
     models: Sequence[str | Path],
     over: tuple[str, Iterable[Setting]],
@@ -448,6 +451,7 @@ def answered(
     Long jobs (many workers) start first, so that no core idles at the end."""
     found: dict[int, A | SpnError] = {}
     ordered = sorted(jobs, key=lambda j: -j.at)
+    check_types(whole={"n_jobs": n_jobs}, real={})
     named = {"n_jobs": n_jobs or all_cores()} if executor is None else {"executor": executor}
     by = _threads if executor is None else _elsewhere
 

@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 
 from spn.errors import AnalysisError, ModelError, SpnError, nearest, refuse
 from spn.expr.dims import BANDWIDTH, NUMBER, RATE, TIME
+from spn.keywords import strict_keywords
 from spn.loading import Setting, settable
 from spn.measure import Special, atoms
 from spn.model import Model, Parameter, Property
@@ -72,6 +73,7 @@ SAME = 1e-9  # relative: a smaller difference is rounding
 STRUCTURAL = ("by the structure", "no firing changes it")  # how reasons begin that need no state space
 
 
+@strict_keywords
 def study(
     models: Sequence[str | Path],
     over: Mapping[str, Iterable[Setting]],

@@ -18,6 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.errors import AnalysisError, DataError, refuse
+from spn.keywords import strict_keywords
 from spn.model import Model, checked
 from spn.net.model import Immediate, Marking, Net
 from spn.sim.control import Control, Stopped
@@ -151,6 +152,7 @@ class _Follower:
         engine.forget(MOST_KNOWN)
 
 
+@strict_keywords
 def path(
     model: Model,
     horizon: float,
@@ -275,6 +277,7 @@ def pyarrow_of() -> tuple[Any, Any]:
 SINKS: dict[str, Callable[[Path, Net, Marking], _Sink]] = {".csv": _Csv, ".parquet": _Parquet}
 
 
+@strict_keywords
 def write_path(
     model: Model,
     file: str | os.PathLike[str],

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from spn.errors import AnalysisError, refuse
+from spn.keywords import strict_keywords
 from spn.model import Model, checked
 from spn.result import plain
 from spn.sim.control import Control, all_cores
@@ -72,6 +73,7 @@ class Differences:
         return plain(self)
 
 
+@strict_keywords
 def difference(
     models: Sequence[Model],
     measure: str,

@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 
 from spn.errors import DataError, SpnError, nearest, refuse
+from spn.keywords import strict_keywords
 from spn.model import Model, checked
 from spn.net.model import transition_index
 from spn.sim.engine import Ending
@@ -20,6 +21,7 @@ from spn.sim.history import History, pyarrow_of
 LINE = 2  # of the first row of a CSV file
 
 
+@strict_keywords
 def read_path(model: Model, file: str | os.PathLike[str], *, most: int | None = None) -> History:
     """The trajectory of a model in a CSV or Parquet file as ``spn simulate --path`` writes them, or its first ``most`` firings.
 

@@ -15,6 +15,7 @@ import numpy as np
 from spn.delay import with_means
 from spn.errors import AnalysisError, SpnError, nearest, refuse
 from spn.expr.nodes import Node, constant
+from spn.keywords import strict_keywords
 from spn.measure import Delay, FiringRate, Horizon, Measure, Passage, Primitive, Quantile, primitives, ratio
 from spn.model import Model, checked
 from spn.net import semantics
@@ -68,6 +69,7 @@ class Options:
         return 0.0 if i.half_width == 0 else min(by_value, by_size)
 
 
+@strict_keywords
 def simulate(
     model: Model,
     *,
@@ -186,6 +188,8 @@ def _chosen(model: Model, names: Sequence[str] | None) -> tuple[str, ...] | None
     """The names of measures, once it is certain that they are such."""
     if isinstance(names, str):
         raise TypeError(f"precise_for is a list of names of measures, not {names!r}")
+    if names is not None and not names:
+        raise refuse(AnalysisError, "E0705", "precise_for must name at least one measure", help="leave it out to select all")
     known = [m.name for m in model.measures]
     for name in names or ():
         if name not in known:

@@ -18,6 +18,7 @@ from typing import Any, Literal, get_args
 import numpy as np
 
 from spn.errors import AnalysisError, refuse
+from spn.keywords import strict_keywords
 from spn.model import Model
 from spn.result import plain
 from spn.sim.control import Control, Stopped
@@ -158,6 +159,7 @@ class Selection:
         return plain(self)
 
 
+@strict_keywords
 def select_best(
     models: Sequence[Model],
     measure: str,

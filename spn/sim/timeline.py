@@ -26,6 +26,7 @@ import numpy as np
 from spn.compiled import CompiledNet
 from spn.errors import AnalysisError, DataError, nearest, refuse
 from spn.expr.nodes import constant
+from spn.keywords import strict_keywords
 from spn.measure import FiringRate, Measure, primitives
 from spn.model import Model, checked
 from spn.net.model import Marking, Net, Timed
@@ -256,6 +257,7 @@ def replaceable(path: str | os.PathLike[str]) -> bool:
         return False
 
 
+@strict_keywords
 def write_timeline(
     model: Model,
     file: str | os.PathLike[str],

@@ -9,6 +9,7 @@ from typing import Any
 
 from spn.delay import with_means
 from spn.errors import AnalysisError, Diagnostic, SpnError, nearest, refuse
+from spn.keywords import check_keywords
 from spn.measure import Measure
 from spn.model import Model, checked
 from spn.net.model import Net, timed
@@ -31,6 +32,7 @@ from spn.solvers import (
 from spn.solvers.alternatives import alternatives
 from spn.solvers.methods import AUTO, CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS, Method
 from spn.solvers.mixed import with_exact
+from spn.solvers.options import check_precise_for, with_notes
 from spn.solvers.properties import findings, only
 
 AUTO_STATES = 2_000_000  # beyond, `auto` simulates rather than spend minutes and gigabytes
@@ -95,14 +97,19 @@ def _of(options: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]:
 
 
 def _answered(model: Model, method: str, options: Mapping[str, Any]) -> Result:
+    check_precise_for(model, options)
     dependent = joint.refusals(model)
     if dependent and method not in (AUTO, simulation.NAME):
         raise AnalysisError(*dependent)
     if method != AUTO:
-        return METHODS[method].compute(model, options, "asked for")
+        return with_notes(METHODS[method].compute(model, options, "asked for"), model, options)
+    if options.get("horizon") is not None:  # an exact method would return the long-run value instead
+        reason = "averages up to a horizon are simulated"
+        return with_notes(simulation.compute(model, reason=reason, **_of(options, SIMULATION_OPTIONS)), model, options)
     found = exactly(model, options)
     if not isinstance(found, Result):
         found = _simulated(model, options, _because(found))
+    found = with_notes(found, model, options)
     others = alternatives(model, found)
     return replace(found, details={**found.details, "alternatives": others}) if others else found
 
@@ -260,7 +267,7 @@ def _known(method: str, options: Mapping[str, Any]) -> None:
             if owners:
                 message = f"{name} is no option of method {method}, but of {' and '.join(owners)}"
                 raise refuse(AnalysisError, "E0616", message, help=f"leave it out, or choose the method: {owners[0]}")
-            raise _unknown(f"option of method {method}", name, sorted(allowed))
+            check_keywords([name], allowed, f"method {method}")
 
 
 def one_thread(method: str, options: Mapping[str, Any]) -> dict[str, Any]:

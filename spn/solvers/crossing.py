@@ -25,6 +25,7 @@ import numpy as np
 from spn.errors import AnalysisError, nearest, refuse
 from spn.expr.dims import NUMBER
 from spn.expr.nodes import Exact
+from spn.keywords import strict_keywords
 from spn.model import Model, Parameter, checked
 from spn.result import plain
 from spn.show.text import common_unit
@@ -143,6 +144,7 @@ class Crossings:
         return plain(self)
 
 
+@strict_keywords
 def crossing(
     first: Model,
     second: Model,
@@ -182,6 +184,8 @@ def crossing(
     whole = _checked(first, second, over, low, high, measure, method)
     control = Control(n_jobs=all_cores(), max_seconds=max_seconds, max_firings=math.inf)
     seed = fresh_seed() if seed is None else seed
+    if warmup and horizon is None:
+        raise refuse(AnalysisError, "E0705", "warmup has no effect without a horizon", help="give a horizon, or leave it out")
     check_span(1.0 if horizon is None else horizon, 0.0 if horizon is None else warmup, replications, confidence, seed, max_seconds)
     pair = _Pair(first=first, second=second, over=over, measure=measure, whole=whole)
     curves, reason = _curves(pair, (float(low), float(high)), method, Averaged(horizon=horizon, warmup=warmup), replications, seed, control)

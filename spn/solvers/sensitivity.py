@@ -20,6 +20,7 @@ import numpy as np
 
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.expr.nodes import Exact, Number
+from spn.keywords import check_keywords
 from spn.markov import LongRun, long_run
 from spn.markov.longrun import restrict
 from spn.markov.sensitivity import Adjoint, Adjoints, slope, weights
@@ -33,6 +34,7 @@ from spn.sim.derivatives.run import Slopes, slopes
 from spn.sim.derivatives.wanted import long_run_measures
 from spn.solvers import ctmc
 from spn.solvers.chain import Explored, state_space
+from spn.solvers.methods import CHAIN_OPTIONS
 
 STEP = Fraction(1, 128)  # of a parameter's value
 FEW, MANY = (-2, -1, 1, 2), (-4, -3, -2, -1, 1, 2, 3, 4)  # steps, where both sides are allowed
@@ -122,6 +124,7 @@ def sensitivity(
         return slopes(model, measures, **options)
     if method != "exact":
         raise refuse(AnalysisError, "E0705", f"method is {method!r}; it is exact or simulate")
+    check_keywords(options, CHAIN_OPTIONS, "sensitivity")
     began = time.perf_counter()
     checked(model)
     chosen = long_run_measures(model, measures)

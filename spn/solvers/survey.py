@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from spn.errors import AnalysisError, Diagnostic, SpnError
+from spn.keywords import strict_keywords
 from spn.model import Model, checked
 from spn.reach.space import Limits
 from spn.result import Result, plain
@@ -64,6 +65,7 @@ class Offer:
         return not self.refusals
 
 
+@strict_keywords
 def methods(model: Model) -> tuple[Offer, ...]:
     """What every method says to a model, in the order in which they are listed everywhere; a few thousand markings at most are explored.
 
@@ -178,6 +180,7 @@ class Verification:
         return {**found, "agrees": self.agrees}
 
 
+@strict_keywords
 def verify(model: Model, result: Result, *, seed: int | None = None, max_seconds: float = 60.0) -> Verification:
     """Ask a second, independent method and compare every measure, each within the errors that both state: rounding of exact figures
     (1e-7), the error estimated for phases, the half-width of a simulation (at 99.99 %).

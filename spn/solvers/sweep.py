@@ -10,7 +10,7 @@ from typing import Any
 
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.expr.nodes import Exact
-from spn.model import Model, Sweep
+from spn.model import Model, Sweep, checked
 from spn.result import Result, plain_value
 from spn.rich import Rich
 from spn.sim.executors import Patient, Unit, do_all, site_of
@@ -54,7 +54,11 @@ def sweep(
 
     A parameter that was given a value is not swept. ``watch`` is told which point comes next, and which part of all is done; with an
     ``executor`` (as :func:`spn.simulate` takes it), which answers many points at a time, which point was answered last."""
-    chosen = tuple(open_sweeps(model))
+    chosen = tuple(open_sweeps(checked(model)))
+    if not chosen:
+        name = next((p.name for p in model.parameters if p.name in options), "NAME")
+        help = f'add a `sweep` of a parameter that is not set to the model, or use spn.compare([path], ("{name}", values))'
+        raise refuse(AnalysisError, "E0616", f"{model.name} has nothing to sweep", help=help)
     points = [(k, dict(zip(s.names, point, strict=True))) for k, s in enumerate(chosen) for point in s.points]
     told = watch or (lambda _text, _share: None)
     by = _one_by_one if executor is None else partial(_elsewhere, executor)

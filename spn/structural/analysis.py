@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from spn.errors import AnalysisError, refuse
+from spn.keywords import strict_keywords
 from spn.net.model import Net
 from spn.structural import semiflows as search
 from spn.structural.advice import confusions
@@ -138,6 +139,7 @@ def _flows_dict(flows: Flows) -> dict[str, Any]:
     }
 
 
+@strict_keywords
 def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -> Structure:
     """What the structure of a model or net says: invariants, bounds, siphons and traps, conflicts, classes.
 
@@ -170,6 +172,7 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
     )
 
 
+@strict_keywords
 def bounds(model: Net | HasNet, *transitions: str) -> tuple[ThroughputBound, ...]:
     """Lower and upper bounds on the throughput of transitions (all of them, or those named), in firings per second, from mean times
     and the structure alone: no state space is built. See :mod:`spn.structural.throughput`."""

@@ -13,6 +13,7 @@ import numpy as np
 from spn.delay import with_means
 from spn.errors import AnalysisError, Diagnostic, refuse
 from spn.expr.nodes import Node, Operators
+from spn.keywords import strict_keywords
 from spn.measure import Delay, Horizon, Measure, Passage, Primitive, Quantile, TimeAverage, primitives, ratio
 from spn.model import Model, checked
 from spn.net.stopped import stopped_when
@@ -48,6 +49,7 @@ class _Sort:
     condition: Node | None = None
 
 
+@strict_keywords
 def splitting(
     model: Model,
     importance: str | Operators | None = None,

@@ -1,0 +1,35 @@
+"""Options of :func:`spn.solve` that the automatically chosen method may never look at."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from spn.errors import AnalysisError, refuse
+from spn.model import Model
+from spn.result import Result
+from spn.solvers.methods import METHODS
+
+# These prescribe how to compute. The others are targets and limits, which any method can meet.
+_PRESCRIPTIVE = ("solver", "lump", "replications", "warmup", "estimator", "engine", "executor", "checkpoint")
+
+
+def check_precise_for(model: Model, options: Mapping[str, Any]) -> None:
+    """Reject a selection of measures that is empty or names one that the model does not have."""
+    names, measures = options.get("precise_for"), [m.name for m in model.measures]
+    if isinstance(names, str):
+        raise TypeError(f"precise_for must be a list of measure names, got {names!r}")
+    if names is not None and (not names or not set(names) <= set(measures)):
+        message = f"precise_for (--for) must name measures of {model.name}, got {', '.join(names) or 'none'}"
+        raise refuse(AnalysisError, "E0201", message, help=f"its measures are {', '.join(measures)}")
+
+
+def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Result:
+    """Add notes on options that the method did not use, and on an extrapolated tail."""
+    used = METHODS[result.method].options if result.method in METHODS else _PRESCRIPTIVE
+    unused = [name for name in _PRESCRIPTIVE if options.get(name) not in (None, "auto") and name not in used]
+    notes = [f"the option {name} has no effect on the chosen method, {result.method}" for name in unused]
+    if model.extrapolation is not None:
+        notes.append(model.extrapolation.message)
+    return replace(result, notes=tuple(dict.fromkeys((*result.notes, *notes)))) if notes else result
