@@ -87,7 +87,7 @@ def test_phases_warm_up_and_strictness(spn: Run) -> None:
 @pytest.mark.parametrize("command", [["solve"], ["check"], ["test"], ["methods"], ["states"], ["sensitivity"], ["simulate", "--seed", "1"]])
 def test_every_command_takes_parameter_files(spn: Run, params: str, command: list[str]) -> None:
     done = spn(*command, "train.spn", "--params", params)
-    assert done.code == 0, done.err
+    assert done.code == (2 if command == ["test"] else 0), done.err  # it has nothing to test
     missing = spn(*command, "train.spn", "--params", "q.spn")
     assert missing.code == 2 and "there is no file q.spn" in missing.err
 

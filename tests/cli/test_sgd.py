@@ -7,7 +7,7 @@ import json
 import pytest
 
 from spn.cli.main import main
-from spn.loading import load
+from spn.loading import load, parse
 from tests.bench.resnet_trace import Layer, write_trace
 
 LAYERS = [Layer("a", (400_000, 1000), 3.0), Layer("b", (900_000,), 1.0)]
@@ -22,7 +22,8 @@ def test_the_model_is_printed(files, capsys):
     assert main(["sgd", "build", *files, "--workers", "3"]) == 0
     out = capsys.readouterr().out
     assert out.startswith("/// Asynchronous SGD with parameter servers, operation by operation")
-    assert "param workers      : count   = 3" in out
+    assert "param workers        : count   = 3" in out
+    assert [w.code for w in parse(out).warnings] == ["W0403"]  # 6 recorded steps
 
 
 def test_the_model_is_written_with_a_summary(files, tmp_path, capsys):

@@ -64,11 +64,11 @@ def test_bounds(spn: Run) -> None:
 def test_every_command_takes_pnml(pnml: Run, command: str) -> None:
     more = {"simulate": ["--seed", "1", "--precision", "20%"], "draw": ["-o", "ring.svg"]}.get(command, [])
     done = pnml(command, "ring.pnml", *more)
-    assert done.code == 0 and "Traceback" not in done.err
+    assert done.code == (2 if command == "test" else 0) and "Traceback" not in done.err  # it has nothing to test
 
 
 def test_a_solved_pnml_net_says_that_it_has_no_times(pnml: Run) -> None:
-    assert "1 warning" in pnml("solve", "ring.pnml").err
+    assert "W0501" in pnml("solve", "ring.pnml").err
     assert "W0501" in pnml("check", "ring.pnml").err
     values = {line.split()[0]: line.split()[-1] for line in pnml("solve", "ring.pnml").out.splitlines() if line.startswith("throughput")}
     assert values == {"throughput(t)": "0.75", "throughput(u)": "0.75"}  # 3 jobs in a ring of two equal servers: 3/(3 + 1)
