@@ -226,7 +226,7 @@ def contrast(
             confidence=confidence,
             max_seconds=max_seconds,
         )
-        points.append((at, found))
+        points.append((at, _with_warnings(found, jobs)))
         if found.interrupted:
             break
         if progress is not None:
@@ -251,7 +251,7 @@ def crossing_of(
     jobs = _whole(*_planned(models, names, name, [low, high], measure, dict(parameters or {}), written=True))
     first, second = ([j.model for j in jobs if j.mechanism == n] for n in names)
     start, end = (next(p.value for p in m.parameters if p.name == name) for m in first)
-    return crossing(first[0], second[0], name, start, end, measure, names=(names[0], names[1]), **options)
+    return _with_warnings(crossing(first[0], second[0], name, start, end, measure, names=(names[0], names[1]), **options), jobs)
 
 
 def best_of(
@@ -272,11 +272,11 @@ def best_of(
         jobs = _whole(*planned(models, names, {}, known))
         for job in jobs:
             check_measure(job.model, measure)
-        return select_best([j.model for j in jobs], measure, names=[j.mechanism for j in jobs], **options)
+        return _with_warnings(select_best([j.model for j in jobs], measure, names=[j.mechanism for j in jobs], **options), jobs)
     jobs = _whole(*_planned(models, names, over[0], list(over[1]), measure, known))
     unit, factor = _unit(jobs, over[0])
     labels = [f"{j.mechanism} at {over[0]} = {with_unit(number(j.at / factor), unit)}" for j in jobs]
-    return select_best([j.model for j in jobs], measure, names=labels, **options)
+    return _with_warnings(select_best([j.model for j in jobs], measure, names=labels, **options), jobs)
 
 
 def _check_types(models: object, over: object, seed: object) -> None:
@@ -506,6 +506,13 @@ def lacking_notes(models: Sequence[str | Path], names: Sequence[str], parameters
         if without:
             mark, ranked = (UNEVEN, ", and not ranked") if mechanism in uneven else ("", "")
             yield f"{mechanism}{mark} has no parameter {' or '.join(without)}, so it is answered without{ranked}"
+
+
+_Ranked = TypeVar("_Ranked", Differences, Crossings, Selection)
+
+
+def _with_warnings(result: _Ranked, jobs: Sequence[Job]) -> _Ranked:
+    return replace(result, notes=(*result.notes, *warning_notes(jobs)))
 
 
 def warning_notes(jobs: Sequence[Job]) -> Iterator[str]:

@@ -15,7 +15,7 @@ from spn.errors import DataError, ModelError
 from spn.sgd.build import Built, build_model
 from spn.sgd.nettext import written
 from spn.sgd.opgraph import Message, Operation, StepGraph, course, reduced
-from spn.sgd.plan import MECHANISMS, Plan, duration, law
+from spn.sgd.plan import MECHANISMS, SERVED, Plan, duration, law
 from tests.bench.resnet_trace import Layer, write_trace
 from tests.oracles.clusters import Cluster
 from tests.sgd.graphs import as_step, random_graph
@@ -209,6 +209,7 @@ def test_one_worker_gives_back_the_traced_step(trace, detail):
 @pytest.mark.parametrize("detail", ["fine", "coarse"])
 @pytest.mark.parametrize(("mechanism", "shards"), [("async-ps", 1), *((m, 2) for m in MECHANISMS)])
 def test_all_mechanisms_are_sound_nets_that_keep_their_bounds(trace, mechanism, shards, detail):
+    shards = shards if mechanism in SERVED else 1
     found = build_model(trace, mechanism, detail=detail, workers=3, shards=shards, order="random" if mechanism == "ssp" else "auto")
     model = spn.parse(found.text)
     assert not model.warnings
