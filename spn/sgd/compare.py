@@ -16,6 +16,7 @@ import numpy as np
 
 from spn.errors import AnalysisError, ModelError, SpnError, nearest, refuse
 from spn.expr.dims import BANDWIDTH, NUMBER, RATE
+from spn.keywords import strict_keywords
 from spn.loading import Setting, load, settable
 from spn.model import Model
 from spn.result import Result, plain, plain_value
@@ -26,6 +27,7 @@ from spn.show.text import common_unit, number, with_unit
 from spn.sim import load_kernels
 from spn.sim.control import all_cores
 from spn.sim.executors import Patient, Unit, do_all, site_of
+from spn.sim.options import check_types
 from spn.sim.paired import REPLICATIONS, Differences, difference
 from spn.sim.selection import Selection, select_best
 from spn.sim.streams import fresh_seed
@@ -104,6 +106,7 @@ Progress = Callable[[int, int, str], None]
 A = TypeVar("A")
 
 
+@strict_keywords
 def compare(
     models: Sequence[str | Path],
     over: tuple[str, Iterable[Setting]],
@@ -159,7 +162,12 @@ def compare(
         failures=failures,
         uneven=tuple(lacking(models, names, parameters or {})),
         complete=complete,
-        notes=(*failure_notes(failures, [axis]), *lacking_notes(models, names, parameters or {}), *_notes(rows, over_unit, over_factor)),
+        notes=(
+            *failure_notes(failures, [axis]),
+            *lacking_notes(models, names, parameters or {}),
+            *warning_notes(jobs),
+            *_notes(rows, over_unit, over_factor),
+        ),
         seconds=time.perf_counter() - started,
     )
 
@@ -218,7 +226,7 @@ def contrast(
             confidence=confidence,
             max_seconds=max_seconds,
         )
-        points.append((at, found))
+        points.append((at, _with_warnings(found, jobs)))
         if found.interrupted:
             break
         if progress is not None:
@@ -243,7 +251,7 @@ def crossing_of(
     jobs = _whole(*_planned(models, names, name, [low, high], measure, dict(parameters or {}), written=True))
     first, second = ([j.model for j in jobs if j.mechanism == n] for n in names)
     start, end = (next(p.value for p in m.parameters if p.name == name) for m in first)
-    return crossing(first[0], second[0], name, start, end, measure, names=(names[0], names[1]), **options)
+    return _with_warnings(crossing(first[0], second[0], name, start, end, measure, names=(names[0], names[1]), **options), jobs)
 
 
 def best_of(
@@ -264,11 +272,11 @@ def best_of(
         jobs = _whole(*planned(models, names, {}, known))
         for job in jobs:
             check_measure(job.model, measure)
-        return select_best([j.model for j in jobs], measure, names=[j.mechanism for j in jobs], **options)
+        return _with_warnings(select_best([j.model for j in jobs], measure, names=[j.mechanism for j in jobs], **options), jobs)
     jobs = _whole(*_planned(models, names, over[0], list(over[1]), measure, known))
     unit, factor = _unit(jobs, over[0])
     labels = [f"{j.mechanism} at {over[0]} = {with_unit(number(j.at / factor), unit)}" for j in jobs]
-    return select_best([j.model for j in jobs], measure, names=labels, **options)
+    return _with_warnings(select_best([j.model for j in jobs], measure, names=labels, **options), jobs)
 
 
 def _check_types(models: object, over: object, seed: object) -> None:
@@ -443,6 +451,7 @@ def answered(
     Long jobs (many workers) start first, so that no core idles at the end."""
     found: dict[int, A | SpnError] = {}
     ordered = sorted(jobs, key=lambda j: -j.at)
+    check_types(whole={"n_jobs": n_jobs}, real={})
     named = {"n_jobs": n_jobs or all_cores()} if executor is None else {"executor": executor}
     by = _threads if executor is None else _elsewhere
 
@@ -497,6 +506,23 @@ def lacking_notes(models: Sequence[str | Path], names: Sequence[str], parameters
         if without:
             mark, ranked = (UNEVEN, ", and not ranked") if mechanism in uneven else ("", "")
             yield f"{mechanism}{mark} has no parameter {' or '.join(without)}, so it is answered without{ranked}"
+
+
+_Ranked = TypeVar("_Ranked", Differences, Crossings, Selection)
+
+
+def _with_warnings(result: _Ranked, jobs: Sequence[Job]) -> _Ranked:
+    return replace(result, notes=(*result.notes, *warning_notes(jobs)))
+
+
+def warning_notes(jobs: Sequence[Job]) -> Iterator[str]:
+    """The warnings of the compared models, each once, with the models that it concerns."""
+    mechanisms: dict[tuple[str, str], dict[str, None]] = {}
+    for job in jobs:
+        for warning in job.model.warnings:
+            mechanisms.setdefault((warning.code, warning.message), {})[job.mechanism] = None
+    for (code, message), names in mechanisms.items():
+        yield f"warning[{code}] for {', '.join(names)}: {message}"
 
 
 def failure_notes(failures: Iterable[Failure], axes: Sequence[Axis]) -> Iterator[str]:

@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 
 from spn.errors import AnalysisError, ModelError, SpnError, nearest, refuse
 from spn.expr.dims import BANDWIDTH, NUMBER, RATE, TIME
+from spn.keywords import strict_keywords
 from spn.loading import Setting, settable
 from spn.measure import Special, atoms
 from spn.model import Model, Parameter, Property
@@ -44,6 +45,7 @@ from spn.sgd.compare import (
     seed_of,
     solved,
     stopper,
+    warning_notes,
 )
 from spn.show.study import at_text
 from spn.show.table import UNEVEN
@@ -71,6 +73,7 @@ SAME = 1e-9  # relative: a smaller difference is rounding
 STRUCTURAL = ("by the structure", "no firing changes it")  # how reasons begin that need no state space
 
 
+@strict_keywords
 def study(
     models: Sequence[str | Path],
     over: Mapping[str, Iterable[Setting]],
@@ -130,7 +133,13 @@ def study(
     proved = tuple(_proofs(jobs)) if proofs and complete else ()
     proving = time.perf_counter() - started - answering
     told = tuple(_axis(name, jobs) for name in axes)
-    notes = [*failure_notes(failures, told), *lacking_notes(models, names, known), *_notes(jobs, points, told), *_slow(proving, answering)]
+    notes = [
+        *failure_notes(failures, told),
+        *lacking_notes(models, names, known),
+        *warning_notes(jobs),
+        *_notes(jobs, points, told),
+        *_slow(proving, answering),
+    ]
     return Study(
         axes=told,
         mechanisms=tuple(_mechanism(n, m, jobs, axes, uneven.get(n, ())) for n, m in zip(names, models, strict=True)),
