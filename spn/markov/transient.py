@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
+from fractions import Fraction
 from typing import Any
 
 import numpy as np
@@ -24,13 +25,19 @@ from spn.markov.reduction import Plan
 from spn.reach.space import Floats, Ints, Rates
 
 TAIL = 1e-16  # of the Poisson distribution that is left out, on each side
-AT_REST = 1e-16  # change of the transition probabilities over a doubled step below which they stay
+AT_REST = 1e-14  # relative change of every transition probability below which squaring has converged
 SETTLED = 1e-13  # how far the rest of the products can move the distribution when they are given up
 DENSE = 200  # states up to which matrices are dense
 SQUARED = 1_000  # states up to which squaring is possible
 QUICK_WORK = 2e9  # multiplications of the products up to which nothing else is thought of: some seconds
 MOST_WORK = 2e11  # up to which they are a last resort: some minutes
-MANY_STEPS = 1e5  # from which small chains are squared
+MANY_STEPS = 1e4  # below this, a Krylov space costs more than the products
+# Costs in units of one multiplication of the sparse kernel, about a nanosecond.
+PYTHON_STEP = 1e4  # one product in the interpreted loop
+DENSE_SPEEDUP = 20  # of a multiplication inside a product of dense matrices
+NEGLIGIBLE_WORK = 1e7
+UNDERFLOW, RESCALE = 1e-300, 2.0**505  # keep products of probabilities out of the slow subnormal range
+SERIES_TERMS = 20  # of the Poisson series with mean 1
 
 
 class TooStiff(Exception):
@@ -75,6 +82,9 @@ class Walk:
         self._moves: tuple[Ints, Narrow, Floats] | None = None
         self._matrix: Any = None
         self._order: Plan | None = None
+        self._powers: list[Floats] = []
+        self._converged = False
+        self._work = 0.0
         self.error = 0.0
         self.used: dict[str, float] = {}
 
@@ -87,11 +97,15 @@ class Walk:
         if time <= 0 or self.q == 0:
             return p, p * max(time, 0.0)
         mean = self.q * time
-        work = mean * (len(self.rates.values) + self.rates.n)
-        if (mean <= MANY_STEPS and self.rates.n <= SQUARED) or work <= QUICK_WORK:
+        n = self.rates.n
+        work = mean * (PYTHON_STEP if n <= DENSE else len(self.rates.values) + n)
+        self._work += work  # many steps of moderate length justify the set-up of another method too
+        if n <= SQUARED:
+            squaring = (math.log2(self.q) + math.log2(time)) * n**3 / DENSE_SPEEDUP
+            if work > NEGLIGIBLE_WORK and self._work > squaring:
+                return self._noted("squared uniformisation", mean, self._squares(p, time))
+        if n <= SQUARED or (self._work if mean > MANY_STEPS else work) <= QUICK_WORK:
             return self._noted("uniformisation", mean, self._products(p, mean))
-        if self.rates.n <= SQUARED:
-            return self._noted("squared uniformisation", mean, self._squares(p, time))
         try:
             return self._noted("rational Krylov", mean, self._rational(p, time))
         except Unfit:
@@ -161,28 +175,39 @@ class Walk:
         return matrix
 
     def _squares(self, p: Floats, time: float) -> tuple[Floats, Floats]:
-        """By doubling: P(2h) = P(h)^2, and the time spent L(2h) = L(h) + P(h) L(h)."""
-        doublings = max(0, math.ceil(math.log2(self.q) + math.log2(time)))
-        h = math.ldexp(time, -doublings)
-        first, weights = poisson(self.q * h)
-        weights = np.concatenate([np.zeros(first), weights])
-        beyond = np.concatenate([np.cumsum(weights[::-1])[::-1][1:], [0.0]])
-        power = np.eye(self.rates.n)
-        move, spent = np.zeros_like(power), np.zeros_like(power)
-        for w, b in zip(weights.tolist(), beyond.tolist(), strict=True):
-            move += w * power
-            spent += b / self.q * power
-            power = power @ self._dense()
-        for left in range(doublings, 0, -1):
-            spent = spent + move @ spent
-            before, move = move, move @ move
-            total = move.sum(axis=1)
-            move /= total[:, None]
-            if np.abs(move - before).max() <= AT_REST:  # all further ones are like it: P P = P, so L(2^k h) = L + (2^k - 1) P L
-                lasting = move @ spent
-                spent = spent + np.ldexp(lasting, left - 1) - lasting
-                break
-        return np.asarray(p @ move), np.asarray(p @ spent)
+        """Advance by the binary digits of the number of steps of length 1 / q, then by the rest."""
+        steps, rest = divmod(Fraction(self.q) * Fraction(time), 1)
+        after, spent = self._products(p, float(rest)) if rest else (p, np.zeros_like(p))
+        block = self._products(after, 1.0)[1]  # time spent in the states during 2^k steps
+        total = np.zeros_like(p)
+        for k in range(steps.bit_length()):
+            if k:
+                block = block + block @ self._power(k - 1)
+            if steps >> k & 1:
+                after, total = after @ self._power(k), block + total @ self._power(k)
+        return after, spent + total
+
+    def _power(self, k: int) -> Floats:
+        """Return the transition matrix over the time 2^k / q. It is kept for later steps."""
+        if not self._powers:
+            series = identity = np.eye(self.rates.n)
+            step: Any = self._dense()
+            if self.rates.n > DENSE:
+                from scipy.sparse import csr_array
+
+                step = csr_array(step)
+            for term in range(SERIES_TERMS, 0, -1):
+                series = identity + step @ series / term
+            self._powers.append(series / series.sum(axis=1, keepdims=True))
+        while len(self._powers) <= k and not self._converged:
+            last = self._powers[-1]
+            scaled = np.where(last > UNDERFLOW, last, 0.0) * RESCALE
+            square = scaled @ scaled
+            square /= square.sum(axis=1, keepdims=True)
+            # The test is relative: the probability of a slow transition is tiny, but still doubles.
+            self._converged = np.allclose(square, last, rtol=AT_REST, atol=UNDERFLOW)
+            self._powers.append(square)
+        return self._powers[min(k, len(self._powers) - 1)]
 
 
 def poisson(mean: float) -> tuple[int, Floats]:

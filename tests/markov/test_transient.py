@@ -188,10 +188,11 @@ def test_rational_spaces_against_the_matrix_exponential(n: int, seed: int, time:
     assert np.abs(found.spent - spent).sum() < 1e-9 * time
 
 
-def test_uniformisation_over_a_million_steps() -> None:
+def test_uniformisation_over_a_million_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """q t = 1e6 without a steady state on the way: a Poisson count, in a chain with one fast state that is hardly reached."""
     n = 210
     rates = chain(n, [(k, k + 1, 0.1) for k in range(n - 1)] + [(n - 1, 0, 1e3)])
+    monkeypatch.setattr("spn.markov.transient.SQUARED", 0)
     walk = Walk(rates)
     after, spent = walk.go(start(n), 1000.0)
     assert walk.used == {"uniformisation": pytest.approx(1.01e6)}
