@@ -331,7 +331,9 @@ class _Course:
         few = not others or first <= FEW
         last = {_last_station(w) for w in self.ways}
         enough = len(self.ways) <= 2 and few and sum(w.tokens for w in self.ways) <= ALL
-        return independent and enough and len(last) == 1 and all(name is not None and self._plain(name, self.ways) for name in last)
+        tails = {_tail_time(w) for w in self.ways}  # if they differ, the last to leave need not be the last to join
+        plain = all(name is not None and self._plain(name, self.ways) for name in last)
+        return independent and enough and len(last) == len(tails) == 1 and plain
 
     def _plain(self, name: str, ways: Sequence[_Way]) -> bool:
         """Whether a last station takes a constant time for everyone, as does what follows, and is not kept from working by caps."""
@@ -347,7 +349,7 @@ class _Course:
         follows counts by its mean: as the one that is through last has to go on too, that is too early rather than too late."""
         visits = sum(s.station == name for w in self.ways for s in w.steps)
         users = [w for w in ways if _last_station(w) == name]
-        after = {math.fsum(s.law.mean() for s in w.steps[_last(w) + 1 :]) for w in users}
+        after = {_tail_time(w) for w in users}
         if visits != len(users) or len(after) > 1 or any(w.origin != BEGINNING for w in users):
             return None
         station, n = self.stations[name], sum(w.tokens for w in users)
@@ -374,6 +376,11 @@ class _Course:
 def _last(w: _Way) -> int:
     """The number of the last step at a station, -1 where there is none."""
     return max((n for n, s in enumerate(w.steps) if s.station is not None), default=-1)
+
+
+def _tail_time(w: _Way) -> float:
+    """Return the mean time from the last station to the join."""
+    return math.fsum(s.law.mean() for s in w.steps[_last(w) + 1 :])
 
 
 def _last_station(w: _Way) -> str | None:
