@@ -14,7 +14,10 @@ from enum import StrEnum
 from fractions import Fraction
 
 from spn.dist.law import FULL, Law, Style
-from spn.expr.nodes import Exact
+from spn.expr.nodes import Exact, exact
+
+MAX_MAGNITUDE = 1e100  # third moments and ratios of such numbers still fit into a float
+SUPPORTED_RANGE = "between 1e-100 and 1e100 in magnitude"
 
 Argument = Exact | tuple[Exact, ...] | tuple[tuple[Exact, ...], ...]
 Given = Mapping[str, Argument]
@@ -89,8 +92,48 @@ class Family:
         raise ValueError(f"{self.name} takes {self.signatures()}; given {listed}")
 
     def build(self, parameters: Given) -> Law:
-        """The law with these parameters in base units."""
-        return self.form(tuple(parameters)).build(parameters)
+        """Build the distribution from parameters in base units; a degenerate one is a constant."""
+        from spn.dist.deterministic import Deterministic  # which is itself a family
+
+        form = self.form(tuple(parameters))
+        for p in form.parameters:
+            if p.name in parameters and (p.role is not Role.NUMBER or p.shape is Shape.SCALAR):
+                _check_magnitude(p.name, parameters[p.name])
+        value = _constant_limit(form, parameters)
+        return form.build(parameters) if value is None else Deterministic(value=value)
+
+
+def is_extreme(value: Exact) -> bool:
+    """Whether a finite, non-zero number is outside the supported range of magnitudes."""
+    size = max(value, -value)
+    return 0 < size < 0.999 / MAX_MAGNITUDE or 1.001 * MAX_MAGNITUDE < size < math.inf  # with room for rounding
+
+
+def _check_magnitude(name: str, value: Argument) -> None:
+    if isinstance(value, tuple):
+        for item in value:
+            _check_magnitude(name, item)
+    elif is_extreme(value):
+        raise ValueError(f"{name} must be {SUPPORTED_RANGE}, got {finite(name, value):g}")
+
+
+def _constant_limit(form: Form, given: Given) -> Exact | None:
+    """Return the constant that a distribution without spread or with mean 0 is, else None."""
+    if given.get("cv") == 0 or given.get("sd") == 0:
+        not_negative("mean", scalar(given, "mean"))
+        return scalar(given, "mean")
+    # In the other cases, building a regular neighbour validates the remaining parameters.
+    if given.get("sigma") == 0:
+        form.build({**given, "sigma": Fraction(1)})
+        return exact(math.exp(scalar(given, "mu")))
+    if "high" in given and given["high"] == given.get("low", 0) == given.get("mode", given["high"]):
+        form.build({**given, "high": 2 * scalar(given, "high") + 1})
+        return scalar(given, "high")
+    for name in ("mean", "scale"):
+        if given.get(name) == 0 and "sd" not in given:  # a truncated normal at 0 is half-normal
+            form.build({**given, name: Fraction(1)})
+            return Fraction(0)
+    return None
 
 
 def scalar(given: Given, name: str) -> Exact:

@@ -52,7 +52,7 @@ class HyperExponential(Law):
 
     def variance(self) -> float:
         mean = self.mean()
-        return math.fsum(p * (1 / r**2 + (1 / r - mean) ** 2) for p, r in zip(self.probs, self.rates, strict=True))
+        return math.fsum(p / r / r + p * (1 / r - mean) * (1 / r - mean) for p, r in zip(self.probs, self.rates, strict=True))
 
     def cdf(self, x: Floats | float) -> Floats:
         at = np.maximum(np.asarray(x, dtype=float), 0.0)

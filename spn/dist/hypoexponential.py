@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from spn.dist import kinds
+from spn.dist.deterministic import Deterministic
 from spn.dist.family import Family, Form, Given, Parameter, Role, Shape, assign, positive, spell, vector
 from spn.dist.hyperexponential import positive_rates
 from spn.dist.invert import unbounded
@@ -58,8 +59,11 @@ class HypoExponential(Law):
         return spell("hypoexp", style, ("rates", self.rates, Role.RATE))
 
 
-def _by_means(given: Given) -> HypoExponential:
-    return HypoExponential(rates=tuple(1 / positive("a mean", m) for m in vector(given, "means")))
+def _by_means(given: Given) -> Law:
+    means = vector(given, "means")
+    if means and not any(means):
+        return Deterministic(value=means[0])
+    return HypoExponential(rates=tuple(1 / positive("a mean", m) for m in means if m != 0))
 
 
 FAMILY = Family(

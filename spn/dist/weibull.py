@@ -85,6 +85,13 @@ def _shape_of(cv: float) -> float:
             high = middle
 
 
+def _by_shape(given: Given) -> Weibull:
+    law = Weibull(shape=positive("shape", scalar(given, "shape")), scale=positive("scale", scalar(given, "scale")))
+    if math.isinf(law.mean()):
+        raise ValueError(f"shape {law.shape:g} is too small: the mean overflows")
+    return law
+
+
 def _by_moments(given: Given) -> Weibull:
     mean, cv = positive("mean", scalar(given, "mean")), spread("cv", scalar(given, "cv"))
     if not LOW_CV <= cv <= HIGH_CV:
@@ -100,7 +107,7 @@ FAMILY = Family(
     forms=(
         Form(
             parameters=(Parameter(name="shape"), Parameter(name="scale", role=Role.WORK)),
-            build=lambda given: Weibull(shape=positive("shape", scalar(given, "shape")), scale=positive("scale", scalar(given, "scale"))),
+            build=_by_shape,
         ),
         Form(parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")), build=_by_moments),
     ),

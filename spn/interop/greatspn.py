@@ -219,7 +219,7 @@ class _Reader:
         kind = _label(e, "type").upper() or "EXP"
         if kind == "IMM":
             priority = self._whole(_label(e, "priority") or "1", f"the priority of {name}", e, least=1)
-            weight = self._positive(_label(e, "weight") or "1", f"the weight of {name}", e)
+            weight = self._positive(_label(e, "weight") or "1", f"the weight of {name}", e, zero=True)
             return Immediate(name=name, arcs=arcs, weight=weight, priority=priority, span=e.span)
         if kind == "GEN":
             servers = self._servers(_label(e, "nservers") or "1", name, e)
@@ -246,10 +246,10 @@ class _Reader:
             name=name, law=Exponential(rate=1.0), speed=rate, servers=self._servers(written or "1", name, e), arcs=arcs, span=e.span
         )
 
-    def _positive(self, text: str, what: str, e: Element) -> Node:
+    def _positive(self, text: str, what: str, e: Element, *, zero: bool = False) -> Node:
         found = parse(text, self.names, what, e.span)
         value = constant(found)
-        if value is not None and not 0 < value < math.inf:
+        if value is not None and not (0 < value < math.inf or (zero and value == 0)):
             raise _wrong("E0825", f"{what} is {float(value):g}; it is a positive number", e)
         return found
 

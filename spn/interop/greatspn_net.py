@@ -218,7 +218,7 @@ class _Reader:
         else:
             rate = Number(self.values[self._which(speeds, -int(written), name)] if written < 0 else Fraction(str(written)))
         value = constant(rate)
-        if value is not None and value <= 0 and not self.lenient:
+        if value is not None and (value < 0 or (value == 0 and not group)) and not self.lenient:
             raise refuse(ModelError, "E0825", f"the rate of {name} is {float(value):g}; it is a positive number", span=span)
         if servers < 0:
             help = "write them as a rate that depends on the marking"

@@ -281,7 +281,9 @@ def _rate(e: Element, name: str) -> Fraction:
     try:
         size = float(text)
     except ValueError:
-        size = 0.0
+        size = math.nan
+    if size == 0 and _flag(e, "timed") is False:
+        return Fraction(0)
     if len(text) > 40 or not 0 < size < math.inf:  # an exponent beyond floats is never made a fraction
         raise _wrong("E0825", f"the rate of {name} is {text[:40]!r}; it is a positive number", e.first("rate") or e)
     return Fraction(text)

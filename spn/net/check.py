@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
+from spn.dist.family import SUPPORTED_RANGE, is_extreme
 from spn.errors import Diagnostic, nearest
 from spn.expr.nodes import Exact, Node, Number, places_of
 from spn.net.joint import drawn
-from spn.net.model import INFINITE, Arc, Link, Net, Place, Timed, Transition
+from spn.net.model import INFINITE, Arc, Link, Net, Place, Timed, Transition, timed
 from spn.source import Span
+
+MAX_COUNT = 2**63 - 1
 
 
 def check(net: Net) -> list[Diagnostic]:
     """All that is wrong with a net and can be seen without visiting a marking; empty for a good one.
 
     Names are unique per kind (a place and a transition may share one); every name used is declared; initial markings are whole, not
-    negative and within capacity; no constant multiplicity, rate, weight or speed is 0, negative, infinite or nan.
+    negative and within capacity; no constant multiplicity, rate or speed is 0, negative, infinite or nan. A weight
+    may be 0. Counts and magnitudes are within the range that the solvers support.
     """
     places = {p.name for p in net.places}
     links = {link.name for link in net.links}
@@ -30,7 +35,39 @@ def check(net: Net) -> list[Diagnostic]:
     for t in net.transitions:
         found.extend(_transition(t, places, links, transitions))
     found.extend(_rows(net))
-    return found
+    return found or list(_check_ranges(net))
+
+
+def _check_ranges(net: Net) -> Iterator[Diagnostic]:
+    """Report constants that would overflow the integer or floating-point arithmetic of solvers."""
+    counts: list[tuple[str, Place | Transition, Exact | int]] = []
+    magnitudes: list[tuple[str, Link | Transition, Exact]] = [("capacity", link, link.capacity) for link in net.links]
+    for p in net.places:
+        counts += [("initial marking", p, p.initial), ("capacity", p, p.capacity or 0)]
+    for t in net.transitions:
+        totals: Counter[str] = Counter()  # parallel arcs add up
+        for a in t.arcs:
+            if isinstance(a.multiplicity, Number):
+                totals[f"multiplicity of the {a.kind} arc at {a.place}"] += int(a.multiplicity.value)
+        counts += [(what, t, total) for what, total in totals.items()]
+        counts.append(("priority", t, t.priority))
+        magnitudes += [(what, t, node.value) for what, node, _ in _quantities(t) if isinstance(node, Number)]
+        if isinstance(t, Timed):
+            counts.append(("number of servers", t, 0 if t.servers == INFINITE else t.servers))
+            if t.transfer is not None:
+                magnitudes += [("cap", t, t.transfer.cap or 0.0), ("latency", t, t.transfer.latency)]
+    # Replicas share their distribution, whose mean may be costly.
+    magnitudes += [("mean of the distribution", t, t.law.mean()) for t in {id(t.law): t for t in timed(net)}.values()]
+    for what, owner, count in counts:
+        if count > MAX_COUNT:
+            yield _error(
+                "E0401", f"the {what} of {owner.name} must be at most 2^63 - 1, got {_shown(count)}", owner.span, "count in larger units"
+            )
+    for what, item, value in magnitudes:
+        if is_extreme(value):
+            yield _error(
+                "E0401", f"the {what} of {item.name} must be {SUPPORTED_RANGE}, got {_shown(value)}", item.span, "rescale the model"
+            )
 
 
 def _rows(net: Net) -> Iterator[Diagnostic]:
@@ -47,8 +84,11 @@ def _error(code: str, message: str, span: Span | None, help: str = "") -> Diagno
     return Diagnostic(code=code, message=message, span=span, help=help)
 
 
-def _shown(value: Exact) -> str:
-    return f"{float(value):g}"
+def _shown(value: Exact | int) -> str:
+    try:
+        return f"{float(value):g}"
+    except OverflowError:
+        return "a number beyond 1e308"
 
 
 def _duplicates(kind: str, items: Iterable[Place | Link | Transition]) -> Iterator[Diagnostic]:
@@ -88,7 +128,8 @@ def _transition(t: Transition, places: set[str], links: set[str], transitions: s
         for place in sorted(places_of(node) - places):
             yield _unknown("place", place, f"the {what} of {t.name}", places, getattr(node, "span", None) or t.span)
         if isinstance(node, Number) and not test(node.value):
-            yield _error("E0404", f"the {what} of {t.name} is {_shown(node.value)}; it must be positive and finite", node.span or t.span)
+            sign = "non-negative" if test(0.0) else "positive"
+            yield _error("E0404", f"the {what} of {t.name} is {_shown(node.value)}; it must be {sign} and finite", node.span or t.span)
     if t.priority < 1:
         yield _error("E0405", f"the priority of {t.name} is {t.priority}; the lowest is 1", t.span)
     if isinstance(t, Timed):
@@ -111,7 +152,7 @@ def _anything(value: Exact) -> bool:
 
 
 def _quantities(t: Transition) -> Iterator[tuple[str, Node, Callable[[Exact], bool]]]:
-    yield "weight", t.weight, _positive
+    yield "weight", t.weight, lambda value: 0 <= value < math.inf
     if t.guard is not None:
         yield "guard", t.guard, _anything
     for arc in t.arcs:

@@ -17,7 +17,7 @@ from fractions import Fraction
 import numpy as np
 
 from spn.errors import Diagnostic
-from spn.expr.nodes import ONE, Number, exact
+from spn.expr.nodes import ONE, Number, constant, exact
 from spn.net.model import INFINITE, Arc, ArcKind, Immediate, Net, Timed, Transition
 from spn.reach.components import members, strong_components
 from spn.schedule.howard import Cycle, Edge, maximum_cycle_ratio, tokenless_cycle
@@ -66,6 +66,8 @@ def _refusal(what: str, span: Span | None) -> Diagnostic:
 def _odd(t: Transition) -> Iterator[tuple[str, Span | None]]:
     if t.guard is not None:
         yield f"{t.name} has a guard", getattr(t.guard, "span", None)
+    if constant(t.weight) == 0:
+        yield f"{t.name} has weight 0", t.span
     if t.resets:
         yield f"{t.name} resets clocks", t.span
     for a in t.arcs:

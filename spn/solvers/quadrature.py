@@ -32,6 +32,7 @@ FEW_HALVINGS = 6  # where it is smooth
 MOST_HALVINGS = 60
 NEGLIGIBLE = 40.0  # in logarithms, what a density times the growth may have fallen to
 MOST_PANELS = 400
+NARROW = 0.01  # coefficient of variation below which a density may fall between the nodes of a panel
 SMOOTH = Exponential | Gamma | Erlang | HyperExponential | Lognormal | Weibull
 
 
@@ -55,7 +56,7 @@ def _rule(law: Law, growth: float, pace: float, points: int) -> list[tuple[float
     if atoms is not None:
         return [(float(v), p) for v, p in atoms]
     node, weight = np.polynomial.legendre.leggauss(points)
-    if isinstance(law, SMOOTH):
+    if isinstance(law, SMOOTH) and not law.cv() < NARROW:
         return _by_density(law, growth, pace, node, weight)
     halvings = _halvings(pace * (float(law.quantile(0.5)) - float(law.quantile(0.0))), 1 if isinstance(law, Uniform) else HALVINGS)
     edges = [0.0, *(0.5 * 2.0**-k for k in range(halvings, -1, -1))]
@@ -65,7 +66,8 @@ def _rule(law: Law, growth: float, pace: float, points: int) -> list[tuple[float
         cuts = sorted({*edges, min(0.5, max(0.0, 1 - bend if upper else bend))})
         for a, b in pairwise(cuts):
             p, w = (a + b) / 2 + node * (b - a) / 2, weight * (b - a) / 2
-            found += list(zip(np.asarray(law.quantile(1 - p if upper else p)).tolist(), w.tolist(), strict=True))
+            levels = np.minimum(1 - p, np.nextafter(1, 0)) if upper else p  # the quantile at 1 may be infinite
+            found += list(zip(np.asarray(law.quantile(levels)).tolist(), w.tolist(), strict=True))
     return found
 
 

@@ -263,8 +263,8 @@ def _plain(t: Transition) -> None:
     if not inputs(t):
         raise _Wrong(f"{t.name} takes no token", t.span)
     if isinstance(t, Immediate):
-        if constant(t.weight) is None:
-            raise _Wrong(f"the weight of {t.name} depends on the marking", t.span)
+        if not constant(t.weight):
+            raise _Wrong(f"the weight of {t.name} depends on the marking or is 0", t.span)
         return
     if constant(t.speed) is None or constant(t.scale) is None:
         raise _Wrong(f"the time of {t.name} depends on the marking", t.span)

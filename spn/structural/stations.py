@@ -116,8 +116,8 @@ def _refusals(t: Transition) -> Iterator[Diagnostic]:
     if t.resets:
         yield _no(f"{t.name} resets clocks", t.span)
     if isinstance(t, Immediate):
-        if constant(t.weight) is None:
-            yield _no(f"the weight of {t.name} depends on the marking", t.span)
+        if not constant(t.weight):
+            yield _no(f"the weight of {t.name} depends on the marking or is 0", t.span)
     else:
         yield from _clock_refusals(t)
 

@@ -100,7 +100,7 @@ def test_marking_dependent_rate_is_the_whole_rate() -> None:
         (project('type="GEN" delay="Uniform[3,1]"'), "E0831"),
         (project('type="GEN" delay="I[-1]"'), "E0831"),
         (project('type="IMM" priority="0"'), "E0825"),
-        (project('type="IMM" weight="0"'), "E0825"),
+        (project('type="IMM" weight="-1"'), "E0825"),
         (project('nservers="1.5"'), "E0825"),
         (project('type="ODD"'), "E0832"),
         (project(more='<place name="q"/>'), "E0824"),

@@ -41,7 +41,7 @@ def test_all_problems_are_named_together():
     b.place("queue", 3, capacity=2)
     b.place("queue")
     b.timed("serve", {"queu": 0}, rate=-1, over="nic", servers=0, resets=["serv"])
-    b.immediate("go", weight=0, priority=0, when=tokens("gone") > 0)
+    b.immediate("go", weight=-1, priority=0, when=tokens("gone") > 0)
     with pytest.raises(ModelError) as caught:
         b.build()
     text = str(caught.value)
@@ -54,7 +54,7 @@ def test_all_problems_are_named_together():
         "link nic, which is not declared",
         "serve has 0 servers",
         "did you mean serve?",
-        "weight of go is 0",
+        "weight of go is -1",
         "priority of go is 0",
         "place gone, which is not declared",
     ):
