@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from spn.expr.nodes import places_of
+from spn.expr.nodes import Node, places_of
 from spn.net.joint import correlated
 from spn.net.model import Immediate, Net, Transition
 
@@ -36,17 +36,21 @@ def _ties(net: Net) -> Iterator[tuple[Name, Name]]:
         yield from ((("transition", first.name), ("transition", t.name)) for t in others)
 
 
+def expressions(t: Transition) -> list[Node]:
+    """Return all marking expressions of a transition."""
+    nodes = [a.multiplicity for a in t.arcs] + [t.weight] + ([] if t.guard is None else [t.guard])
+    if not isinstance(t, Immediate):
+        nodes += [t.speed, t.scale] + ([] if t.transfer is None else [t.transfer.share])
+    return nodes
+
+
 def _named(t: Transition) -> Iterator[Name]:
     """All that a transition touches or reads."""
-    read = [a.multiplicity for a in t.arcs] + [t.weight] + ([] if t.guard is None else [t.guard])
     yield from (("place", a.place) for a in t.arcs)
     yield from (("transition", r) for r in t.resets)
-    if not isinstance(t, Immediate):
-        read += [t.speed, t.scale]
-        if t.transfer is not None:
-            read.append(t.transfer.share)
-            yield from (("link", link) for link in t.transfer.links)
-    yield from (("place", p) for e in read for p in sorted(places_of(e)))
+    if not isinstance(t, Immediate) and t.transfer is not None:
+        yield from (("link", link) for link in t.transfer.links)
+    yield from (("place", p) for e in expressions(t) for p in sorted(places_of(e)))
 
 
 def _joined(names: list[Name], ties: Iterator[tuple[Name, Name]]) -> dict[Name, Name]:

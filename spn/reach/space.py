@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
@@ -20,6 +23,8 @@ __all__ = ["Bools", "Floats", "Graph", "Halves", "Ints", "Limits", "Rates", "Sta
 LARGE = 100_000  # entries from which scipy builds compressed rows
 SHARE_OF_MEMORY = 0.7
 UNKNOWN_MEMORY = 4e9
+# By controller ("" is v2): the file with the limit, and the usage that cannot be reclaimed.
+CGROUP_FILES = {"": ("memory.max", ("anon", "shmem")), "memory": ("memory.limit_in_bytes", ("total_rss", "total_shmem"))}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,6 +134,32 @@ def _compressed_large(n: int, rows: Whole, columns: Whole, values: Floats) -> Ra
 
 
 def available_memory() -> float:
+    """Return the bytes that this process can allocate, given the machine and its control groups."""
+    return min(_machine_memory(), cgroup_memory())
+
+
+def cgroup_memory(root: Path = Path("/sys/fs/cgroup"), membership: Path = Path("/proc/self/cgroup")) -> float:
+    """Return the bytes left under the tightest cgroup limit (v1 or v2); infinite without one."""
+    try:
+        groups = [line.split(":", 2) for line in membership.read_text(encoding="utf-8").splitlines()]
+    except OSError:
+        return math.inf
+    remaining = math.inf
+    for _, controller, path in groups:
+        if controller not in CGROUP_FILES:
+            continue
+        limit_file, usage_keys = CGROUP_FILES[controller]
+        group = Path(path.lstrip("/"))
+        for folder in (root / controller / ancestor for ancestor in (group, *group.parents)):
+            with suppress(OSError, ValueError):  # not mounted here, or the limit is "max"
+                limit = int((folder / limit_file).read_bytes())
+                remaining = min(remaining, limit)
+                usage = dict(line.split() for line in (folder / "memory.stat").read_text(encoding="ascii").splitlines())
+                remaining = min(remaining, limit - sum(int(usage.get(key, 0)) for key in usage_keys))
+    return max(0, remaining)
+
+
+def _machine_memory() -> float:
     """Bytes of memory that can be had without swapping, or half of what the machine has where that is not known."""
     try:
         with open("/proc/meminfo", encoding="ascii") as lines:

@@ -15,6 +15,7 @@ from spn.net.model import Net, timed
 from spn.reach.early import together
 from spn.result import Result
 from spn.solvers import (
+    counters,
     ctmc,
     decomposition,
     forkjoin,
@@ -32,8 +33,9 @@ from spn.solvers.alternatives import alternatives
 from spn.solvers.methods import AUTO, CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS, Method
 from spn.solvers.mixed import with_exact
 from spn.solvers.properties import findings, only
+from spn.solvers.statelimit import state_limit
 
-AUTO_STATES = 2_000_000  # beyond, `auto` simulates rather than spend minutes and gigabytes
+AUTO_STATES = 2_000_000  # for properties and second opinions; the limit for measures is `state_limit`
 AUTO_REGENERATIVE = 200_000  # markings up to which `auto` solves a net with one general clock at a time
 AUTO_SEMI_MARKOV = 5_000  # markings up to which `auto` solves a net whose clocks are all drawn anew at every firing
 AUTO_CLASSES = 1_000  # markings up to which `auto` looks for classes of clock ages,
@@ -95,6 +97,10 @@ def _of(options: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]:
 
 
 def _answered(model: Model, method: str, options: Mapping[str, Any]) -> Result:
+    return counters.solve_reduced(model, options, lambda reduced, own: _dispatch(reduced, method, own))
+
+
+def _dispatch(model: Model, method: str, options: Mapping[str, Any]) -> Result:
     dependent = joint.refusals(model)
     if dependent and method not in (AUTO, simulation.NAME):
         raise AnalysisError(*dependent)
@@ -123,7 +129,7 @@ def _simulated(model: Model, options: Mapping[str, Any], why: str) -> Result:
 def _partly(model: Model, options: Mapping[str, Any]) -> Result | None:
     """The answer of the first exact method that refuses some of the measures alone, to the others."""
     for name, limits, taken in for_some(model):
-        found = _tried(replace(model, measures=taken), METHODS[name], {**limits, **_of(options, METHODS[name].options)})
+        found = _tried(replace(model, measures=taken), METHODS[name], _method_options(model, name, limits, options))
         if isinstance(found, Result):
             return found
     return None
@@ -146,12 +152,12 @@ def exactly(model: Model, options: Mapping[str, Any] | None = None) -> Result | 
     """The answer of the first exact method that applies and is quick, as ``auto`` takes it; or why there is none and the simulator answers.
 
     AnalysisError where that does not answer either."""
-    model = with_means(model)
+    model = counters.drop_unmeasured(with_means(model))
     dependent = joint.refusals(model)
     refused = ctmc.may(model)
     why: Sequence[Diagnostic] = dependent or refused
     for name, limits in () if dependent else _candidates(model, chain=not refused):
-        found = _tried(model, METHODS[name], {**limits, **_of(options or {}, METHODS[name].options)})
+        found = _tried(model, METHODS[name], _method_options(model, name, limits, options or {}))
         if isinstance(found, Result):
             return found
         if name not in (semimarkov.NAME, stateclasses.NAME):  # the last resorts: what the others say tells more
@@ -221,6 +227,13 @@ def _with_phases(net: Net) -> float:
     clocks = [(t, len(chain.alpha)) for t, chain in chains if chain is not None and len(chain.alpha) > 1]
     most = together(net, [t for t, _ in clocks]) if clocks else []
     return math.prod(math.comb(k + phases - 1, k) for k, (_, phases) in zip(most, clocks, strict=True))
+
+
+def _method_options(model: Model, name: str, limits: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options with which ``auto`` tries a method. The caller's override the limits."""
+    if name == ctmc.NAME:
+        limits = {"max_states": state_limit(model.net, options.get("max_seconds"), _with_phases(model.net))}
+    return {**limits, **_of(options, METHODS[name].options)}
 
 
 def _tried(model: Model, method: Method, options: Mapping[str, Any]) -> Result | Sequence[Diagnostic]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from spn.errors import AnalysisError, Diagnostic, SpnError
@@ -30,6 +31,7 @@ from spn.solvers import (
 )
 from spn.solvers.alternatives import chain_of_phases, simulated
 from spn.solvers.choose import exact_candidates, for_some
+from spn.solvers.counters import drop_unmeasured, solve_reduced
 from spn.solvers.methods import METHODS, Method
 from spn.structural.stations import Network, stations
 
@@ -68,7 +70,7 @@ def methods(model: Model) -> tuple[Offer, ...]:
     """What every method says to a model, in the order in which they are listed everywhere; a few thousand markings at most are explored.
 
     Raises what is wrong with the model itself (SemanticsError, ModelError)."""
-    checked(model)
+    model = drop_unmeasured(checked(model))
     return tuple(_offer(m, model) for m in METHODS.values())
 
 
@@ -116,6 +118,7 @@ def _cost(name: str, model: Model) -> str:
 def taken(model: Model, offers: Sequence[Offer]) -> tuple[str, str]:
     """What ``--method auto`` takes, and for which measures alone ("" for all): the first exact method that applies, else one that is exact
     for some measures, else the simulator. Where a method does not tell before it computes, the next one may follow."""
+    model = drop_unmeasured(model)
     applies = {o.name for o in offers if o.applies}
     for name, _ in exact_candidates(model):
         if name in applies:
@@ -195,7 +198,7 @@ def verify(model: Model, result: Result, *, seed: int | None = None, max_seconds
         if near is not None and _alike(name, result):
             continue
         try:
-            second = METHODS[name].compute(model, options, "asked for")
+            second = solve_reduced(model, options, partial(_compute, name))
         except SpnError as error:
             if not isinstance(error, AnalysisError):
                 raise
@@ -212,6 +215,10 @@ def verify(model: Model, result: Result, *, seed: int | None = None, max_seconds
             continue
         why = passed_over = _unsettled(name, second)
     return near or Verification(method="", reason=why, checks={})
+
+
+def _compute(name: str, model: Model, options: Mapping[str, Any]) -> Result:
+    return METHODS[name].compute(model, options, "asked for")
 
 
 def _alike(name: str, result: Result) -> bool:

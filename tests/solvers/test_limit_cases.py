@@ -1,0 +1,126 @@
+"""Degenerate, extreme and stiff inputs, and the state limit of the automatic method."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import pytest
+
+import spn
+from spn.errors import AnalysisError, ModelError, SemanticsError
+from spn.model import Model
+from spn.reach import space
+from spn.solvers.statelimit import state_limit
+
+
+def cycle(delay: str, arc: str = "b") -> Model:
+    return spn.parse(f"place a = 1, b\ntimed t : a -> {arc} ~ {delay}\ntimed u : {arc} -> a ~ exp(mean = 1 s)\nmeasure x = throughput(u)")
+
+
+@pytest.mark.parametrize(
+    ("delay", "mean"),
+    [
+        *((f"{family}(mean = {mean} s, cv = {cv})", mean) for family in ("gamma", "lognormal", "weibull") for mean, cv in ((3, 0), (0, 2))),
+        ("normal(mean = 3 s, sd = 0 s)", 3),
+        ("lognormal(mu = 1, sigma = 0)", math.e),
+        ("uniform(3 s, 3 s)", 3),
+        ("triangular(low = 3 s, mode = 3 s, high = 3 s)", 3),
+        ("exp(mean = 0 s)", 0),
+        ("erlang(3, mean = 0 s)", 0),
+        ("hypoexp(means = [0 s, 3 s])", 3),
+        ("mix(0: det(1 s), 1: det(3 s))", 3),
+    ],
+)
+def test_degenerate_distributions(delay: str, mean: float) -> None:
+    assert spn.solve(cycle(delay))["x"] == pytest.approx(1 / (1 + mean), rel=1e-9)
+
+
+@pytest.mark.parametrize("delay", ["gamma(mean = 0 s, cv = -1)", "gamma(mean = -1 s, cv = 0)", "uniform(-1 s, -1 s)"])
+def test_degenerate_distributions_are_still_validated(delay: str) -> None:
+    with pytest.raises(ModelError):
+        cycle(delay)
+
+
+@pytest.mark.parametrize("delay", ["exp(mean = 2 s)", "det(2 s)", "uniform(1 s, 3 s)"])
+def test_zero_weight(delay: str) -> None:
+    text = f"place a = 1, b\ntimed t : a -> b ~ {delay}\nimmediate never : b -> a weight 0\nmeasure x = throughput(never)\n"
+    result = spn.solve(spn.parse(text + "immediate back : b -> a\nmeasure y = throughput(back)"))
+    assert (result["x"], result["y"]) == (0, pytest.approx(0.5))
+    with pytest.raises(SemanticsError, match="sum to 0"):
+        spn.solve(spn.parse(text))
+
+
+@pytest.mark.parametrize(
+    ("delay", "arc"),
+    [
+        ("det(1e-300 s)", "b"),
+        ("exp(rate = 1e300/s)", "b"),
+        ("det(1 s)", "1e160*b"),
+        ("gamma(mean = 1 s, cv = 1e-300)", "b"),
+        ("det(1 s) speed 1e300", "b"),
+    ],
+)
+def test_extreme_values_are_rejected(delay: str, arc: str) -> None:
+    with pytest.raises(ModelError, match=r"must be (between|at most)"):
+        cycle(delay, arc)
+
+
+def test_time_scales_far_apart() -> None:
+    """The slow transition is busy all the time, so the throughput is one over its mean."""
+    text = "place a = 2, b\ntimed t : a -> b ~ {}\ntimed u : b -> a ~ exp(mean = 1 s)\nmeasure x = throughput(u)"
+    assert 1 / spn.solve(spn.parse(text.format("pareto(alpha = 3, scale = 1e18 s)")), method="mrp")["x"] == pytest.approx(1.5e18)
+    with pytest.raises(AnalysisError, match="time resolution"):
+        spn.solve(spn.parse(text.format("det(1e-14 s)")), method="state-classes")
+
+
+def test_unequal_tails_after_a_shared_link() -> None:
+    """With start times a and b, the second transfer ends at b + 2 - |a - b| if it is the earlier
+    one and at a + 2 otherwise. So a round takes 4 + E min(a, b) - E (a - b)+ = 31/6 seconds.
+    False alarm (6 standard errors): below 1e-6."""
+    text = "link l(capacity = 1 MB/s)\nimmediate g : a3, b3 -> a, b\nmeasure x = throughput(g)\n"
+    for w, tail in (("a", 1), ("b", 2)):
+        text += f"""place {w} = 1, {w}1, {w}2, {w}3
+timed c{w} : {w} -> {w}1 ~ uniform(1 s, 2 s)
+timed s{w} : {w}1 -> {w}2 ~ 1 MB over l
+timed u{w} : {w}2 -> {w}3 ~ det({tail} s)
+"""
+    assert spn.solve(spn.parse(text), seed=1, precision=0.002)["x"] == pytest.approx(6 / 31, rel=0.006)
+
+
+@pytest.mark.parametrize(("tokens", "rate"), [(1, "1e3"), (1, "1e20"), (120, "1e3")])
+def test_stiff_transient(tokens: int, rate: str) -> None:
+    """The time to failure is exponential, however fast the other transitions are."""
+    text = f"""place a = {tokens}, b, up = 1
+timed go : a -> b ~ exp(rate = {rate}/s)
+timed back : b -> a ~ exp(rate = {rate}/s)
+timed fail : up -> ~ exp(mean = 1 h)
+measure point = E(#up) at 1 h
+measure average = E(#up) over 0 h..1 h
+measure median = quantile(0.5, time until #up == 0)
+"""
+    result = spn.solve(spn.parse(text), method="ctmc")
+    assert "squared" in result.details["solver"]
+    assert [v.value for v in result.measures.values()] == pytest.approx([1 / math.e, 1 - 1 / math.e, 3600 * math.log(2)], rel=1e-9)
+
+
+def test_state_limit_follows_time_memory_and_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    text = (Path(__file__).parents[1] / "cases/nets/kanban4.spn").read_text()
+    kanban5, kanban20 = (spn.parse(text.replace("= 4\n", f"= {cards}\n")).net for cards in (5, 20))
+    states = 2_546_432
+    monkeypatch.setattr(space, "available_memory", lambda: 8e9)
+    assert max(state_limit(kanban5, 5), state_limit(kanban20)) < states < state_limit(kanban5)
+    monkeypatch.setattr(space, "available_memory", lambda: 1e9)
+    assert state_limit(kanban5) < states
+
+
+@pytest.mark.parametrize(("controller", "file", "key"), [("", "memory.max", "anon"), ("memory", "memory.limit_in_bytes", "total_rss")])
+def test_memory_limit_of_a_parent_cgroup(tmp_path: Path, controller: str, file: str, key: str) -> None:
+    parent = tmp_path / controller / "job"
+    (parent / "step").mkdir(parents=True)
+    (parent / "step" / file).write_text("max\n")
+    (parent / file).write_text("1000\n")
+    (parent / "memory.stat").write_text(f"{key} 300\nfile 600\n")
+    (tmp_path / "cgroup").write_text(f"0:{controller}:/job/step\n")
+    assert space.cgroup_memory(tmp_path, tmp_path / "cgroup") == 700
+    assert space.cgroup_memory(tmp_path, tmp_path / "missing") == math.inf
