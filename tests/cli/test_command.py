@@ -112,7 +112,7 @@ def test_errors_of_a_model_point_at_the_text(spn: Run) -> None:
 
 
 def test_an_analysis_that_refuses_has_its_own_code(spn: Run) -> None:
-    Path("unbounded.spn").write_text("place q\ntimed t : -> q ~ exp(rate = 1/s)\nmeasure m = E(#q)\n")
+    Path("unbounded.spn").write_text("place q\ntimed t : -> q ~ exp(rate = 1/s)\ntimed u : q -> ~ exp(rate = 2/s)\nmeasure m = E(#q)\n")
     done = spn("solve", "unbounded.spn", "--method", "ctmc")
     assert (done.code, done.out) == (3, "")
     assert "q" in done.err

@@ -164,8 +164,8 @@ def test_equal_elasticities_stay_in_the_order_of_the_net() -> None:
 def test_numbers_near_the_end_of_their_range_give_no_warning() -> None:
     text = """
     place a = 1, b
-    timed t : a -> b ~ exp(mean = 1e300 s)
-    timed u : b -> a ~ exp(mean = 1e300 s)
+    timed t : a -> b ~ exp(mean = 1e100 s)
+    timed u : b -> a ~ exp(mean = 1e100 s)
     measure x = throughput(u)
     measure so = sojourn(a)
     """

@@ -181,6 +181,7 @@ def test_phase_type_replicas():
 def test_errors_speak_of_the_model():
     """An unbounded net and a negative rate are shown in the names of the model."""
     text = "units none place a[i in 1..2] = 1, b[i in 1..2] timed t[i in 1..2] : a[i] -> a[i], b[i] ~ exp(rate = 1)"
+    text += " timed u[i in 1..2] : b[i] -> ~ exp(rate = 1)"
     for lump in ("auto", "off"):
         with pytest.raises(SpnError) as found:
             solve(parse(f"{text} measure x = E(#b[1] + #b[2])"), method="ctmc", lump=lump)
