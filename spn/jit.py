@@ -10,15 +10,27 @@ from typing import Any, TypeVar, cast
 
 import numba
 from llvmlite import ir  # type: ignore[import-untyped,unused-ignore]  # some releases ship no types
-from numba.core import types
+from numba.core import event, types
 from numba.extending import intrinsic
 
-from spn import kernel_cache
+from spn import budget, kernel_cache
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 setattr(numba.config, "CACHE_DIR", str(kernel_cache.folder()))  # noqa: B010  # numba makes the attribute at run time: no type knows it
 
+
+class _CompilationListener(event.Listener):
+    """Exempts the one-time compilation of kernels from time limits."""
+
+    def on_start(self, event: object) -> None:
+        budget.clock.pause()
+
+    def on_end(self, event: object) -> None:
+        budget.clock.resume()
+
+
+cast(Any, event).register("numba:compile", _CompilationListener())
 
 # Without the interpreter's lock, with the cache, and with arithmetic as in C (a division by 0 gives inf or nan).
 _OPTIONS: dict[str, Any] = {"cache": True, "nogil": True, "error_model": "numpy"}

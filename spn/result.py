@@ -38,14 +38,18 @@ class RecurrentClass:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """Whether a property of the model holds; ``holds`` is None where it is not decided. ``reason`` says why; where it fails, the
-    ``firings`` lead from the initial marking to ``marking`` (its non-empty places), which shows it, by a way as short as any."""
+    """Whether a property holds in the timed net; ``holds`` is None if that is undecided.
+
+    ``reason`` says why. If it fails, ``firings`` is a feasible run from the initial marking to
+    ``marking`` (its non-empty places). ``untimed`` is the verdict with delays ignored, if known.
+    """
 
     holds: bool | None
     claim: str
     reason: str = ""
     firings: tuple[str, ...] = ()
     marking: Mapping[str, int] | None = None
+    untimed: bool | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

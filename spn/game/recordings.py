@@ -13,10 +13,10 @@ from spn.game.games import Game
 from spn.model import Property
 from spn.net import semantics
 from spn.net.model import Marking, initial_marking, transition_index
-from spn.reach.properties import decide
 from spn.reach.space import Limits
 from spn.sim.history import History
 from spn.sim.meter import Meter
+from spn.solvers.properties import check_properties
 
 MOST = 10_000  # firings that a page holds
 CLAIMS = ("deadlock_free", "live", "bounded", "reversible")  # of any model
@@ -52,7 +52,7 @@ def trajectory(view: View, history: History, title: str = "A recorded trajectory
 
 
 def counterexample(view: View, name: str) -> Recording:
-    """A shortest way to a marking that shows why a property fails: one of the model's, or a claim that every model can be asked for
+    """A way to a marking that shows why a property fails: one of the model's, or a claim that every model can be asked for
     (:data:`CLAIMS`). ModelError E0931 where there is no such property, AnalysisError E0932 where it holds, is not decided, or fails without
     a way to show it."""
     model = view.model
@@ -63,7 +63,7 @@ def counterexample(view: View, name: str) -> Recording:
         near = nearest(name, known)
         help = f"did you mean {near}?" if near else f"there are {', '.join(known)}"
         raise refuse(ModelError, "E0931", f"{model.name} has no property {name}", help=help)
-    (found,) = decide(model.net, [p], Limits(states=MOST_STATES))
+    (found,) = check_properties(model.net, [p], Limits(states=MOST_STATES))
     if found.holds is not False or found.marking is None:
         verdict = {True: "holds", False: "fails", None: "is not decided"}[found.holds]
         message = f"property {name} {verdict}, so there is no counterexample to follow"
@@ -71,7 +71,7 @@ def counterexample(view: View, name: str) -> Recording:
     index = transition_index(model.net)
     steps = ((None, index[t]) for t in found.firings)
     frames = list(_followed(view, initial_marking(model.net), steps, timed=False))
-    return Recording(f"A shortest way to where {name} fails.", frames, f"Here it does: {found.reason}.")
+    return Recording(f"A way to where {name} fails.", frames, f"Here it does: {found.reason}.")
 
 
 def _followed(view: View, first: Marking, steps: Iterable[tuple[float | None, int]], *, timed: bool) -> Iterator[Frame]:

@@ -16,7 +16,7 @@ from spn.reach import batch as many
 from spn.reach.components import closed, strong_components
 from spn.reach.graph import explore_graph
 from spn.reach.growth import path_to
-from spn.reach.properties import firing_in, time_limited, untimed
+from spn.reach.properties import firing_in, qualify_growth, time_limited, untimed
 from spn.reach.space import Bools, Graph, Ints, Limits
 from spn.rich import Rich
 from spn.show.states import states_headline, states_notes
@@ -49,7 +49,7 @@ class States(Rich):
     transition can always fire again; ``never`` are transitions that fire in no marking. ``bounds`` maps each place to the least and the
     most tokens it holds; ``most_tokens`` is the most in all places together. ``components`` counts the strongly connected components of the
     graph. ``approximate`` names transitions because of whose times some of the markings may never be met; it is empty where
-    all are.
+    all are. If it is not empty, all fields describe the untimed net.
     """
 
     name: str
@@ -101,8 +101,9 @@ class States(Rich):
                 for c in self.classes
             ],
             "home": self.home,
-            "reversible": self.reversible,
-            "live": self.live,
+            "reversible": None if self.approximate else self.reversible,
+            "live": None if self.approximate else self.live,
+            **({"untimed": {"reversible": self.reversible, "live": self.live}} if self.approximate else {}),
             "never": list(self.never),
             "bounds": {name: {"least": low, "most": high} for name, (low, high) in self.bounds.items()},
             "most_tokens": self.most_tokens,
@@ -121,7 +122,8 @@ def states(model: Model | Net, *, max_states: int | None = None, max_memory: flo
     usual = Limits()
     limits = Limits(states=usual.states if max_states is None else max_states, memory=usual.memory if max_memory is None else max_memory)
     r = semantics.rules(untimed(net))
-    graph = explore_graph(r.net, limits)
+    with qualify_growth(net):
+        graph = explore_graph(r.net, limits)
     return _summary(name, net, r, graph)
 
 

@@ -11,9 +11,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from spn import budget
 from spn.expr.nodes import Node, Number, places_of
+from spn.net import semantics
 from spn.net.model import Arc, ArcKind, Immediate, Marking, Net, Timed, Transition
-from spn.schedule.steps import TANGIBLE, State
+from spn.schedule.steps import TANGIBLE, State, Steps
 
 PLENTY = 10**9  # tokens that no run takes away
 
@@ -35,6 +37,27 @@ def gathering(net: Net, states: Sequence[State]) -> frozenset[int]:
             found = frozenset(i for i, k in enumerate(gained) if k)
             return found if _unminded(net, {net.places[i].name for i in found}) else frozenset()
     return frozenset()
+
+
+def repeatable_from(steps: Steps, path: Sequence[State]) -> tuple[int, int] | None:
+    """Find positions (start, end) on a timed run whose steps can repeat for ever and add tokens.
+
+    The clocks must be equal at both ends, and the added tokens must not enable an immediate
+    transition or start a clock anywhere in between.
+    """
+    r = steps.rules
+
+    def activity(s: State) -> object:
+        return semantics.enabled_immediates(r, s.marking) or steps.needed(s.marking)
+
+    tangible = [k for k, s in enumerate(path) if s.kind == TANGIBLE]
+    for start in reversed(tangible[:-1]):
+        budget.check()
+        end = tangible[-1]
+        places = gathering(r.net, [path[start], path[end]])
+        if places and all(max(s.marking) < PLENTY and activity(s) == activity(plenty(s, places)) for s in path[start:end]):
+            return start, end
+    return None
 
 
 def _unminded(net: Net, places: set[str]) -> bool:

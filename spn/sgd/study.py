@@ -23,7 +23,7 @@ from spn.loading import Setting, settable
 from spn.measure import Special, atoms
 from spn.model import Model, Parameter, Property
 from spn.provenance import canonical
-from spn.reach.properties import untimed
+from spn.reach.properties import SAFETY, untimed
 from spn.reach.space import Limits
 from spn.result import Finding, Value
 from spn.sgd.compare import (
@@ -467,17 +467,20 @@ def _signs(one: Sequence[Point], other: Sequence[Point], asked: _Asked) -> Itera
 
 
 def _proofs(jobs: Sequence[Job]) -> Iterator[Proof]:
-    """What can be proved of each mechanism: what its model claims, and that it never stops. Nets that differ in their times alone are
-    proved once, and what was undecided is not tried again for a larger net; points of one verdict are put together."""
+    """Check each mechanism's properties and its freedom from deadlock, grouping points by verdict.
+
+    Only safety properties of the untimed net are reused between nets that differ in their delays.
+    """
     known: dict[tuple[str, str], dict[str, Finding]] = {}
-    undecided: dict[str, dict[str, _Undecided]] = {j.mechanism: {} for j in jobs}
+    undecided: dict[str, dict[str, tuple[int, ...]]] = {j.mechanism: {} for j in jobs}
     together: dict[tuple[str, str, bool | None, str], Proof] = {}
     for job in jobs:
         claims = _claims(job.model)
         key = job.mechanism, canonical((untimed(job.model.net), claims))
-        if key not in known:
-            known[key] = _decided(job.model, claims, undecided[job.mechanism])
-        for name, f in known[key].items():
+        proved = known.setdefault(key, {})
+        verdicts = proved | _decided(job.model, [p for p in claims if p.name not in proved], undecided[job.mechanism])
+        proved.update({p.name: verdicts[p.name] for p in claims if p.claim in SAFETY and verdicts[p.name].untimed})
+        for name, f in ((p.name, verdicts[p.name]) for p in claims):
             how = "" if f.holds is None else "structure" if f.reason.startswith(STRUCTURAL) else "state space"
             before = together.get((job.mechanism, name, f.holds, how))
             together[job.mechanism, name, f.holds, how] = Proof(
@@ -494,30 +497,26 @@ def _proofs(jobs: Sequence[Job]) -> Iterator[Proof]:
     yield from together.values()
 
 
-@dataclass(frozen=True, slots=True)
-class _Undecided:
-    """The size of a net of which a claim was not decided, and what is found of larger ones."""
+def _decided(model: Model, claims: Sequence[Property], undecided: dict[str, tuple[int, ...]]) -> dict[str, Finding]:
+    """Check properties, with less effort for those that were undecided for a smaller net.
 
-    size: tuple[int, int, int]
-    finding: Finding
-
-
-def _decided(model: Model, claims: Sequence[Property], before: dict[str, _Undecided]) -> dict[str, Finding]:
-    """The verdicts on a net; ``before`` has the claims that smaller nets of it left undecided, and gets those of this one."""
+    ``undecided`` maps their names to the size of that net, and is updated.
+    """
     net = model.net
     size = len(net.places), len(net.transitions), sum(p.initial for p in net.places)
-    left = {name: u.finding for name, u in before.items() if all(a <= b for a, b in zip(u.size, size, strict=True))}
-    found = _found(replace(model, properties=tuple(p for p in claims if p.name not in left)))
-    for name, f in found.items():
+    hard = {name for name, smaller in undecided.items() if all(a <= b for a, b in zip(smaller, size, strict=True))}
+    verdicts = _found(replace(model, properties=tuple(p for p in claims if p.name not in hard)), PROVED)
+    verdicts |= _found(replace(model, properties=tuple(p for p in claims if p.name in hard)), max(1, PROVED // 10))
+    for name, f in verdicts.items():
         if f.holds is None:
-            before.setdefault(name, _Undecided(size, replace(f, reason=f"not tried, as undecided for a smaller net: {f.reason}")))
-    return {p.name: left.get(p.name) or found[p.name] for p in claims}
+            undecided.setdefault(name, size)
+    return verdicts
 
 
-def _found(model: Model) -> dict[str, Finding]:
+def _found(model: Model, max_states: int) -> dict[str, Finding]:
     """The verdicts; a claim that means nothing in some marking is undecided, with the error as the reason."""
     try:
-        return findings(model, Limits(states=PROVED))
+        return findings(model, Limits(states=max_states))
     except SpnError as error:
         return {p.name: Finding(holds=None, claim=p.text or p.claim, reason=error.diagnostics[0].message) for p in model.properties}
 

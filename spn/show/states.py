@@ -22,7 +22,7 @@ def states_headline(found: States) -> str:
     firings = f"{count(found.timed_firings, 'timed firing')}"
     if found.immediate_firings:
         firings += f", {count(found.immediate_firings, 'immediate one')}"
-    return f"{found.name}: {count(len(found), 'marking')}{kinds}, {firings}"
+    return f"{found.name}{' (untimed net)' if found.approximate else ''}: {count(len(found), 'marking')}{kinds}, {firings}"
 
 
 def never_left_grid(found: States) -> Grid:
@@ -66,10 +66,11 @@ def states_notes(found: States, listed: int | None = None) -> list[str]:
         lines.append(f"never fired: {_listed(found.never)}")
     if found.net.transitions:
         lines.append("live: every transition can always fire again" if found.live else f"not live{_lost(found)}")
+    if found.approximate:
+        lines = [f"untimed net: {line}" for line in lines]
+        lines.append(f"because of the delays of {found.approximate}, some of these markings and firings may never be met in the timed net")
     if listed is not None and listed < len(found):
         lines.append(f"{count(listed, 'marking')} of {len(found):,} listed")
-    if found.approximate:
-        lines.append(f"times are left out of account: because of those of {found.approximate} some of these markings may never be met")
     return lines
 
 

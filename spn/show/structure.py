@@ -58,7 +58,7 @@ def sections(found: Structure, everything: bool) -> Iterator[Section]:
 def _proved(found: Structure) -> list[str]:
     lines = []
     words: Sequence[tuple[bool | None, str, str]] = (
-        (found.bounded, "bounded for every initial marking", "some initial marking leaves some place unbounded"),
+        (found.bounded, "bounded for every initial marking", "some initial marking leaves some place unbounded in the untimed net"),
         (found.conservative, "conservative: a weighted sum of all places is constant", "not conservative"),
         (found.consistent, "consistent: some firing of all transitions gives back the marking", "not consistent"),
         (found.repetitive, "repetitive: some firing of all transitions can be repeated without loss of tokens", "not repetitive"),

@@ -170,7 +170,7 @@ def holds_text(holds: bool | None) -> str:
 
 
 def counterexamples(properties: Mapping[str, Finding]) -> tuple[str, ...]:
-    """For each property that fails, the shortest way there."""
+    """For each property that fails, the run that shows it."""
     return tuple(
         f"{name} fails in marking {marking_text(f.marking, 12)}, {_way(f.firings)}"
         for name, f in properties.items()

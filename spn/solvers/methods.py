@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol
 
 from spn.errors import Diagnostic
 from spn.model import Model
+from spn.reach.properties import qualify_growth
 from spn.reach.space import Limits
 from spn.result import Result
 from spn.solvers import (
@@ -72,7 +73,8 @@ def _optional(
     solver: _Optional, options: type[Any], title: str, *, exact: bool = True, look: Callable[[Model, Limits], str] | None = None
 ) -> Method:
     def compute(model: Model, given: Options, reason: str) -> Result:
-        return solver.compute(model, options(**given), reason=reason)
+        with qualify_growth(model.net):
+            return solver.compute(model, options(**given), reason=reason)
 
     return Method(name=solver.NAME, title=title, exact=exact, options=_names(options), may=solver.may, compute=compute, look=look)
 

@@ -1,25 +1,181 @@
-"""The properties of a model, decided where its state space can be built."""
+"""Properties of the timed net.
+
+What the untimed analysis (:mod:`spn.reach.properties`) leaves undecided is tried on the exact
+graph of markings and clocks if all delays are discrete, and then on simulated runs. A run can
+refute a property but never prove one.
+"""
 
 from __future__ import annotations
 
+import math
 import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import count, islice
 
+import numpy as np
+
+from spn import budget
+from spn.compiled import CompiledNet, compile_net
+from spn.errors import AnalysisError
 from spn.model import Model, Property
+from spn.net import semantics
+from spn.net.joint import correlated
+from spn.net.model import Marking, Net, initial_marking, timed
 from spn.provenance import provenance
-from spn.reach.properties import Verdict, decide
-from spn.reach.space import Limits
+from spn.reach.growth import path_to, sequence
+from spn.reach.packing import packed
+from spn.reach.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
+from spn.reach.space import Graph, Limits
 from spn.result import Finding, Result
+from spn.schedule.growth import repeatable_from
+from spn.schedule.steps import SETTLING, TANGIBLE, State, Steps
+
+DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
+# Both searches run in Python, where a step costs time in proportion to the size of the net.
+SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
+SIMULATION_WORK = 500_000  # firings times transitions
+SHORTEST_RUN = 10  # firings per transition
+
+
+def check_properties(net: Net, properties: Sequence[Property], limits: Limits) -> tuple[Verdict, ...]:
+    """Return the verdict on every property. Those that run out of time are undecided."""
+    with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
+        return decide(net, properties, limits, (_check_schedule, _check_runs))
+
+
+def _check_schedule(net: Net, properties: dict[int, Property], limits: Limits, _: GraphChecker | None) -> Iterator[tuple[int, Verdict]]:
+    """Decide properties on the graph of markings and remaining delays."""
+    if any(t.law.atoms() is None for t in timed(net)) or any(True for _ in correlated(net)):
+        return
+    steps = Steps(net)
+    states, graph, complete = _explore_schedule(steps, limits)
+    if steps.rounded:  # Rounding may create or break ties.
+        return
+    checker = GraphChecker(steps.rules, graph, "timed states")
+    for i, p in properties.items():
+        if complete:
+            yield i, checker.verdict(p)
+        elif p.claim == "bounded":
+            path = path_to(max(range(len(states)), key=lambda s: sum(states[s].marking)), graph.parent)
+            if (cycle := repeatable_from(steps, [states[s] for s in path])) is not None:
+                firings = [t for t in graph.via[path[cycle[0] + 1 : cycle[1] + 1]].tolist() if t >= 0]
+                reason = f"the timed net can repeat {sequence(steps.rules, firings)} for ever, each time with more tokens"
+                yield i, Verdict(holds=False, reason=reason)
+        elif p.claim in SAFETY and (verdict := checker.verdict(p)).holds is False:
+            yield i, verdict
+
+
+def _explore_schedule(steps: Steps, limits: Limits) -> tuple[list[State], Graph, bool]:
+    """Return the timed states in breadth-first order, their graph, and whether it is complete."""
+    states = [steps.first()._replace(kind=SETTLING)]  # This kind reports the initial firings too.
+    index = {states[0]: 0}
+    parents, via = [-1], [-1]
+    arcs: list[tuple[int, int, int]] = []
+    work, complete = 0, True
+    for source, state in enumerate(states):
+        budget.check()
+        work += _step_cost(steps, state)
+        if work > SCHEDULE_WORK or len(states) > limits.states:
+            complete = False
+            break
+        for branch in steps.after(state).branches:
+            fired = -1 if branch.fired is None else branch.fired
+            target = index.setdefault(branch.state, len(states))
+            if target == len(states):
+                states.append(branch.state)
+                parents.append(source)
+                via.append(fired)
+            arcs.append((source, target, fired))
+    sources, targets, transitions = np.array(arcs, dtype=np.int64).reshape(-1, 3).T.copy()
+    graph = Graph(
+        markings=packed(np.array([s.marking for s in states], dtype=np.int64)),
+        vanishing=np.array([s.kind != TANGIBLE for s in states]),
+        parent=np.array(parents),
+        via=np.array(via),
+        source=sources,
+        target=targets,
+        transition=transitions,
+        weight=np.ones(len(arcs)),
+    )
+    return states, graph, complete
+
+
+def _step_cost(steps: Steps, state: State) -> int:
+    """Estimate the work of a step in advance, since simultaneous draws multiply its branches."""
+    size = len(steps.rules.transitions) + sum(len(own.running) + len(own.parked) for own in state.clocks)
+    branches = 1
+    if state.kind != TANGIBLE and not semantics.is_vanishing(steps.rules, state.marking):
+        for t, own, needed in zip(steps.timed, state.clocks, steps.needed(state.marking), strict=True):
+            draws = needed if t in state.resets else max(0, needed - len(own.running))
+            size += draws**2
+            branches *= math.comb(draws + len(steps.atoms[t]) - 1, draws)
+    return size * branches
+
+
+def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None) -> Iterator[tuple[int, Verdict]]:
+    """Look for counterexamples in one long run and many short ones, with fixed seeds."""
+    rules = semantics.rules(net)
+    monitors = {i: monitor for i, p in properties.items() if (monitor := Monitor(rules, p, checker)).refutable}
+    if not monitors:
+        return
+    compiled = compile_net(net)
+    size = max(1, len(net.transitions))
+    short = SHORTEST_RUN * size
+    left = max(2 * short, min(limits.states, SIMULATION_WORK // size))
+    long = left // 2
+    for seed in count():
+        firings: list[str] = []
+        waiting = dict.fromkeys(monitors, False)
+        with suppress(AnalysisError):  # The run has outgrown the simulator.
+            for t, marking, final in islice(_simulate_run(compiled, rules, seed), long if seed == 1 else short):
+                budget.check()
+                if t is not None:
+                    firings.append(net.transitions[t].name)
+                for i, monitor in list(monitors.items()):
+                    waiting[i] = monitor.is_waiting(marking, waiting[i])
+                    if reason := monitor.violation(marking, final=final, waiting=waiting[i]):
+                        del monitors[i]
+                        yield i, Verdict(holds=False, reason=f"{reason} (in a timed run)", firings=tuple(firings), marking=marking)
+                if not monitors:
+                    return
+        left -= max(short, len(firings))
+        if left <= 0:
+            return
+
+
+def _simulate_run(compiled: CompiledNet, rules: semantics.Rules, seed: int) -> Iterator[tuple[int | None, Marking, bool]]:
+    """Yield (transition fired or None, marking, whether the run has ended) along a timed run."""
+    from spn.sim.engine import Ending
+    from spn.sim.reference import Trajectory
+
+    rng = np.random.default_rng(seed)
+    trajectory = Trajectory(compiled, (), rng)
+    marking = initial_marking(rules.net)
+    yield None, marking, False
+    # The simulator does not report the firings that resolve a vanishing initial marking.
+    while choices := semantics.enabled_immediates(rules, marking):
+        t = choices[rng.integers(len(choices))][0]
+        marking = semantics.fire(rules, t, marking)
+        yield t, marking, False
+    events: list[tuple[int, Marking, bool]] = []
+    trajectory.marking = marking
+    trajectory.on_firing = lambda t, after, _: events.append((t, after, False))
+    while trajectory.run(1, math.inf) is Ending.FIRINGS:
+        yield from events
+        events.clear()
+    yield None, trajectory.marking, not semantics.may_fire(rules, trajectory.marking)
 
 
 def findings(model: Model, limits: Limits) -> dict[str, Finding]:
     """What is found about every property, by name."""
-    verdicts = decide(model.net, model.properties, limits)
+    verdicts = check_properties(model.net, model.properties, limits)
     return {p.name: _finding(model, p, v) for p, v in zip(model.properties, verdicts, strict=True)}
 
 
 def _finding(model: Model, p: Property, v: Verdict) -> Finding:
     marking = None if v.marking is None else {q.name: k for q, k in zip(model.net.places, v.marking, strict=True) if k}
-    return Finding(holds=v.holds, claim=p.text or p.claim, reason=v.reason, firings=v.firings, marking=marking)
+    return Finding(holds=v.holds, claim=p.text or p.claim, reason=v.reason, firings=v.firings, marking=marking, untimed=v.untimed)
 
 
 def only(model: Model, limits: Limits) -> Result:

@@ -220,6 +220,12 @@ def _sources(net: Net, said: Said) -> Iterator[Diagnostic]:
             )
 
 
+def _returns(t: Transition, place: str) -> bool:
+    """Whether a firing puts back what it takes from a place, which then stops no other clock."""
+    output = sum(constant(a) or 0 for a in t.arcs if a.kind is ArcKind.OUTPUT and a.place == place)
+    return place in _inputs(t) and output >= _inputs(t)[place]
+
+
 def _twins(net: Net, said: Said) -> Iterator[Diagnostic]:
     """Two transitions that are alike in all, as if there were one for every server."""
     seen: dict[object, Timed] = {}
@@ -229,9 +235,11 @@ def _twins(net: Net, said: Said) -> Iterator[Diagnostic]:
         arcs = frozenset((a.kind, a.place, a.multiplicity) for a in t.arcs)
         first = seen.setdefault((arcs, t.guard, t.law, t.speed, t.scale, t.servers, t.resets), t)
         if first is not t:
+            returned = all(_returns(t, place) for place in _inputs(t))
+            effect = "each returns it, so both keep running and both fire" if returned else "the first to end takes it"
             yield _warning(
                 "W0304",
-                f"{first.name} and {t.name} are alike: both start on one token, and the first to end takes it",
+                f"{first.name} and {t.name} are alike: both start on one token, and {effect}",
                 t.span,
                 f"for two servers write one transition with `servers 2`; if this is meant, write `servers 1` for {t.name}",
             )
@@ -344,7 +352,7 @@ def _ties(net: Net) -> Iterator[Diagnostic]:
         for t in rivals:
             other = first.setdefault((t.law, t.priority, t.weight), t)
             pair = frozenset((other.name, t.name))
-            if other is not t and t.weight == ONE and pair not in told:
+            if other is not t and t.weight == ONE and pair not in told and not (_returns(t, place) and _returns(other, place)):
                 told.add(pair)
                 yield _warning(
                     "W0306",

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from spn.expr.nodes import Number
-from spn.net.model import ArcKind, Immediate, Net, Timed, place_index
+from spn.net.model import ArcKind, Immediate, Memory, Net, Timed, place_index
 from spn.structural.incidence import constant
 
 
@@ -106,3 +106,9 @@ def _restrictions(net: Net) -> Iterator[str]:
         yield "times that are not exponential"
     if any(not isinstance(t.speed, Number) for t in clocks):
         yield "speeds that depend on the marking"
+    if any(t.memory is Memory.REPEAT for t in clocks):
+        yield "repeated work"
+    if any(not isinstance(t.scale, Number) for t in clocks):
+        yield "scales that depend on the marking"
+    if any(isinstance(x, Number) and x.value == 0 for t in clocks for x in (t.speed, t.scale)):
+        yield "a speed or scale of 0"
