@@ -8,12 +8,17 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
+from functools import wraps
 from numbers import Real
+from typing import ParamSpec, TypeVar, cast
 
 from spn.errors import AnalysisError, SpnError, refuse
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 _deadline: ContextVar[float] = ContextVar("deadline", default=math.inf)
 
@@ -80,6 +85,17 @@ def limit(seconds: float | None) -> AbstractContextManager[None]:
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float, Real)) or not seconds >= 0:
         raise refuse(AnalysisError, "E0705", f"max_seconds must be a non-negative number of seconds, got {seconds!r}")
     return _until(min(_deadline.get(), clock.now() + seconds))
+
+
+def limited(function: Callable[P, T]) -> Callable[P, T]:
+    """Run a function under the limit given by its keyword-only argument ``max_seconds``."""
+
+    @wraps(function)
+    def run(*args: P.args, **kwargs: P.kwargs) -> T:
+        with limit(cast("float | None", kwargs.get("max_seconds"))):
+            return function(*args, **kwargs)
+
+    return run
 
 
 def share(fraction: float) -> AbstractContextManager[None]:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
+from spn import budget
 from spn.errors import AnalysisError, refuse
 from spn.model import Model, checked
 from spn.report.account import Answered, of_comparison, of_models, of_study
@@ -62,15 +65,21 @@ def put(document: Document, path: str | os.PathLike[str]) -> None:
 
 
 def answered(model: Model, method: str = "auto", *, watch: Callable[[str, float], None] | None = None, **options: Any) -> Answered:
-    """A model with its answers; with what they depend on where that is quickly told. ``watch`` is told of the points of sweeps. A
-    simulation ends after :data:`LONGEST` unless ``max_seconds`` says otherwise."""
+    """A model with its answers; with what they depend on where that is quickly told. ``watch`` is told of the points of sweeps.
+
+    ``max_seconds`` limits the call; the default is :data:`LONGEST` per point if it may simulate."""
     checked(model)
-    if method in (AUTO, simulation.NAME):
-        options = {"max_seconds": LONGEST, **options}
-    if any(True for _ in open_sweeps(model)):
-        return Answered(model=model, sweeps=sweep(model, method, watch=watch, **options))
-    result = solve(model, method, **options)
-    return Answered(model=model, result=result, sensitivities=_sensitivities(model, result), drawing=_drawing(model, method, options))
+    points = sum(len(s.points) for s in open_sweeps(model))
+    with budget.limit(options.pop("max_seconds", None)):
+        default = LONGEST * max(1, points) if method in (AUTO, simulation.NAME) and math.isinf(budget.remaining()) else None
+        if points:
+            return Answered(model=model, sweeps=sweep(model, method, watch=watch, max_seconds=default, **options))
+        result = solve(model, method, max_seconds=default, **options)
+        with suppress(budget.TimeLimitError), budget.share(1):
+            return Answered(
+                model=model, result=result, sensitivities=_sensitivities(model, result), drawing=_drawing(model, method, options)
+            )
+        return Answered(model=model, result=result)
 
 
 def _drawing(model: Model, method: str, options: Mapping[str, Any]) -> Drawing | None:

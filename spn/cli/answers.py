@@ -12,7 +12,7 @@ from typing import Any
 from spn.cli.calibration import parameters
 from spn.cli.codes import Code
 from spn.cli.inputs import model_file
-from spn.cli.terminal import note, prose, say, show
+from spn.cli.terminal import note, prose, say, show, status
 from spn.errors import ModelError, refuse
 from spn.expr.dims import NUMBER, RATE, base_unit
 from spn.expr.nodes import Tokens
@@ -34,7 +34,9 @@ def loaded(arguments: argparse.Namespace) -> Model:
     if (output := getattr(arguments, "output", None)) and output != "-":
         writable(output)
     given, calibration = parameters(arguments, path)
+    status.set(f"loading {path}")
     model = load(path, params=given)
+    status.set("")
     for line in calibration:
         note(f"calibrated: {line}")
     if model.warnings:
@@ -96,11 +98,15 @@ def keep(found: object, data: Any, arguments: argparse.Namespace, **choice: Any)
         write((json_text(data) + "\n").encode(), arguments.output)
 
 
-def answer(result: Result, model: Model, arguments: argparse.Namespace, more: Mapping[str, Any] | None = None) -> int:
+def answer(
+    result: Result, model: Model, arguments: argparse.Namespace, more: Mapping[str, Any] | None = None, *, measures_printed: bool = False
+) -> int:
     """Print a result as asked for and return the exit code that it deserves; ``more`` goes into its JSON."""
     data = {**result.to_dict(), **(more or {})}
     if arguments.json:
         print_json(data)
+    elif measures_printed:
+        _print_properties_and_notes(result, model)
     else:
         print_result(result, model)
     keep(result, data, arguments)  # last, so that nothing is lost where it cannot be written
@@ -115,17 +121,25 @@ def interrupted(result: Result) -> bool:
 
 
 def print_result(result: Result, model: Model) -> None:
+    print_measures(result, model)
+    _print_properties_and_notes(result, model)
+
+
+def print_measures(result: Result, model: Model) -> None:
     prose(headline(result))
     if model.parameters:
         prose(parameters_text(model.parameters, model.unitless))
     say()
-    properties = properties_grid(result)
-    grids = [measures_grid(result) if result.measures else None, classes_grid(result), properties]
-    for k, grid in enumerate(g for g in grids if g is not None):
-        if k:
+    for grid in (measures_grid(result) if result.measures else None, classes_grid(result)):
+        if grid is not None:
+            show(grid)
             say()
+
+
+def _print_properties_and_notes(result: Result, model: Model) -> None:
+    if (grid := properties_grid(result)) is not None:
         show(grid)
-    say()
+        say()
     for line in (*counterexamples(result.properties), *model.fits, *warnings_of(result)):
         prose(f"note: {line}")
     prose(figures(result))

@@ -214,6 +214,7 @@ def _solve(commands: Any) -> None:
     p.add_argument("--verify", action="store_true", help="ask a second, independent method too; exit code 1 where they disagree")
     p.add_argument("--lump", choices=("auto", "off"), help="of the exact method: lump interchangeable replicas (default: auto)")
     _sampling(p)
+    p.add_argument("--max-seconds", type=_typed(seconds), metavar="T", help="time limit of the whole command")
     _json(p)
     _result_file(p)
 
@@ -534,7 +535,7 @@ def _compare(commands: Any) -> None:
     pairs.add_argument(
         "--replications", type=_whole(2), metavar="N", help="runs of each model (default: 32; of --best: 16 before any leaves)"
     )
-    pairs.add_argument("--max-seconds", type=_typed(seconds), default=60.0, metavar="T", help="computing time (default: 60 s)")
+    p.add_argument("--max-seconds", type=_typed(seconds), metavar="T", help="time limit of the whole command")
     form = p.add_mutually_exclusive_group()
     form.add_argument("--json", action="store_true", help="print JSON")
     form.add_argument("--csv", action="store_true", help="print CSV")
@@ -550,7 +551,7 @@ def _report(commands: Any) -> None:
         "--method", choices=("auto", *METHODS), metavar="M", default="auto", help="how to answer (default: auto; see `spn methods`)"
     )
     _sampling(p)
-    p.add_argument("--max-seconds", type=_typed(seconds), metavar="T", help="stop a simulation after this much computing time")
+    p.add_argument("--max-seconds", type=_typed(seconds), metavar="T", help="time limit for solving all models")
     p.add_argument("-o", "--output", metavar="OUT", help="the page (default: the model's name .html)")
 
 

@@ -8,6 +8,7 @@ import io
 from pathlib import Path
 from typing import Any
 
+from spn import budget
 from spn.cli import study
 from spn.cli.answers import print_json
 from spn.cli.calibration import parameters, print_calibration
@@ -66,7 +67,8 @@ def run(arguments: argparse.Namespace) -> int:
 
     sampling = {"method": arguments.method, "seed": arguments.seed, "precision": arguments.precision, "confidence": arguments.confidence}
     if arguments.uncertainty is not None:
-        return _uncertain(arguments, paths, over, sampling)
+        with budget.limit(arguments.max_seconds):
+            return _uncertain(arguments, paths, over, sampling)
     with Progress() as progress:
         found = compare(
             paths,
@@ -74,6 +76,7 @@ def run(arguments: argparse.Namespace) -> int:
             measure=arguments.measure,
             parameters=given,
             progress=lambda done, total, what: progress.show(what, done / total),
+            max_seconds=arguments.max_seconds,
             **sampling,
             **executor(arguments),
         )
@@ -121,7 +124,10 @@ def _spanned(arguments: argparse.Namespace, what: str, *, horizon: bool = True) 
     if arguments.output or arguments.csv or arguments.html:
         raise refuse(AnalysisError, "E0705", f"{what} is printed as a table or as JSON", help="leave out -o, --csv and --html")
     names = ("horizon", "warmup", "seed", "confidence", "max_seconds")
-    return {"measure": arguments.measure, **{name: getattr(arguments, name) for name in names}}
+    return {
+        "measure": arguments.measure,
+        **{name: getattr(arguments, name) for name in names if name != "max_seconds" or arguments.max_seconds is not None},
+    }
 
 
 def _counted(arguments: argparse.Namespace, name: str = "replications") -> dict[str, Any]:

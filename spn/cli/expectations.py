@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any, Final
 
+from spn import budget
 from spn.errors import AnalysisError, refuse
 from spn.expr.nodes import Binary, BinaryOp, Node, Number
 from spn.measure import Expectation, Measure
@@ -64,8 +65,11 @@ def judge(model: Model, answer: Answer) -> list[Verdict]:
     :data:`CONFIDENCE` whether they decide every expectation. Raises :class:`Interrupted` where the answer was cut short by Ctrl-C.
     """
     verdicts: dict[int, Verdict] = {}
-    for group in _groups(model):
-        verdicts.update(_judged(group, answer))
+    groups = list(_groups(model))
+    for k, group in enumerate(groups):
+        # Most groups finish early, so each may use half of what is left.
+        with budget.share(1 if k == len(groups) - 1 else 0.5):
+            verdicts.update(_judged(group, answer))
     return [verdicts[i] for i in range(len(model.expectations))]
 
 
@@ -112,8 +116,7 @@ def by_method(method: str, seed: int, max_seconds: float = MAX_SECONDS, progress
     """An answer by ``method``; ``auto`` simulates where the exact methods refuse."""
 
     def answer(model: Model, decided: Callable[[Estimates], bool]) -> Result:
-        from spn.sim import simulate
-        from spn.solvers import solve
+        from spn.solvers import simulation, solve
         from spn.solvers.choose import exactly
 
         if method not in ("auto", "simulate"):
@@ -121,7 +124,7 @@ def by_method(method: str, seed: int, max_seconds: float = MAX_SECONDS, progress
         if method == "auto" and isinstance(found := exactly(model), Result):
             return _settled(found)
 
-        return simulate(model, seed=seed, confidence=CONFIDENCE, until=decided, max_seconds=max_seconds, progress=progress)
+        return simulation.compute(model, seed=seed, confidence=CONFIDENCE, until=decided, max_seconds=max_seconds, progress=progress)
 
     return answer
 

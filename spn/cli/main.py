@@ -15,7 +15,7 @@ from importlib import import_module
 from spn.cli.arguments import parse
 from spn.cli.codes import Code, is_interruption
 from spn.cli.inputs import spare_inputs
-from spn.cli.terminal import complain, report
+from spn.cli.terminal import complain, report, status, supervise
 from spn.errors import AnalysisError, SemanticsError, SpnError
 
 DEBUG = "SPN_DEBUG"
@@ -38,7 +38,12 @@ def _guarded(argv: Sequence[str] | None) -> int:
     _open_closed_streams()
     _tolerate_narrow_encodings()
     try:
-        code = run(parse(argv))
+        arguments = parse(argv)
+        # The other commands with --max-seconds apply it per file, or write files as they run.
+        max_seconds = arguments.max_seconds if arguments.command in ("solve", "compare") else None
+        with supervise(max_seconds) if argv is None else contextlib.nullcontext():
+            status.set("starting" if "max_seconds" in arguments else "")
+            code = run(arguments)
         sys.stdout.flush()
         return code
     except KeyboardInterrupt:

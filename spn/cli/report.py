@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from spn import budget
 from spn.cli.answers import with_questions
 from spn.cli.calibration import parameters, with_fits
 from spn.cli.codes import Code
@@ -34,16 +35,19 @@ def run(arguments: argparse.Namespace) -> int:
     simulating = arguments.method in ("auto", "simulate")
     if arguments.seed is None and simulating:
         arguments.seed = fresh_seed()  # so that the page can say it
-    models = [with_questions(load(path, params=own), claims=True) for path, own in zip(paths, shared(paths, given), strict=True)]
-    with Progress() as progress:
+    with Progress() as progress, budget.limit(arguments.max_seconds):
+        models = [with_questions(load(path, params=own), claims=True) for path, own in zip(paths, shared(paths, given), strict=True)]
         sampling = options(arguments, progress, simulating=simulating)
-        answers = [answered(model, arguments.method, watch=progress.show, **sampling) for model in models]
+        answers = []
+        for k, model in enumerate(models):
+            with budget.share(1 / (len(models) - k)):
+                answers.append(answered(model, arguments.method, watch=progress.show, **sampling))
     put(with_fits(of_models(answers, repeated(arguments), calibration), arguments), out)
     say(f"wrote {out}")
     found = [result for a in answers for result in a.results]
     if any(r.details.get("interrupted") for r in found):
         return Code.INTERRUPTED
-    return Code.OK if all(r.converged for r in found) else Code.FAILED
+    return Code.OK if all(r.converged for r in found) and all(t.complete for a in answers for t in a.sweeps) else Code.FAILED
 
 
 def shared(paths: Sequence[Path], given: Mapping[str, Any]) -> list[dict[str, Any]]:

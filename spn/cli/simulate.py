@@ -6,6 +6,7 @@ import argparse
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from spn import budget
 from spn.cli.answers import answer, keep, loaded, only_data, pictured, print_json, with_questions
 from spn.cli.calibration import parameters
 from spn.cli.codes import Code
@@ -26,7 +27,7 @@ _OF_SAMPLES = ("precision", "absolute", "precise_for", "confidence", "replicatio
 
 def run(arguments: argparse.Namespace) -> int:
     """Simulate the model and print the estimates of its measures."""
-    from spn.sim import simulate
+    from spn.solvers import simulation
 
     if arguments.histogram is None:
         only_data(arguments)
@@ -50,11 +51,12 @@ def run(arguments: argparse.Namespace) -> int:
         from spn.cli.splitting import run as split
 
         return split(arguments)
-    model = with_questions(loaded(arguments))
-    if model.properties:
-        note(f"properties are decided by `spn solve {arguments.file}`, not by simulation")
-    with Progress() as progress:
-        result = simulate(model, **options(arguments, progress))
+    with Progress() as progress, budget.limit(arguments.max_seconds):
+        model = with_questions(loaded(arguments))
+        if model.properties:
+            note(f"properties are decided by `spn solve {arguments.file}`, not by simulation")
+        progress.show("simulating")
+        result = simulation.compute(model, **options(arguments, progress))
     return answer(result, model, arguments)
 
 

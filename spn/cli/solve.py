@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import argparse
+import sys
 from functools import partial
 from typing import TYPE_CHECKING
 
+from spn import budget
 from spn.cli import sweep, uncertainty
-from spn.cli.answers import answer, interrupted, keep, loaded, only_data, print_json, with_questions
+from spn.cli.answers import answer, interrupted, keep, loaded, only_data, print_json, print_measures, with_questions
 from spn.cli.codes import Code
 from spn.cli.sampling import forbid, options
-from spn.cli.terminal import Progress, note, prose, say, show
+from spn.cli.terminal import Progress, note, prose, say, show, status
 from spn.errors import AnalysisError, refuse
 from spn.show.grid import Align, Column, Grid
 from spn.show.text import number
@@ -22,7 +24,13 @@ if TYPE_CHECKING:
 
 def run(arguments: argparse.Namespace) -> int:
     """Solve the model and print its measures; where it has sweeps, a table for each."""
+    with budget.limit(arguments.max_seconds):
+        return _solve(arguments)
+
+
+def _solve(arguments: argparse.Namespace) -> int:
     from spn.solvers import solve
+    from spn.solvers.choose import add_properties, solve_measures
     from spn.solvers.survey import verify
     from spn.solvers.sweep import open_sweeps
 
@@ -46,11 +54,22 @@ def run(arguments: argparse.Namespace) -> int:
             return sweep.run(model, arguments, progress, {**options(arguments, progress, simulating=False), **exact})
         only_data(arguments)
         sampling = options(arguments, progress, simulating=arguments.method in ("auto", "simulate"))
-        result = solve(model, method=arguments.method, **sampling, **exact)
+        sampling.pop("max_seconds", None)  # Already in force.
+        status.set("computing measures")
+        with budget.share(0.5 if arguments.verify else 1):
+            measured = solve_measures(model, arguments.method, sampling | exact)
+        printed = measured is not None and not arguments.json
+        if measured is not None and printed:
+            print_measures(measured, model)
+            sys.stdout.flush()
+        status.set("checking properties")
+        with budget.share(0.5 if arguments.verify else 1):
+            result = add_properties(measured, model, exact)
+        status.set("verifying" if arguments.verify else "writing the result")
         second = verify(model, result, seed=arguments.seed) if arguments.verify else None
     if second is None:
-        return answer(result, model, arguments)
-    code = answer(result, model, arguments, {"verification": second.to_dict()})
+        return answer(result, model, arguments, measures_printed=printed)
+    code = answer(result, model, arguments, {"verification": second.to_dict()}, measures_printed=printed)
     if not arguments.json:
         _print(second, result)
     return code or (Code.NEGATIVE if second.agrees is False else Code.OK)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from spn.cli.answers import loaded, print_json
 from spn.cli.codes import Code
-from spn.cli.terminal import note, prose, say, show
+from spn.cli.terminal import Progress, note, prose, say, show
 from spn.report.draw import chosen_format, draw, writable, write
 from spn.show.states import bounds_grid, markings_grid, never_left_grid, states_headline, states_notes
 
@@ -24,7 +24,8 @@ def run(arguments: argparse.Namespace) -> int:
     if arguments.draw is not None:
         form = chosen_format(arguments.draw)
         writable(arguments.draw)
-    found = states(model, max_states=arguments.max_states)
+    with Progress():
+        found = states(model, max_states=arguments.max_states)
     if arguments.json:
         data = found.to_dict()
         if arguments.list is not None:

@@ -33,4 +33,4 @@ def run(model: Model, arguments: argparse.Namespace, progress: Progress, options
     results = [r.result for t in tables for r in t.rows]
     if any(interrupted(r) for r in results):
         return Code.INTERRUPTED
-    return Code.OK if all(r.converged for r in results) else Code.FAILED
+    return Code.OK if all(r.converged for r in results) and all(t.complete for t in tables) else Code.FAILED

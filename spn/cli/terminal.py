@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import sys
 import textwrap
+import threading
 import time
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final, TextIO
 
+from spn import budget
+from spn.cli.codes import Code
 from spn.errors import Diagnostic, Severity, render
-from spn.kernel_cache import simulator_is_compiled
 from spn.show.grid import Grid, plain
 
 _CODES: Final = {"bold": "1", "red": "1;31", "yellow": "1;33", "blue": "1;34", "green": "32", "dim": "2"}
 _REFRESH: Final = 0.1  # seconds between two updates of a progress line
+_FIRST_UPDATE: Final = 0.5  # seconds until a terminal shows progress
+_LOG_INTERVAL: Final = 10.0  # seconds between progress lines in a file or pipe
+_GRACE: Final = 3.0  # seconds, plus 10 % of the time limit, to finish a step and print results
 
 
 def colourful(stream: TextIO) -> bool:
@@ -29,14 +36,14 @@ def paint(text: str, look: str, stream: TextIO) -> str:
 
 def say(text: str = "") -> None:
     """A line of the answer."""
-    print(text)
+    status.print(text)
 
 
 def prose(text: str) -> None:
     """A sentence of the answer, broken between words at the edge of a terminal; one line where stdout is none."""
     if sys.stdout.isatty():
         text = textwrap.fill(text, max(40, terminal_width()), subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
-    print(text)
+    status.print(text)
 
 
 def show(grid: Grid) -> None:
@@ -52,19 +59,19 @@ def terminal_width() -> int:
 def report(*diagnostics: Diagnostic) -> None:
     """Diagnostics on stderr, with the severity, the caret and the hints coloured."""
     for d in diagnostics:
-        print(_coloured(d), file=sys.stderr)
+        status.print(_coloured(d), file=sys.stderr)
 
 
 def complain(message: str, help: str = "") -> None:
     """An error without a code on stderr: one line, and a hint."""
-    print(f"{paint('error', 'red', sys.stderr)}: {message}", file=sys.stderr)
+    status.print(f"{paint('error', 'red', sys.stderr)}: {message}", file=sys.stderr)
     if help:
-        print(f"  {paint('help', 'blue', sys.stderr)}: {help}", file=sys.stderr)
+        status.print(f"  {paint('help', 'blue', sys.stderr)}: {help}", file=sys.stderr)
 
 
 def note(text: str) -> None:
     """A remark on stderr that is part of no answer."""
-    print(f"{paint('note', 'blue', sys.stderr)}: {text}", file=sys.stderr)
+    status.print(f"{paint('note', 'blue', sys.stderr)}: {text}", file=sys.stderr)
 
 
 def _coloured(diagnostic: Diagnostic) -> str:
@@ -85,35 +92,89 @@ def _coloured_line(line: str, look: str) -> str:
     return line
 
 
-@dataclass(slots=True)
-class Progress:
-    """A line on stderr that is written over while work goes on; silent unless stderr is a terminal.
+class Status:
+    """The progress line on stderr. All output passes through here, so that the two never mix."""
 
-    Use it as a context: leaving it wipes the line. It begins with why the first run of all takes so long.
-    """
+    def __init__(self) -> None:
+        self._text = ""
+        self._visible = False
+        self._lock = threading.RLock()
 
-    last: float = field(default=0.0)
-    written: bool = False
+    def set(self, text: str) -> None:
+        """Say what the command is doing. Empty text hides the line."""
+        with self._lock:
+            self._text = text
+            if not text:
+                self._erase()
 
-    def __enter__(self) -> Progress:
-        if sys.stderr.isatty() and not simulator_is_compiled():
-            self.show("the simulator is compiled on its first long run, which can take half a minute, once")
-        return self
+    def print(self, text: str, file: TextIO | None = None) -> None:
+        with self._lock:
+            self._erase()
+            print(text, file=file)
 
-    def __exit__(self, *_: object) -> None:
-        if self.written:
+    def draw(self, elapsed: float) -> None:
+        with self._lock, suppress(OSError):
+            if not self._text:
+                return
+            line = f"{elapsed:.0f} s: {'compiling kernels (first run only)' if budget.clock.pauses else self._text}"
+            self._visible = sys.stderr.isatty()
+            sys.stderr.write(f"\r\033[K{line[: shutil.get_terminal_size().columns - 1]}" if self._visible else f"progress: {line}\n")
+            sys.stderr.flush()
+
+    def _erase(self) -> None:
+        if self._visible:
+            self._visible = False
             sys.stderr.write("\r\033[K")
             sys.stderr.flush()
 
+
+status: Final = Status()
+
+
+@contextmanager
+def supervise(max_seconds: float | None) -> Iterator[None]:
+    """Draw progress from a thread, and end the process if it overruns its time limit.
+
+    Computations normally stop themselves (:mod:`spn.budget`), but a call into compiled code cannot.
+    """
+    done = threading.Event()
+    started = time.monotonic()
+    deadline = math.inf if max_seconds is None else budget.clock.now() + 1.1 * max_seconds + _GRACE
+
+    def watch() -> None:
+        due, interval = (_FIRST_UPDATE, 0.0) if sys.stderr.isatty() else (_LOG_INTERVAL, _LOG_INTERVAL)
+        while not done.wait(_REFRESH):
+            if (elapsed := time.monotonic() - started) >= due:
+                status.draw(elapsed)
+                due = elapsed + interval
+            if budget.clock.now() > deadline:
+                with suppress(OSError):
+                    sys.stdout.flush()
+                    report(*budget.time_limit_error().diagnostics)
+                os._exit(Code.FAILED)
+
+    thread = threading.Thread(target=watch, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+        status.set("")
+
+
+class Progress:
+    """Reports the progress of a stage to :data:`status`. Leaving the context hides the line."""
+
+    def __enter__(self) -> Progress:
+        status.set("working")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        status.set("")
+
     def show(self, text: str, fraction: float | None = None) -> None:
-        now = time.monotonic()
-        if not sys.stderr.isatty() or now - self.last < _REFRESH:
-            return
-        self.last, self.written = now, True
-        line = text if fraction is None else f"{_bar(fraction)} {text}"
-        columns = shutil.get_terminal_size().columns
-        sys.stderr.write("\r\033[K" + line[: columns - 1])
-        sys.stderr.flush()
+        status.set(text if fraction is None else f"{_bar(fraction)} {text}")
 
 
 def _bar(fraction: float, cells: int = 20) -> str:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from spn import budget
 from spn.cli.answers import print_json
 from spn.cli.calibration import Given, given
 from spn.cli.codes import Code, is_interruption
@@ -57,11 +58,15 @@ def _judged(
 ) -> tuple[list[Verdict], Claims, tuple[Diagnostic, ...]]:
     """The verdicts and what was found of the properties, or the diagnostics that stood in the way."""
     from spn.loading import load
+    from spn.solvers.choose import MEASURES_SHARE
 
     answer = by_method(arguments.method, arguments.seed, arguments.max_seconds, progress_line(progress))
     try:
-        model = load(path, params=chosen.of(path))
-        return judge(model, answer), _claims(model), ()
+        with budget.limit(arguments.max_seconds):
+            model = load(path, params=chosen.of(path))
+            with budget.share(MEASURES_SHARE if model.properties else 1):
+                verdicts = judge(model, answer)
+            return verdicts, _claims(model), ()
     except SpnError as error:
         if is_interruption(error):
             raise KeyboardInterrupt from None

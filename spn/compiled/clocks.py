@@ -55,8 +55,12 @@ def is_positive(value: Exact | None) -> bool:
 
 def components(found: Sequence[Group]) -> tuple[tuple[int, ...], ...]:
     """For each group, the groups that share links with it directly or through others (itself included), ascending."""
-    reached = [_reach(i, found) for i in range(len(found))]
-    return tuple(tuple(sorted(r)) for r in reached)
+    component: dict[int, tuple[int, ...]] = {}
+    for i in range(len(found)):
+        if i not in component:
+            members = tuple(sorted(_reach(i, found)))
+            component.update(dict.fromkeys(members, members))
+    return tuple(component[i] for i in range(len(found)))
 
 
 def _reach(start: int, found: Sequence[Group]) -> set[int]:

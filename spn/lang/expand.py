@@ -13,6 +13,7 @@ from fractions import Fraction
 from itertools import product
 from typing import Any
 
+from spn import budget
 from spn.expr.dims import NUMBER, Dimension
 from spn.expr.nodes import BinaryOp, Exact
 from spn.lang import ast, joint
@@ -136,6 +137,7 @@ class Expansion:
     # --- names first
 
     def _walk(self, statements: Iterable[ast.Statement], frame: Frame) -> None:
+        budget.check()
         for statement in statements:
             self.report.instance = frame.note
             try:

@@ -13,6 +13,7 @@ from typing import Any
 
 import numpy as np
 
+from spn import budget
 from spn.markov.jumps import Solved
 from spn.reach.space import Floats, Ints, Rates, compressed
 
@@ -34,6 +35,7 @@ def by_aggregation(rates: Rates, tolerance: float, label: Ints, solve: Solver) -
     pi = np.full(rates.n, 1.0 / rates.n)
     last, error, rounds = math.inf, math.inf, 0
     while rounds < ROUNDS:
+        budget.check()
         rounds += 1
         better = members.solve(regroup(rates, pi, label, solve))
         change = float(np.abs(better - pi).sum())

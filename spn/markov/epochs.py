@@ -17,6 +17,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from spn import budget
 from spn.errors import AnalysisError, refuse
 from spn.markov.collocation import Rule
 from spn.markov.life import Life
@@ -82,6 +83,7 @@ def no_ties(a: AgeClasses, lives: Sequence[Life | None]) -> None:
     seen: set[tuple[int, float]] = set()
     queue = [(c, 0.0) for c, own in enumerate(a.classes) if not own.aged]
     while queue:
+        budget.check()
         c, age = queue.pop()
         if (c, round(age, 10)) in seen:
             continue
@@ -407,6 +409,7 @@ def _reached(indptr: Whole, columns: Whole, start: Bools) -> Bools:
     seen = start.copy()
     queue = np.flatnonzero(start).tolist()
     while queue:
+        budget.check()
         v = queue.pop()
         for w in columns[indptr[v] : indptr[v + 1]].tolist():
             if not seen[w]:

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from spn import budget
 from spn.markov.jumps import Jumps, Narrow, Solved, normalised, unbalance
 from spn.reach.space import Floats, Ints
 
@@ -110,6 +111,7 @@ def refine(sys: System, right: Floats, x: Floats, tolerance: float, centre: Floa
     left, size = kernels.lower_residual(*sys.rows, right, x, r)
     before, worst, error, products = left / size, 0.0, math.inf, 0
     for _ in range(STAGES):
+        budget.check()
         y[:] = 0.0
         done, _ = kernels.idr(*sys.rows, r, y, signs(len(x), rng), _aim(before, worst, tolerance) * math.sqrt(r @ r), PRODUCTS)
         products += done

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from spn import budget
 from spn.reach.space import Floats, Ints, Rates, compressed
 
 SAME = 1e-12  # relative difference below which two rates or rewards are one
@@ -53,6 +54,7 @@ def lump(rates: Rates, rewards: Sequence[Floats] = ()) -> Lumping:
         block = _parted(block, _levels(reward))
     rng = np.random.default_rng(SEED)
     while True:
+        budget.check()
         rows, columns, values = _into_blocks(rates, block)
         finer = _parted(block, _signatures(rates.n, rows, columns, _levels(values), rng))
         if int(finer.max(initial=-1)) == int(block.max(initial=-1)):

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from spn import budget
 from spn.errors import Diagnostic
 from spn.expr.nodes import ONE, Number
 from spn.markov.jets import Floats, Jet, NotSmooth, Point, Switch
@@ -252,6 +253,7 @@ def _advance(fluid: Fluid, start: Floats, y: Floats, span: float, calls: int, rt
     """The coordinates after ``span``, or when the ``calls`` are used up, and how many were used."""
     solver, used = _solver(fluid, start, y, span, rtol), 0
     while solver.status == "running":
+        budget.check()
         _step(solver, start)
         if solver.nfev > calls:
             return np.asarray(solver.y), solver.nfev + 1
@@ -292,6 +294,7 @@ def sampled(fluid: Fluid, start: Floats, times: Floats) -> list[Floats]:
     solver = _solver(fluid, start, np.zeros(u.shape[1]), float(times[-1]))
     found: list[Floats] = [start for t in times.tolist() if t <= 0]
     while len(found) < len(times):
+        budget.check()
         _step(solver, start)
         dense = solver.dense_output()
         while len(found) < len(times) and times[len(found)] <= solver.t:

@@ -6,6 +6,7 @@ import math
 
 import numpy as np
 
+from spn import budget
 from spn.markov.longrun import long_run, restarted
 from spn.markov.stationary import TOLERANCE
 from spn.markov.transient import Walk
@@ -85,6 +86,7 @@ class Passage:
         walk = Walk(self.rates)
         low, high, p = 0.0, 1.0 / walk.q, self.initial
         while (beyond := walk.go(p, high - low)[0])[self.hub] < level:
+            budget.check()
             low, high, p = high, 2.0 * high, beyond
         found = self._between(walk, p, low, high, level)
         self._note(walk)

@@ -19,6 +19,7 @@ from fractions import Fraction
 
 import numpy as np
 
+from spn import budget
 from spn.errors import AnalysisError, refuse
 from spn.reach.semimarkov import CODE, SemiMarkov
 from spn.reach.space import Floats
@@ -55,6 +56,7 @@ def moments(p: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
     rows = sum(len(r.runners) + 1 for r in p.races)
     tables: list[Floats] = []
     while len(tables) < LEVELS and cells <= MOST_CELLS and (float(cells) ** 2 * rows <= MOST_WORK or len(tables) < 3):
+        budget.check()
         at = [round(float(t / times[-1] * cells)) for t in times]
         tables.append(_solved(p, end, cells, at))
         found, error = extrapolated(tables)

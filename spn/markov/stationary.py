@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from spn import budget
 from spn.errors import AnalysisError, refuse
 from spn.markov.aggregation import LARGEST_GROUP, by_aggregation
 from spn.markov.balance import aggregate_imbalance, aggregates, imbalance
@@ -282,6 +283,7 @@ def _count(n: int) -> str:
 
 def _attempt(run: Callable[[], Solved]) -> Solved | None:
     """The answer, or None where the method broke down (out of memory, singular factors)."""
+    budget.check()
     try:
         with np.errstate(all="ignore"):
             return run()

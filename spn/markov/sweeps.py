@@ -11,6 +11,7 @@ import math
 
 import numpy as np
 
+from spn import budget
 from spn.markov.jumps import Jumps, Solved, normalised, unbalance
 from spn.reach.space import Floats, Rates
 
@@ -83,6 +84,7 @@ class _Relaxation:
 
         y = x.copy()
         for _ in range(BLOCK):
+            budget.check()
             kernels.sweep(*self.jumps.rows, y, factor, backward)
         self.count += BLOCK
         total = y.sum()
@@ -153,6 +155,7 @@ def by_power(rates: Rates, exits: Floats, tolerance: float) -> Solved:
     while done < limit and pace.error > GOAL * tolerance:
         start = x.copy()
         for _ in range(BLOCK):
+            budget.check()
             after = kernels.power_step(rates.starts, columns, rates.values, stay, fastest, x, y)
             x, y = y, x
         done += BLOCK

@@ -18,6 +18,7 @@ from typing import Any
 
 import numpy as np
 
+from spn import budget
 from spn.markov.jumps import Narrow
 from spn.markov.rational import Unfit, advance, order_of
 from spn.markov.reduction import Plan
@@ -127,6 +128,7 @@ class Walk:
         """The kernel's loop with a dense matrix, for chains not worth its loading."""
         matrix, last = self._dense(), first + len(weights) - 1
         for k in range(last + 1):
+            budget.check()
             i = k - first
             if i >= 0:
                 after += weights[i] * x
@@ -174,6 +176,7 @@ class Walk:
             spent += b / self.q * power
             power = power @ self._dense()
         for left in range(doublings, 0, -1):
+            budget.check()
             spent = spent + move @ spent
             before, move = move, move @ move
             total = move.sum(axis=1)

@@ -16,6 +16,7 @@ from fractions import Fraction
 
 import numpy as np
 
+from spn import budget
 from spn.errors import SpnError
 from spn.expr.nodes import exact
 from spn.markov.aged import Moment, Moments, dense, exponential, unanswered
@@ -61,6 +62,7 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
         raise _many(steps, p.n)
     tables: list[Floats] = []
     while len(tables) < LEVELS and steps <= MOST_STEPS:
+        budget.check()
         march = _March(p, lives, times[-1] / steps, unit, steps)
         work = float(march.cells) * p.n**2 * steps
         if work > MOST_WORK and len(tables) > 2:

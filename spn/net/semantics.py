@@ -15,6 +15,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 
+from spn import budget
 from spn.errors import SemanticsError, SpnError, refuse
 from spn.expr.evaluate import Undefined, arithmetic
 from spn.expr.nodes import Atom, Exact, Node, Number, Tokens
@@ -59,6 +60,7 @@ class Rules:
 
 def rules(net: Net) -> Rules:
     """Prepare a net. Names are taken as checked (by the language or the builder); an unknown one is a KeyError."""
+    budget.check()
     places = place_index(net)
     capacities = tuple(p.capacity for p in net.places)
     prepared = tuple(_prepare(t, places, capacities) for t in net.transitions)

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from spn import budget
 from spn.errors import AnalysisError, refuse
 from spn.measure import FiringRate, Primitive
 from spn.net import semantics
@@ -166,6 +167,7 @@ class _Explored:
                 c, _ = self._class(after, i, [])
                 initial.append((c, self._placed(c, i), chance * float(start[i])))
         while self.queue:
+            budget.check()
             self._followed(*self.queue.pop(), passing)
         others = [p for p in wanted if not isinstance(p, FiringRate)]
         dead, stuck = absorbing(self.rules, self.graph.markings.rows(self.tangible), np.array([len(arcs) for arcs in self.arcs]))

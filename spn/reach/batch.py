@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from spn import budget
 from spn.expr.nodes import Node, places_of
 from spn.net import semantics
 from spn.net.model import INFINITE, Arc, Immediate, Marking, Timed
@@ -156,6 +157,7 @@ def tabulate(markings: Ints | Markings, places: Sequence[int], f: Callable[[Mark
 
 def degrees(b: Batch, t: int, markings: Ints) -> Ints:
     """Enabling degree of a transition in each marking, as :func:`spn.net.semantics.enabling_degree`."""
+    budget.check()
     degree = np.ones(len(markings), dtype=np.int64)
     alive = np.arange(len(markings))
     for test in b.steps[t].tests:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from spn import budget
 from spn.compiled import CompiledNet
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.net import semantics
@@ -162,6 +163,7 @@ class Search:
     def run(self) -> Explored | None:
         """All states; None where immediates lead round in circles or through very many markings, which a chain is not built over."""
         while True:
+            budget.check()
             begun = self.bench.get(at.R_HEAD) >= 0
             self.bench.set(at.R_MOST, min(self.watch.next_count, MOST_STATES) if begun else 1)
             status = kernels.expand(self.bench.registers)

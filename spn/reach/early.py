@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Sequence
 
+from spn import budget
 from spn.net import semantics
 from spn.net.model import Marking, Net, Timed, initial_marking, transition_index
 from spn.net.semantics import Rules
@@ -40,6 +41,7 @@ def early(net: Net) -> Iterator[Met]:
 
 
 def _met(r: Rules, m: Marking) -> Met:
+    budget.check()
     ways = [t for t, _ in semantics.enabled_immediates(r, m)]
     vanishing = bool(ways)
     if not vanishing:

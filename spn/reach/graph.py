@@ -15,6 +15,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from spn import budget
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.kernel_cache import exploration_is_compiled
 from spn.net import semantics
@@ -28,6 +29,7 @@ from spn.reach.watch import Watch
 
 NARROW = 12  # states of a level up to which the plain semantics is faster than array arithmetic
 BLOCK = 50_000  # states expanded at a time
+BLOCK_CELLS = 500_000_000  # bounds states x transitions x places of a block, so that limits are checked in time
 WARM, LOADED, UNCOMPILED = 300, 3_000, 30_000  # states from which the kernel is worth its use, its loading, its compilation
 BYTES_PER_STATE = 400  # at the peak of a search without the kernel, beside the marking itself, as measured
 BYTES_PER_ARC = 190
@@ -212,10 +214,13 @@ class _Search:
 
     def run(self) -> Graph | None:
         start = 0
+        successors = min(self.limits.states, BLOCK_CELLS // max(1, self.table.places))
+        block = min(BLOCK, max(1, int(successors) // max(1, len(self.net.transitions))))
         while start < self.table.count:
+            budget.check()
             if self.table.count > self.compiled and self._is_for_the_kernel():
                 return None
-            end = min(self.table.count, start + BLOCK)
+            end = min(self.table.count, start + block)
             self._level(start, end)
             if self.watch.due(self.table.count, self._bytes()):
                 self._look()

@@ -17,6 +17,7 @@ from typing import Protocol
 
 import numpy as np
 
+from spn import budget
 from spn.errors import AnalysisError, SemanticsError, SpnError, refuse
 from spn.expr.nodes import Node, Number, places_of
 from spn.net import semantics
@@ -96,6 +97,7 @@ def find_growth(r: Rules, history: History) -> None:
 
 def _growth_at(r: Rules, path: Path) -> Growth | None:
     """Growth shown by the last marking of a path and an earlier one, the nearest first."""
+    budget.check()
     shown = (_repeatable(r, path, at) for at in _covered(path.markings))
     return next((g for g in shown if g is not None), None)
 

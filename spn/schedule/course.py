@@ -12,6 +12,7 @@ from fractions import Fraction
 
 import numpy as np
 
+from spn import budget
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.markov.longrun import long_run
 from spn.net.model import Net
@@ -83,6 +84,7 @@ class _Search:
     def to(self, most: int) -> bool:
         """Go on until all states are known, or as many as allowed: then false."""
         while len(self.after) < len(self.states):
+            budget.check()
             if len(self.states) > most:
                 return False
             at = len(self.after)

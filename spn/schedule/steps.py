@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import NamedTuple
 
+from spn import budget
 from spn.expr.nodes import Exact, exact
 from spn.net import semantics
 from spn.net.model import Marking, Memory, Net, Timed, initial_marking
@@ -206,6 +207,7 @@ class Steps:
         """The marking is tangible: stop the clocks in excess, start those missing."""
         ways: list[tuple[Fraction, tuple[Clocks, ...]]] = [(ONE, ())]
         for t, own, n in zip(self.timed, s.clocks, self.needed(s.marking), strict=True):
+            budget.check()
             outcomes = self._adjusted(t, Clocks() if t in s.resets else own, n, s.marking)
             ways = [(p * q, (*before, o)) for p, before in ways for o, q in outcomes.items()]
         for p, clocks in ways:
@@ -266,6 +268,7 @@ def _spread(found: Mapping[Clocks, Fraction], step: Callable[[Clocks], Iterable[
     """One random change of each, the same outcomes merged."""
     after: dict[Clocks, Fraction] = {}
     for c, p in found.items():
+        budget.check()
         for q, d in step(c):
             after[d] = after.get(d, ZERO) + p * q
     return after

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
+from spn import budget
 from spn.schedule.course import Graph
 from spn.schedule.steps import ONE, TANGIBLE, ZERO
 
@@ -34,6 +35,7 @@ def visits(g: Graph, goes_on: Callable[[int], bool] = lambda i: True) -> Iterato
     queue: list[tuple[Fraction, int]] = [(ZERO, 0)]
     done = 0
     while queue:
+        budget.check()
         time, i = heapq.heappop(queue)
         p = chance.pop((time, i))
         yield Visit(time, i, p)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, as_completed, wait
+from contextvars import copy_context
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import pairwise, product
@@ -14,6 +16,7 @@ from typing import Any, TypeVar, cast
 
 import numpy as np
 
+from spn import budget
 from spn.errors import AnalysisError, ModelError, SpnError, nearest, refuse
 from spn.expr.dims import BANDWIDTH, NUMBER, RATE
 from spn.loading import Setting, load, settable
@@ -104,6 +107,7 @@ Progress = Callable[[int, int, str], None]
 A = TypeVar("A")
 
 
+@budget.limited
 def compare(
     models: Sequence[str | Path],
     over: tuple[str, Iterable[Setting]],
@@ -117,6 +121,7 @@ def compare(
     workers: int | None = None,
     progress: Progress | None = None,
     executor: object = None,
+    max_seconds: float | None = None,
 ) -> Comparison:
     """Solve every model file at every value of the parameter ``over = (name, values)``.
 
@@ -125,7 +130,7 @@ def compare(
     by default) or the ``executor`` (as :func:`spn.simulate` takes it). An interruption (Ctrl-C) returns what was done, marked incomplete.
 
     A point that a model or a method refuses, or whose answer fails, is among the ``failures``, and the others are answered; its error is
-    raised where no point has an answer, no model takes a value, or a model takes none.
+    raised where no point has an answer, no model takes a value, or a model takes none. ``max_seconds`` is shared by all points.
     """
     started = time.perf_counter()
     _check_types(models, over, seed)
@@ -196,8 +201,9 @@ def contrast(
     progress: Progress | None = None,
 ) -> Contrast:
     """By how much each further model file differs from the first in a measure, at every value of the parameter ``over = (name, values)``,
-    by common random numbers (:func:`spn.sim.paired.difference`, whose options these are; ``max_seconds`` is for each value)."""
+    by common random numbers (:func:`spn.sim.paired.difference`, whose options these are; ``max_seconds`` is shared by all values)."""
     started = time.perf_counter()
+    deadline = budget.clock.now() + max_seconds
     _check_types(models, over, seed)
     names = distinct([Path(m) for m in models])
     _check_even(models, names, parameters or {})
@@ -216,7 +222,7 @@ def contrast(
             seed=master,
             replications=replications,
             confidence=confidence,
-            max_seconds=max_seconds,
+            max_seconds=max(0.0, deadline - budget.clock.now()) / (len(ats) - k),
         )
         points.append((at, found))
         if found.interrupted:
@@ -460,7 +466,9 @@ def answered(
 def _tried(answer: Callable[[Job, Event | None], A], job: Job, stop: Event | None) -> A | SpnError:
     """The answer, or the error in place of it, so that the others go on."""
     try:
-        return answer(job, stop)
+        with budget.share(1):
+            budget.check()
+            return answer(job, stop)
     except SpnError as error:
         return error
     except MemoryError:
@@ -516,9 +524,14 @@ def _threads(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], ta
     stop = Event()
     pool = ThreadPoolExecutor(max_workers=workers)
     futures: dict[Future[Any], int] = {}
+
+    def run(k: int, job: Any) -> Any:
+        with budget.share(1 / math.ceil((len(jobs) - k) / workers)):
+            return answer(job, stop)
+
     try:
         for k, job in enumerate(jobs):
-            futures[pool.submit(answer, job, stop)] = k
+            futures[pool.submit(copy_context().run, run, k, job)] = k
         for future in as_completed(futures):
             take(futures[future], future.result())
         complete = True
@@ -531,8 +544,15 @@ def _threads(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], ta
     return complete
 
 
+def _run_until(deadline: float, answer: Callable[[Any, Event | None], Any], job: Any) -> Any:
+    """Run a job in another process, with a deadline in Unix time."""
+    with budget.limit(max(0.0, deadline - time.time())):
+        return answer(job, None)
+
+
 def _elsewhere(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], take: Callable[[int, Any], None], executor: object) -> bool:
-    units = [Unit(answer, (replace(job, model=portable(job.model)), None)) for job in jobs]
+    deadline = time.time() + budget.remaining()
+    units = [Unit(_run_until, (deadline, answer, replace(job, model=portable(job.model)))) for job in jobs]
     left = dict.fromkeys(range(len(units)))
 
     def done(k: int, one: Any) -> None:

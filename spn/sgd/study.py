@@ -17,6 +17,7 @@ from pathlib import Path
 from threading import Event
 from typing import Any, TypeVar
 
+from spn import budget
 from spn.errors import AnalysisError, ModelError, SpnError, nearest, refuse
 from spn.expr.dims import BANDWIDTH, NUMBER, RATE, TIME
 from spn.loading import Setting, settable
@@ -52,6 +53,7 @@ from spn.sim import load_kernels
 from spn.sim.histogram import histogram
 from spn.sim.streams import fresh_seed
 from spn.solvers import may_solve
+from spn.solvers.choose import MEASURES_SHARE
 from spn.solvers.properties import findings
 from spn.studies import Axis, Bottleneck, Crossing, Curve, Failure, Mechanism, Point, Proof, Share, Study
 
@@ -71,6 +73,7 @@ SAME = 1e-9  # relative: a smaller difference is rounding
 STRUCTURAL = ("by the structure", "no firing changes it")  # how reasons begin that need no state space
 
 
+@budget.limited
 def study(
     models: Sequence[str | Path],
     over: Mapping[str, Iterable[Setting]],
@@ -84,7 +87,7 @@ def study(
     seed: int | None = None,
     precision: float = 0.01,
     confidence: float = 0.95,
-    max_seconds: float = 60.0,
+    max_seconds: float | None = None,
     workers: int | None = None,
     progress: Progress | None = None,
     executor: object = None,
@@ -93,7 +96,7 @@ def study(
 
     A model that lacks one of them has one point for all of its values; each must be known to one model at least, the first to all. The
     first is the one that curves go along. All long-run measures of the models are answered; a simulation ends when ``measure`` is known to
-    the relative half-width ``precision`` at ``confidence``, or after ``max_seconds`` of computing. ``parameters`` are set in all models
+    the relative half-width ``precision`` at ``confidence``. ``max_seconds`` limits the whole study. ``parameters`` are set in all models
     that have them.
 
     ``prices`` say what an hour of each thing costs that a model counts by a measure or a parameter of that name, in any currency:
@@ -116,12 +119,13 @@ def study(
         prices=dict(prices or {}),
         staleness=staleness,
         seed=fresh_seed() if seed is None else seed,
-        options={"method": method, "precision": precision, "confidence": confidence, "max_seconds": max_seconds},
+        options={"method": method, "precision": precision, "confidence": confidence},
         by={"workers": workers, "executor": executor},
     )
     if executor is None and sum(bool(may_solve(j.model)) for j in jobs) > 1:
         load_kernels()
-    found, failed, complete = answered(jobs, partial(_point, asked=asked), progress=progress, **asked.by)
+    with budget.share(MEASURES_SHARE if proofs else 1):
+        found, failed, complete = answered(jobs, partial(_point, asked=asked), progress=progress, **asked.by)
     check_any(found, failed)
     failures = recorded([*refused, *failed], names)
     uneven = lacking(models, names, [*known, *axes])
@@ -297,8 +301,11 @@ def _distribution(model: Model, measures: Mapping[str, Value], options: Mapping[
         return (Share(updates=0, share=1.0),)
     if model.variant is None or not any(p.name == VERSIONS for p in model.parameters):
         return ()
-    sampling = {k: options[k] for k in ("seed", "workers", "confidence", "max_seconds", "progress")}
-    found = histogram(model.variant({VERSIONS: 1}), f"#{AGE} | {GRADIENT}", precision=options["precision"], **sampling)
+    sampling = {k: options[k] for k in ("seed", "workers", "confidence", "progress")}
+    if math.isfinite(budget.remaining()):
+        sampling["max_seconds"] = budget.remaining()
+    with budget.suspended():
+        found = histogram(model.variant({VERSIONS: 1}), f"#{AGE} | {GRADIENT}", precision=options["precision"], **sampling)
     return tuple(Share(updates=round(b.low), share=b.share, half_width=b.half_width) for b in found.bins)
 
 
@@ -378,7 +385,8 @@ def _ends(jobs: Sequence[Job], points: Sequence[Point], asked: _Asked) -> Iterat
 def _bottlenecks(jobs: Sequence[Job], points: Sequence[Point], asked: _Asked) -> dict[int, Bottleneck]:
     """Those at the ends of curves, by the place of the point."""
     ends = list(_ends(jobs, points, asked))
-    found, _, _ = answered(ends, partial(_most_sensitive, asked=asked), **asked.by)  # where it fails the busiest resource is told
+    with budget.share(0.5):
+        found, _, _ = answered(ends, partial(_most_sensitive, asked=asked), **asked.by)  # where it fails the busiest resource is told
     return {place: b for place, b in found if b is not None}
 
 

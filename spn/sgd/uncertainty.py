@@ -24,6 +24,7 @@ from typing import Any, Generic, TypeVar
 
 import numpy as np
 
+from spn.budget import TimeLimitError, share
 from spn.dist.law import Floats
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.loading import Setting, load, settable
@@ -346,7 +347,11 @@ def _each(plan: Plan, replicate: Callable[[int], T], broken: Callable[[T], bool]
                 complete = False
                 break
             try:
-                one = replicate(k)
+                with share(1):
+                    one = replicate(k)
+            except TimeLimitError:
+                complete = False
+                break
             except SpnError as error:
                 first = error.diagnostics[0]
                 failed[first.code] += 1

@@ -99,7 +99,7 @@ def sweep_notes(table: Table) -> Iterable[str]:
         yield "where there is a ! the accuracy asked for was not reached"
     yield from _notes_of_points(table)
     if not table.complete:
-        yield "interrupted: the rows are those that were done"
+        yield "interrupted or out of time: the rows are those that were done"
 
 
 def _notes_of_points(table: Table) -> Iterable[str]:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Any, Final
 
+from spn import budget
 from spn.errors import AnalysisError, refuse
 from spn.expr.nodes import Node
 from spn.measure import Delay, Measure, Passage
@@ -53,6 +54,7 @@ class Cumulative:
         return plain(own) | {**rest, "notes": list(self.result.notes)}
 
 
+@budget.limited
 def cdf(model: Model, of: str, *, until: float | None = None, points: int = POINTS, method: str = AUTO, **options: Any) -> Cumulative:
     """The distribution function of a time, at ``points`` equal steps up to ``until`` seconds (default: a little beyond its 99 % quantile).
 
@@ -65,7 +67,8 @@ def cdf(model: Model, of: str, *, until: float | None = None, points: int = POIN
         message = f"a distribution function takes two points or more up to a positive time, not {points} up to {until}"
         raise refuse(AnalysisError, "E0705", message)
     asked = _Asked(model, method, options)
-    end = until if until is not None else 1.1 * _last(asked, atom, of)
+    with budget.share(0.5):
+        end = until if until is not None else 1.1 * _last(asked, atom, of)
     times = tuple(end * k / (points - 1) for k in range(points))
     wanted = {f"P(T <= {number(t, 4)} s)": replace(atom, within=Fraction(t)) for t in times}
     later = list(wanted)[1:]  # what is sure at time 0 never varies, which a simulation would doubt for a million firings

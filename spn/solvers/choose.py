@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from spn import budget
 from spn.delay import with_means
 from spn.errors import AnalysisError, Diagnostic, SpnError, nearest, refuse
 from spn.measure import Measure
@@ -48,6 +50,7 @@ GIVES_UP = (
 )  # what shows only while a method computes: then the next is tried
 
 
+MEASURES_SHARE = 0.8  # of a time limit, if there are properties to check afterwards
 MAY_EXACTLY = {decomposition.NAME: decomposition.inexact}  # methods that are exact for some measures alone
 
 
@@ -56,7 +59,7 @@ def may_solve(model: Model) -> list[Diagnostic]:
     return ctmc.may(model)
 
 
-def solve(model: Model, method: str = AUTO, **options: Any) -> Result:
+def solve(model: Model, method: str = AUTO, *, max_seconds: float | None = None, **options: Any) -> Result:
     """The values of the model's measures, and whether its properties hold.
 
     ``method`` is one of :data:`spn.solvers.methods.METHODS`, which raises AnalysisError with all its refusals where it does not apply:
@@ -77,17 +80,33 @@ def solve(model: Model, method: str = AUTO, **options: Any) -> Result:
     what ``alternatives`` would cost. Options of the chain: ``tolerance``, ``max_states``, ``max_memory``, ``solver``, ``lump`` ("auto"
     lumps interchangeable replicas, "off" does not); of the mean field ``compare``, the states up to which exact values are given beside; of
     the simulation those of :func:`spn.sim.simulate`. ``auto`` takes those of the chain and of the simulation and gives each method its own.
-    Properties are decided on the state space where it can be
-    built, else left undecided, with a reason. AnalysisError names the measures that no method answers.
+    AnalysisError names the measures that no method answers.
+
+    ``max_seconds`` limits the whole call, except for the one-time compilation of kernels. Under
+    ``auto`` the exact methods get half of the time, and simulation the rest. Properties are checked
+    last and are undecided if time runs out. By default exact methods have no time limit, simulation
+    has 60 s and properties have 30 s. AnalysisError E0697 means that there was no result in time.
     """
+    with budget.limit(max_seconds):
+        return add_properties(solve_measures(model, method, options), model, options)
+
+
+def solve_measures(model: Model, method: str, options: Mapping[str, Any]) -> Result | None:
+    """Run the first stage of :func:`solve`. Return None if the model has only properties."""
     _known(method, options)
     model = with_means(checked(model))
-    if not model.properties:
+    if model.properties and not model.measures:
+        return None
+    with budget.share(MEASURES_SHARE if model.properties else 1):
         return _answered(model, method, options)
+
+
+def add_properties(result: Result | None, model: Model, options: Mapping[str, Any]) -> Result:
+    """Run the second stage of :func:`solve` on the result of :func:`solve_measures`."""
+    if result is not None and (not model.properties or result.details.get("interrupted")):
+        return result
     limits = ctmc.Options(**{"max_states": AUTO_STATES, **_of(options, CHAIN_OPTIONS)}).limits()
-    if not model.measures:
-        return only(model, limits)
-    return replace(_answered(model, method, options), properties=findings(model, limits))
+    return only(model, limits) if result is None else replace(result, properties=findings(model, limits))
 
 
 def _of(options: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]:
@@ -103,14 +122,18 @@ def _answered(model: Model, method: str, options: Mapping[str, Any]) -> Result:
     found = exactly(model, options)
     if not isinstance(found, Result):
         found = _simulated(model, options, _because(found))
-    others = alternatives(model, found)
+    others = ""
+    with suppress(budget.TimeLimitError), budget.share(0.1):
+        others = alternatives(model, found)
     return replace(found, details={**found.details, "alternatives": others}) if others else found
 
 
 def _simulated(model: Model, options: Mapping[str, Any], why: str) -> Result:
     """By simulation, except for the measures that an exact method answers."""
     sampling = _of(options, SIMULATION_OPTIONS)
-    known = _partly(model, options)
+    known = None
+    with suppress(budget.TimeLimitError), budget.share(0.25):
+        known = _partly(model, options)
     if known is None:
         return simulation.compute(model, reason=f"{why}: simulated", **sampling)
     rest = replace(model, measures=tuple(m for m in model.measures if m.name not in known.measures))
@@ -136,6 +159,7 @@ def for_some(model: Model) -> Iterator[tuple[str, dict[str, Any], tuple[Measure,
         return
     bare = replace(model, measures=())
     for name, limits in _candidates(bare, chain=not ctmc.may(bare)):
+        budget.check()
         may = MAY_EXACTLY.get(name, METHODS[name].may)
         taken = tuple(m for m in model.measures if not may(replace(model, measures=(m,))))
         if 0 < len(taken) < len(model.measures):
@@ -147,6 +171,17 @@ def exactly(model: Model, options: Mapping[str, Any] | None = None) -> Result | 
 
     AnalysisError where that does not answer either."""
     model = with_means(model)
+    can_simulate = math.isfinite(budget.remaining()) and not simulation.may(model)
+    try:
+        with budget.share(0.5 if can_simulate else 1):
+            return _first_exact(model, options)
+    except budget.TimeLimitError as error:
+        if not can_simulate:
+            raise
+        return [replace(error.diagnostics[0], message="no exact method finished within its share of the time limit")]
+
+
+def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Sequence[Diagnostic]:
     dependent = joint.refusals(model)
     refused = ctmc.may(model)
     why: Sequence[Diagnostic] = dependent or refused
@@ -225,6 +260,7 @@ def _with_phases(net: Net) -> float:
 
 def _tried(model: Model, method: Method, options: Mapping[str, Any]) -> Result | Sequence[Diagnostic]:
     """The answer of a method; or, where the simulator can give one instead, why it gave up."""
+    budget.check()
     try:
         result = method.compute(model, options, "")
     except AnalysisError as error:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from itertools import chain
 
+from spn import budget
 from spn.dist.approximate import MOST_PHASES, Unfit, converging, distance, fitted, three_moments, two_moments
 from spn.dist.concentrated import concentrated as concentrated_law
 from spn.dist.concentrated import of_atoms
@@ -174,12 +175,12 @@ class _Answer:
     def _too_long(self, order: int) -> bool:
         """Whether the next order, and those that are needed at least, would take more than the time left: each as many times longer than
         the last one as that took longer than the one before, at least twice; after the first, twice for every clock that runs at once."""
-        if not self.spent or self.options.max_seconds == math.inf:
+        left = min(budget.remaining(), self.options.max_seconds - math.fsum(self.spent))
+        if not self.spent or left == math.inf:
             return False
         ratio = self.spent[-1] / self.spent[-2] if len(self.spent) > 1 else 2.0 ** min(64, sum(together(self.model.net, self.general)))
         needed = max(1, LEAST.get(self.options.phases, 1) - len(self.spent))
         expected = self.spent[-1] * math.fsum(max(2.0, ratio) ** k for k in range(1, needed + 1))
-        left = self.options.max_seconds - math.fsum(self.spent)
         if expected <= left:
             return False
         what = "it" if needed == 1 else f"the {needed} that are needed"
@@ -197,10 +198,11 @@ class _Answer:
             if len(laws) < len(self.general):
                 result = self._concentrated(model, order)
             else:
-                result = ctmc.compute(model, ctmc.Options(max_states=self.options.max_states))
+                with budget.share(0.95):  # Leaves time to extrapolate from the lower orders.
+                    result = ctmc.compute(model, ctmc.Options(max_states=self.options.max_states))
         except AnalysisError as error:
             first = error.diagnostics[0]
-            if first.code not in TOO_LARGE and (first.code != "E0676" or not self.results):
+            if first.code not in TOO_LARGE and (first.code not in ("E0676", "E0697") or not self.results):
                 raise
             if not self.results:
                 message = f"even with {order or 'the fewest'} phases a law the chain is too large: {first.message}"

@@ -8,6 +8,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from spn import budget
 from spn.dist.families import (
     Beta,
     Deterministic,
@@ -85,6 +86,7 @@ def _by_density(law: Law, growth: float, pace: float, node: Floats, weight: Floa
     found: list[tuple[float, float]] = []
     step, top = middle / 2, -math.inf
     while len(edges) < MOST_PANELS:
+        budget.check()
         edges.append(edges[-1] + step)
         here = float(log_density(law, np.array([edges[-1]]))[0]) + growth * edges[-1]
         top = max(top, here)

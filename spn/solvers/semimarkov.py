@@ -32,14 +32,16 @@ ACCURACY = 1e-9
 
 def may(model: Model) -> list[Diagnostic]:
     """Why the method does not apply, as far as shows without the state space; each reason with its place in the text."""
-    own = chain.from_iterable(_refusals_of(t, model.net) for t in timed(model.net))
+    aging = {t.name for t in general(model.net)}
+    reset = {name for t in model.net.transitions for name in t.resets}
+    own = chain.from_iterable(_refusals_of(t, aging, reset) for t in timed(model.net))
     return [*own, *questions.refusals(model), *_unanswered(model)]
 
 
-def _refusals_of(t: Timed, net: Net) -> Iterator[Diagnostic]:
+def _refusals_of(t: Timed, aging: set[str], reset: set[str]) -> Iterator[Diagnostic]:
     yield from (d for d in mrp.refusals_of(t))
-    memory = t in general(net) and t.memory is not Memory.RESTART
-    if memory or any(t.name in u.resets for u in net.transitions):
+    memory = t.name in aging and t.memory is not Memory.RESTART
+    if memory or t.name in reset:
         why = f"has memory {t.memory.value}" if memory else "is reset by other firings"
         yield Diagnostic(code=CODE, message=f"the clock of {t.name} {why}: the net is not taken for semi-Markov", span=t.span, help=HELP)
 

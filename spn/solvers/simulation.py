@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from typing import Any
 
-from spn.errors import Diagnostic
+from spn import budget
+from spn.errors import AnalysisError, Diagnostic
 from spn.model import Model
 from spn.result import Result
 
@@ -23,5 +25,14 @@ def compute(model: Model, *, reason: str = "", **options: Any) -> Result:
     """Estimates with confidence intervals, by :func:`spn.sim.simulate` (its options)."""
     from spn.sim import simulate
 
-    result = simulate(model, **options)
+    if math.isfinite(left := budget.remaining()):
+        options["max_seconds"] = min(math.ceil(100 * left) / 100, options.get("max_seconds", math.inf))
+    budget.check()
+    try:
+        with budget.suspended():
+            result = simulate(model, **options)
+    except AnalysisError as error:
+        if error.diagnostics[0].code == "E0706" and not budget.remaining():
+            raise budget.TimeLimitError(*error.diagnostics) from None
+        raise
     return replace(result, reason=reason) if reason else result

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from spn import budget
 from spn.errors import AnalysisError, Diagnostic, SpnError
 from spn.model import Model, checked
 from spn.reach.space import Limits
@@ -195,7 +196,8 @@ def verify(model: Model, result: Result, *, seed: int | None = None, max_seconds
         if near is not None and _alike(name, result):
             continue
         try:
-            second = METHODS[name].compute(model, options, "asked for")
+            with budget.share(1 if name == simulation.NAME else 0.5):
+                second = METHODS[name].compute(model, options, "asked for")
         except SpnError as error:
             if not isinstance(error, AnalysisError):
                 raise

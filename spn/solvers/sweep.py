@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import takewhile
 from typing import Any
 
+from spn import budget
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.expr.nodes import Exact
 from spn.model import Model, Sweep
@@ -29,7 +31,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Table(Rich):
-    """The results of one sweep, in the order of its points; ``model`` is the one swept. ``complete`` is false after an interruption."""
+    """The results of one sweep, in the order of its points; ``model`` is the one swept. ``complete`` is false if points are missing."""
 
     model: Model
     names: tuple[str, ...]
@@ -48,20 +50,31 @@ class Table(Rich):
 
 
 def sweep(
-    model: Model, method: str = "auto", *, watch: Callable[[str, float], None] | None = None, executor: object = None, **options: Any
+    model: Model,
+    method: str = "auto",
+    *,
+    watch: Callable[[str, float], None] | None = None,
+    executor: object = None,
+    max_seconds: float | None = None,
+    **options: Any,
 ) -> tuple[Table, ...]:
     """Solve a model at every point of every ``sweep`` it has; ``method`` and ``options`` are those of :func:`spn.solve`.
 
     A parameter that was given a value is not swept. ``watch`` is told which point comes next, and which part of all is done; with an
-    ``executor`` (as :func:`spn.simulate` takes it), which answers many points at a time, which point was answered last."""
+    ``executor`` (as :func:`spn.simulate` takes it), which answers many points at a time, which point was answered last.
+
+    ``max_seconds`` is shared by all points. A table that lacks points for that reason is incomplete."""
     chosen = tuple(open_sweeps(model))
     points = [(k, dict(zip(s.names, point, strict=True))) for k, s in enumerate(chosen) for point in s.points]
     told = watch or (lambda _text, _share: None)
     by = _one_by_one if executor is None else partial(_elsewhere, executor)
-    rows, complete = by(model, [values for _, values in points], told, method, options)
+    with budget.limit(max_seconds):
+        rows, complete = by(model, [values for _, values in points], told, method, options)
     tables = [_table(model, s, [rows[i] for i, (at, _) in enumerate(points) if at == k and i in rows]) for k, s in enumerate(chosen)]
     if complete:
-        return tuple(tables)
+        if points and not rows:
+            raise budget.time_limit_error()
+        return tuple(replace(t, complete=len(t.rows) == len(s.points)) for t, s in zip(tables, chosen, strict=True))
     whole = next((k for k, t in enumerate(tables) if len(t.rows) < len(chosen[k].points)), len(tables) - 1)
     return (*tables[:whole], replace(tables[whole], complete=False))
 
@@ -77,7 +90,11 @@ def _one_by_one(
     rows: dict[int, Row] = {}
     for k, values in enumerate(points):
         watch(_shown(values), k / len(points))
-        rows[k] = Row(parameters=values, result=_solved(model, values, method, options))
+        try:
+            with budget.share(1 / (len(points) - k)):
+                rows[k] = Row(parameters=values, result=_solved(model, values, method, options))
+        except budget.TimeLimitError:
+            continue
         if rows[k].result.details.get("interrupted"):
             return rows, False
     return rows, True
@@ -94,21 +111,27 @@ def _elsewhere(
     """As :func:`_one_by_one`, by an executor: the points before the first that is missing after an interruption."""
     rows: dict[int, Row] = {}
 
-    def take(k: int, found: Result) -> None:
-        rows[k] = Row(parameters=points[k], result=found)
+    def take(k: int, found: Result | None) -> None:
+        if found is not None:
+            rows[k] = Row(parameters=points[k], result=found)
         watch(_shown(points[k]), len(rows) / len(points))
 
+    deadline = time.time() + budget.remaining()
     site = site_of(executor)
     try:
-        do_all(site, [Unit(_point, (portable(at(model, p)), p, method, dict(options))) for p in points], Patient(), take)
+        do_all(site, [Unit(_point, (portable(at(model, p)), p, method, dict(options), deadline)) for p in points], Patient(), take)
     except KeyboardInterrupt:
         return {k: rows[k] for k in takewhile(rows.__contains__, range(len(points)))}, False
     return rows, True
 
 
-def _point(model: Model, values: Point, method: str, options: Mapping[str, Any]) -> Result:
-    """A unit of work: the answer at one point, by one thread."""
-    return _placed(values, lambda: solve(model, method, **one_thread(method, options)))
+def _point(model: Model, values: Point, method: str, options: Mapping[str, Any], deadline: float) -> Result | None:
+    """Solve one point in one thread. Return None if ``deadline`` (Unix time) passes first."""
+    try:
+        with budget.limit(max(0.0, deadline - time.time())):
+            return _placed(values, lambda: solve(model, method, **one_thread(method, options)))
+    except budget.TimeLimitError:
+        return None
 
 
 def _solved(model: Model, values: Point, method: str, options: Mapping[str, Any]) -> Result:

@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from fractions import Fraction
 from itertools import product as combinations
 
+from spn import budget
 from spn.expr.evaluate import fold
 from spn.expr.linear import added, linear, scaled
 from spn.expr.nodes import Binary, BinaryOp, Node, Number, Unary, UnaryOp
@@ -44,6 +45,7 @@ def prove(net: Net, condition: Node) -> str | None:
     known = bounds(net)
     told: dict[str, None] = {}
     for system in systems:
+        budget.check()
         words = _refuted(matrix, known, system)
         if words is None:
             return None

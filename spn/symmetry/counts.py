@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
+from spn import budget
 from spn.errors import SpnError
 from spn.expr.evaluate import fold
 from spn.expr.nodes import Binary, BinaryOp, Call, Conditional, Function, Node, Number, Tokens, children
@@ -119,6 +120,7 @@ class _Folder:
         self.moves = {t.name: {} for t in (*self.own, *self.touching)}
         at = 0
         while at < len(self.states):
+            budget.check()
             m = self.states[at]
             passing = any(
                 isinstance(t, Immediate) and self._alone(t, at) and semantics.enabling_degree(rules, i, m) for i, t in enumerate(self.own)

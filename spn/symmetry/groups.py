@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from spn import budget
 from spn.measure import Measure
 from spn.net.model import Member, Net
 from spn.source import Span, position
@@ -216,6 +217,7 @@ class _Family:
             self.label = list(range(len(self.parts)))
             return
         while True:
+            budget.check()
             signatures = self._signatures()
             known: dict[Hashable, int] = {}
             new = []

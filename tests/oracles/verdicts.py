@@ -23,7 +23,8 @@ from spn.sim.reference import Trajectory
 from spn.solvers.properties import check_properties
 
 CLAIMS = ("always #p1 < 2", "deadlock_free", "bounded", "live", "reversible", "home(#p2 > 0)", "leads(#p1 > 0, #p2 > 0)")
-DISCRETE = ("det(1 s)", "det(1 s)", "det(2 s)", "det(3 s)", "det(0 s)", "empirical([1 s, 3 s])", "1 MB over net")
+# The transfer does not tie with the constants: the simulator computes its end in floating point.
+DISCRETE = ("det(1 s)", "det(1 s)", "det(2 s)", "det(3 s)", "det(0 s)", "empirical([1 s, 3 s])", "1.0137 MB over net")
 CONTINUOUS = ("uniform(1 s, 2 s)", "uniform(0 s, 4 s)", "uniform(3 s, 4 s)", "exp(mean = 2 s)", "exp(mean = 2 s)")
 OPTIONS = ("", "", "", "memory resume", "memory repeat", "servers inf", "priority 2", "resets t0", "speed #p0")
 Run = list[tuple[str, Marking]]

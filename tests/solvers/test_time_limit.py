@@ -1,0 +1,108 @@
+"""Time limits, tested with a clock that only the tests advance."""
+
+from __future__ import annotations
+
+import math
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from spn import budget
+from spn.cli.main import main
+from spn.errors import AnalysisError
+from spn.loading import parse
+from spn.reach import properties
+from spn.sgd.compare import compare
+from spn.solvers import choose, ctmc, solve
+from spn.solvers.sweep import sweep
+
+MODEL = """param n : count = 1 place a = n, b
+timed t : a -> b ~ exp(mean = 1 s) servers 1 timed u : b -> a ~ exp(mean = 1 s) servers 1
+measure steps = throughput(t) property p : reversible
+"""
+
+
+class Stall:
+    """Stands in for a computation that uses all the time that it is given."""
+
+    def __init__(self) -> None:
+        self.granted: list[float] = []
+
+    def __call__(self, *args: Any, **kwargs: Any) -> None:
+        self.granted.append(budget.remaining())
+        budget.check()
+
+
+@pytest.fixture
+def stall(monkeypatch: pytest.MonkeyPatch) -> Stall:
+    stall = Stall()
+    monkeypatch.setattr(budget.clock, "now", lambda: sum(stall.granted))
+    return stall
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    (tmp_path / "m.spn").write_text(MODEL)
+    return tmp_path / "m.spn"
+
+
+def test_auto_simulates_when_exact_methods_run_out_of_time(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ctmc, "compute", stall)
+    result = solve(parse(MODEL), max_seconds=1000, seed=1, precision=0.2)
+    assert (result.method, stall.granted, result.properties["p"].holds) == ("simulate", [400], True)
+    assert budget.remaining() == math.inf
+
+
+def test_properties_have_a_default_limit(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(properties, "explore_graph", stall)
+    result = solve(parse(MODEL), max_states=100)
+    assert (result.measures["steps"].value, result.properties["p"].holds, stall.granted) == (0.5, None, [15])
+
+
+def test_points_share_the_limit(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:
+    compute = ctmc.compute
+    monkeypatch.setattr(ctmc, "compute", lambda *a, **k: compute(*a, **k) if stall.granted else stall())
+    (table,) = sweep(parse(MODEL + "sweep n in 1..4"), "ctmc", max_seconds=100)
+    assert (stall.granted, len(table.rows), table.complete) == ([20], 3, False)
+
+
+def test_limit_reaches_the_threads_of_a_comparison(stall: Stall, monkeypatch: pytest.MonkeyPatch, path: Path) -> None:
+    monkeypatch.setattr(ctmc, "compute", stall)
+    with pytest.raises(budget.TimeLimitError):
+        compare([path], ("n", [1]), method="ctmc", max_seconds=100)
+    assert stall.granted == [100]
+
+
+@pytest.mark.parametrize("seconds", [-1, math.nan, "1", True])
+def test_invalid_limit(seconds: Any) -> None:
+    with pytest.raises(AnalysisError, match="max_seconds must be"):
+        solve(parse(MODEL), max_seconds=seconds)
+
+
+def test_measures_are_printed_first(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], path: Path) -> None:
+    printed = []
+
+    def record(*_: object) -> dict[str, Any]:
+        printed.append(capsys.readouterr().out)
+        return {}
+
+    monkeypatch.setattr(choose, "findings", record)
+    assert main(["solve", str(path), "--method", "ctmc", "--max-seconds", "1000"]) == 0
+    assert "steps" in printed[0]
+
+
+def test_a_stuck_command_shows_progress_and_is_ended() -> None:
+    script = """
+import sys, threading
+from spn.cli import terminal
+sys.stderr.isatty = lambda: True
+terminal._GRACE = 0
+terminal.status.set("busy")
+with terminal.supervise(0.6):
+    threading.Event().wait()
+"""
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 3 and "busy" in done.stderr and "E0697" in done.stderr

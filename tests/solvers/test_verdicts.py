@@ -1,0 +1,105 @@
+"""Verdicts on timed nets. The expected values follow from the delays by hand."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from spn.errors import AnalysisError
+from spn.loading import parse
+from spn.reach.space import Limits
+from spn.reach.states import states
+from spn.sgd.study import study
+from spn.solvers import solve
+from spn.solvers.properties import check_properties
+from tests.oracles.verdicts import cross_check, replay_witness
+
+EXP = "exp(mean = 1 s)"
+
+
+def queue(arrival: str, service: str) -> str:
+    return f"place q timed arrive : -> q ~ {arrival} timed serve : q -> ~ {service}"
+
+
+def race(first: str, second: str, *, back: str = EXP) -> str:
+    text = f"place a = 1, b, c timed t : a -> b ~ {first} timed u : a -> c ~ {second} timed v : b -> a ~ {back or 'det(1 s)'}"
+    return f"{text} timed w : c -> a ~ {back}" if back else text
+
+
+# Thirty independent jobs have 2^30 markings, and every run ends in a deadlock.
+JOBS = "place s[i in 1..30] = 1, a[i in 1..30] for i in 1..30 { immediate g[i] : s[i] -> a[i] timed t[i] : a[i] -> ~ uniform(1 s, 2 s) }"
+
+
+@pytest.mark.parametrize(
+    ("net", "claim", "holds"),
+    [
+        (queue("det(2 s)", "det(1 s)"), "bounded", True),
+        (queue("det(1 s)", "det(1 s)"), "bounded", True),
+        (queue("det(2 s)", "det(3 s) servers inf"), "bounded", True),
+        (queue("det(1 s)", "det(10000 s) servers inf"), "bounded", None),
+        (queue("det(1 s)", "det(2 s)"), "bounded", False),
+        (queue("det(2 s)", "empirical([1 s, 3 s])"), "bounded", False),
+        (queue("uniform(2 s, 3 s)", "uniform(1 s, 2 s)"), "bounded", None),
+        (queue(EXP, "det(0 s)"), "bounded", None),
+        (queue(EXP, "det(0.1 s) servers 2"), "bounded", False),
+        (queue("det(2 s)", EXP), "bounded", False),
+        (queue(EXP, "det(0.001 s)"), "always #q < 9", False),
+        (queue("uniform(1 s, 2 s)", "det(3 s)"), "always #q < 50", False),
+        (race("det(1 s)", f"{EXP} memory repeat"), "live", None),
+        (race("det(1 s)", f"{EXP} memory repeat"), "leads(#b > 0, #c > 0)", None),
+        (race("det(1 s)", f"{EXP} memory resume"), "live", True),
+        (race(EXP, f"{EXP} memory repeat"), "leads(#b > 0, #c > 0)", True),
+        (race("det(2 s)", "empirical([1 s, 3 s]) memory repeat", back="det(1 s)"), "live", False),
+        (race("det(2 s)", "empirical([1 s, 3 s])", back="det(1 s)"), "live", True),
+        (race("det(0 s)", EXP), "always #c == 0", None),
+        (race("det(#b * 1 s)", EXP), "live", None),
+        (race("det(1 s)", "det(2 s)", back=""), "deadlock_free", True),
+        (race("det(1 s)", "det(2 s) memory resume", back=""), "deadlock_free", False),
+        (race("det(1 s) resets u", "det(2 s) memory resume", back=""), "deadlock_free", True),
+        (race("det(1 s)", "det(1 s)", back=""), "deadlock_free", False),
+        (race("det(1 s) priority 2", "det(1 s)", back=""), "deadlock_free", True),
+        (race("det(1 s)", "det(1 s) weight #b", back=""), "deadlock_free", True),
+        (race("det(1 s) speed #b", "det(2 s)", back=""), "deadlock_free", False),
+        (race("uniform(1 s, 3 s)", "det(2 s)", back=""), "deadlock_free", False),
+        (race("uniform(1 s, 3 s)", "det(2 s)", back="") + " timed spin : c -> c ~ det(1 s)", "leads(#b > 0, #a > 1)", False),
+        (race(EXP, EXP), "home(1 / #b > 2)", None),
+        (JOBS, "deadlock_free", False),
+        (JOBS, "reversible", False),
+    ],
+)
+def test_verdict(net: str, claim: str, holds: bool | None) -> None:
+    model = parse(f"{net} property p : {claim}")
+    (verdict,) = check_properties(model.net, model.properties, Limits(states=1000))
+    assert verdict.holds is holds
+    if holds is False and claim != "bounded":
+        replay_witness(model.net, verdict)
+
+
+@pytest.mark.parametrize("seed", range(16))
+def test_verdicts_agree_with_simulation(seed: int) -> None:
+    cross_check(seed)
+
+
+def test_untimed_results_are_labelled() -> None:
+    model = parse(queue("uniform(2 s, 3 s)", "det(1 s)") + " property p : bounded")
+    finding = solve(model).to_dict()["properties"]["p"]
+    assert (finding["holds"], finding["untimed"]) == (None, False)
+    with pytest.raises(AnalysisError, match="the untimed net is unbounded"):
+        states(model)
+    space = states(parse(race("det(1 s)", "det(2 s)")))
+    assert space.to_dict()["live"] is None and "untimed net: live" in repr(space)
+
+
+def test_study_does_not_reuse_a_verdict_for_other_delays(tmp_path: Path) -> None:
+    path = tmp_path / "race.spn"
+    path.write_text(f"param n : count = 1 {race('det(n * 1 s)', 'det(2 s)', back='')} measure steps = throughput(t)")
+    proofs = study([path], {"n": [1, 3]}, seed=1).proofs
+    assert [(p.holds, p.parameters) for p in proofs] == [(True, ({"n": 1},)), (False, ({"n": 3},))]
+
+
+def test_self_loops_on_one_token_both_fire() -> None:
+    model = parse("place p = 1 timed t : p -> p ~ det(1 s) timed u : p -> p ~ det(1 s) measure x = throughput(t) + throughput(u)")
+    assert solve(model).measures["x"].value == 2
+    (warning,) = model.warnings
+    assert warning.code == "W0304" and "both fire" in warning.message
