@@ -25,6 +25,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from spn import budget
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.expr.nodes import exact
 from spn.markov.collocation import Rule, rule
@@ -225,6 +226,7 @@ class _Course:
         wanted = [float(t) for t in times]
         found: list[Moment] = []
         for k, (t, h) in enumerate(zip(self.grid[:-1].tolist(), np.diff(self.grid).tolist(), strict=True)):
+            budget.check()
             jump = self._jump(now, k)
             _, outside, over = self._moves(h)
             slope, expiries, starts, at = self._panel(now, past, begins, t, h)

@@ -15,6 +15,8 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from spn import budget
+
 Floats = NDArray[np.float64]
 MOST_WORK = 2e10  # multiplications of the convolutions
 
@@ -108,6 +110,7 @@ class Convolution:
         else:
             made = np.zeros(self.shape)
             for at in zip(*np.nonzero(a), strict=True):
+                budget.check()
                 left = tuple(slice(None, n - int(k)) for n, k in zip(self.shape, at, strict=True))
                 made[tuple(slice(int(k), None) for k in at)] += a[at] * b[left]
         return np.asarray(made / made.max())

@@ -349,6 +349,7 @@ class _Chain:
             stay[i, j] += rate / q
         powers = [np.eye(n)]
         for _ in range(TERMS):
+            budget.check()
             powers.append(powers[-1] @ stay)
         flat = x.ravel()
         squarings = np.maximum(0, np.ceil(np.log2(np.maximum(q * flat, 1e-300)))).astype(np.int64)
@@ -358,6 +359,7 @@ class _Chain:
         )
         found = np.tensordot(weights, np.array(powers), axes=1)
         for k in range(int(squarings.max(initial=0))):
+            budget.check()
             more = squarings > k
             found[more] = found[more] @ found[more]
         return np.asarray(found.reshape(*x.shape, n, n))

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from spn import budget
 from spn.markov.embedding import Entered, applied
 from spn.markov.longrun import LongRun, long_run
 from spn.markov.renewal import Renewal, reachable
@@ -111,6 +112,7 @@ def _rows(r: Renewal, label: Ints, starts: Ints, rows: int) -> tuple[Floats, tup
     order = np.argsort(label[starts], kind="stable")
     rank = np.arange(len(starts)) - np.searchsorted(label[starts][order], label[starts][order])
     for k in range(rows):
+        budget.check()
         chosen = starts[order[rank == k]]
         start_of = np.full(int(label.max()) + 1, -1, dtype=np.int64)
         start_of[label[chosen]] = chosen

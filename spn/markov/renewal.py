@@ -21,6 +21,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from spn import budget
 from spn.dist.law import Law
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.markov.counts import Counts, counts
@@ -249,6 +250,7 @@ class _Subordinated:
         ends, work = np.zeros_like(x), np.zeros_like(x)
         size, last = float(np.abs(x).sum(axis=1).max(initial=0.0)), len(exactly) - 1
         for k in range(last + 1):
+            budget.check()
             ends += exactly[k] * x
             work += beyond[k] * x
             y = x @ self._matrix

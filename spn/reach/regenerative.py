@@ -7,6 +7,7 @@ under `resume`). At most one may be alive in a marking; else the net is refused 
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypedDict
@@ -104,7 +105,9 @@ def _first_markings(net: Net, c: Clocked) -> None:
 
 def two_clocks(net: Net, c: Clocked, alive: dict[str, int], marking: str) -> AnalysisError:
     first = next(t for t in c.general if t.name in alive)
-    several = f"{max(alive.values())} clocks of {first.name} are" if len(alive) == 1 else f"the clocks of {' and '.join(alive)} are"
+    names = list(alive) if len(alive) <= 4 else [*list(alive)[:2], f"{len(alive) - 2} more"]
+    marking = textwrap.shorten(marking, 120, placeholder=" …")
+    several = f"{max(alive.values())} clocks of {first.name} are" if len(alive) == 1 else f"the clocks of {' and '.join(names)} are"
     error = refuse(
         AnalysisError,
         "E0660",

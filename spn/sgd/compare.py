@@ -552,7 +552,7 @@ def _run_until(deadline: float, answer: Callable[[Any, Event | None], Any], job:
 
 def _elsewhere(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], take: Callable[[int, Any], None], executor: object) -> bool:
     deadline = time.time() + budget.remaining()
-    units = [Unit(_run_until, (deadline, answer, replace(job, model=portable(job.model)))) for job in jobs]
+    units = [Unit(partial(_run_until, deadline, answer), (replace(job, model=portable(job.model)),)) for job in jobs]
     left = dict.fromkeys(range(len(units)))
 
     def done(k: int, one: Any) -> None:

@@ -259,6 +259,7 @@ class _Family:
             inside = [i for i, k in enumerate(self.label) if k == label]
             parts: dict[int, list[int]] = {}
             for i in inside:
+                budget.check()
                 parts.setdefault(new[i], []).append(i)
             largest = max(parts.values(), key=lambda m: (len(m), -len(signatures[m[0]])))  # the odd one is the one that more is said of
             for members in parts.values():

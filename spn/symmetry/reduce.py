@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from spn import budget
 from spn.measure import Primitive, RunningClocks, TimeAverage
 from spn.net.expand import Expansion, running_clocks
 from spn.net.model import Immediate, Marking, Net, Timed, place_index
@@ -47,6 +48,7 @@ def reduction(net: Net, expansion: Expansion, groups: Sequence[Group], wanted: I
     asked = {p: _of_counts(p, net) if groups else p for p in wanted}
     work.terms = {q: ((1.0, q),) for q in dict.fromkeys(asked.values())}
     for k in range(len(work.groups)):
+        budget.check()
         work.fold(k)
     left = [g for g in work.groups if g is not None]
     terms, averaged = _orbit_means(work.terms, left)

@@ -14,7 +14,7 @@ from spn.expr.nodes import equal, tokens
 from spn.measure import Horizon
 from spn.model import Model
 from spn.net.builder import NetBuilder
-from spn.solvers import solve
+from spn.solvers import phasetype, solve
 from spn.solvers.extrapolate import limit
 from spn.structural.bounds import Bounds
 from tests.solvers.nets import E, P, X, model
@@ -240,7 +240,7 @@ def test_few_values_state_an_error_that_holds() -> None:
 
 
 def test_the_next_order_is_left_out_where_time_is_short() -> None:
-    result = solve(queue(Deterministic(value=F(1)), 3), method="phase-type", accuracy=1e-15, max_seconds=1e-9)
+    result = phasetype.compute(queue(Deterministic(value=F(1)), 3), phasetype.Options(accuracy=1e-15, max_seconds=1e-9))
     assert result.details["orders"] == [2]
     assert not result.converged
     assert any(n.startswith("order 4 was left out: the 2 that are needed would take about") for n in result.notes)
