@@ -355,9 +355,9 @@ def test_draw_to_standard_output(tmp_path: Path) -> None:
 
 
 def test_an_option_that_there_is_not_points_at_the_command(spn: Run) -> None:
-    done = spn("solve", "mm1k.spn", "--max-second", "3")
+    done = spn("solve", "mm1k.spn", "--max-minutes", "3")
     assert done.code == 2
-    assert "unrecognized arguments: --max-second 3" in done.err and "see `spn solve --help`" in done.err
+    assert "unrecognized arguments: --max-minutes 3" in done.err and "see `spn solve --help`" in done.err
 
 
 def test_a_model_from_standard_input(spn: Run, monkeypatch: pytest.MonkeyPatch) -> None:

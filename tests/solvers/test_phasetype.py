@@ -244,7 +244,7 @@ def test_the_next_order_is_left_out_where_time_is_short() -> None:
     assert result.details["orders"] == [2]
     assert not result.converged
     assert any(n.startswith("order 4 was left out: the 2 that are needed would take about") for n in result.notes)
-    with pytest.raises(AnalysisError, match="max_seconds is 0"):
+    with pytest.raises(AnalysisError, match="time limit was reached"):
         solve(queue(Deterministic(value=F(1)), 3), method="phase-type", max_seconds=0)
 
 

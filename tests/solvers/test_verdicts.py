@@ -53,7 +53,7 @@ JOBS = "place s[i in 1..30] = 1, a[i in 1..30] for i in 1..30 { immediate g[i] :
         (race("det(2 s)", "empirical([1 s, 3 s]) memory repeat", back="det(1 s)"), "live", False),
         (race("det(2 s)", "empirical([1 s, 3 s])", back="det(1 s)"), "live", True),
         (race("det(0 s)", EXP), "always #c == 0", None),
-        (race("det(#b * 1 s)", EXP), "live", None),
+        (race(f"{EXP} scaled #b", EXP), "live", None),
         (race("det(1 s)", "det(2 s)", back=""), "deadlock_free", True),
         (race("det(1 s)", "det(2 s) memory resume", back=""), "deadlock_free", False),
         (race("det(1 s) resets u", "det(2 s) memory resume", back=""), "deadlock_free", True),
