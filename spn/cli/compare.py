@@ -15,7 +15,7 @@ from spn.cli.calibration import parameters, print_calibration
 from spn.cli.codes import Code
 from spn.cli.inputs import interval, model_file, sweep
 from spn.cli.report import page_of
-from spn.cli.sampling import executor, forbid
+from spn.cli.sampling import executor, forbid, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show, terminal_width
 from spn.cli.uncertainty import compared, print_compared
 from spn.errors import AnalysisError, ModelError, refuse
@@ -76,7 +76,7 @@ def run(arguments: argparse.Namespace) -> int:
             measure=arguments.measure,
             parameters=given,
             progress=lambda done, total, what: progress.show(what, done / total),
-            max_seconds=arguments.max_seconds,
+            max_seconds=seconds_left(arguments),
             **sampling,
             **executor(arguments),
         )

@@ -12,6 +12,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from importlib import import_module
 
+from spn import budget
 from spn.cli.arguments import parse
 from spn.cli.codes import Code, is_interruption
 from spn.cli.inputs import spare_inputs
@@ -68,6 +69,7 @@ def _guarded(argv: Sequence[str] | None) -> int:
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed; its module is imported only now."""
+    arguments.started = budget.clock.now()
     spare_inputs(arguments)
     command: Callable[[argparse.Namespace], int] = import_module(f"spn.cli.{arguments.command}").run
     try:

@@ -7,6 +7,7 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
+from spn import budget
 from spn.cli.terminal import Progress
 from spn.errors import AnalysisError, refuse
 
@@ -38,6 +39,13 @@ def options(arguments: argparse.Namespace, progress: Progress, *, simulating: bo
     given = {name: value for name in _NAMES if (value := getattr(arguments, name, None)) is not None}
     given |= executor(arguments)
     return {**given, "progress": progress_line(progress)} if simulating else given
+
+
+def seconds_left(arguments: argparse.Namespace) -> float | None:
+    """Return what start-up and reading inputs have left of ``--max-seconds``, if it was given."""
+    if arguments.max_seconds is None:
+        return None
+    return max(0.0, float(arguments.started + arguments.max_seconds - budget.clock.now()))
 
 
 def executor(arguments: argparse.Namespace) -> dict[str, Any]:

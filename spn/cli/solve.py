@@ -11,7 +11,7 @@ from spn import budget
 from spn.cli import sweep, uncertainty
 from spn.cli.answers import answer, interrupted, keep, loaded, only_data, print_json, print_measures, with_questions
 from spn.cli.codes import Code
-from spn.cli.sampling import forbid, options
+from spn.cli.sampling import forbid, options, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show, status
 from spn.errors import AnalysisError, refuse
 from spn.show.grid import Align, Column, Grid
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 def run(arguments: argparse.Namespace) -> int:
     """Solve the model and print its measures; where it has sweeps, a table for each."""
-    with budget.limit(arguments.max_seconds):
+    with budget.limit(seconds_left(arguments)):
         return _solve(arguments)
 
 

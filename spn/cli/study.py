@@ -9,7 +9,7 @@ from spn.cli.calibration import parameters, print_calibration
 from spn.cli.codes import Code
 from spn.cli.inputs import model_file, prices, sweep
 from spn.cli.report import page_of
-from spn.cli.sampling import executor, forbid
+from spn.cli.sampling import executor, forbid, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show
 from spn.errors import ModelError, refuse
 from spn.show.study import curves_grid, points_grids, proofs_grid, study_lines
@@ -55,7 +55,7 @@ def run(arguments: argparse.Namespace) -> int:
             seed=arguments.seed,
             precision=arguments.precision,
             confidence=arguments.confidence,
-            max_seconds=arguments.max_seconds,
+            max_seconds=seconds_left(arguments),
             progress=lambda done, total, what: progress.show(what, done / total),
             **executor(arguments),
         )
