@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, as_completed, wait
+from concurrent.futures import ALL_COMPLETED, FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextvars import copy_context
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -532,8 +532,14 @@ def _threads(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], ta
     try:
         for k, job in enumerate(jobs):
             futures[pool.submit(copy_context().run, run, k, job)] = k
-        for future in as_completed(futures):
-            take(futures[future], future.result())
+        pending, late = set(futures), False
+        while pending and not late:
+            late = not budget.remaining()
+            done, pending = wait(pending, timeout=1.0, return_when=ALL_COMPLETED if late else FIRST_COMPLETED)
+            for future in done:
+                take(futures[future], future.result())
+        for future in pending:  # A point that overruns must not cost the results of the others.
+            take(futures.pop(future), budget.time_limit_error())
         complete = True
     except KeyboardInterrupt:
         pass
