@@ -8,13 +8,14 @@ import io
 from pathlib import Path
 from typing import Any
 
+from spn import budget
 from spn.cli import study
 from spn.cli.answers import print_json
 from spn.cli.calibration import parameters, print_calibration
 from spn.cli.codes import Code
 from spn.cli.inputs import interval, model_file, settings, sweep
 from spn.cli.report import page_of
-from spn.cli.sampling import executor, forbid
+from spn.cli.sampling import executor, forbid, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show, terminal_width
 from spn.cli.uncertainty import compared, print_compared
 from spn.errors import AnalysisError, ModelError, refuse
@@ -69,7 +70,8 @@ def run(arguments: argparse.Namespace) -> int:
 
     sampling = {"method": arguments.method, "seed": arguments.seed, "precision": arguments.precision, "confidence": arguments.confidence}
     if arguments.uncertainty is not None:
-        return _uncertain(arguments, paths, over, sampling)
+        with budget.limit(arguments.max_seconds):
+            return _uncertain(arguments, paths, over, sampling)
     with Progress() as progress:
         found = compare(
             paths,
@@ -77,6 +79,7 @@ def run(arguments: argparse.Namespace) -> int:
             measure=arguments.measure,
             parameters=given,
             progress=lambda done, total, what: progress.show(what, done / total),
+            max_seconds=seconds_left(arguments),
             **sampling,
             **executor(arguments),
         )
@@ -124,7 +127,10 @@ def _spanned(arguments: argparse.Namespace, what: str, *, horizon: bool = True) 
     if arguments.output or arguments.csv or arguments.html:
         raise refuse(AnalysisError, "E0705", f"{what} is printed as a table or as JSON", help="leave out -o, --csv and --html")
     names = ("horizon", "warmup", "seed", "confidence", "max_seconds")
-    return {"measure": arguments.measure, **{name: getattr(arguments, name) for name in names}}
+    return {
+        "measure": arguments.measure,
+        **{name: getattr(arguments, name) for name in names if name != "max_seconds" or arguments.max_seconds is not None},
+    }
 
 
 def _counted(arguments: argparse.Namespace, name: str = "replications") -> dict[str, Any]:

@@ -12,11 +12,12 @@ import traceback
 from collections.abc import Callable, Sequence
 from importlib import import_module
 
+from spn import budget
 from spn.cli.arguments import parse
 from spn.cli.codes import Code, is_interruption
 from spn.cli.inputs import spare_inputs
 from spn.cli.modes import check_modes
-from spn.cli.terminal import complain, report
+from spn.cli.terminal import complain, report, status, supervise
 from spn.errors import AnalysisError, SemanticsError, SpnError
 
 DEBUG = "SPN_DEBUG"
@@ -39,7 +40,12 @@ def _guarded(argv: Sequence[str] | None) -> int:
     _open_closed_streams()
     _tolerate_narrow_encodings()
     try:
-        code = run(parse(argv))
+        arguments = parse(argv)
+        # The other commands with --max-seconds apply it per file, or write files as they run.
+        max_seconds = arguments.max_seconds if arguments.command in ("solve", "compare") else None
+        with supervise(max_seconds) if argv is None else contextlib.nullcontext():
+            status.set("starting" if "max_seconds" in arguments else "")
+            code = run(arguments)
         sys.stdout.flush()
         return code
     except KeyboardInterrupt:
@@ -65,6 +71,7 @@ def _guarded(argv: Sequence[str] | None) -> int:
 def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed; its module is imported only now."""
     check_modes(arguments)
+    arguments.started = budget.clock.now()
     spare_inputs(arguments)
     command: Callable[[argparse.Namespace], int] = import_module(f"spn.cli.{arguments.command}").run
     try:

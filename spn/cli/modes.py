@@ -25,7 +25,6 @@ REQUIRES: Final = {
         "confidence": f"{_SIMULATING} uncertainty",
         "warmup": "horizon",
         "indifference": "best",
-        "max_seconds": f"{_PAIRED} study",
     },
     "test": {"seed": _SIMULATING},
     "format": {"params": "unroll"},

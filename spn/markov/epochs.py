@@ -17,6 +17,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from spn import budget
 from spn.errors import AnalysisError, refuse
 from spn.markov.collocation import Rule
 from spn.markov.life import Life
@@ -82,6 +83,7 @@ def no_ties(a: AgeClasses, lives: Sequence[Life | None]) -> None:
     seen: set[tuple[int, float]] = set()
     queue = [(c, 0.0) for c, own in enumerate(a.classes) if not own.aged]
     while queue:
+        budget.check()
         c, age = queue.pop()
         if (c, round(age, 10)) in seen:
             continue
@@ -347,6 +349,7 @@ class _Chain:
             stay[i, j] += rate / q
         powers = [np.eye(n)]
         for _ in range(TERMS):
+            budget.check()
             powers.append(powers[-1] @ stay)
         flat = x.ravel()
         squarings = np.maximum(0, np.ceil(np.log2(np.maximum(q * flat, 1e-300)))).astype(np.int64)
@@ -356,6 +359,7 @@ class _Chain:
         )
         found = np.tensordot(weights, np.array(powers), axes=1)
         for k in range(int(squarings.max(initial=0))):
+            budget.check()
             more = squarings > k
             found[more] = found[more] @ found[more]
         return np.asarray(found.reshape(*x.shape, n, n))
@@ -407,6 +411,7 @@ def _reached(indptr: Whole, columns: Whole, start: Bools) -> Bools:
     seen = start.copy()
     queue = np.flatnonzero(start).tolist()
     while queue:
+        budget.check()
         v = queue.pop()
         for w in columns[indptr[v] : indptr[v + 1]].tolist():
             if not seen[w]:

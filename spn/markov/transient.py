@@ -19,6 +19,7 @@ from typing import Any
 
 import numpy as np
 
+from spn import budget
 from spn.markov.jumps import Narrow
 from spn.markov.rational import Unfit, advance, order_of
 from spn.markov.reduction import Plan
@@ -141,6 +142,7 @@ class Walk:
         """The kernel's loop with a dense matrix, for chains not worth its loading."""
         matrix, last = self._dense(), first + len(weights) - 1
         for k in range(last + 1):
+            budget.check()
             i = k - first
             if i >= 0:
                 after += weights[i] * x
@@ -200,6 +202,7 @@ class Walk:
                 series = identity + step @ series / term
             self._powers.append(series / series.sum(axis=1, keepdims=True))
         while len(self._powers) <= k and not self._converged:
+            budget.check()
             last = self._powers[-1]
             scaled = np.where(last > UNDERFLOW, last, 0.0) * RESCALE
             square = scaled @ scaled

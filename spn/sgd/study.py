@@ -17,6 +17,7 @@ from pathlib import Path
 from threading import Event
 from typing import Any, TypeVar
 
+from spn import budget
 from spn.errors import AnalysisError, ModelError, SpnError, nearest, refuse
 from spn.expr.dims import BANDWIDTH, NUMBER, RATE, TIME
 from spn.keywords import strict_keywords
@@ -24,7 +25,7 @@ from spn.loading import Setting, settable
 from spn.measure import Special, atoms
 from spn.model import Model, Parameter, Property
 from spn.provenance import canonical
-from spn.reach.properties import untimed
+from spn.reach.properties import SAFETY, untimed
 from spn.reach.space import Limits
 from spn.result import Finding, Value
 from spn.sgd.compare import (
@@ -54,6 +55,7 @@ from spn.sim import load_kernels
 from spn.sim.histogram import histogram
 from spn.sim.streams import fresh_seed
 from spn.solvers import may_solve
+from spn.solvers.choose import MEASURES_SHARE
 from spn.solvers.properties import findings
 from spn.studies import Axis, Bottleneck, Crossing, Curve, Failure, Mechanism, Point, Proof, Share, Study
 
@@ -74,6 +76,7 @@ STRUCTURAL = ("by the structure", "no firing changes it")  # how reasons begin t
 
 
 @strict_keywords
+@budget.limited
 def study(
     models: Sequence[str | Path],
     over: Mapping[str, Iterable[Setting]],
@@ -87,7 +90,7 @@ def study(
     seed: int | None = None,
     precision: float = 0.01,
     confidence: float = 0.95,
-    max_seconds: float = 60.0,
+    max_seconds: float | None = None,
     n_jobs: int | None = None,
     progress: Progress | None = None,
     executor: object = None,
@@ -96,7 +99,7 @@ def study(
 
     A model that lacks one of them has one point for all of its values; each must be known to one model at least, the first to all. The
     first is the one that curves go along. All long-run measures of the models are answered; a simulation ends when ``measure`` is known to
-    the relative half-width ``precision`` at ``confidence``, or after ``max_seconds`` of computing. ``parameters`` are set in all models
+    the relative half-width ``precision`` at ``confidence``. ``max_seconds`` limits the whole study. ``parameters`` are set in all models
     that have them.
 
     ``prices`` say what an hour of each thing costs that a model counts by a measure or a parameter of that name, in any currency:
@@ -119,12 +122,13 @@ def study(
         prices=dict(prices or {}),
         staleness=staleness,
         seed=fresh_seed() if seed is None else seed,
-        options={"method": method, "precision": precision, "confidence": confidence, "max_seconds": max_seconds},
+        options={"method": method, "precision": precision, "confidence": confidence},
         by={"n_jobs": n_jobs, "executor": executor},
     )
     if executor is None and sum(bool(may_solve(j.model)) for j in jobs) > 1:
         load_kernels()
-    found, failed, complete = answered(jobs, partial(_point, asked=asked), progress=progress, **asked.by)
+    with budget.share(MEASURES_SHARE if proofs else 1):
+        found, failed, complete = answered(jobs, partial(_point, asked=asked), progress=progress, **asked.by)
     check_any(found, failed)
     failures = recorded([*refused, *failed], names)
     uneven = lacking(models, names, [*known, *axes])
@@ -252,7 +256,7 @@ def _point(job: Job, stop: Event | None, *, asked: _Asked) -> Point:
         measures=measures,
         method=result.method,
         reason=result.reason,
-        converged=result.converged or _reached(measures[precise], asked.options["precision"]),
+        converged=result.converged or (measures[precise].half_width is None and result.method == "simulate"),
         bottleneck=_busiest(measures),
         staleness=shares,
         provenance=result.provenance,
@@ -265,11 +269,6 @@ def _long_run(model: Model) -> Model:
     """The model with its long-run measures alone."""
     asked = tuple(m for m in model.measures if not any(isinstance(a, Special) for a in atoms(m.body)))
     return replace(model, measures=asked, properties=())
-
-
-def _reached(value: Value, precision: float) -> bool:
-    """Whether the one measure that matters is as precise as asked."""
-    return value.half_width is not None and value.half_width <= precision * abs(value.value)
 
 
 def _cost(model: Model, measures: Mapping[str, Value], prices: Mapping[str, float]) -> Value:
@@ -306,8 +305,11 @@ def _distribution(model: Model, measures: Mapping[str, Value], options: Mapping[
         return (Share(updates=0, share=1.0),)
     if model.variant is None or not any(p.name == VERSIONS for p in model.parameters):
         return ()
-    sampling = {k: options[k] for k in ("seed", "n_jobs", "confidence", "max_seconds", "progress")}
-    found = histogram(model.variant({VERSIONS: 1}), f"#{AGE} | {GRADIENT}", precision=options["precision"], **sampling)
+    sampling = {k: options[k] for k in ("seed", "n_jobs", "confidence", "progress")}
+    if math.isfinite(budget.remaining()):
+        sampling["max_seconds"] = budget.remaining()
+    with budget.suspended():
+        found = histogram(model.variant({VERSIONS: 1}), f"#{AGE} | {GRADIENT}", precision=options["precision"], **sampling)
     return tuple(Share(updates=round(b.low), share=b.share, half_width=b.half_width) for b in found.bins)
 
 
@@ -387,7 +389,8 @@ def _ends(jobs: Sequence[Job], points: Sequence[Point], asked: _Asked) -> Iterat
 def _bottlenecks(jobs: Sequence[Job], points: Sequence[Point], asked: _Asked) -> dict[int, Bottleneck]:
     """Those at the ends of curves, by the place of the point."""
     ends = list(_ends(jobs, points, asked))
-    found, _, _ = answered(ends, partial(_most_sensitive, asked=asked), **asked.by)  # where it fails the busiest resource is told
+    with budget.share(0.5):
+        found, _, _ = answered(ends, partial(_most_sensitive, asked=asked), **asked.by)  # where it fails the busiest resource is told
     return {place: b for place, b in found if b is not None}
 
 
@@ -476,17 +479,20 @@ def _signs(one: Sequence[Point], other: Sequence[Point], asked: _Asked) -> Itera
 
 
 def _proofs(jobs: Sequence[Job]) -> Iterator[Proof]:
-    """What can be proved of each mechanism: what its model claims, and that it never stops. Nets that differ in their times alone are
-    proved once, and what was undecided is not tried again for a larger net; points of one verdict are put together."""
+    """Check each mechanism's properties and its freedom from deadlock, grouping points by verdict.
+
+    Only safety properties of the untimed net are reused between nets that differ in their delays.
+    """
     known: dict[tuple[str, str], dict[str, Finding]] = {}
-    undecided: dict[str, dict[str, _Undecided]] = {j.mechanism: {} for j in jobs}
+    undecided: dict[str, dict[str, tuple[int, ...]]] = {j.mechanism: {} for j in jobs}
     together: dict[tuple[str, str, bool | None, str], Proof] = {}
     for job in jobs:
         claims = _claims(job.model)
         key = job.mechanism, canonical((untimed(job.model.net), claims))
-        if key not in known:
-            known[key] = _decided(job.model, claims, undecided[job.mechanism])
-        for name, f in known[key].items():
+        proved = known.setdefault(key, {})
+        verdicts = proved | _decided(job.model, [p for p in claims if p.name not in proved], undecided[job.mechanism])
+        proved.update({p.name: verdicts[p.name] for p in claims if p.claim in SAFETY and verdicts[p.name].untimed})
+        for name, f in ((p.name, verdicts[p.name]) for p in claims):
             how = "" if f.holds is None else "structure" if f.reason.startswith(STRUCTURAL) else "state space"
             before = together.get((job.mechanism, name, f.holds, how))
             together[job.mechanism, name, f.holds, how] = Proof(
@@ -503,30 +509,26 @@ def _proofs(jobs: Sequence[Job]) -> Iterator[Proof]:
     yield from together.values()
 
 
-@dataclass(frozen=True, slots=True)
-class _Undecided:
-    """The size of a net of which a claim was not decided, and what is found of larger ones."""
+def _decided(model: Model, claims: Sequence[Property], undecided: dict[str, tuple[int, ...]]) -> dict[str, Finding]:
+    """Check properties, with less effort for those that were undecided for a smaller net.
 
-    size: tuple[int, int, int]
-    finding: Finding
-
-
-def _decided(model: Model, claims: Sequence[Property], before: dict[str, _Undecided]) -> dict[str, Finding]:
-    """The verdicts on a net; ``before`` has the claims that smaller nets of it left undecided, and gets those of this one."""
+    ``undecided`` maps their names to the size of that net, and is updated.
+    """
     net = model.net
     size = len(net.places), len(net.transitions), sum(p.initial for p in net.places)
-    left = {name: u.finding for name, u in before.items() if all(a <= b for a, b in zip(u.size, size, strict=True))}
-    found = _found(replace(model, properties=tuple(p for p in claims if p.name not in left)))
-    for name, f in found.items():
+    hard = {name for name, smaller in undecided.items() if all(a <= b for a, b in zip(smaller, size, strict=True))}
+    verdicts = _found(replace(model, properties=tuple(p for p in claims if p.name not in hard)), PROVED)
+    verdicts |= _found(replace(model, properties=tuple(p for p in claims if p.name in hard)), max(1, PROVED // 10))
+    for name, f in verdicts.items():
         if f.holds is None:
-            before.setdefault(name, _Undecided(size, replace(f, reason=f"not tried, as undecided for a smaller net: {f.reason}")))
-    return {p.name: left.get(p.name) or found[p.name] for p in claims}
+            undecided.setdefault(name, size)
+    return verdicts
 
 
-def _found(model: Model) -> dict[str, Finding]:
+def _found(model: Model, max_states: int) -> dict[str, Finding]:
     """The verdicts; a claim that means nothing in some marking is undecided, with the error as the reason."""
     try:
-        return findings(model, Limits(states=PROVED))
+        return findings(model, Limits(states=max_states))
     except SpnError as error:
         return {p.name: Finding(holds=None, claim=p.text or p.claim, reason=error.diagnostics[0].message) for p in model.properties}
 

@@ -65,7 +65,8 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: Solver) -> R
         the rate.
     """
     counters = find_counters(model.net)
-    if not counters or options.get("until") or options.get("checkpoint"):  # these refer to one run with all measures
+    # Averages over a horizon are finite, and the other two options refer to one run with all measures.
+    if not counters or any(options.get(name) for name in ("horizon", "until", "checkpoint")):
         return solver(model, options)
     names = [m.name for m in model.measures]
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from spn import budget
 from spn.errors import AnalysisError, Diagnostic, SpnError
 from spn.keywords import strict_keywords
 from spn.model import Model, checked
@@ -201,7 +202,8 @@ def verify(model: Model, result: Result, *, seed: int | None = None, max_seconds
         if near is not None and _alike(name, result):
             continue
         try:
-            second = solve_reduced(model, options, partial(_compute, name))
+            with budget.share(1 if name == simulation.NAME else 0.5):
+                second = solve_reduced(model, options, partial(_compute, name))
         except SpnError as error:
             if not isinstance(error, AnalysisError):
                 raise
