@@ -18,12 +18,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.compiled import CompiledNet
+from spn.compiled.dependency import changed_places
 from spn.errors import SpnError
 from spn.measure import Measure
 from spn.net import semantics
 from spn.net.model import ArcKind, Timed, initial_marking, transition_index
 from spn.sim.activity import Activity
 from spn.sim.chances import memoryless
+from spn.sim.detours import DetourFinder
 from spn.sim.engine import Counter, Floats
 from spn.sim.influence import Element, InfluenceGraph, measured_elements
 from spn.sim.tails import Tail
@@ -34,6 +36,7 @@ MIN_RARE_EVENTS = 25  # Cochran's rule n > 25 skewness^2, applied to a rare even
 RARE = 0.01  # more probable values of a distribution need no special attention
 MAX_TOKEN_CORRELATION = 0.65  # about 0 for a stationary series, 0.87 for a random walk, 0.98 for a trend
 RULE_OF_THREE = 3.0  # 95 % upper bound on the expected number of events if none was observed
+IMPOSSIBLE = 1e-12  # probability below which a timeout is taken never to expire
 PATIENCE = 4_000_000  # firings spent on a suspicion before it is reported
 
 
@@ -97,7 +100,7 @@ class ConvergenceChecker:
         counters = np.sum([run.counters for run in runs], axis=0)
         duration = sum(run.duration for run in runs)
         problems = [
-            *self._check_moments(counters),
+            *self._check_moments(counters, MIN_RENEWALS * len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration)),
             *self._check_places(runs),
             *self._check_resolution(counters, duration),
             *self._check_firings(runs, counters, duration, max_growth),
@@ -127,7 +130,7 @@ class ConvergenceChecker:
         if open_ended and duration > 0:
             firable = self._graph.potentially_firable(initial_marking(self._net))
             leverage = max([1.0, *(self._mean_delay(i) / duration for i in self._timed if i in firable and not active[i])])
-        problems = list(self._check_moments(counters)) if open_ended else []
+        problems = list(self._check_moments(counters, np.zeros_like(active))) if open_ended else []
         for i, transition in enumerate(self._net.transitions):
             events = [(self._expected_firings(i, counters), leverage, "fires")]
             if counters[Counter.STARTS, i] and (probability := self._tail_probability(i, 1.0)) < RARE:
@@ -143,14 +146,17 @@ class ConvergenceChecker:
                 problems.append(self._problem(i, Severity.SUSPICION, message))
         return [problem for problem in problems if problem.measures]
 
-    def _check_moments(self, counters: Floats) -> Iterator[Problem]:
-        """Report distributions for which the central limit theorem does not hold."""
+    def _check_moments(self, counters: Floats, pending: Floats) -> Iterator[Problem]:
+        """Report distributions for which the central limit theorem does not hold.
+
+        ``pending`` bounds the clocks of each transition that were still running at the end.
+        """
         for i, transition in self._timed.items():
             mean, variance = self._moments[id(transition.law)]
             if math.isfinite(variance) or not counters[Counter.CLOCK_TIME, i]:
                 continue
             message = f"the distribution of {transition.name} has an infinite {'variance' if math.isfinite(mean) else 'mean'}"
-            if counters[Counter.STARTS, i] > (1 + RARE) * counters[Counter.FIRINGS, i]:
+            if counters[Counter.STARTS, i] > counters[Counter.FIRINGS, i] + pending[i]:
                 yield self._problem(i, Severity.NOTE, f"{message}; the intervals assume that its long delays are always preempted")
             else:
                 yield self._problem(
@@ -161,12 +167,8 @@ class ConvergenceChecker:
         """Report delays that vanish in the time averages, which are accumulated in double precision."""
         for i, transition in self._timed.items():
             if counters[Counter.FIRINGS, i] and 0 < self._mean_delay(i) < math.ulp(duration):
-                elements = {
-                    ("transition", transition.name),
-                    *(("place", arc.place) for arc in transition.arcs if arc.kind is ArcKind.INPUT),
-                }
                 message = f"the delay of {transition.name} is below the time resolution of the run; make it an immediate transition"
-                yield Problem(Severity.HOPELESS, message, frozenset(m for m, read in self._measured.items() if read & elements))
+                yield Problem(Severity.HOPELESS, message, self._measuring([i]))
 
     def _check_places(self, runs: Sequence[Activity]) -> Iterator[Problem]:
         """Report token counts that move like a trend or a random walk (von Neumann's ratio)."""
@@ -182,7 +184,7 @@ class ConvergenceChecker:
         for p in np.flatnonzero(drifting & (growing | shrinking | self._exploring(runs))):
             name = self._net.places[p].name
             affected = self._affected(("place", name))
-            direct = frozenset(m for m in affected if ("place", name) in self._measured[m])
+            direct = self._measuring((), ("place", name))
             if not growing[p]:
                 message = f"the token count of {name} still drifts: there is no steady state, or reaching it takes a longer run"
                 yield Problem(Severity.UNSAMPLED, message, affected if shrinking[p] or not self._is_balanced(int(p), runs) else direct)
@@ -231,21 +233,54 @@ class ConvergenceChecker:
             for i in firable.intersection(scarce, self._timed) - timeouts
             if (firings[i] + RULE_OF_THREE) * self._mean_delay(i) > significant * duration
         }
-        for i in scarce:
+        detours, cycle = DetourFinder(self._net, set(scarce)), duration / max(1.0, busiest)
+        on_harmless_detour: set[int] = set()
+        for i in sorted(scarce, key=lambda i: not (active[i] or offers[i])):  # causes before their consequences
             name = self._net.transitions[i].name
             fired = f"fired only {firings[i]:.0f} times" if firings[i] > 1 else "fired only once" if firings[i] else "never fired"
-            expected = self._expected_firings(i, counters) or RULE_OF_THREE
-            severity = Severity.HOPELESS if expected * max_growth < MIN_RENEWALS * len(runs) else Severity.UNSAMPLED
+            expected, evident = self._expected_firings(i, counters), True
+            slow = active[i] and self._mean_delay(i) * RARE > cycle
             if offers[i] > significant * busiest or (offers[i] and long_delays):
-                yield self._problem(i, severity, f"the unlikely branch {name} {fired} in {offers[i]:,.0f} choices")
+                message = f"the unlikely branch {name} {fired} in {offers[i]:,.0f} choices"
             elif i in timeouts:
-                if firings[i]:
-                    yield self._problem(i, Severity.SUSPICION, f"{name} is almost always preempted and {fired}")
-            elif active[i] > significant * duration or (active[i] and i in long_delays and len(long_delays) > 1):
-                yield self._problem(i, severity, f"the slow transition {name} {fired} although it was enabled for {active[i]:.3g} s")
-            elif i in long_delays:
-                message = f"{name} {fired} and is assumed to be negligible, although it takes about {self._mean_delay(i):.3g} s"
-                yield self._problem(i, Severity.SUSPICION, message)
+                probability = self._timeout_probability(i, detours.competitors(i), counters)
+                if probability is not None and probability < IMPOSSIBLE and not firings[i]:
+                    on_harmless_detour.update(detours.find(i) or ())
+                    continue
+                expected = expected or (probability or 0.0) * counters[Counter.STARTS, i]
+                message, evident = f"the timeout {name} {fired}, so its effect is unknown", expected > 0
+            elif slow or active[i] > significant * duration:
+                message = f"the slow transition {name} {fired} although it was enabled for {active[i]:.3g} s"
+            elif i in long_delays and i not in on_harmless_detour:
+                message, evident = f"{name} {fired}, and its delay of about {self._mean_delay(i):.3g} s is assumed not to matter", False
+            else:
+                continue
+            # Only a transition that runs beside the usual behaviour can be ignored, not one that holds it up.
+            beside = offers[i] or i in timeouts or (slow and not firings[i] and expected)
+            rate = (expected or RULE_OF_THREE) / duration
+            if beside and (detour := detours.find(i)) is not None and rate * self._lost_time(detour, cycle) < self._precision / 100:
+                on_harmless_detour.update(detour)
+                yield Problem(Severity.SUSPICION, message, self._measuring(detour, ("transition", name)))
+                continue
+            hopeless = (expected or RULE_OF_THREE) * max_growth < MIN_RENEWALS * len(runs)
+            yield self._problem(i, Severity.SUSPICION if not evident else Severity.HOPELESS if hopeless else Severity.UNSAMPLED, message)
+
+    def _lost_time(self, detour: Iterable[int], cycle: float) -> float:
+        """Estimate the seconds that a detour costs, given the seconds between frequent firings."""
+        seconds = cycle + sum(self._mean_delay(j) for j in detour if j in self._timed)
+        # Queues can build up during an outage, which weights it by their length.
+        has_source = any(all(arc.kind is not ArcKind.INPUT for arc in t.arcs) and changed_places(t) for t in self._net.transitions)
+        return seconds * min(seconds / cycle, math.inf if has_source else max(self._typical_marking, default=1))
+
+    def _timeout_probability(self, i: int, competitors: Iterable[int], counters: Floats) -> float | None:
+        """Bound the probability that a timeout expires before the work that it guards; None if that work is unknown."""
+        deadline = float(self._timed[i].law.quantile(IMPOSSIBLE)) * self._time_scale(i)
+        guarded = [
+            j
+            for j in competitors
+            if math.isclose(counters[Counter.CLOCK_TIME, j], counters[Counter.CLOCK_TIME, i]) and not {i, j} & self._varying_speed
+        ]
+        return min((float(self._timed[j].law.survival(deadline / self._time_scale(j))) for j in guarded), default=None)
 
     def _check_draws(self, counters: Floats, duration: float, runs: int, max_growth: float) -> Iterator[Problem]:
         """Report distributions whose tails were not sampled, and clocks that were hardly renewed."""
@@ -263,6 +298,14 @@ class ConvergenceChecker:
 
     def _problem(self, i: int, severity: Severity, message: str) -> Problem:
         return Problem(severity, message, self._affected(("transition", self._net.transitions[i].name)))
+
+    def _measuring(self, indices: Iterable[int], *others: Element) -> frozenset[str]:
+        """Return the measures that directly read these transitions, their input places or the other elements."""
+        elements = set(others)
+        for transition in (self._net.transitions[i] for i in indices):
+            elements.add(("transition", transition.name))
+            elements.update(("place", arc.place) for arc in transition.arcs if arc.kind is ArcKind.INPUT)
+        return frozenset(name for name, read in self._measured.items() if read & elements)
 
     def _affected(self, element: Element) -> frozenset[str]:
         return frozenset(name for name, cone in self._cones.items() if element in cone)
@@ -289,7 +332,7 @@ class ConvergenceChecker:
             return False
         mean_age = counters[Counter.CLOCK_TIME, i] / starts / self._time_scale(i)
         # The margin keeps a constant delay that loses every tie on the right side of its jump.
-        return bool(self._timed[i].law.cdf(0.999 * mean_age) < 1e-12)
+        return bool(self._timed[i].law.cdf(0.999 * mean_age) < IMPOSSIBLE)
 
     def _tail_probability(self, i: int, time_share: float) -> float:
         distribution = self._timed[i].law

@@ -35,7 +35,7 @@ from spn.solvers import (
 from spn.solvers.alternatives import alternatives
 from spn.solvers.methods import AUTO, CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS, Method
 from spn.solvers.mixed import with_exact
-from spn.solvers.options import check_precise_for, with_notes
+from spn.solvers.options import check_precise_for, check_targets, with_notes
 from spn.solvers.properties import findings, only
 from spn.solvers.statelimit import state_limit
 
@@ -119,6 +119,7 @@ def _of(options: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]:
 
 def _answered(model: Model, method: str, options: Mapping[str, Any]) -> Result:
     check_precise_for(model, options)
+    check_targets(options)
     return counters.solve_reduced(model, options, lambda reduced, own: _dispatch(reduced, method, own))
 
 

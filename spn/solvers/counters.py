@@ -92,7 +92,10 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: Solver) -> R
     values = {m.name: result.measures[m.name] for m in independent}
     for m in means:
         if all(_places_read(atom) & growing.keys() for atom in atoms(m.body)):
-            values[m.name] = Value(value=evaluated(m.body, lambda _: math.inf), unit=m.unit, unit_factor=float(m.unit_factor))
+            limit = evaluated(m.body, lambda _: math.inf)
+            if len(atoms(m.body)) > 1 and math.isfinite(limit):
+                limit = math.nan  # a comparison of two infinite means
+            values[m.name] = Value(value=limit, unit=m.unit, unit_factor=float(m.unit_factor))
     result = replace(
         result,
         measures={name: values[name] for name in names if name in values},

@@ -25,6 +25,16 @@ def check_precise_for(model: Model, options: Mapping[str, Any]) -> None:
         raise refuse(AnalysisError, "E0201", message, help=f"its measures are {', '.join(measures)}")
 
 
+def check_targets(options: Mapping[str, Any]) -> None:
+    """Reject an invalid confidence or precision, even if an exact method makes it irrelevant."""
+    for name, upper in (("confidence", 1.0), ("precision", float("inf")), ("absolute", float("inf"))):
+        value = options.get(name)
+        if isinstance(value, int | float) and not 0 < value < upper:
+            raise refuse(
+                AnalysisError, "E0705", f"{name} must be {'between 0 and 1' if upper == 1 else 'positive and finite'}, got {value!r}"
+            )
+
+
 def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Result:
     """Add notes on options that the method did not use, and on an extrapolated tail."""
     used = METHODS[result.method].options if result.method in METHODS else _PRESCRIPTIVE

@@ -11,17 +11,21 @@ import math
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count, islice
 
 import numpy as np
 
 from spn import budget
 from spn.compiled import CompiledNet, compile_net
+from spn.dist.families import Deterministic, Mixture, Uniform
+from spn.dist.law import Law
+from spn.dist.leaves import leaves
 from spn.errors import AnalysisError
 from spn.model import Model, Property
 from spn.net import semantics
 from spn.net.joint import correlated
-from spn.net.model import Marking, Net, initial_marking, timed
+from spn.net.model import Marking, Net, Timed, initial_marking, timed
 from spn.provenance import provenance
 from spn.reach.growth import path_to, sequence
 from spn.reach.packing import packed
@@ -119,7 +123,8 @@ def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, check
     monitors = {i: monitor for i, p in properties.items() if (monitor := Monitor(rules, p, checker)).refutable}
     if not monitors:
         return
-    compiled = compile_net(net)
+    extreme = tuple(replace(t, law=_favour_extremes(t.law)) if isinstance(t, Timed) else t for t in net.transitions)
+    variants = compile_net(replace(net, transitions=extreme)), compile_net(net)
     size = max(1, len(net.transitions))
     short = SHORTEST_RUN * size
     left = max(2 * short, min(limits.states, SIMULATION_WORK // size))
@@ -128,7 +133,7 @@ def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, check
         firings: list[str] = []
         waiting = dict.fromkeys(monitors, False)
         with suppress(AnalysisError):  # The run has outgrown the simulator.
-            for t, marking, final in islice(_simulate_run(compiled, rules, seed), long if seed == 1 else short):
+            for t, marking, final in islice(_simulate_run(variants[seed % 2], rules, seed), long if seed == 1 else short):
                 budget.check()
                 if t is not None:
                     firings.append(net.transitions[t].name)
@@ -142,6 +147,19 @@ def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, check
         left -= max(short, len(firings))
         if left <= 0:
             return
+
+
+def _favour_extremes(distribution: Law) -> Law:
+    """Return a distribution with the same support in which rare branches and extreme values are likely."""
+    parts = [distribution]
+    for leaf in leaves(distribution):
+        if leaf.law.atoms() is None:
+            ends = float(leaf.shift) + float(leaf.scale) * leaf.law.quantile(np.array([1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9]))
+            # A narrower range would round to a few values, which could tie.
+            parts += [Uniform(low=low, high=high) for low, high in ends.reshape(2, 2).tolist() if low * (1 + 1e-11) < high < math.inf]
+        elif isinstance(leaf.law, Deterministic) and leaf.prob < 1:
+            parts.append(leaf.law)
+    return Mixture(parts=tuple((1 / len(parts), part) for part in parts)) if len(parts) > 1 else distribution
 
 
 def _simulate_run(compiled: CompiledNet, rules: semantics.Rules, seed: int) -> Iterator[tuple[int | None, Marking, bool]]:

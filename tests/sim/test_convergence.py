@@ -185,3 +185,38 @@ def test_counter_has_a_finite_average_over_a_horizon() -> None:
     """A Poisson count with rate 1 averages 5 over the first 10 time units."""
     model = parse("place made  timed t : -> made ~ exp(rate = 1)  measure x = E(#made)")
     assert_covers(spn.solve(model, seed=1, horizon=10.0, precision=0.1), 5.0)
+
+
+CYCLE = "place a = 1, b, c  timed u : b -> a ~ det(1)  measure x = throughput(u)  timed t : a -> b ~ "
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "exp(mean = 1)  timed rare : a -> c ~ det(18)",
+        "exp(mean = 1)  timed rare : a -> c ~ det(18)  timed recover : c -> a ~ det(1e8)",
+        "exp(mean = 1) memory repeat  timed rare : a -> c ~ det(18)  timed retry : c -> a ~ det(1)",
+        "uniform(0, 0.001)  timed rare : a -> c ~ exp(mean = 1e4)",
+    ],
+)
+def test_rare_event_with_a_lasting_effect_prevents_convergence(text: str) -> None:
+    result = spn.simulate(parse(LARGE + CYCLE + text), seed=1, max_firings=3e5)
+    assert not result.converged
+    assert any("rare" in note.split() for note in result.notes)
+
+
+@pytest.mark.parametrize("rare", ["det(18)", "exp(mean = 1e8)"])
+def test_rare_event_with_a_short_detour_is_ignored(rare: str) -> None:
+    model = parse(f"{CYCLE} exp(mean = 1)  timed rare : a -> c ~ {rare}  timed recover : c -> a ~ det(60)")
+    assert_covers(spn.simulate(model, seed=1, max_firings=3e5), 0.5)
+
+
+def test_heavy_tail_cut_off_by_a_timeout_converges() -> None:
+    """E[min(X, 100)] = 3 - 2 / sqrt(100) for this Pareto distribution."""
+    assert_covers(spn.simulate(parse(CYCLE + "pareto(alpha = 1.5, scale = 1)  timed cut : a -> b ~ det(100)"), seed=1), 1 / 3.8)
+
+
+def test_improbable_deadlock_has_a_witness() -> None:
+    model = parse("place a = 1  timed t : a -> a ~ uniform(1, 2) resets u  timed u : a -> ~ det(1.999999)  property alive : deadlock_free")
+    verdict = spn.solve(model).properties["alive"]
+    assert (verdict.holds, verdict.firings[-1]) == (False, "u")
