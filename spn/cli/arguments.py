@@ -27,7 +27,6 @@ METHODS: Final = (  # the keys of spn.solvers.methods.METHODS, which is not load
     "schedule",
     "phase-type",
     "decomposition",
-    "subnets",
     "meanfield",
     "simulate",
 )

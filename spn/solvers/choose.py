@@ -77,7 +77,7 @@ def solve(model: Model, method: str = AUTO, *, max_seconds: float | None = None,
       fractions. All exact;
     - ``"phase-type"``: every general law replaced by phases, with an estimate of the error (:mod:`spn.solvers.phasetype`); ``"meanfield"``:
       the fluid limit of large populations with its 1/N correction (:mod:`spn.solvers.meanfield`); ``"decomposition"``: large closed models
-      station by station (:mod:`spn.solvers.decomposition`); ``"subnets"``: subnets of product form as servers (:mod:`spn.solvers.subnets`);
+      station by station (:mod:`spn.solvers.decomposition`);
       ``"simulate"`` takes every model.
 
     ``"auto"`` takes the first exact one that applies and is quick, else simulates, and says why in ``Result.reason``, and in ``details``

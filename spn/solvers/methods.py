@@ -26,7 +26,6 @@ from spn.solvers import (
     semimarkov,
     simulation,
     stateclasses,
-    subnets,
 )
 
 Options = Mapping[str, Any]
@@ -147,12 +146,6 @@ METHODS: Final[Mapping[str, Method]] = {
             options=NONE,
             may=decomposition.may,
             compute=lambda model, _, reason: decomposition.compute(model, reason=reason),
-        ),
-        _optional(
-            subnets,
-            ctmc.Options,
-            "subnets of product form as servers, the rest by an exact method",
-            exact=False,
         ),
         Method(
             name=meanfield.NAME,

@@ -29,7 +29,6 @@ from spn.solvers import (
     semimarkov,
     simulation,
     stateclasses,
-    subnets,
 )
 from spn.solvers.alternatives import chain_of_phases, simulated
 from spn.solvers.choose import exact_candidates, for_some
@@ -111,8 +110,6 @@ def _cost(name: str, model: Model) -> str:
             return f"{count(len(model.net.places), 'equation')} at most"
         case phasetype.NAME:
             return chain_of_phases(model.net)
-        case subnets.NAME:
-            return subnets.cost(model)
         case simulation.NAME:
             return f"{simulated(model)}; a rare event takes longer"
     return ""

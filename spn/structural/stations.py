@@ -85,17 +85,16 @@ class Network:
     stages: tuple[Stage, ...]
 
 
-def stations(net: Net, *, general: bool = False, alone: bool = True) -> Network | tuple[Diagnostic, ...]:
+def stations(net: Net, *, general: bool = False) -> Network | tuple[Diagnostic, ...]:
     """The closed network that a net is, or all reasons why it is none, each with its place in the text. With ``general`` single servers of
-    any law are stations too, marked by their ``law``. One that does not run ``alone``, but as a part of a net, need not forget by itself
-    how it began."""
+    any law are stations too, marked by their ``law``."""
     found = tuple(d for t in net.transitions for d in _refusals(t)) or tuple(_mixed(net))
     if found:
         return found
     chains = _chains(net)
     if not isinstance(chains, tuple):
         return (chains,)
-    return _Build(net, chains, general, alone).network()
+    return _Build(net, chains, general).network()
 
 
 def _no(message: str, span: Span | None) -> Diagnostic:
@@ -287,7 +286,6 @@ class _Build:
     net: Net
     chains: tuple[Chain, ...]
     general: bool
-    alone: bool
     found: list[Station] = field(default_factory=list)
     stages: list[Stage] = field(default_factory=list)
     links: dict[str, int] = field(default_factory=dict)
@@ -301,7 +299,7 @@ class _Build:
                 if found:
                     self._place(c, place, found)
             laws = [t.law for found in timed.values() for t in found]
-            if self.alone and not any(_mixes(law) for law in laws):
+            if not any(_mixes(law) for law in laws):
                 clocks = [t for found in timed.values() for t in found]
                 names = ", ".join(t.name for t in clocks)
                 message = f"every law of {names} is bounded or discrete, so that the net may repeat itself for ever"

@@ -286,3 +286,38 @@ def test_a_long_ring_of_equal_stations():
     for i in asked:
         assert found[f"rate{i}"] == pytest.approx(n / (n + m - 1), rel=1e-12)
         assert found[f"mean{i}"] == pytest.approx(n / m, rel=1e-12)
+
+
+CENTRAL_SERVER = """units none
+param users  : count = 6
+place thinking = users, waiting, memory = users, cpu, after, disk, tape
+timed think      : thinking        -> waiting          ~ exp(rate = 0.1)  servers inf
+immediate begin  : waiting, memory -> cpu
+timed compute    : cpu             -> after            ~ exp(mean = 0.5)
+immediate read   : after           -> disk             weight 3
+immediate load   : after           -> tape
+immediate finish : after           -> thinking, memory weight 2
+timed access     : disk            -> cpu              ~ exp(mean = 0.8)
+timed wind       : tape            -> cpu              ~ exp(mean = 2)    servers 2
+measure rate   = throughput(finish)
+measure reads  = throughput(read)
+measure idle   = P(#cpu == 0)
+measure jobs   = E(#cpu + #disk + #tape - #thinking / 2)
+measure busy   = utilisation(access)
+measure tapes  = utilisation(wind)
+measure stay   = sojourn(disk)
+measure there  = sojourn(cpu)
+measure left   = E(#disk | finish)
+measure found  = E(#cpu | begin)
+measure passed = E(#tape | read)
+measure square = E(#disk ^ 2) / rate
+"""
+
+
+def test_memory_for_every_job_leaves_a_product_form_network():
+    """No job waits for memory, so the Markov chain agrees with the network without that place."""
+    chain = solve(parse(CENTRAL_SERVER), method="ctmc")
+    unlimited = CENTRAL_SERVER.replace(", memory = users", "").replace(", memory", "")
+    result = solve(parse(unlimited), method="product-form")
+    for name in chain.measures:
+        assert result[name] == pytest.approx(chain[name], rel=1e-9), name
