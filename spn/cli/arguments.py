@@ -26,7 +26,6 @@ METHODS: Final = (  # the keys of spn.solvers.methods.METHODS, which is not load
     "state-classes",
     "schedule",
     "phase-type",
-    "decomposition",
     "meanfield",
     "simulate",
 )

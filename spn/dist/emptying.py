@@ -5,7 +5,7 @@ comes early enough for the work of all from it on: A_(k) <= t - (n - k + 1) s (t
 Phil. Soc. 48, 277, doi:10.1017/S0305004100027638). With c servers in order and a constant time s each, A_(k) <= t - ceil((n - k + 1)/c) s.
 The chance that order statistics stay below such a boundary is found along it: how many tokens have come is a Markov chain, of a Poisson
 process given its total (Noe 1972, Ann. Math. Stat. 43, 58, doi:10.1214/aoms/1177692702). All terms are positive. What the service
-of any one token is does not matter, only that work is conserved; with work that varies this is the answer for its mean.
+of any one token is does not matter, only that work is conserved.
 """
 
 from __future__ import annotations
@@ -20,14 +20,10 @@ from spn.dist.extremes import integrate
 from spn.dist.law import Floats
 
 Cdf = Callable[[Floats], Floats]
-ALL = 150  # tokens up to which every one is looked at
-SOME = 50  # that are looked at from either end, and between
 LOST = 1e-18  # chances that are left out, relative
 TOGETHER = 64  # times that are looked at at once
 FACTORIALS = 16  # that are computed as such
 ACCURATE = 1e-9  # relative error of a mean of known laws
-ROUGH = 1e-6  # the same of an approximation
-PANELS = 8
 ROUNDING = 1e-13  # of chances
 
 
@@ -80,14 +76,8 @@ def _came(law: Cdf, before: Floats) -> Floats:
 
 
 def needs(n: int, together: Callable[[int], float]) -> tuple[tuple[int, float], ...]:
-    """What :class:`Crowd` asks for, where ``together(j)`` is the least time that j tokens take. Of many tokens those at the ends are
-    looked at, and some between."""
-    if n <= ALL:
-        which = np.arange(1, n + 1)
-    else:
-        ends = np.geomspace(1, n / 2, SOME)
-        which = np.unique(np.round(np.concatenate([ends, n + 1 - ends, np.linspace(1, n, SOME)])).astype(int))
-    return tuple((int(k), together(n - int(k) + 1)) for k in which)
+    """What :class:`Crowd` asks for, where ``together(j)`` is the least time that j tokens take."""
+    return tuple((k, together(n - k + 1)) for k in range(1, n + 1))
 
 
 def _poisson(state: Floats, mean: Floats, most: int) -> Floats:
@@ -142,9 +132,3 @@ def delayed(crowd: Crowd, points: Floats, size: float) -> tuple[float, float]:
     both = np.unique([*(points + alone), float(points[0]) + crowd.needs[0][1], float(points[-1]) + crowd.needs[0][1]])
     total, error = integrate(waits, both, ACCURATE, size)
     return float(total[0]), float(error[0]) + ROUNDING * size
-
-
-def mean_from(by: Callable[[Floats], Floats], high: float) -> float:
-    """The mean of a time of up to ``high``, from its distribution function, to about six digits."""
-    total, _ = integrate(lambda t: 1 - by(t)[None, :], np.linspace(0.0, high, PANELS + 1), ROUGH)
-    return float(total[0])

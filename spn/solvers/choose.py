@@ -20,7 +20,6 @@ from spn.result import Result
 from spn.solvers import (
     counters,
     ctmc,
-    decomposition,
     forkjoin,
     joint,
     maxplus,
@@ -55,7 +54,6 @@ GIVES_UP = (
 
 
 MEASURES_SHARE = 0.8  # of a time limit, if there are properties to check afterwards
-MAY_EXACTLY = {decomposition.NAME: decomposition.inexact}  # methods that are exact for some measures alone
 
 
 def may_solve(model: Model) -> list[Diagnostic]:
@@ -76,8 +74,7 @@ def solve(model: Model, method: str = AUTO, *, max_seconds: float | None = None,
       (:mod:`spn.solvers.stateclasses`); ``"max-plus"`` and ``"schedule"``: delays that are constant, or have finitely many values, in
       fractions. All exact;
     - ``"phase-type"``: every general law replaced by phases, with an estimate of the error (:mod:`spn.solvers.phasetype`); ``"meanfield"``:
-      the fluid limit of large populations with its 1/N correction (:mod:`spn.solvers.meanfield`); ``"decomposition"``: large closed models
-      station by station (:mod:`spn.solvers.decomposition`);
+      the fluid limit of large populations with its 1/N correction (:mod:`spn.solvers.meanfield`);
       ``"simulate"`` takes every model.
 
     ``"auto"`` takes the first exact one that applies and is quick, else simulates, and says why in ``Result.reason``, and in ``details``
@@ -173,7 +170,7 @@ def for_some(model: Model) -> Iterator[tuple[str, dict[str, Any], tuple[Measure,
     bare = replace(model, measures=())
     for name, limits in _candidates(bare, chain=not ctmc.may(bare)):
         budget.check()
-        may = MAY_EXACTLY.get(name, METHODS[name].may)
+        may = METHODS[name].may
         taken = tuple(m for m in model.measures if not may(replace(model, measures=(m,))))
         if 0 < len(taken) < len(model.measures):
             yield name, limits, taken
@@ -238,12 +235,12 @@ def _candidates(model: Model, *, chain: bool) -> Iterator[tuple[str, dict[str, A
             yield from _rounds(model)
             yield ctmc.NAME, {"max_states": AUTO_STATES}
         return
-    if not forkjoin.may(model):
-        yield forkjoin.NAME, {}
-    if not maxplus.may(model):
-        yield maxplus.NAME, {}
-    if not decomposition.inexact(model):
-        yield decomposition.NAME, {}
+    event_graph = [] if maxplus.may(model) else [maxplus.NAME]
+    barrier = [] if forkjoin.may(model) else [forkjoin.NAME]
+    # Where tokens queue, max-plus gives fractions and fork-join needs a quadrature.
+    prefer_fractions = event_graph and barrier and forkjoin.has_contention(model.net)
+    for name in event_graph + barrier if prefer_fractions else barrier + event_graph:
+        yield name, {}
     if not schedule.may(model):
         size = max(1, len(model.net.places) + len(model.net.transitions))
         yield schedule.NAME, {"max_states": max(100, min(AUTO_SCHEDULE, AUTO_SCHEDULE_WORK // size))}
@@ -256,11 +253,9 @@ def _candidates(model: Model, *, chain: bool) -> Iterator[tuple[str, dict[str, A
 
 
 def _rounds(model: Model) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The methods for rounds with a barrier, for which no state is built."""
+    """The method for rounds with a barrier, for which no state is built."""
     if not forkjoin.may(model):
         yield forkjoin.NAME, {}
-    if productform.may(model) and not decomposition.inexact(model):
-        yield decomposition.NAME, {}
 
 
 def _with_phases(net: Net) -> float:

@@ -3,6 +3,7 @@
 What nets these are, :mod:`spn.structural.rounds` says. The throughput of a barrier of n workers is one over the mean of the largest of n
 computations: no state space, whatever n is. Every value is linear in the mean times at which joins fire. Where single laws meet, a
 quadrature gives these (:mod:`spn.dist.extremes`), where sums of laws do, or joins inside of joins, a grid (:mod:`spn.dist.lattice`).
+Shared links and servers are handled by :mod:`spn.solvers.contention`.
 """
 
 from __future__ import annotations
@@ -11,24 +12,19 @@ import math
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from fractions import Fraction
 
-from spn.dist.deterministic import Deterministic
-from spn.dist.extremes import mean_of_largest
-from spn.dist.lattice import Largest, Sum, Time, mean_of_largest_time
-from spn.dist.law import Law
-from spn.dist.scaled import Scaled
-from spn.dist.shifted import Shifted
 from spn.errors import AnalysisError, Diagnostic, refuse
 from spn.expr.evaluate import evaluate
 from spn.expr.linear import linear
-from spn.expr.nodes import Exact, Node, constant, places_of
+from spn.expr.nodes import Node, constant, places_of
 from spn.measure import FiringRate, LinkRate, Measure, Primitive, RunningClocks, TimeAverage, primitives, value
 from spn.model import Model
 from spn.net.model import Net, Timed
 from spn.provenance import provenance
 from spn.result import Result, Value
-from spn.structural.rounds import BEGINNING, CODE, Join, Path, Phase, rounds
+from spn.solvers.contention import Contention, find_contention, unsupported_transfers
+from spn.solvers.roundtimes import Times, Timing, work_factor
+from spn.structural.rounds import CODE, Phase, rounds
 
 NAME = "fork-join"
 ACCURATE = 1e-6  # relative error up to which an answer is one
@@ -41,13 +37,37 @@ def may(model: Model) -> list[Diagnostic]:
     phases = tuple(p for p in found if isinstance(p, Phase))
     if not phases:
         return [d for d in found if isinstance(d, Diagnostic)]
-    return [d for m in model.measures for d in unanswered(m, model, phases)]
+    if transfers := {t.name: _unsupported(reason, t) for p in phases for t, reason in unsupported_transfers(p)}:
+        return list(transfers.values())
+    times = Times(model.net)
+    contended = [c for p in phases if (c := find_contention(p, times)) is not None]
+    for contention in contended:
+        if reason := contention.check():
+            station = contention.station
+            return [_unsupported(f"{station.description}, and {reason}", station.transition)]
+    return [d for m in model.measures for d in _check_measure(m, model, phases, contended)]
 
 
-def unanswered(m: Measure, model: Model, phases: Sequence[Phase]) -> Iterator[Diagnostic]:
-    """Why a measure does not follow from the means of a round."""
+def has_contention(net: Net) -> bool:
+    """Return whether tokens share a link or a server in a net that this method supports."""
+    times = Times(net)
+    return any(find_contention(p, times) for p in rounds(net) if isinstance(p, Phase))
+
+
+def _unsupported(reason: str, transition: Timed) -> Diagnostic:
+    help = f"use another method; see `spn check --explain {CODE}`"
+    return Diagnostic(code=CODE, message=f"no exact round time: {reason}", span=transition.span, help=help)
+
+
+def _check_measure(m: Measure, model: Model, phases: Sequence[Phase], contended: Sequence[Contention]) -> Iterator[Diagnostic]:
+    """Yield the reason why a measure does not follow from the means of a round, if any."""
     gates = {q.gate.transition for q in phases}
     for p in primitives(m.body, model.net):
+        if any(c.needs_sojourn_time(p) for c in contended):
+            message = f"measure {m.name} depends on the time that tokens spend at a shared link or server"
+            help = "use --method auto, which simulates only the measures that have no exact solution"
+            yield Diagnostic(code=CODE, message=message, span=m.span, help=help)
+            return
         match p:
             case TimeAverage(value=v) if linear(v) is not None:
                 pass
@@ -63,17 +83,6 @@ def unanswered(m: Measure, model: Model, phases: Sequence[Phase]) -> Iterator[Di
 
 
 # --- means of a round
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Timing:
-    """Mean times of one phase: ``stages``, how long a token stays in every stage of every branch, ``clocks``, how long a clock runs for it;
-    ``meets``, when the last token comes to every join; ``error`` of the sum of all."""
-
-    stages: tuple[tuple[float, ...], ...]
-    clocks: tuple[tuple[float, ...], ...]
-    meets: tuple[float, ...]
-    error: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,7 +107,8 @@ def compute(model: Model, *, reason: str = "") -> Result:
         raise AnalysisError(*refused)
     phases = tuple(p for p in rounds(model.net) if isinstance(p, Phase))
     times = Times(model.net)
-    done = summed(phases, [times.phase(p) for p in phases], times)
+    timings = [c.timing() if (c := find_contention(p, times)) else times.phase(p) for p in phases]
+    done = summed(phases, timings, times)
     measures = answers(model, done, phases)
     error = done.error / done.seconds
     return Result(
@@ -163,118 +173,11 @@ def _add_firings(done: Round, name: str, t: Timed | None, n: int, runs: float) -
     _add(done.clocks, name, n * runs)
     for link in t.transfer.links if t is not None and t.transfer is not None else ():
         assert t is not None
-        _add(done.sent, link, n * t.law.mean() * float(_factor(t)))
+        _add(done.sent, link, n * t.law.mean() * float(work_factor(t)))
 
 
 def _add(sums: dict[str, float], name: str, x: float) -> None:
     sums[name] = sums.get(name, 0.0) + x
-
-
-# --- independent times
-
-
-class Times:
-    """The times of clocks that run alone, and means of the largest of them."""
-
-    def __init__(self, net: Net) -> None:
-        self.capacities = {link.name: link.capacity for link in net.links}
-        self.grids = False
-
-    def mean(self, t: Timed | None) -> float:
-        """The mean time of a clock, alone on its links; 0 of an immediate."""
-        if t is None:
-            return 0.0
-        return t.law.mean() * float(self._by(t)) + (float(t.transfer.latency) if t.transfer is not None else 0.0)
-
-    def law(self, stages: Sequence[Timed | None]) -> Time:
-        """The law of the time of clocks that run one after another, each alone on its links."""
-        laws: list[Law] = []
-        for t in (t for t in stages if t is not None):
-            by = self._by(t)
-            if t.transfer is not None:
-                laws.append(Deterministic(value=t.transfer.latency))
-            if isinstance(t.law, Deterministic):
-                laws.append(Deterministic(value=t.law.value * by))
-            else:
-                laws.append(t.law if by == 1 else Scaled(law=t.law, by=by))
-        return one_after_another(laws)
-
-    def phase(self, p: Phase) -> Timing:
-        """Mean times of a phase in which no token waits for another on its way."""
-        stages = tuple(tuple(self.mean(s.timed) for s in b.stages) for b in p.branches)
-        meets: list[float] = []
-        error = 0.0
-        for join in p.joins:
-            found, off = self._meets(p, join, meets, stages)
-            meets.append(found)
-            error += off
-        return Timing(stages=stages, clocks=stages, meets=tuple(meets), error=error)
-
-    def largest(self, parts: Sequence[tuple[Time, int]]) -> tuple[float, float]:
-        """The mean of the largest of so many independent times of each kind, and its error."""
-        together: dict[Time, int] = {}
-        for part, n in parts:
-            together[part] = together.get(part, 0) + n
-        laws = [(part, n) for part, n in together.items() if isinstance(part, Law)]
-        if len(laws) == len(together):
-            return mean_of_largest(laws)
-        self.grids = True
-        return mean_of_largest_time(list(together.items()))
-
-    def _meets(self, p: Phase, join: Join, meets: Sequence[float], stages: Sequence[Sequence[float]]) -> tuple[float, float]:
-        """When all tokens of a join are there, on average. The time of the join that they all go back to is added."""
-        began = self.fired(p, join.since, meets)
-        if sum(p.branches[k].tokens for k in join.branches) == 1:
-            return began + math.fsum(stages[join.branches[0]]), 0.0
-        longest, error = self.largest(self._paths(p, join.paths))
-        return began + longest, error
-
-    def fired(self, p: Phase, join: int, meets: Sequence[float]) -> float:
-        """When a join has fired, on average; 0 for the beginning."""
-        return 0.0 if join == BEGINNING else meets[join] + self.mean(p.joins[join].timed)
-
-    def _paths(self, p: Phase, paths: Sequence[Path]) -> list[tuple[Time, int]]:
-        """The times of independent paths, and how many there are of each."""
-        return [self._path(p, path) for path in paths]
-
-    def _path(self, p: Phase, path: Path) -> tuple[Time, int]:
-        if isinstance(path, int):
-            b = p.branches[path]
-            return self.law([s.timed for s in b.stages]), b.tokens
-        join = p.joins[path.join]
-        clock = [] if join.timed is None else [self.law([join.timed])]
-        before, after = (Largest(parts=tuple(self._paths(p, side))) for side in (join.paths, path.onto))
-        return Sum(parts=(before, *clock, after)), 1
-
-    def _by(self, t: Timed) -> Exact:
-        """Seconds for one unit of work."""
-        factor = _factor(t)
-        if t.transfer is None:
-            return factor
-        rates = [self.capacities[link] for link in t.transfer.links]
-        return factor / min([*rates, t.transfer.cap] if t.transfer.cap is not None else rates)
-
-
-def one_after_another(laws: Sequence[Law]) -> Time:
-    """The law of the sum of independent times."""
-    fixed: Exact = Fraction(0)
-    drawn: list[Law] = []
-    for law in laws:
-        if isinstance(law, Deterministic):
-            fixed = fixed + law.value
-        else:
-            drawn.append(law)
-    if not drawn:
-        return Deterministic(value=fixed)
-    if len(drawn) == 1:
-        return drawn[0] if fixed == 0 else Shifted(law=drawn[0], by=fixed)
-    return Sum(parts=tuple(drawn), shift=fixed)
-
-
-def _factor(t: Timed) -> Exact:
-    scale, speed = constant(t.scale), constant(t.speed)
-    assert scale is not None and speed is not None
-    return scale / speed
 
 
 def _value(p: Primitive, done: Round, phases: Sequence[Phase]) -> float:

@@ -13,7 +13,6 @@ from spn.reach.space import Limits
 from spn.result import Result
 from spn.solvers import (
     ctmc,
-    decomposition,
     forkjoin,
     joint,
     maxplus,
@@ -139,14 +138,6 @@ METHODS: Final[Mapping[str, Method]] = {
         ),
         _optional(schedule, schedule.Options, "delays of finitely many values, whose schedule repeats itself, in fractions"),
         _optional(phasetype, phasetype.Options, "general laws replaced by phases, with an estimate of the error", exact=False),
-        Method(
-            name=decomposition.NAME,
-            title="large closed models: single servers of any law, rounds that share links and servers",
-            exact=False,
-            options=NONE,
-            may=decomposition.may,
-            compute=lambda model, _, reason: decomposition.compute(model, reason=reason),
-        ),
         Method(
             name=meanfield.NAME,
             title="fluid limit of large populations, with its 1/N correction",

@@ -118,28 +118,6 @@ def answers(model: Model, network: Network) -> tuple[dict[str, Value], float]:
     return found, solved.residual()
 
 
-class Complement:
-    """The rest of a network of one chain, as one of its stations sees it: a station that gives tokens at a rate by their number there."""
-
-    def __init__(self, network: Network) -> None:
-        self.merged = _Merged(network)
-
-    def rates(self, station: int) -> Floats:
-        """Tokens per second that come to a station while n = 0, 1, … tokens are there: the throughput of the network without it."""
-        (tokens,) = self.merged.populations
-        visits = sum(self.merged.visits[s.place] for s in self.merged.network.stages if s.station == station)
-        flow = np.zeros(tokens + 1)  # of the rest with so many tokens
-        left = tokens
-        while left:  # constants of few tokens may be too small for the scale of many: these are found on their own
-            constants = self.merged.convolution(left)
-            others = constants.without(self.merged.queues.index(station))
-            known = np.flatnonzero(others[:left] < SMALLEST)
-            lowest = min(int(known[-1]) + 2 if len(known) else 1, left)
-            flow[lowest : left + 1] = float(constants.scale[0]) * others[lowest - 1 : left] / others[lowest : left + 1]
-            left = lowest - 1
-        return np.asarray(visits * flow[:0:-1])
-
-
 # --- the network with like chains as one
 
 

@@ -17,7 +17,6 @@ from spn.result import Result, plain
 from spn.show.text import count
 from spn.solvers import (
     ctmc,
-    decomposition,
     forkjoin,
     maxplus,
     meanfield,
@@ -41,11 +40,8 @@ WORK = 10_000_000  # places and transitions looked at for that, over all marking
 TOO_MANY = frozenset({"E0602", "E0603"})  # markings
 SURE = 0.9999  # confidence of a simulation that checks another method
 ROUNDING = 1e-7  # relative, of exact figures
-ALIKE = (  # methods that share more than the reading of the model:
-    {forkjoin.NAME, decomposition.NAME},  # the same computation where nothing is approximated
-    {productform.NAME, decomposition.NAME},
-    {ctmc.NAME, mrp.NAME, semimarkov.NAME, stateclasses.NAME, phasetype.NAME, parts.NAME},  # the same exploration of the markings
-)
+# These methods share the state-space exploration, so they cannot check it for each other.
+ALIKE = frozenset({ctmc.NAME, mrp.NAME, semimarkov.NAME, stateclasses.NAME, phasetype.NAME, parts.NAME})
 PHASES_SHARE = 0.5  # of the time for a second opinion that phases may take; the rest is left for a simulation
 PHASES_STATES = 50_000  # of a chain by phases that is built for a second opinion
 
@@ -100,7 +96,7 @@ def _cost(name: str, model: Model) -> str:
             found = stations(model.net)
             assert isinstance(found, Network)
             return f"{productform.markings(model):.3g} markings, none of them built; {len(found.stations)} stations"
-        case forkjoin.NAME | decomposition.NAME:
+        case forkjoin.NAME:
             return "about a second, no markings"
         case maxplus.NAME:
             return f"{count(len(model.net.transitions), 'transition')}, no markings"
@@ -124,7 +120,7 @@ def taken(model: Model, offers: Sequence[Offer]) -> tuple[str, str]:
         if name in applies:
             return name, ""
     for name, _, measures in for_some(model):
-        if name in applies:
+        if _offer(METHODS[name], replace(model, measures=measures)).applies:
             return name, ", ".join(m.name for m in measures)
     return simulation.NAME, ""
 
@@ -226,7 +222,7 @@ def _compute(name: str, model: Model, options: Mapping[str, Any]) -> Result:
 def _alike(name: str, result: Result) -> bool:
     """Whether a method shares more with what gave a result than the reading of the model."""
     used = {p["method"] for p in result.details["parts"]} if result.method == parts.NAME else set()
-    return name in used or any({name, other} <= group for group in ALIKE for other in {result.method, *used})
+    return name in used or any({name, other} <= ALIKE for other in {result.method, *used})
 
 
 def _unsettled(name: str, second: Result) -> str:
@@ -252,10 +248,7 @@ def _others(model: Model, result: Result, seed: int | None, max_seconds: float) 
 
 def _stated(r: Result, name: str) -> bool:
     """Whether a result says how far a value may be off: by an interval, or because it is exact."""
-    approximate = r.details.get("approximate")
-    if r.measures[name].half_width is not None or r.method == simulation.NAME:
-        return True
-    return METHODS[r.method].exact if approximate is None else name not in approximate
+    return r.measures[name].half_width is not None or r.method == simulation.NAME or METHODS[r.method].exact
 
 
 def _compared(first: Result, second: Result) -> dict[str, Check]:

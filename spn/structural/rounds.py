@@ -1,6 +1,6 @@
-"""Nets that go through rounds: tokens fork, go their ways without meeting, and join again.
+"""Nets that go through rounds: tokens fork, go their ways, and join again.
 
-A *phase* begins with a marking in which no clock runs. Every token goes through transitions that move it alone, each with a server for it,
+A *phase* begins with a marking in which no clock runs. Every token goes through transitions that move it alone,
 to a place where it waits; when all have come, the one transition that takes all of them (the *gate*) ends the phase, at once or after a
 time of its own, and its tokens begin the next. Phases are followed until one begins as an earlier did: what lies between is the cycle. All
 times in it are drawn anew, so that long-run values are ratios of means over one cycle, whatever the laws are.
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 
 from spn.errors import Diagnostic
 from spn.expr.nodes import constant
-from spn.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition, initial_marking
+from spn.net.model import ArcKind, Immediate, Net, Timed, Transition, initial_marking
 from spn.source import Span
 from spn.structural.incidence import constant as multiplicity
 
@@ -95,20 +95,20 @@ class _Wrong(Exception):
         self.span = span
 
 
-def rounds(net: Net, *, waits: bool = False) -> tuple[Phase, ...] | tuple[Diagnostic, ...]:
+def rounds(net: Net) -> tuple[Phase, ...] | tuple[Diagnostic, ...]:
     """The phases of one cycle, or why there are none; what is refused is told with its place in the text.
 
-    With ``waits`` tokens may wait for servers and share links on their ways: then their times are not independent."""
+    Tokens may wait for servers and share links on their ways: then their times are not independent."""
     try:
-        return _Follower(net, waits).cycle()
+        return _Follower(net).cycle()
     except _Wrong as why:
         help = f"use another method; see `spn check --explain {CODE}`"
         return (Diagnostic(code=CODE, message=f"no rounds of fork and join: {why.message}", span=why.span, help=help),)
 
 
 class _Follower:
-    def __init__(self, net: Net, waits: bool) -> None:
-        self.net, self.waits = net, waits
+    def __init__(self, net: Net) -> None:
+        self.net = net
         self.takers: dict[str, list[Transition]] = {p.name: [] for p in net.places}
         self.transitions = {t.name: t for t in net.transitions}
         self.takes: dict[str, dict[str, int]] = {}
@@ -187,7 +187,7 @@ class _Follower:
         return Branch(tokens=tokens, stages=tuple(stages), end=at, origin=origin)
 
     def _room(self, phase: Phase) -> None:
-        """_Wrong where tokens may wait for a server, or for room, or share a link."""
+        """Raise _Wrong if a place may reach its capacity."""
         passing: dict[str, int] = {}
         for b in phase.branches:
             for place in (*(s.place for s in b.stages), b.end):
@@ -195,12 +195,6 @@ class _Follower:
         for p in self.net.places:
             if p.capacity is not None and p.capacity < passing.get(p.name, 0):
                 raise _Wrong(f"place {p.name} may fill up", p.span)
-        if self.waits:
-            return
-        for s in (s for b in phase.branches for s in b.stages):
-            if s.timed is not None and s.timed.servers != INFINITE and s.timed.servers < passing[s.place]:
-                raise _Wrong(f"{s.transition} has {s.timed.servers} servers for {passing[s.place]} tokens", s.timed.span)
-        _alone(phase)
 
     def _gate(self, place: str) -> Transition:
         found = self.takers[place]
@@ -209,17 +203,6 @@ class _Follower:
             message = f"{names} compete for the tokens of {place}" if found else f"tokens come to rest in {place}"
             raise _Wrong(message, found[0].span if found else next(p.span for p in self.net.places if p.name == place))
         return found[0]
-
-
-def _alone(phase: Phase) -> None:
-    """_Wrong where two transfers may be on a link at a time. The gate has all links for itself."""
-    users = [(s.timed, b.tokens) for b in phase.branches for s in b.stages] + [(j.timed, 1) for j in phase.joins[:-1]]
-    sending: dict[str, int] = {}
-    for t, tokens in users:
-        for link in t.transfer.links if t is not None and t.transfer is not None else ():
-            sending[link] = sending.get(link, 0) + tokens
-            if sending[link] > 1 and t is not None:
-                raise _Wrong(f"{t.name} shares link {link} with others", t.span)
 
 
 class _Paths:

@@ -24,7 +24,6 @@ from fractions import Fraction
 
 from spn.dist.exponential import Exponential
 from spn.dist.law import Law
-from spn.dist.scaled import Scaled
 from spn.errors import Diagnostic
 from spn.expr.evaluate import Undefined, evaluate
 from spn.expr.nodes import Node, Number, constant, places_of
@@ -57,13 +56,11 @@ class Chain:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Station:
-    """A station that is no delay: ``pace[n - 1]`` is the work done per second with n tokens there; ``link`` where it is a link.
-    ``law``, in seconds, of a single server in order whose law is general: then its steady state is no factor of a product."""
+    """A station that is no delay: ``pace[n - 1]`` is the work done per second with n tokens there; ``link`` where it is a link."""
 
     name: str
     pace: tuple[float, ...]
     link: bool
-    law: Law | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,16 +82,15 @@ class Network:
     stages: tuple[Stage, ...]
 
 
-def stations(net: Net, *, general: bool = False) -> Network | tuple[Diagnostic, ...]:
-    """The closed network that a net is, or all reasons why it is none, each with its place in the text. With ``general`` single servers of
-    any law are stations too, marked by their ``law``."""
+def stations(net: Net) -> Network | tuple[Diagnostic, ...]:
+    """The closed network that a net is, or all reasons why it is none, each with its place in the text."""
     found = tuple(d for t in net.transitions for d in _refusals(t)) or tuple(_mixed(net))
     if found:
         return found
     chains = _chains(net)
     if not isinstance(chains, tuple):
         return (chains,)
-    return _Build(net, chains, general).network()
+    return _Build(net, chains).network()
 
 
 def _no(message: str, span: Span | None) -> Diagnostic:
@@ -274,18 +270,10 @@ def _work(t: Timed) -> float:
     return t.law.mean() * float(constant(t.scale) or 0) / float(constant(t.speed) or 1)
 
 
-def _seconds(t: Timed) -> Law:
-    """The law of the time of a clock at constant speed."""
-    scale, speed = constant(t.scale), constant(t.speed)
-    assert scale is not None and speed is not None
-    return t.law if scale == speed else Scaled(law=t.law, by=scale / speed)
-
-
 @dataclass(slots=True)
 class _Build:
     net: Net
     chains: tuple[Chain, ...]
-    general: bool
     found: list[Station] = field(default_factory=list)
     stages: list[Stage] = field(default_factory=list)
     links: dict[str, int] = field(default_factory=dict)
@@ -318,10 +306,6 @@ class _Build:
         work = 1.0 / math.fsum(1.0 / _work(t) for t in found)
         if constant(first.speed) is not None and _enough(first.servers, tokens):
             self.stages.append(Stage(place=place, chain=c, station=None, work=work))
-            return
-        if self.general and first.servers == 1 and constant(first.speed) is not None and not _memoryless(first):
-            self.stages.append(Stage(place=place, chain=c, station=len(self.found), work=work))
-            self.found.append(Station(name=first.name, pace=(1.0,) * tokens, link=False, law=_seconds(first)))
             return
         if not (_memoryless(first) or _enough(first.servers, tokens)):
             message = f"{first.name} has {first.servers} servers for {tokens} tokens, and is not exponential"

@@ -9,11 +9,17 @@ import numpy as np
 import pytest
 from scipy.integrate import quad
 
-from spn.dist.emptying import Crowd, delayed, mean_from, needs
-from spn.dist.extremes import breakpoints, mean_of_largest
+from spn.dist.emptying import Crowd, delayed, needs
+from spn.dist.extremes import breakpoints, integrate, mean_of_largest
 from spn.dist.families import Exponential, Lognormal, Uniform
 
 FLAT = Uniform(low=0.0, high=1.0)
+
+
+def mean_from(cdf, high):
+    """Integrate the survival function up to ``high``, to about six digits."""
+    total, _ = integrate(lambda t: 1 - cdf(t)[None, :], np.linspace(0.0, high, 9), 1e-6)
+    return float(total[0])
 
 
 def emptied(kinds, work, servers=1):
@@ -45,7 +51,7 @@ def test_all_at_once_or_far_apart():
     assert mean_from(quick.through, 2.0) == pytest.approx(6 / 7, rel=1e-6)  # the last one
 
 
-@pytest.mark.parametrize(("many", "few", "servers"), [(6, 0, 1), (6, 0, 2), (20, 1, 1), (20, 3, 4), (200, 0, 1)])
+@pytest.mark.parametrize(("many", "few", "servers"), [(6, 0, 1), (6, 0, 2), (20, 1, 1), (20, 3, 4), (150, 0, 1)])
 def test_runs_agree(many, few, servers):
     """At 99.99 %: false alarms 1 in 2,000 at most."""
     law, late = Lognormal(mu=0.0, sigma=0.2), Lognormal(mu=0.4, sigma=0.1)

@@ -236,14 +236,13 @@ def test_auto_says_what_the_alternatives_would_cost():
 
 
 def test_rounds_that_share_their_last_link_are_exact_where_that_is_asked():
-    """Throughputs and times alone: no simulation. The figures are those of tests/solvers/test_decomposition.py."""
+    """Throughputs and times alone: no simulation. The figures are those of tests/solvers/test_contention.py."""
     sync = load("models/sgd/sync_ps.spn", workers=2)
     steps = replace(sync, measures=tuple(m for m in sync.measures if m.name in ("steps", "training", "uplink")))
     result = solve(steps)
-    assert (result.method, result.converged) == ("decomposition", True)
+    assert (result.method, result.converged) == ("fork-join", True)
     assert result["steps"] == pytest.approx(3.913518, rel=1e-6)
     assert result.residual is not None and result.residual < 1e-9
-    assert result.details["approximate"] == []
 
 
 def test_what_one_method_answers_exactly_is_not_simulated():
@@ -251,9 +250,9 @@ def test_what_one_method_answers_exactly_is_not_simulated():
     result = solve(load("models/sgd/sync_ps.spn"), seed=3, precise_for=["steps", "waiting"], confidence=0.9999, precision=0.05)
     exact = [n for n in result.measures if n != "waiting"]
     assert [n for n, v in result.measures.items() if v.half_width is not None] == ["waiting"]
-    assert result.details["exactly"] == dict.fromkeys(exact, "decomposition")
+    assert result.details["exactly"] == dict.fromkeys(exact, "fork-join")
     assert result.measures["steps"].note == "exact"
-    assert result.reason.startswith(f"{', '.join(exact)} exactly by decomposition; waiting simulated: 4 clocks")
+    assert result.reason.startswith(f"{', '.join(exact)} exactly by fork-join; waiting simulated: 4 clocks")
 
 
 LATE = """units none

@@ -24,7 +24,6 @@ def test_every_method_is_listed_and_refusals_point_at_the_text():
     assert {name for name, o in found.items() if o.applies} == {
         "mrp",
         "state-classes",
-        "decomposition",
         "phase-type",
         "simulate",
     }
@@ -93,14 +92,10 @@ def test_a_wrong_figure_is_found():
     assert [n for n, c in second.checks.items() if c.agrees is False] == [name]
 
 
-@pytest.mark.parametrize(
-    ("file", "method", "guessed"), [("sgd/sync_ps", "decomposition", {"waiting"}), ("basics/epidemic", "meanfield", None)]
-)
-def test_an_approximation_that_states_no_error_is_not_contradicted(file, method, guessed):
-    """It is compared, and how far apart the values are is said: less than what docs/general-delays.md measured."""
-    model = load(f"models/{file}.spn")
-    second = verify(model, solve(model, method=method), seed=1, max_seconds=20)
-    assert {n for n, c in second.checks.items() if not c.stated} == (guessed or set(second.checks))
+def test_an_approximation_that_states_no_error_is_not_contradicted():
+    model = load("models/basics/epidemic.spn")
+    second = verify(model, solve(model, method="meanfield"), seed=1, max_seconds=20)
+    assert second.checks and not any(c.stated for c in second.checks.values())
     assert all(c.agrees is not False and c.apart < 0.1 for c in second.checks.values())
 
 
@@ -124,7 +119,7 @@ def test_what_auto_takes_is_told_before(file, name, some):
 def test_for_which_measures_auto_takes_a_method_is_told_before():
     model = load("models/sgd/sync_ps.spn")
     rest = ", ".join(m.name for m in model.measures if m.name != "waiting")
-    assert taken(model, methods(model)) == ("decomposition", rest)
+    assert taken(model, methods(model)) == ("fork-join", rest)
 
 
 def test_every_method_that_applies_says_what_it_costs():
@@ -133,9 +128,8 @@ def test_every_method_that_applies_says_what_it_costs():
 
 
 def test_the_second_method_does_not_repeat_the_first():
-    """Decomposition of rounds that share nothing is the first method over again."""
     ring = load("models/sgd/ring.spn")
-    assert verify(ring, solve(ring), seed=1, max_seconds=20).method not in ("fork-join", "decomposition")
+    assert verify(ring, solve(ring), seed=1, max_seconds=20).method != "fork-join"
 
 
 def test_a_second_opinion_keeps_to_its_time():
