@@ -218,10 +218,10 @@ def _solve(commands: Any) -> None:
     )
     p.add_argument(
         "--phases",
-        choices=("converging", "concentrated", "moments2", "moments3", "cdf"),
+        choices=("converging", "moments2", "moments3"),
         help="of phase-type: how laws become phases (default: converging, mixtures of Erlangs extrapolated to the limit)",
     )
-    p.add_argument("--order", type=_whole(1), metavar="K", help="of phase-type: stages a mean, or phases (default: raised until stable)")
+    p.add_argument("--order", type=_whole(1), metavar="K", help="of phase-type: stages a mean (default: raised until stable)")
     p.add_argument("--accuracy", type=_typed(share), metavar="R", help="of phase-type: relative error to reach (default: 1e-6)")
     p.add_argument("--cdf", metavar="TIME", help="how a time is distributed, instead of the measures: 'time from push to update'")
     p.add_argument("--until", type=_typed(seconds), metavar="T", help="of --cdf: up to which time (default: beyond the 99 %% quantile)")

@@ -1,4 +1,4 @@
-"""Phase-type laws near any law: by moments, by mixtures of Erlangs that converge to it, and by fitting its distribution function.
+"""Phase-type laws near any law: by moments, or by mixtures of Erlangs that converge to it.
 
 Mixtures of Erlangs. ``converging(law, k)`` spreads the law over the points j/c, c = k/mean, each value over the two points beside it so
 that its mean is kept, and makes an Erlang law of j stages of every point. All measures that depend smoothly on the law have an expansion in
@@ -30,9 +30,6 @@ FAR = 30.0  # means
 FORGOTTEN = 1e-13  # chances of a first phase that are given to the next
 NODES = 8  # Gauss points in every interval
 GRID = 400  # points at which laws are compared
-FITTED = 60  # quantiles, and as many points in time, at which one is fitted
-SHORTEST = 0.01  # step of that search, in logarithms
-FIT_STEPS = 1_500  # of uniformisation
 FASTEST = 1000.0  # times the pace of n phases: no phase is faster
 ALIKE = 1e-9  # relative, to which moments are alike
 SEARCHED = 400  # places where a root is looked for, towards each end
@@ -266,76 +263,3 @@ def _root(
         if fine and abs(left) <= ALIKE * third:
             return float(high)
     return None
-
-
-# --- fitting the distribution function ----------------------------------------------------------------------------------------------
-
-
-def fitted(law: Law, n: int) -> Acyclic:
-    """The canonical chain of ``n`` phases whose distribution function is nearest, in the mean square over the range of the law.
-
-    The rates rise by one factor from phase to phase; for given rates the chances of the first phase solve a convex problem (non-negative
-    least squares, C. L. Lawson and R. J. Hanson, Solving Least Squares Problems, 1974); factor and pace are searched for. In the end all
-    rates are changed so that the mean is kept. After A. Bobbio and A. Cumani, ML estimation of the parameters of a PH distribution in
-    triangular canonical form, in: Computer Performance Evaluation (Elsevier, 1992) 33, with least squares in place of likelihood."""
-    mean = law.mean()
-    if not 0 < mean < math.inf:
-        raise Unfit("its mean is infinite" if mean > 0 else "it is 0")
-    p = (np.arange(FITTED) + 0.5) / FITTED
-    high = min(float(law.quantile(1 - 1e-4)), FAR * mean)
-    x = np.unique(np.concatenate([np.asarray(law.quantile(p)), np.linspace(0.0, 1.5 * high, FITTED)]))
-    x = x[(x <= 1.5 * high)]
-    root = np.sqrt(np.gradient(x))
-    goal = law.cdf(x) * root
-
-    def solved(at: Floats) -> tuple[float, Floats, Floats]:
-        rates = math.exp(at[0]) / mean * n * np.exp(-abs(at[1]) * (n - 1 - np.arange(n)) / max(1, n - 1))
-        return _first_phases(rates, x, root, goal)
-
-    best = min(((lead, ratio) for lead in (0.0, 0.4, 0.8, 1.4) for ratio in (0.0, 1.0, 3.0)), key=lambda at: solved(np.array(at))[0])
-    _, alpha, rates = solved(_descended(lambda at: solved(at)[0], np.array(best)))
-    alpha = np.maximum(alpha, 0.0) / alpha.sum()
-    made = Acyclic(alpha=tuple(alpha.tolist()), rates=tuple(rates.tolist()))
-    return Acyclic(alpha=made.alpha, rates=tuple(r * made.mean() / mean for r in made.rates))
-
-
-def _descended(height: Callable[[Floats], float], at: Floats) -> Floats:
-    """A minimum near a point of the plane, by steps along the axes that shrink where none goes down."""
-    low, step = height(at), 0.4
-    while step > SHORTEST:
-        tried = [at + step * np.array(way) for way in ((1, 0), (-1, 0), (0, 1), (0, -1))]
-        heights = [height(x) for x in tried]
-        if min(heights) < low:
-            low, at = min(heights), tried[int(np.argmin(heights))]
-        else:
-            step /= 2
-    return at
-
-
-def _first_phases(rates: Floats, x: Floats, root: Floats, goal: Floats) -> tuple[float, Floats, Floats]:
-    """The chances of the first phase that come nearest, with how far they are."""
-    from scipy.optimize import nnls
-
-    columns = _stages(rates, x) * root[:, None]
-    heavy = 1e3 * root.max()
-    alpha, _ = nnls(np.vstack([columns, np.full(len(rates), heavy)]), np.append(goal, heavy))
-    gap = columns @ alpha - goal
-    return float(gap @ gap), alpha, rates
-
-
-def _stages(rates: Floats, x: Floats) -> Floats:
-    """P(phases i, …, n are passed by x), for every x and i: uniformisation of the chain from each first phase at once."""
-    from scipy.special import gammainc
-
-    fastest, n = float(rates.max()), len(rates)
-    most = min(int(fastest * x.max() + 8 * math.sqrt(fastest * x.max()) + 30), FIT_STEPS)
-    ended = np.zeros((most, n))  # chance that the chain from phase i has ended after so many steps
-    p = rates / fastest
-    now = np.zeros(n + 1)
-    now[n] = 1.0
-    for m in range(most):
-        now[:n] = (1 - p) * now[:n] + p * now[1:]
-        ended[m] = now[:n]
-    grown = np.diff(ended, axis=0, prepend=0.0)
-    reached = gammainc(np.arange(1, most + 1)[None, :], fastest * x[:, None])  # so many events by x
-    return np.asarray(reached @ grown)

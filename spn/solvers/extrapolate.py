@@ -61,21 +61,6 @@ def _limit(values: Sequence[float]) -> Limit:
     return Limit(column[-1], slow * max(abs(step), abs(before)) + rounding, order)
 
 
-def limit_in(values: Sequence[float], sizes: Sequence[float]) -> Limit:
-    """The limit of values that come with ``sizes`` which fall to 0, such as the variances of laws that become constants: by straight lines
-    through two neighbours where the differences of the values are in proportion to those of the sizes, else as :func:`limit`."""
-    if len(values) < 3 or not all(map(math.isfinite, values)) or _settled(values):
-        return limit(values)
-    steps, expected = [b - a for a, b in pairwise(values)], [b - a for a, b in pairwise(sizes)]
-    found = steps[-2] / steps[-1] * expected[-1] / expected[-2]
-    if not 1 - NEAR < found < 1 + NEAR:
-        return limit(values)
-    ends = [v - step / size * s for v, s, step, size in zip(values[1:], sizes[1:], steps, expected, strict=True)]
-    last = abs(ends[-1] - ends[-2])
-    before = abs(ends[-2] - ends[-3]) / 8 if len(ends) > 2 else 0.0  # what a step should be: one may be small by chance
-    return Limit(ends[-1], SAFETY * max(last, before) + SAME * abs(ends[-1]), 1.0)
-
-
 def _geometric(column: Sequence[float]) -> float:
     """The sum of a geometric series, from its last three partial sums (A. C. Aitken, Proc. R. Soc. Edinb. 46 (1926) 289)."""
     ratio = _ratio(column)

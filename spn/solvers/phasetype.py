@@ -14,22 +14,18 @@ from dataclasses import asdict, dataclass, replace
 from itertools import chain
 
 from spn import budget
-from spn.dist.approximate import MOST_PHASES, Unfit, converging, distance, fitted, three_moments, two_moments
-from spn.dist.concentrated import concentrated as concentrated_law
-from spn.dist.concentrated import of_atoms
+from spn.dist.approximate import Unfit, converging, distance, three_moments, two_moments
 from spn.dist.law import Law
 from spn.errors import AnalysisError, Diagnostic, nearest, refuse
-from spn.measure import primitives, value
 from spn.model import Model
 from spn.net.model import Timed, timed
 from spn.provenance import provenance
-from spn.reach import Limits
 from spn.reach.early import together
 from spn.result import RecurrentClass, Result, Value
 from spn.show.text import number
-from spn.solvers import concentrated, ctmc, questions
+from spn.solvers import ctmc, questions
 from spn.solvers.exactly import once
-from spn.solvers.extrapolate import Limit, limit, limit_in
+from spn.solvers.extrapolate import Limit, limit
 from spn.structural.classes import classes
 
 NAME = "phase-type"
@@ -37,18 +33,15 @@ HIGHEST = 128  # stages a mean
 TOO_LARGE = frozenset({"E0602", "E0603", "E0605"})
 ROUNDING = 1e-9  # of a value: from here on corrections are those of the linear solver
 BY_MOMENTS: Mapping[str, Callable[[Law], Law]] = {"moments2": two_moments, "moments3": three_moments}
-WAYS = ("converging", "concentrated", "moments2", "moments3", "cdf")
-LEAST = {"converging": 3, "concentrated": 4, "cdf": 4}  # orders before the values may count as settled
-MOST_ZEROS = 64  # of a concentrated law
+WAYS = ("converging", "moments2", "moments3")
+MIN_ORDERS = 3  # orders before the values may count as settled
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
     """``phases``: how a law is replaced. "converging": mixtures of Erlangs of k stages a mean, k doubled until the values are known to
-    ``accuracy`` (relative); "concentrated": constants and other laws of finitely many values by concentrated matrix-exponential laws
-    (:mod:`spn.dist.concentrated`), the rest as before, where that gives probabilities, else all as before; "moments2", "moments3": few
-    phases with two or three moments; "cdf": the distribution function fitted by a canonical chain, whose order is doubled likewise.
-    ``order``: one number of stages or phases instead of a growing one. ``max_states``: of the largest chain. ``max_seconds``: orders are
+    ``accuracy`` (relative); "moments2", "moments3": few phases with two or three moments.
+    ``order``: one number of stages instead of a growing one. ``max_states``: of the largest chain. ``max_seconds``: orders are
     not raised further where the next is expected to take longer than what is left of it; the first one is always tried."""
 
     phases: str = "converging"
@@ -118,7 +111,7 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     if not general:
         exact = ctmc.compute(model, ctmc.Options(max_states=options.max_states))
         return replace(exact, reason=reason or "all laws are phase-type: nothing is approximated")
-    found, fallen = _answer(model, general, options)
+    found = _Answer(model, general, options)
     return Result(
         method=NAME,
         reason=reason or f"{found.names()} by phases",
@@ -127,23 +120,10 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
         converged=found.converged(),
         classes=found.classes(),
         details=found.details(),
-        notes=(*fallen, *found.notes()),
+        notes=tuple(found.notes()),
         seconds=time.perf_counter() - began,
         provenance=provenance(model, {"method": NAME, **asdict(options)}),
     )
-
-
-def _answer(model: Model, general: tuple[Timed, ...], options: Options) -> tuple[_Answer, tuple[str, ...]]:
-    """The answer; where concentrated laws do not give one, that by mixtures of Erlangs, with the reason."""
-    if options.phases != "concentrated":
-        return _Answer(model, general, options), ()
-    try:
-        if special := questions.asked(model):
-            raise concentrated.Invalid(f"they answer long-run averages only, not {type(special[0]).__name__.lower()}s")
-        return _Answer(model, general, options), ()
-    except concentrated.Invalid as why:
-        instead = replace(options, phases="converging")
-        return _Answer(model, general, instead), (f"mixtures of Erlangs in place of concentrated laws: {why}",)
 
 
 class _Answer:
@@ -168,9 +148,7 @@ class _Answer:
             return [0]
         if self.options.order is not None:
             return [self.options.order]
-        if self.options.phases == "concentrated":
-            return [2 * 2**i + 1 for i in range(MOST_ZEROS.bit_length())]
-        return [2**i for i in range(1, 6 if self.options.phases == "cdf" else int(math.log2(HIGHEST)) + 1)]
+        return [2**i for i in range(1, int(math.log2(HIGHEST)) + 1)]
 
     def _too_long(self, order: int) -> bool:
         """Whether the next order, and those that are needed at least, would take more than the time left: each as many times longer than
@@ -179,7 +157,7 @@ class _Answer:
         if not self.spent or left == math.inf:
             return False
         ratio = self.spent[-1] / self.spent[-2] if len(self.spent) > 1 else 2.0 ** min(64, sum(together(self.model.net, self.general)))
-        needed = max(1, LEAST.get(self.options.phases, 1) - len(self.spent))
+        needed = max(1, MIN_ORDERS - len(self.spent))
         expected = self.spent[-1] * math.fsum(max(2.0, ratio) ** k for k in range(1, needed + 1))
         if expected <= left:
             return False
@@ -191,15 +169,12 @@ class _Answer:
         """Solve for one order; false where it is too high, which is an error only of the first."""
         began = time.perf_counter()
         try:
-            laws = {t.name: self._near(t, order) for t in self.general if not self._is_concentrated(t)}
+            laws = {t.name: self._near(t, order) for t in self.general}
             net = self.model.net
             changed = tuple(replace(t, law=laws[t.name]) if isinstance(t, Timed) and t.name in laws else t for t in net.transitions)
             model = replace(self.model, net=replace(net, transitions=changed))
-            if len(laws) < len(self.general):
-                result = self._concentrated(model, order)
-            else:
-                with budget.share(0.95):  # Leaves time to extrapolate from the lower orders.
-                    result = ctmc.compute(model, ctmc.Options(max_states=self.options.max_states))
+            with budget.share(0.95):  # Leaves time to extrapolate from the lower orders.
+                result = ctmc.compute(model, ctmc.Options(max_states=self.options.max_states))
         except AnalysisError as error:
             first = error.diagnostics[0]
             if first.code not in TOO_LARGE and (first.code not in ("E0676", "E0697") or not self.results):
@@ -215,47 +190,11 @@ class _Answer:
         self.laws = laws
         return True
 
-    def _is_concentrated(self, t: Timed) -> bool:
-        return self.options.phases == "concentrated" and t.law.atoms() is not None
-
-    def _concentrated(self, model: Model, order: int) -> Result:
-        """The values with matrix-exponential clocks. An order that gives no probabilities is an error, or ends the growth."""
-        wanted = list(dict.fromkeys(chain.from_iterable(primitives(m.body, model.net) for m in model.measures)))
-        try:
-            laws = {
-                t.name: of_atoms([(float(v), p) for v, p in t.law.atoms() or ()], max(1, order // 2))
-                for t in self.general
-                if self._is_concentrated(t)
-            }
-            found = concentrated.solve(model.net, laws, wanted, Limits(states=self.options.max_states))
-        except ValueError as why:
-            if not self.results:
-                raise concentrated.Invalid(str(why)) from None
-            raise refuse(AnalysisError, "E0676", f"concentrated laws of order {order} give no valid answer: {why}") from None
-        values = {m.name: value(m.body, model.net, found.known) for m in model.measures}
-        return Result(
-            method=NAME,
-            reason="",
-            measures={m.name: Value(value=values[m.name], unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures},
-            residual=found.residual,
-            converged=True,
-            details={
-                "states": found.states,
-                "arcs": found.arcs,
-                "solver": "lu",
-                "phases": {name: len(law.alpha) for name, law in laws.items()},
-                "least": found.least,
-            },
-            notes=tuple(ctmc.undefined(values)),
-        )
-
     def _near(self, t: Timed, order: int) -> Law:
         way = self.options.phases
         try:
             if way in BY_MOMENTS:
                 return BY_MOMENTS[way](t.law)
-            if way == "cdf":
-                return fitted(t.law, min(order, MOST_PHASES))
             return converging(t.law, order)
         except Unfit as why:
             raise refuse(
@@ -267,15 +206,10 @@ class _Answer:
             ) from None
 
     def limit(self, name: str) -> Limit:
-        values = [r.measures[name].value for r in self.results]
-        if self.options.phases == "concentrated":
-            return limit_in(values, [concentrated_law(max(1, order // 2)).moment(2) - 1 for order in self.orders])
-        if self.options.phases == "converging":
-            return limit(values)
-        return Limit(values[-1], 2 * abs(values[-1] - values[-2]) if len(values) > 1 else math.inf)
+        return limit([r.measures[name].value for r in self.results])
 
     def _enough(self) -> bool:
-        return len(self.results) >= LEAST.get(self.options.phases, 1) and all(self._close(m.name) for m in self.model.measures)
+        return len(self.results) >= MIN_ORDERS and all(self._close(m.name) for m in self.model.measures)
 
     def _close(self, name: str) -> bool:
         found = self.limit(name)
@@ -296,7 +230,7 @@ class _Answer:
         """Those of the highest order; chances and values extrapolated, where every order has the same classes."""
         last = self.results[-1].classes
         every = [{(c.kind, tuple(c.marking.items())): c for c in r.classes} for r in self.results]
-        if self.options.phases != "converging" or not self.growing() or any(found.keys() != every[-1].keys() for found in every):
+        if not self.growing() or any(found.keys() != every[-1].keys() for found in every):
             return last
         return tuple(_limits([found[c.kind, tuple(c.marking.items())] for found in every]) for c in last)
 
@@ -317,22 +251,11 @@ class _Answer:
         found["course"] = {m.name: [r.measures[m.name].value for r in self.results] for m in self.model.measures}
         return found
 
-    def _narrowed(self, name: str, law: Law) -> str:
-        n = max(1, self.orders[-1] // 2)
-        cv = math.sqrt(concentrated_law(n).moment(2) - 1)
-        return (
-            f"{name}: {law.describe()}, each value by a concentrated matrix-exponential law of order {2 * n + 1} with a coefficient of "
-            f"variation of {number(cv, 2)}; least probability of a marking {number(float(str(self.results[-1].details['least'])), 2)}"
-        )
-
     def notes(self) -> Iterator[str]:
         seen: dict[Law, str] = {}
         for t in self.general:
             seen.setdefault(t.law, t.name)
         for law, name in list(seen.items())[:6]:
-            if name not in self.laws:
-                yield self._narrowed(name, law)
-                continue
             near = self.laws[name]
             d = distance(law, near)
             phases = near.phase_type()
@@ -347,11 +270,8 @@ class _Answer:
             yield f"where firings of {names} coincide with positive probability and their order counts, phases have another limit"
         if not self.growing():
             yield "an approximation of fixed order: nothing is known about its error"
-        elif self.options.phases != "cdf":
-            what = "stages a mean" if self.options.phases == "converging" else "components"
-            yield f"extrapolated from {', '.join(map(str, self.orders))} {what}; the error is twice the last change"
         else:
-            yield f"fitted with {', '.join(map(str, self.orders))} phases; the error is twice the last change"
+            yield f"extrapolated from {', '.join(map(str, self.orders))} stages a mean; the error is twice the last change"
         if self.stopped:
             yield self.stopped
         yield from (n for n in self.results[-1].notes if "expanded exactly into phases" not in n)

@@ -1,4 +1,4 @@
-"""Phases: how fast expansions are built, constants by Erlang and by concentrated laws, and barriers of many workers.
+"""Phases: how fast expansions are built, and barriers of many workers.
 
     python -m tests.bench.bench_phases
 
@@ -20,8 +20,6 @@ from spn.reach import Limits
 from spn.solvers import solve
 from spn.solvers.chain import state_space
 from tests.solvers.nets import P, X, model
-
-MD13 = {"p0": 0.282639192, "p1": 0.346385898, "p2": 0.267675921, "p3": 0.103298990}
 
 
 def queue(law: Law, room: int) -> Model:
@@ -90,26 +88,6 @@ def long_tandem() -> None:
     print(f"tandem of erlang(100): x {found['x']:.12g}, {found.details}, {time.process_time() - began:.1f} s CPU")
 
 
-def constants() -> None:
-    """Errors by order, largest of all measures, not extrapolated, and the extrapolated ones."""
-    for name, net, right, most in (
-        ("M/D/1/3", queue(Deterministic(value=Fraction(1)), 3), MD13, 129),
-        ("barrier", barrier(2), {"x": 1.0}, 65),
-    ):
-        for order in (3, 5, 9, 17, 33, 65, 129):
-            if order <= most:
-                for ways in ("converging", "concentrated"):
-                    began = time.process_time()
-                    found = solve(net, method="phase-type", phases=ways, order=order)
-                    off = max(abs(found[m] - v) for m, v in right.items())
-                    print(f"{name} {ways} {order}: {off:.1e}, {found.details['states']} states, {time.process_time() - began:.2f} s")
-        for ways in ("converging", "concentrated"):
-            found = solve(net, method="phase-type", phases=ways, max_states=5_000, accuracy=1e-8)
-            off = max(abs(found[m] - v) for m, v in right.items())
-            stated = max(found.measures[m].half_width or 0.0 for m in right)
-            print(f"{name} {ways} extrapolated: {off:.1e}, stated {stated:.1e}, orders {found.details['orders']}")
-
-
 def barriers() -> None:
     """Means of the largest of many."""
     for law in (Lognormal(mu=0.0, sigma=0.08), Exponential(rate=1.0), Lognormal(mu=0.0, sigma=1.5)):
@@ -123,5 +101,4 @@ if __name__ == "__main__":
     building()
     several()
     long_tandem()
-    constants()
     barriers()

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from spn.dist.acyclic import Acyclic
-from spn.dist.approximate import Unfit, converging, distance, fitted, third_moment, three_moments, two_moments
+from spn.dist.approximate import Unfit, converging, distance, third_moment, three_moments, two_moments
 from spn.dist.families import (
     Deterministic,
     Empirical,
@@ -160,14 +160,6 @@ def test_three_moments_never_take_more_phases_than_a_law_that_has_them(n: int, m
 def test_out_of_reach(make, law, why: str) -> None:
     with pytest.raises(Unfit, match=why):
         make(law)
-
-
-def test_a_fit_finds_what_it_can_be() -> None:
-    """Within its own family of laws nothing is left of the distance; for others more phases come nearer."""
-    assert distance(Erlang(k=4, rate=2.0), fitted(Erlang(k=4, rate=2.0), 4)).kolmogorov < 2e-3
-    areas = [distance(Weibull(shape=2.0, scale=1.0), fitted(Weibull(shape=2.0, scale=1.0), n)) for n in (2, 8)]
-    assert areas[1].area < 0.2 * areas[0].area
-    assert fitted(Weibull(shape=2.0, scale=1.0), 8).mean() == pytest.approx(Weibull(shape=2.0, scale=1.0).mean(), rel=1e-9)
 
 
 def test_distances() -> None:

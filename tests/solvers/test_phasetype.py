@@ -11,6 +11,7 @@ import pytest
 from spn.dist.families import Deterministic, Erlang, Gamma, Lognormal, Pareto, Uniform, Weibull
 from spn.errors import AnalysisError
 from spn.expr.nodes import equal, tokens
+from spn.loading import parse
 from spn.measure import Horizon
 from spn.model import Model
 from spn.net.builder import NetBuilder
@@ -131,13 +132,13 @@ def test_a_barrier_of_constants_converges_as_one_over_the_root() -> None:
     assert not result.converged
 
 
-@pytest.mark.parametrize(("phases", "n"), [("moments2", 3), ("moments3", 9), ("cdf", 6)])
+@pytest.mark.parametrize(("phases", "n"), [("moments2", 3), ("moments3", 9)])
 def test_few_phases(phases: str, n: int) -> None:
     """uniform(0, 2) in an M/G/1/8 queue: near the limit of the converging ones; nothing is said of the error."""
     m = queue(Uniform(low=0, high=2), 8, 0.5)
     right = solve(m, method="phase-type")["mean"]
-    result = solve(m, method="phase-type", phases=phases, **({"order": n} if phases == "cdf" else {}))
-    assert result["mean"] == pytest.approx(right, rel=2e-2 if phases == "cdf" else 5e-3)
+    result = solve(m, method="phase-type", phases=phases)
+    assert result["mean"] == pytest.approx(right, rel=5e-3)
     assert result.details["phases"] == {"serve": n}
     assert result.measures["mean"].half_width is None
     assert any("nothing is known about its error" in note for note in result.notes)
@@ -258,3 +259,11 @@ def test_growth_is_sought_in_the_model_not_in_its_phases(monkeypatch: pytest.Mon
     monkeypatch.setattr(watch, "find_growth", lambda rules, history: (seen.append(len(rules.net.places)), real(rules, history)))
     solve(queue(Deterministic(value=F(1)), 300), method="phase-type", order=4)
     assert set(seen) == {2}
+
+
+def test_a_cycle_of_discrete_and_continuous_delays_depends_only_on_their_means() -> None:
+    text = (
+        "units none\nplace a = 1, b, c\ntimed x : a -> b ~ empirical([1, 2, 6])\ntimed y : b -> c ~ uniform(1, 3)\n"
+        "timed z : c -> a ~ det(2)\nmeasure m = throughput(z)\n"
+    )
+    assert solve(parse(text), method="phase-type")["m"] == pytest.approx(1 / 7, rel=1e-8)
