@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from spn.sgd.studyfile import write_study
     from spn.sgd.uncertainty import Uncertainty, input_uncertainty
     from spn.sim import simulate
-    from spn.sim.derivatives.run import Slopes
     from spn.sim.histogram import Histogram, histogram
     from spn.sim.history import History, path, write_path
     from spn.sim.paired import Differences, difference
@@ -77,7 +76,6 @@ _WHERE = {
     "Result": "spn.result",
     "Selection": "spn.sim.selection",
     "SemanticsError": "spn.errors",
-    "Slopes": "spn.sim.derivatives.run",
     "Sojourn": "spn.measure",
     "SpnError": "spn.errors",
     "Structure": "spn.structural.analysis",
@@ -158,7 +156,6 @@ __all__ = [
     "Result",
     "Selection",
     "SemanticsError",
-    "Slopes",
     "Sojourn",
     "SpnError",
     "States",

@@ -20,7 +20,6 @@ from spn.show.text import common_unit, number, percent, quantity
 if TYPE_CHECKING:
     from spn.result import Value
     from spn.show.sweep import Table
-    from spn.sim.derivatives.run import Slope, Slopes
     from spn.sim.histogram import Histogram
     from spn.sim.history import History
     from spn.solvers.cdf import Cumulative
@@ -278,10 +277,10 @@ def cumulative(found: Cumulative) -> Chart:
 # --- what measures depend on ------------------------------------------------------------------------------------------------------
 
 
-def tornado(found: Sensitivities | Slopes, measure: str | None = None) -> tuple[Chart, ...]:
+def tornado(found: Sensitivities, measure: str | None = None) -> tuple[Chart, ...]:
     """By how many percent a measure (default: each) changes where a parameter, or the speed of a transition, is 1 % larger; the strongest
     on top. Measures that depend on nothing have no chart."""
-    rows: Sequence[Sensitivity | Slope] = found.rows if hasattr(found, "rows") else (*found.parameters, *found.speeds)
+    rows = (*found.parameters, *found.speeds)
     known = tuple(dict.fromkeys(s.measure for s in rows))
     if measure is not None and measure not in known:
         raise KeyError(f"there is no sensitivity of {measure!r}; there are those of {', '.join(known)}")
@@ -289,19 +288,16 @@ def tornado(found: Sensitivities | Slopes, measure: str | None = None) -> tuple[
     return tuple(chart for m in asked if (chart := _tornado(m, [s for s in rows if s.measure == m])) is not None)
 
 
-def _tornado(measure: str, rows: Sequence[Sensitivity | Slope]) -> Chart | None:
+def _tornado(measure: str, rows: Sequence[Sensitivity]) -> Chart | None:
     told = [s for s in rows if math.isfinite(s.elasticity) and abs(s.elasticity) > LEAST]
     own = sorted(told, key=lambda s: -abs(s.elasticity))[:BARS]
     if not own:
         return None
-    half = [getattr(s, "elasticity_half_width", math.nan) for s in own]
     bars = Series(
         name="",
         kind="bars",
         x=tuple(map(float, range(len(own)))),
         y=tuple(s.elasticity for s in own),
-        low=tuple(s.elasticity - h for s, h in zip(own, half, strict=True)),
-        high=tuple(s.elasticity + h for s, h in zip(own, half, strict=True)),
     )
     names = tuple(f"speed of {s.parameter}" if s.kind == "speed" else s.parameter for s in own)
     return Chart(
@@ -506,7 +502,6 @@ PLOTS: Final[Mapping[str, Callable[..., Chart | tuple[Chart, ...]]]] = {  # by t
     "Comparison": scaling,
     "Cumulative": cumulative,
     "Sensitivities": tornado,
-    "Slopes": tornado,
     "Histogram": histogram,
     "History": trajectory,
     "Study": study,

@@ -14,24 +14,22 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from typing import Any, Literal, overload
+from typing import Any
 
 import numpy as np
 
-from spn.errors import AnalysisError, SpnError, refuse
+from spn.errors import AnalysisError, SpnError, nearest, refuse
 from spn.expr.nodes import Exact, Number
 from spn.keywords import check_keywords
 from spn.markov import LongRun, long_run
 from spn.markov.longrun import restrict
 from spn.markov.sensitivity import Adjoint, Adjoints, slope, weights
-from spn.measure import Measure, Primitive, primitives, value
+from spn.measure import Measure, Primitive, Special, primitives, value
 from spn.model import Model, Parameter, checked
-from spn.net.model import Timed
+from spn.net.model import Net, Timed
 from spn.reach.space import Floats, StateSpace
 from spn.result import Result, plain_value
 from spn.rich import Rich
-from spn.sim.derivatives.run import Slopes, slopes
-from spn.sim.derivatives.wanted import long_run_measures
 from spn.solvers import ctmc
 from spn.solvers.chain import Explored, state_space
 from spn.solvers.methods import CHAIN_OPTIONS
@@ -102,35 +100,24 @@ class Sensitivities(Rich):
         return {**rows, **rest, "notes": list(self.notes), "result": self.result.to_dict()}
 
 
-@overload
-def sensitivity(
-    model: Model, measures: Sequence[str] | None = None, *, method: Literal["exact"] = "exact", **options: Any
-) -> Sensitivities: ...
-
-
-@overload
-def sensitivity(model: Model, measures: Sequence[str] | None = None, *, method: Literal["simulate"], **options: Any) -> Slopes: ...
-
-
-def sensitivity(
-    model: Model, measures: Sequence[str] | None = None, *, method: Literal["exact", "simulate"] = "exact", **options: Any
-) -> Sensitivities | Slopes:
+def sensitivity(model: Model, measures: Sequence[str] | None = None, **options: Any) -> Sensitivities:
     """The sensitivities of the steady-state ``measures`` (default: all) to every parameter and to the speed of every timed transition.
 
-    ``method`` ``"simulate"`` estimates them, with intervals: see :func:`spn.sim.derivatives.run.slopes`, whose ``options`` these then are.
-    Else ``options`` are those of the exact method. AnalysisError for another method (E0705), where that does not
-    apply, where the chain has several recurrent classes (E0641), and for measures that are no long-run values (E0642)."""
-    if method == "simulate":
-        return slopes(model, measures, **options)
-    if method != "exact":
-        raise refuse(AnalysisError, "E0705", f"method is {method!r}; it is exact or simulate")
+    ``options`` are those of the ``ctmc`` method. Raises AnalysisError if the net is not a Markov
+    chain (use :func:`spn.difference` on two variants instead), if the chain has several recurrent
+    classes (E0641), or if a measure is not a long-run value (E0642)."""
     check_keywords(options, CHAIN_OPTIONS, "sensitivity")
     began = time.perf_counter()
     checked(model)
-    chosen = long_run_measures(model, measures)
+    chosen = _long_run_measures(model, measures)
     refused = ctmc.may(model)
     if refused:
-        raise AnalysisError(*refused)
+        help = (
+            "derivatives need a Markov chain; estimate the effect of a parameter with "
+            "`spn compare FILE --over NAME=A,B --measure MEASURE`; for a small effect, "
+            "compare the file with a modified copy and add `--difference --horizon TIME`"
+        )
+        raise AnalysisError(*(replace(d, help=help) for d in refused))
     base = _Point.of(replace(model, measures=chosen, properties=(), sweeps=(), expectations=()), ctmc.Options(**options))
     asked = _Asked(base, ctmc.Options(**options))
     parameters = [s for p in model.parameters for s in asked.parameter(p)]
@@ -416,3 +403,26 @@ def _jump(seen: Mapping[int, tuple[Floats, Floats]], base: tuple[Floats, Floats]
         jump = np.abs(4.0 * near - far) / (2.0 * abs(step))
         worst = max(worst, float((jump[valid] * reach / np.maximum(slopes[valid] * reach, np.abs(own[valid]))).max(initial=0.0)))
     return worst
+
+
+def _long_run_measures(model: Model, names: Sequence[str] | None) -> tuple[Measure, ...]:
+    """The measures of these names, all long-run ones if there are none; AnalysisError E0642 where one is no long-run value."""
+    known = {m.name: m for m in model.measures}
+    for name in names or ():
+        if name not in known:
+            near = nearest(name, list(known))
+            help = f"did you mean {near}?" if near else f"there are {', '.join(known) or 'none'}"
+            raise refuse(AnalysisError, "E0642", f"there is no measure {name}", help=help)
+    lasting = [m for m in model.measures if not _special(m, model.net)]
+    wanted = [known[name] for name in names] if names is not None else lasting
+    for m in wanted:
+        if _special(m, model.net):
+            help = "sensitivities are of long-run values; vary the parameter with a sweep instead"
+            raise refuse(AnalysisError, "E0642", f"{m.name} is no long-run value", span=m.span, help=help)
+    if not wanted:
+        raise refuse(AnalysisError, "E0642", "there is no long-run measure to differentiate", help="add one: measure x = throughput(…)")
+    return tuple(wanted)
+
+
+def _special(m: Measure, net: Net) -> bool:
+    return any(isinstance(p, Special) for p in primitives(m.body, net))

@@ -19,7 +19,6 @@ from tests.cli.conftest import MM1K
         ("simulate FILE --path x.csv --horizon 9 --histogram #queue", "--histogram"),
         ("simulate FILE --histogram #queue --warmup 3", "--warmup"),
         ("simulate FILE --splitting #queue --estimator batches", "--estimator"),
-        ("sensitivity FILE --max-seconds 3", "--max-seconds"),
         ("compare FILE --over room=1..2 --measure rate --horizon 9", "--horizon"),
     ],
 )

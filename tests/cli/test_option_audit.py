@@ -103,7 +103,6 @@ def test_every_option_is_read_or_rejected(spn, command, mode):
 @pytest.mark.parametrize(
     ("line", "code"),
     [
-        ("sensitivity mm1k.spn --seed 0", "E0705"),
         ("solve mm1k.spn --for typo", "E0201"),
         ("solve mm1k.spn --trace times.csv", "E0201"),
         (f"compare {COMPARE} --over room=1,2 -p room=3", "E0903"),

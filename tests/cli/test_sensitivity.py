@@ -55,9 +55,9 @@ def test_a_solver_by_name(spn: Run) -> None:
 
 
 def test_where_no_derivative_is_valid_another_way_is_named(spn: Run) -> None:
-    """The exact method sends to simulation; that must not send back."""
     text = "param patience : time = 1 s\nplace a = 3\nplace b\nplace c = 1\ntimed call : a -> b ~ exp(mean = 1 s) servers inf\n"
     text += "timed serve : b, c -> a, c ~ exp(mean = 1 s) servers 1\ntimed leave : b -> a ~ det(patience) servers inf\n"
     Path("calls.spn").write_text(text + "measure lost = throughput(leave)\n")
-    assert "or simulate" in spn("sensitivity", "calls.spn").err
-    assert "`spn compare FILE --over name=…`" in spn("sensitivity", "calls.spn", "--method", "simulate").err
+    assert "spn compare FILE --over" in spn("sensitivity", "calls.spn").err
+    done = spn("compare", "calls.spn", "--over", "patience=1s,2s", "--measure", "lost", "--precision", "20%", "--seed", "1")
+    assert done.code == 0, done.err

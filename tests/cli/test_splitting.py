@@ -1,4 +1,4 @@
-"""``spn simulate --splitting`` and ``spn sensitivity --method simulate`` as a user meets them."""
+"""``spn simulate --splitting`` as a user meets it."""
 
 from __future__ import annotations
 
@@ -43,10 +43,3 @@ def test_options_that_splitting_does_not_have_and_lists_that_are_none(spn: Run, 
     assert "no option of splitting" in spn("simulate", rare, "--splitting", "--horizon", "3").err
     assert "no option of splitting" in spn("simulate", rare, "--splitting", "--checkpoint", "x").err
     assert "not a list of numbers" in spn("simulate", rare, "--splitting", "--levels", "2,x").err
-
-
-def test_derivatives_by_simulation(spn: Run, rare: str) -> None:
-    done = spn("sensitivity", rare, "--method", "simulate", "--seed", "1", "--precision", "60%")
-    assert done.code == 0 and "likelihood ratios over regenerative cycles" in done.out and "speed of the transition" in done.out
-    data = json.loads(spn("sensitivity", rare, "--method", "simulate", "--seed", "1", "--precision", "60%", "--json").out)
-    assert {row["parameter"] for row in data["rows"]} == {"arrive", "serve"}

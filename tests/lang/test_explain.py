@@ -1,6 +1,6 @@
 """Every code that the package can show has a page, and the examples of the pages give that code, and not once they are mended.
 
-A block marked ``spn`` is a model to check; ``spn solve``, ``spn simulate``, ``spn splitting`` and ``spn slopes`` one to answer so, and
+A block marked ``spn`` is a model to check; ``spn solve``, ``spn simulate`` and ``spn splitting`` one to answer so, and
 ``spn M`` one to answer by the method M.
 """
 
@@ -14,7 +14,6 @@ import pytest
 from spn.errors import SpnError
 from spn.loading import parse
 from spn.sim import simulate
-from spn.sim.derivatives.run import slopes
 from spn.sim.splitting import splitting
 from spn.solvers import solve
 
@@ -41,8 +40,6 @@ def found(how: str, text: str) -> set[str]:
                 solve(model, seed=1, max_seconds=0.5)
             case "spn splitting":
                 splitting(model, seed=1, max_seconds=60, engine="python", precision=0.9)
-            case "spn slopes":
-                slopes(model, seed=1, engine="python", precision=0.3)
             case "spn simulate":
                 simulate(model, seed=1, max_firings=1e6, max_seconds=60)
             case "spn":

@@ -187,3 +187,32 @@ measure r  = P(#right > 0)
     assert found["r", "a"].derivative == pytest.approx(1 / 16, rel=1e-9)
     assert found["r", "back"].elasticity == pytest.approx(-1 / 4, rel=1e-9)
     assert found["r", "west"].elasticity == pytest.approx(0, abs=1e-10)
+
+
+MARKING_DEPENDENT = """
+units none
+param a : number = 0.7
+param b : number = 1.3
+param w : number = 2
+place p = 3
+place q capacity 2
+place r, s
+timed go : p -> q ~ exp(rate = a) servers 2
+timed on : q -> r ~ exp(rate = b * #q)
+timed back : s -> p ~ exp(mean = 1 / a) servers inf
+timed slow : 2*r, !3*s -> p, s ~ exp(rate = 0.5 + a * b / (1 + #p)) when #q < 2
+immediate left : r -> s weight w when #r == 1
+immediate right : r -> p weight 1 + #p when #r == 1
+measure x = throughput(back)
+measure y = E(#r) + a * P(#q == 0)
+measure z = throughput(left) / throughput(go)
+"""
+
+
+@pytest.mark.parametrize(("name", "value"), [("a", 0.7), ("b", 1.3), ("w", 2.0)])
+def test_marking_dependent_rates_and_weights_match_central_differences(name: str, value: float) -> None:
+    model = spn.parse(MARKING_DEPENDENT)
+    derivatives = spn.sensitivity(model)
+    low, high = (spn.solve(model.variant({name: value + step}), method="ctmc") for step in (-1e-4, 1e-4))
+    for measure in low.measures:
+        assert derivatives[measure, name].derivative == pytest.approx((high[measure] - low[measure]) / 2e-4, abs=1e-6)

@@ -1,4 +1,4 @@
-"""Coverage of the intervals of splitting and of derivatives by simulation: seeds 0, 1, 2, … against closed forms and the exact solver.
+"""Coverage of the intervals of splitting: seeds 0, 1, 2, … against closed forms and the exact solver.
 
 Nominal 95 % intervals; of ``RUNS`` the number that cover is at least ``LEAST``, which one that truly covers with 0.93 misses with
 probability below 1e-3 (binomial; 372 of 400 expected, standard deviation 5.1)."""
@@ -32,33 +32,3 @@ def test_intervals_of_splitting_cover(text: str, exact: float | None, options: d
         assert v.half_width is not None
         covered += abs(v.value - right) <= v.half_width
     assert covered >= LEAST
-
-
-TWO = """
-units none
-param r : number = 1
-param w : number = 2
-place a = 2
-place b, c
-timed go : a -> c ~ exp(rate = r) servers inf
-timed back : b -> a ~ exp(rate = 1)
-immediate left : c -> b weight w
-immediate right : c -> a
-measure x = E(#b)
-"""
-
-
-@pytest.mark.parametrize("name", ["r", "w", "back"])
-def test_intervals_of_likelihood_ratios_cover(name: str) -> None:
-    model = spn.parse(TWO)
-    exact = spn.sensitivity(model)["x", name].derivative
-    found = (spn.sensitivity(model, method="simulate", seed=seed, precision=0.1)["x", name] for seed in range(RUNS))
-    assert sum(abs(s.derivative - exact) <= s.half_width for s in found) >= LEAST
-
-
-def test_intervals_of_perturbation_analysis_cover() -> None:
-    text = "units none\nparam m : number = 1\nplace a = 2\nplace b\ntimed t : a -> b ~ erlang(2, mean = m)"
-    model = spn.parse(text + "\ntimed s : b -> a ~ exp(rate = 1)\nmeasure x = E(#b)")
-    exact = spn.sensitivity(model)["x", "m"].derivative
-    found = (spn.sensitivity(model, method="simulate", seed=seed, precision=0.2)["x", "m"] for seed in range(RUNS))
-    assert sum(abs(s.derivative - exact) <= s.half_width for s in found) >= LEAST

@@ -1,1 +1,0 @@
-"""Derivatives of long-run measures by simulation: likelihood ratios and infinitesimal perturbation analysis."""
