@@ -43,7 +43,6 @@ if TYPE_CHECKING:
     from spn.solvers import solve
     from spn.solvers.cdf import Cumulative, cdf
     from spn.solvers.crossing import Crossings, crossing
-    from spn.solvers.reduced import VarianceReduced, variance_reduced
     from spn.solvers.sensitivity import sensitivity
     from spn.solvers.survey import Verification, methods, verify
     from spn.solvers.sweep import sweep
@@ -85,7 +84,6 @@ _WHERE = {
     "Trace": "spn.trace.records",
     "Uncertainty": "spn.sgd.uncertainty",
     "Utilisation": "spn.measure",
-    "VarianceReduced": "spn.solvers.reduced",
     "Verification": "spn.solvers.survey",
     "bootstrap": "spn.fitting",
     "bounds": "spn.structural.analysis",
@@ -127,7 +125,6 @@ _WHERE = {
     "study": "spn.sgd.study",
     "sweep": "spn.solvers.sweep",
     "tokens": "spn.expr.nodes",
-    "variance_reduced": "spn.solvers.reduced",
     "verify": "spn.solvers.survey",
     "write_path": "spn.sim.history",
     "write_report": "spn.reporting",
@@ -165,7 +162,6 @@ __all__ = [
     "Trace",
     "Uncertainty",
     "Utilisation",
-    "VarianceReduced",
     "Verification",
     "__version__",
     "bootstrap",
@@ -207,7 +203,6 @@ __all__ = [
     "study",
     "sweep",
     "tokens",
-    "variance_reduced",
     "verify",
     "write_path",
     "write_report",

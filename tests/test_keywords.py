@@ -14,7 +14,7 @@ measure alive = E(#up)
 """
 FUNCTIONS = [
     name
-    for name in sorted({*spn.__all__} - {"variance_reduced", "input_uncertainty"})
+    for name in sorted({*spn.__all__} - {"input_uncertainty"})
     if inspect.isfunction(f := getattr(spn, name)) and {"model", "models", "subject", "first"} & {*inspect.signature(f).parameters}
 ]
 

@@ -90,7 +90,7 @@ class Recorded(CompiledTrajectory):
         self, recorder: Recorder, works: dict[int, Floats], choices: Sequence[Words], common: Words, rows: Sequence[Words]
     ) -> None:
         super().__init__(recorder.compiled, recorder.primitives, np.random.default_rng(0), recorder.start)
-        self._recorder, self._works = recorder, works
+        self._works = works
         nothing: Words = (0, 0, 0, 0)
         self._lists = len(self.state)
         self.separate([_listed(works[i]) if i in works else nothing for i in range(len(choices))], choices, rows)
@@ -107,18 +107,6 @@ class Recorded(CompiledTrajectory):
         """Raise :class:`RanOut` where works are missing."""
         if self.ran_out():
             raise RanOut
-
-    @property
-    def excess(self) -> Floats:
-        """How much more work than expected each transition has drawn."""
-        found = np.zeros(len(self.compiled.net.transitions))
-        for i, used in self.used().items():
-            leaf = self._recorder.laws[i]
-            law = self.compiled.net.transitions[i]
-            assert isinstance(law, Timed)
-            drawn = float(leaf.shift) + float(leaf.scale) * self._works[i][:used] - law.law.mean()
-            found[i] = np.cumsum(drawn)[-1] if used else 0.0
-        return found
 
 
 def _listed(works: Floats) -> Words:

@@ -199,7 +199,7 @@ def select_best(
 
     def observe(i: int, r: int) -> float:
         try:
-            found = runs[i].function(runs[i].row(r)[: len(runs[i].wanted)])
+            found = runs[i].function(runs[i].row(r))
         except KeyboardInterrupt:
             control.interrupt()
             raise Stopped from None

@@ -2,9 +2,7 @@
 
 Every transition has streams of uniform numbers of its own, by its name, and draws each work by inversion: one number a draw, whatever the
 law, and the work the larger the larger the number. So the same activities of different models stay in step and go up and down together
-(common random numbers: Law, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2), and a *mirrored* run, whose works come from
-1 - u where the other's come from u, has long works where the other has short ones (antithetic variates: Hammersley and Morton,
-Mathematical Proceedings of the Cambridge Philosophical Society 52, 1956, doi:10.1017/S0305004100031455). Choices are the same in both.
+(common random numbers: Law, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2).
 
 Plain Python and the kernel (:mod:`spn.sim.recorded`) make the same runs; short ones do not wait for the kernel to be loaded.
 """
@@ -25,7 +23,6 @@ from spn.dist.random import Random, Words
 from spn.errors import AnalysisError, SpnError, refuse
 from spn.measure import Measure, Primitive
 from spn.model import Model
-from spn.net.model import Timed
 from spn.sim.control import Control, Stopped
 from spn.sim.engine import Ending, Floats
 from spn.sim.estimate import Function, measure_function
@@ -40,24 +37,23 @@ LEAST, MOST = 2.0**-54, 1 - 2.0**-53  # 0 and 1 are no numbers to invert at
 LOT = 16  # replications that threads share
 MOST_WORKS = 30_000_000  # recorded for one run: a quarter of a gigabyte
 LOOK = 200_000  # firings of the kernel between two looks whether its works ran out
-Key = tuple[int, int, bool]  # seed, replication, whether mirrored
+Key = tuple[int, int]  # seed, replication
 
 
 def uniform_source(key: Key, name: str) -> Callable[[int], Floats]:
     """A stream of uniform numbers strictly between 0 and 1, of which any number can be asked for at a time."""
-    seed, replication, mirrored = key
+    seed, replication = key
     words = np.frombuffer(blake2b(name.encode(), digest_size=16).digest(), dtype=np.uint32)
     generator = np.random.default_rng(np.random.SeedSequence(seed, spawn_key=(replication, *words.tolist())))
 
     def next_ones(count: int) -> Floats:
-        u = generator.random(count)
-        return np.clip(1 - u if mirrored else u, LEAST, MOST)
+        return np.clip(generator.random(count), LEAST, MOST)
 
     return next_ones
 
 
 def choice_words(key: Key, name: str) -> Words:
-    """Where the stream begins that the choices of a name are made from: the same for both of a pair."""
+    """Where the stream begins that the choices of a name are made from."""
     digest = blake2b(f"{key[0]} {key[1]} {name}".encode(), digest_size=32).digest()
     a, b, c, d = (int.from_bytes(digest[8 * k : 8 * k + 8], "little") for k in range(4))
     return a, b, c, d | 1
@@ -92,24 +88,15 @@ class Works:
 
 
 class Synchronised(Trajectory):
-    """The reference trajectory with streams of random numbers for each transition.
-
-    ``excess`` (transitions): how much more work each has drawn than so many draws of its law are expected to be; its mean is 0 at any
-    time (Wald's identity)."""
+    """The reference trajectory with streams of random numbers for each transition."""
 
     def __init__(self, compiled: CompiledNet, primitives: Sequence[Primitive], key: Key) -> None:
         self._key = key
         self._works: dict[tuple[int, int], Works] = {}
         self._parts: dict[int, Random] = {}
-        self._means = [t.law.mean() if isinstance(t, Timed) else 0.0 for t in compiled.net.transitions]
-        self._excess = [0.0] * len(compiled.net.transitions)
         super().__init__(compiled, primitives, np.random.default_rng(0))
         self.random = Random(choice_words(key, ""))
         self.row_streams = {name: Random(choice_words(key, row_name(name))) for name in compiled.clockwork.joint}
-
-    @property
-    def excess(self) -> Floats:
-        return np.array(self._excess)
 
     def _draw(self, s: Station) -> float:
         rows, name = self.compiled.clockwork.rows[s.index], s.transition.name
@@ -127,7 +114,6 @@ class Synchronised(Trajectory):
             drawn = self._draw_column(row.leaf, row.leaf.law)
         else:
             drawn = float(row.leaf.shift) + float(row.leaf.scale) * self._works[s.index, which].next()
-            self._excess[s.index] += drawn - self._means[s.index]
         return self._to_ticks(s, drawn, discrete=row.discrete)
 
     def _choose(self, weighted: Sequence[tuple[int, float]]) -> int:
@@ -161,7 +147,7 @@ class Runs:
         self.functions: tuple[Function, ...] = tuple(measure_function(m.body, model.net, self.wanted) for m in measures)
         self.firings = 0
         self._lock = Lock()
-        self._rows: dict[tuple[int, bool], Floats] = {}
+        self._rows: dict[int, Floats] = {}
         self._recorder: Recorder | None = None
 
     @property
@@ -169,16 +155,15 @@ class Runs:
         """The only measure."""
         return self.functions[0]
 
-    def row(self, replication: int, *, mirrored: bool = False) -> Floats:
-        """Averages of the primitives, and after them how much more work than expected each transition drew, per second."""
-        key = (replication, mirrored)
-        if key not in self._rows:
-            self._rows[key] = self._made((self.span.seed, *key))
-        return self._rows[key]
+    def row(self, replication: int) -> Floats:
+        """Return the averages of the primitives in one replication."""
+        if replication not in self._rows:
+            self._rows[replication] = self._made((self.span.seed, replication))
+        return self._rows[replication]
 
     def has(self, replication: int) -> bool:
         """Whether it is made already."""
-        return (replication, False) in self._rows
+        return replication in self._rows
 
     @property
     def compiled(self) -> bool:
@@ -187,8 +172,7 @@ class Runs:
 
     def rows(self, count: int, *, first: int = 0) -> Floats:
         """Those of ``count`` replications, with a weight of 1 before the averages, as :mod:`spn.sim.estimate` takes them."""
-        width = len(self.wanted)
-        return np.array([[1.0, *self.row(first + k)[:width]] for k in range(count)])
+        return np.array([[1.0, *self.row(first + k)] for k in range(count)])
 
     def _made(self, key: Key) -> Floats:
         crew = self.crew
@@ -215,14 +199,14 @@ class Runs:
 
     def _run(self, engine: Synchronised | Recorded) -> Floats:
         span = self.span
-        before, excess = np.zeros(len(self.wanted)), engine.excess
+        before = np.zeros(len(self.wanted))
         if span.warmup > 0:
             self._until(engine, span.warmup)
-            before, excess = engine.totals(), engine.excess
+            before = engine.totals()
         self._until(engine, span.horizon)
         with self._lock:
             self.firings += engine.firings
-        return np.concatenate([engine.totals() - before, engine.excess - excess]) / (span.horizon - span.warmup)
+        return (engine.totals() - before) / (span.horizon - span.warmup)
 
     def _until(self, engine: Synchronised | Recorded, time: float) -> None:
         try:

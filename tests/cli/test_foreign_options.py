@@ -13,11 +13,8 @@ from tests.cli.conftest import MM1K
 @pytest.mark.parametrize(
     ("command", "option"),
     [
-        ("simulate FILE --control --horizon 9 --checkpoint x.ckpt", "--checkpoint"),
-        ("simulate FILE --antithetic --horizon 9 --levels 1,2", "--levels"),
         ("simulate FILE --path x.csv --horizon 9 --replications 5", "--replications"),
         ("simulate FILE --path x.csv --horizon 9 --histogram #queue", "--histogram"),
-        ("simulate FILE --histogram #queue --warmup 3", "--warmup"),
         ("simulate FILE --splitting #queue --estimator batches", "--estimator"),
         ("compare FILE --over room=1..2 --measure rate --horizon 9", "--horizon"),
     ],

@@ -192,7 +192,7 @@ def test_rows_can_have_streams_of_their_own() -> None:
 
 
 def test_common_random_numbers_draw_the_same_rows_in_both_engines() -> None:
-    net, key = chain(2), (5, 3, False)
+    net, key = chain(2), (5, 3)
     wanted = (FiringRate("f0"), TimeAverage(tokens("a1")))
     compiled = prepare(net, wanted)
     slow = Synchronised(compiled, wanted, key)
@@ -205,7 +205,6 @@ def test_common_random_numbers_draw_the_same_rows_in_both_engines() -> None:
         engine.run(10**6, 20.0)
     assert fast.firings == slow.firings > 500
     assert fast.totals().tolist() == pytest.approx(slow.totals().tolist(), rel=1e-12)
-    assert not fast.excess.any() and not slow.excess.any()
 
 
 def test_a_snapshot_holds_the_current_rows() -> None:

@@ -1,10 +1,9 @@
-"""Runs with common random numbers: the kernel makes those of plain Python to the last bit; mirrored ones; works that run out; excess."""
+"""Runs with common random numbers: the kernel makes those of plain Python to the last bit; works that run out."""
 
 from __future__ import annotations
 
 import math
 
-import numpy as np
 import pytest
 
 import spn
@@ -44,16 +43,13 @@ def runs(model: Model, seed: int, horizon: float = 60.0) -> Runs:
 
 
 def test_the_kernel_makes_the_same_runs() -> None:
-    """Every law, a link with latency, choices, ties, memory: rows and excesses are equal up to rounding,
-    those of mirrored runs too."""
+    """Every law, a link with latency, choices, ties, memory: rows are equal up to rounding."""
     load_kernels()
     model = spn.parse(MANY)
     compiled, python = runs(model, 1), runs(model, 1)
     python.crew.engine, compiled.crew.engine = "python", "compiled"
-    for k in range(6):
-        for mirrored in (False, True):
-            one, two = python.row(k, mirrored=mirrored), compiled.row(k, mirrored=mirrored)
-            assert one == pytest.approx(two, rel=1e-12)  # integrals are summed in another order
+    for k in range(12):
+        assert python.row(k) == pytest.approx(compiled.row(k), rel=1e-12)  # integrals are summed in another order
     assert python.firings == compiled.firings > 3000
     assert compiled._recorder is not None and max(compiled._recorder.counts.values()) > FIRST  # lists that were too short were made longer
 
@@ -67,22 +63,9 @@ def test_what_is_not_recorded() -> None:
     assert 30 < asked.row(0)[0] * 55 < 90 and asked._recorder is None
 
 
-def test_mirrored_works() -> None:
-    key = (1, 2, False)
-    plain, mirrored = (Works((*key[:2], m), "t", lambda u: u) for m in (False, True))
-    pairs = np.array([(plain.next(), mirrored.next()) for _ in range(5000)])
-    assert np.allclose(pairs.sum(axis=1), 1) and pairs.min() > 0 and pairs.max() < 1
-    assert abs(pairs[:, 0].mean() - 0.5) < 4 * math.sqrt(1 / 12 / 5000)
-    assert pairs[0, 0] == Works(key, "t", lambda u: u).next() != Works((1, 3, False), "t", lambda u: u).next()
-
-
-def test_the_excess_has_mean_0() -> None:
-    """Over 200 short runs, in each of which a run ends in the midst of works: within four standard errors."""
-    model = spn.parse("place p = 1\ntimed t : p -> p ~ lognormal(mean = 3 s, cv = 1)\nmeasure r = throughput(t)")
-    made = runs(model, 3, horizon=20.0)
-    excess = np.array([made.row(k)[1] for k in range(200)])
-    assert abs(excess.mean()) < 4 * excess.std(ddof=1) / math.sqrt(200)
-    assert excess.std() > 0
+def test_streams_are_reproducible_and_differ_between_replications() -> None:
+    first, again, other = (Works((1, replication), "t", lambda u: u).next() for replication in (2, 2, 3))
+    assert first == again != other
 
 
 def test_models_with_equal_names_get_equal_works() -> None:

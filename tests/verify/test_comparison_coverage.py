@@ -1,4 +1,4 @@
-"""Do comparisons keep what they promise? Crossings, selections and estimates with less variance against exact answers.
+"""Do comparisons keep what they promise? Crossings, selections and differences against exact answers.
 
 Every check states its bound: the least number of right answers of so many seeds that a true probability as promised falls short of with a
 chance below 1e-3 (binomial). Coverages that are exact in the limit have an upper bound too, of the same chance.
@@ -6,7 +6,6 @@ chance below 1e-3 (binomial). Coverages that are exact in the limit have an uppe
 
 from __future__ import annotations
 
-import math
 from typing import Any
 
 import pytest
@@ -84,26 +83,6 @@ def test_selection_where_the_best_is_better_by_the_indifference(shared: bool) ->
     options: dict[str, Any] = {"horizon": 30.0, "warmup": 2.0, "goal": "min", "indifference": values[0] - values[1]}
     right = sum(spn.select_best(models, "n", confidence=0.75, first=6, seed=seed, **options).best == "b" for seed in range(seeds))
     assert right >= least(0.75, seeds), f"{right} of {seeds}"
-
-
-@pytest.mark.parametrize(("control", "antithetic"), [("twin", False), ("works", False), ("works", True), ("none", True)])
-def test_less_variance_without_bias(control: str, antithetic: bool) -> None:
-    """90 % intervals from 64 runs hold the exact mean in 88 to 92 % of 300 seeds. (With 20 runs of this skewed average it is 87 %, without
-    any reduction too.)"""
-    seeds, model = 300, queue(1, "erlang(3, mean = 1)", room=6)
-    only = spn.Model(name="", net=model.net, measures=model.measures[:1])
-    right = spn.solve(model, method="ctmc")["exact"]
-    hits, off = 0, []
-    for seed in range(seeds):
-        found = spn.variance_reduced(
-            only, horizon=30.0, warmup=2.0, seed=seed, replications=64, control=control, antithetic=antithetic, confidence=0.9
-        )["n"]
-        hits += abs(found.value - right) <= found.half_width
-        off.append(found.value - right)
-    mean = math.fsum(off) / seeds
-    error = math.sqrt(math.fsum((x - mean) ** 2 for x in off) / (seeds - 1) / seeds)
-    assert abs(mean) < 4 * error  # no bias: false alarm 6e-5
-    assert least(0.88, seeds) <= hits <= most(0.92, seeds), f"{hits} of {seeds}"
 
 
 def test_a_difference_by_inversion() -> None:
