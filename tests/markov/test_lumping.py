@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 
 from spn.loading import load, parse
 from spn.markov import long_run
-from spn.markov.lumping import lump
 from spn.measure import Special, primitives
 from spn.reach.space import Limits, compressed
 from spn.solvers import may_solve
 from spn.solvers.chain import state_space
 from spn.symmetry.groups import symmetry
+from tests.oracles.lumping import lump
 
 ROOT = Path(__file__).resolve().parents[2]
 FILES = sorted([*ROOT.glob("models/**/*.spn"), *ROOT.glob("tests/cases/nets/*.spn")])
