@@ -16,7 +16,6 @@ from spn.resources import cache_folder
 KERNEL_FILES = frozenset(
     {"kernels.py", "layout.py", "kinds.py", "instants.py", "random.py", "jit.py"}
 )  # sources whose constants or code are compiled in
-ENTRY = "kernels.run-*.nbi"  # the simulator's entry: the last and largest to be compiled
 EXPLORATION = "kernels.expand-*.nbi"
 
 
@@ -24,11 +23,6 @@ EXPLORATION = "kernels.expand-*.nbi"
 def folder() -> Path | None:
     """The folder of this version of the kernels, or None if there is no safe one."""
     return cache_folder(f"kernels/{_digest()}")
-
-
-def simulator_is_compiled() -> bool:
-    """Whether the compiled simulator only has to be loaded."""
-    return _is_cached(ENTRY)
 
 
 def exploration_is_compiled() -> bool:

@@ -23,7 +23,7 @@ from spn.interop import TARGETS, Choice, Format, as_bytes, format_of, target_of
 from spn.interop.plain import Written, unwritten
 from spn.keywords import strict_keywords
 from spn.lang.ast import File
-from spn.lang.elaborate import declarations, elaborate
+from spn.lang.elaborate import elaborate
 from spn.lang.given import Setting, names
 from spn.lang.laws import Fitted, Resolver
 from spn.lang.libraries import Reader
@@ -45,7 +45,6 @@ __all__ = [
     "export",
     "formatted",
     "load",
-    "load_parameters",
     "parse",
     "settable",
     "source",
@@ -112,11 +111,6 @@ def settable(path: str | os.PathLike[str] | Source, /) -> tuple[str, ...]:
     if (other := format_of(data, file.name)) is not None:
         return () if other.settable is None else other.settable(data, str(file), net)
     return names(parse_text(_read(file)))
-
-
-def load_parameters(path: str | os.PathLike[str], /) -> tuple[Declared, ...]:
-    """The parameters that a file declares: name, kind, default and range. Only parameters are checked and computed."""
-    return declarations(parse_text(_read(find(path))))
 
 
 def source(data: bytes, name: str) -> Source:

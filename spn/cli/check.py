@@ -12,7 +12,7 @@ from spn.cli.codes import Code
 from spn.cli.explain import explain
 from spn.cli.inputs import model_files
 from spn.cli.terminal import complain, report, say
-from spn.errors import DataError, Diagnostic, ModelError, Severity, SpnError
+from spn.errors import DataError, Diagnostic, ModelError, Severity
 from spn.model import Model
 from spn.net.model import immediates, timed
 from spn.show.text import count
@@ -89,8 +89,3 @@ def diagnostic_record(d: Diagnostic) -> dict[str, Any]:
         at = position(d.span.source, d.span.start)
         record |= {"file": d.span.source.name, "line": at.line, "column": at.column}
     return record
-
-
-def problems(error: SpnError) -> str:
-    """The first message of an error, for a table."""
-    return error.diagnostics[0].message if error.diagnostics else str(error)

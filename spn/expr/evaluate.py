@@ -31,10 +31,6 @@ def evaluate(node: Node, marking: Mapping[str, int]) -> Exact:
     return arithmetic(node, leaf)
 
 
-def truth(node: Node, marking: Mapping[str, int]) -> bool:
-    return evaluate(node, marking) != 0
-
-
 def arithmetic(node: Node, leaf: Callable[[Node], Exact]) -> Exact:
     """The value of a tree whose leaves other than numbers are valued by ``leaf``."""
     match node:

@@ -29,8 +29,6 @@ PROGRESS = 0.2  # a stage that leaves more of the residual than this is the last
 GOAL = 0.1  # of the tolerance
 RELAXED = 0.9  # of the pivots: over-relaxed factors took 10 to 20 % fewer products on all chains tried
 FLOOR = 3e-16  # relative residual that rounding allows
-VECTORS = 9  # of n doubles
-BYTES = 8 * VECTORS + 8 + 2  # per state, besides the jumps
 
 
 @dataclass(frozen=True, slots=True)

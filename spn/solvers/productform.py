@@ -28,7 +28,6 @@ from spn.show.text import count
 from spn.structural.stations import CODE, Chain, Network, Stage, stations
 
 NAME = "product-form"
-SMALLEST = 1e-250  # relative, of constants whose ratios are taken
 
 
 class Joint(Exception):

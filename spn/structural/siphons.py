@@ -48,22 +48,9 @@ def minimal_traps(net: Net, limits: Limits) -> Sets:
     return _minimal(_trap_effects(net), len(net.places), limits)
 
 
-def maximal_siphon(net: Net, within: Places) -> Places:
-    """The union of all siphons among some places."""
-    return _maximal(_siphon_effects(net), within)
-
-
 def maximal_trap(net: Net, within: Places) -> Places:
     """The union of all traps among some places."""
     return _maximal(_trap_effects(net), within)
-
-
-def is_siphon(net: Net, places: Places) -> bool:
-    return all(not e.gives & places or e.needs & places for e in _siphon_effects(net))
-
-
-def is_trap(net: Net, places: Places) -> bool:
-    return all(not e.gives & places or e.needs & places for e in _trap_effects(net))
 
 
 def _siphon_effects(net: Net) -> list[_Effect]:

@@ -35,7 +35,6 @@ from spn.structural.incidence import Incidence, constant, incidence
 from spn.structural.programs import Solution, minimum
 
 STIFF = 1e6  # ratio of mean times beyond which a program in floating point is not relied upon
-ROUNDING = 1e-6  # relative, of what a program finds
 MOST_SIZE = 2_000  # places and transitions together
 MOST_CHECKED = 300  # of a net whose results are checked
 

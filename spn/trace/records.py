@@ -82,7 +82,7 @@ class Trace:
     format tells ("MatMul"), or ""; ``thread_node`` gives for every thread its index into
     ``nodes`` (a process, a host or a device), see :meth:`node`. ``kind``, ``layer`` and ``collective`` hold :class:`Kind`,
     :class:`Layer` and :class:`Collective`. ``rank``, ``step``, ``bytes`` and ``group`` (members of the collective) are -1 where
-    unknown; see :meth:`known_bytes`. ``start_ns`` is in whole nanoseconds from the trace's own epoch, :data:`NO_TIME` where unknown.
+    unknown. ``start_ns`` is in whole nanoseconds from the trace's own epoch, :data:`NO_TIME` where unknown.
     ``duration_ns`` is positive, or -1 where the format tells none (an execution graph), or 0 in formats of graphs, where other
     records depend on it; :meth:`timed` picks the positive ones. What a timeline tells with a duration of 0 is in no record but
     counted per operation in ``zeros``.
@@ -146,10 +146,6 @@ class Trace:
         timed = self.timed()
         start = self.start_ns[timed]
         return int((start + self.duration_ns[timed]).max() - start.min()) if len(start) else 0
-
-    def known_bytes(self) -> np.ma.MaskedArray[Any, np.dtype[np.int64]]:
-        """The bytes column with the unknown masked."""
-        return np.ma.masked_less(self.bytes, 0)
 
     def node(self) -> Ints:
         """The node of every record, an index into ``nodes``."""

@@ -8,10 +8,9 @@ Times are CPU seconds of this process, kernels compiled before.
 from __future__ import annotations
 
 import time
-from fractions import Fraction
 
 from spn.dist.extremes import mean_of_largest
-from spn.dist.families import Coxian, Deterministic, Erlang, Exponential, HyperExponential, Lognormal
+from spn.dist.families import Coxian, Erlang, Exponential, HyperExponential, Lognormal
 from spn.dist.law import Law
 from spn.expr.nodes import equal, tokens
 from spn.model import Model
@@ -29,16 +28,6 @@ def queue(law: Law, room: int) -> Model:
     b.timed("arrive", "free", "q", rate=0.8)
     b.timed("serve", "q", "free", law=law)
     return model(b, **{f"p{k}": P(equal(tokens("q"), k)) for k in range(min(room, 3) + 1)})
-
-
-def barrier(n: int) -> Model:
-    b = NetBuilder()
-    for k in range(n):
-        b.place(f"a{k}", 1)
-        b.place(f"d{k}")
-        b.timed(f"w{k}", f"a{k}", f"d{k}", law=Deterministic(value=Fraction(1)))
-    b.immediate("meet", [f"d{k}" for k in range(n)], [f"a{k}" for k in range(n)])
-    return model(b, x=X("meet"))
 
 
 def building() -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from spn.errors import DataError, ModelError, Severity, SpnError
 from spn.expr.nodes import Number
-from spn.loading import formatted, load, load_parameters, parse, settable
+from spn.loading import formatted, load, parse, settable
 from spn.model import Model
 from spn.net.model import ArcKind, Immediate, Net, Timed
 from spn.reach import Limits
@@ -177,9 +177,8 @@ def test_content_decides_and_suffixes_help(tmp_path: Path) -> None:
     assert settable(file) == ()
     with pytest.raises(ModelError, match=r"E0828.*no parameters"):
         load(file, n=3)
-    for function in (formatted, load_parameters):
-        with pytest.raises(ModelError, match="E0829"):
-            function(file)
+    with pytest.raises(ModelError, match="E0829"):
+        formatted(file)
     (tmp_path / "empty.pnml").write_bytes(b"")
     with pytest.raises(DataError, match=r"E0820.*empty"):
         load(tmp_path / "empty.pnml")

@@ -16,7 +16,7 @@ from spn.expr.nodes import Exact
 from spn.lang.elaborate import elaborate
 from spn.lang.laws import Fitted
 from spn.lang.parse import parse as parse_tree
-from spn.loading import load, load_parameters, parse
+from spn.loading import load, parse
 from spn.model import Model
 from spn.net.model import Timed
 from spn.source import Source
@@ -131,26 +131,6 @@ def test_a_parameter_without_default_must_be_given() -> None:
 def test_parameters_named_like_the_arguments_of_parse() -> None:
     text = "param name : count = 1 param base : count = 1 param params : count = 1 place a = name + base + params immediate t : a ->"
     assert parse(text, params={"name": 2, "base": 3, "params": 4}).net.places[0].initial == 9
-
-
-def test_load_parameters_lists_without_elaborating(tmp_path: Path) -> None:
-    file = tmp_path / "m.spn"
-    file.write_text(
-        "/// The file.\n\n/// Of the ring.\nparam n : count = 4 in 1..64\nparam x : 1/s = n / 2 s\nparam y : bool\n"
-        'timed t : nowhere -> ~ fit("missing.csv")\n'
-    )
-    n, x, y = load_parameters(file)
-    assert (n.name, n.kind, n.default, n.low, n.high, n.text, n.doc) == ("n", "count", 4, 1, 64, "4", "Of the ring.")
-    assert (x.kind, x.default, x.low) == ("1/s", 2, None)
-    assert (y.kind, y.default) == ("bool", None)
-
-
-def test_load_parameters_reports_wrong_ones(tmp_path: Path) -> None:
-    file = tmp_path / "m.spn"
-    file.write_text("param n : count = 4 s\nparam m : cuont = 3\n")
-    with pytest.raises(ModelError) as e:
-        load_parameters(file)
-    assert [d.code for d in e.value.diagnostics] == ["E0303", "E0208"]
 
 
 # --- files ----------------------------------------------------------------------------------------------------------------------------

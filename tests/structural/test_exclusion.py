@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from spn.expr.evaluate import truth
+from spn.expr.evaluate import evaluate
 from spn.expr.nodes import tokens
 from spn.loading import load, parse
 from spn.net import semantics
@@ -53,7 +53,7 @@ def test_what_is_proved_holds_in_every_marking(net: Net, data: st.DataObject) ->
     markings = reachable(net, 300)
     if markings is not None and always(net, condition):
         names = [p.name for p in net.places]
-        assert all(truth(condition, dict(zip(names, m, strict=True))) for m in markings)
+        assert all(evaluate(condition, dict(zip(names, m, strict=True))) for m in markings)
 
 
 @pytest.mark.parametrize("name", sorted(file.stem for file in SGD.glob("*.spn")))

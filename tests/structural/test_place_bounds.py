@@ -13,7 +13,7 @@ from spn.net.model import Net
 from spn.structural.analysis import structure
 from spn.structural.bounds import bounds, place_bounds
 from spn.structural.semiflows import Limits
-from spn.structural.siphons import is_siphon, is_trap, maximal_siphon, maximal_trap, minimal_siphons, minimal_traps
+from spn.structural.siphons import Places, _siphon_effects, _trap_effects, maximal_trap, minimal_siphons, minimal_traps
 from tests.structural.nets import plain, reachable, wild
 
 
@@ -38,16 +38,23 @@ def test_the_state_equation_bounds_what_no_semiflow_does() -> None:
     assert place_bounds(net) == (4, 2, 4)
 
 
+def is_siphon(net: Net, places: Places) -> bool:
+    return all(not e.gives & places or e.needs & places for e in _siphon_effects(net))
+
+
+def is_trap(net: Net, places: Places) -> bool:
+    return all(not e.gives & places or e.needs & places for e in _trap_effects(net))
+
+
 @settings(max_examples=60, deadline=None)
 @given(wild())
 def test_siphons_and_traps_are_all_the_minimal_ones(net: Net) -> None:
     n = len(net.places)
     subsets = [frozenset(c) for size in range(1, n + 1) for c in combinations(range(n), size)]
-    for test, search, largest in ((is_siphon, minimal_siphons, maximal_siphon), (is_trap, minimal_traps, maximal_trap)):
+    for test, search in ((is_siphon, minimal_siphons), (is_trap, minimal_traps)):
         good = [s for s in subsets if test(net, s)]
         assert set(search(net, Limits()).sets) == {s for s in good if not any(o < s for o in good)}
-        everything = frozenset(range(n))
-        assert largest(net, everything) == frozenset().union(*good)
+    assert maximal_trap(net, frozenset(range(n))) == frozenset().union(*(s for s in subsets if is_trap(net, s)))
 
 
 @settings(max_examples=60, deadline=None)

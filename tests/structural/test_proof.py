@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from spn.expr.evaluate import truth
+from spn.expr.evaluate import evaluate
 from spn.expr.nodes import Node, Operators, equal, tokens
 from spn.loading import parse
 from spn.net.model import Net
@@ -102,4 +102,4 @@ def conditions(draw: st.DrawFn, places: int = 2) -> Node:
 def test_what_is_proved_holds(net: Net, condition: Node) -> None:
     if prove(net, condition) is not None:
         names = [p.name for p in net.places]
-        assert all(truth(condition, dict(zip(names, m, strict=True))) for m in reachable(net) or [])
+        assert all(evaluate(condition, dict(zip(names, m, strict=True))) for m in reachable(net) or [])

@@ -6,7 +6,6 @@ import gzip
 import json
 from pathlib import Path
 
-import numpy as np
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -42,7 +41,7 @@ def test_records_and_marks(tmp_path: Path) -> None:
     assert trace.rank.tolist() == [3, 3, 3]
     assert trace.mark_number.tolist() == [1, 2]
     assert trace.mark_duration_ns.tolist() == [1_000_000, 1_200_000]
-    assert trace.known_bytes().mask.all()
+    assert (trace.bytes < 0).all()
     assert trace.problems == ()
     assert trace.origin.events == 5
     assert "3 records of 2 operations, 2 steps" in repr(trace)
@@ -234,7 +233,6 @@ def test_kinds(tmp_path: Path, category: str, name: str, kind: Kind, layer: Laye
 def test_sizes(tmp_path: Path, args: dict[str, object], size: int) -> None:
     trace = read(write(tmp_path, [event("gloo:all_reduce", 1, 2, **args)]))
     assert trace.bytes.tolist() == [size]
-    assert bool(np.ma.getmaskarray(trace.known_bytes())[0]) == (size < 0)
 
 
 ODD = st.one_of(
