@@ -90,7 +90,7 @@ measure early  = E(#v)
         ("timed go : a -> b ~ det(1) servers inf\ntimed no : b -> c ~ det(2)\nimmediate meet : 3*b -> 3*a", "compete"),
         ("timed go : a -> b ~ det(1) servers inf\nimmediate back : b -> a", "never wait for others"),
         ("timed go : a -> b ~ pareto(alpha = 1, scale = 1) servers inf\nimmediate meet : 3*b -> 3*a", "mean of go is inf"),
-        ("link w(capacity = 1)\ntimed go : a -> b ~ det(1) over w\nimmediate meet : 3*b -> 3*a", "go shares link w with others"),
+        ("link w(capacity = 1)\ntimed go : a -> b ~ exp(mean = 1) over w\nimmediate meet : 3*b -> 3*a", "go shares link w with others"),
         ("timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 3*a\ntimed new : -> c ~ det(1)", "new takes no token"),
         ("timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 4*a", "does not take all tokens at once"),
     ],
