@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from spn.sgd.studyfile import write_study
     from spn.sgd.uncertainty import Uncertainty, input_uncertainty
     from spn.sim import simulate
-    from spn.sim.derivatives.run import Slopes
     from spn.sim.histogram import Histogram, histogram
     from spn.sim.history import History, path, write_path
     from spn.sim.paired import Differences, difference
@@ -44,7 +43,6 @@ if TYPE_CHECKING:
     from spn.solvers import solve
     from spn.solvers.cdf import Cumulative, cdf
     from spn.solvers.crossing import Crossings, crossing
-    from spn.solvers.reduced import VarianceReduced, variance_reduced
     from spn.solvers.sensitivity import sensitivity
     from spn.solvers.survey import Verification, methods, verify
     from spn.solvers.sweep import sweep
@@ -77,7 +75,6 @@ _WHERE = {
     "Result": "spn.result",
     "Selection": "spn.sim.selection",
     "SemanticsError": "spn.errors",
-    "Slopes": "spn.sim.derivatives.run",
     "Sojourn": "spn.measure",
     "SpnError": "spn.errors",
     "Structure": "spn.structural.analysis",
@@ -87,7 +84,6 @@ _WHERE = {
     "Trace": "spn.trace.records",
     "Uncertainty": "spn.sgd.uncertainty",
     "Utilisation": "spn.measure",
-    "VarianceReduced": "spn.solvers.reduced",
     "Verification": "spn.solvers.survey",
     "bootstrap": "spn.fitting",
     "bounds": "spn.structural.analysis",
@@ -129,7 +125,6 @@ _WHERE = {
     "study": "spn.sgd.study",
     "sweep": "spn.solvers.sweep",
     "tokens": "spn.expr.nodes",
-    "variance_reduced": "spn.solvers.reduced",
     "verify": "spn.solvers.survey",
     "write_path": "spn.sim.history",
     "write_report": "spn.reporting",
@@ -158,7 +153,6 @@ __all__ = [
     "Result",
     "Selection",
     "SemanticsError",
-    "Slopes",
     "Sojourn",
     "SpnError",
     "States",
@@ -168,7 +162,6 @@ __all__ = [
     "Trace",
     "Uncertainty",
     "Utilisation",
-    "VarianceReduced",
     "Verification",
     "__version__",
     "bootstrap",
@@ -210,7 +203,6 @@ __all__ = [
     "study",
     "sweep",
     "tokens",
-    "variance_reduced",
     "verify",
     "write_path",
     "write_report",

@@ -26,8 +26,6 @@ METHODS: Final = (  # the keys of spn.solvers.methods.METHODS, which is not load
     "state-classes",
     "schedule",
     "phase-type",
-    "decomposition",
-    "subnets",
     "meanfield",
     "simulate",
 )
@@ -220,10 +218,10 @@ def _solve(commands: Any) -> None:
     )
     p.add_argument(
         "--phases",
-        choices=("converging", "concentrated", "moments2", "moments3", "cdf"),
+        choices=("converging", "moments2", "moments3"),
         help="of phase-type: how laws become phases (default: converging, mixtures of Erlangs extrapolated to the limit)",
     )
-    p.add_argument("--order", type=_whole(1), metavar="K", help="of phase-type: stages a mean, or phases (default: raised until stable)")
+    p.add_argument("--order", type=_whole(1), metavar="K", help="of phase-type: stages a mean (default: raised until stable)")
     p.add_argument("--accuracy", type=_typed(share), metavar="R", help="of phase-type: relative error to reach (default: 1e-6)")
     p.add_argument("--cdf", metavar="TIME", help="how a time is distributed, instead of the measures: 'time from push to update'")
     p.add_argument("--until", type=_typed(seconds), metavar="T", help="of --cdf: up to which time (default: beyond the 99 %% quantile)")
@@ -251,17 +249,6 @@ def _sensitivity(commands: Any) -> None:
     p = _command(commands, "sensitivity", "Rank what a model's long-run measures depend on, and name the bottleneck.", examples)
     _model(p)
     p.add_argument("--measure", metavar="NAME", help="the measure (default: all long-run measures)")
-    p.add_argument("--method", choices=("exact", "simulate"), default="exact", help="exactly (default), or by simulation, with intervals")
-    group = p.add_argument_group("simulation")
-    group.add_argument(
-        "--estimator",
-        choices=("auto", "likelihood", "perturbation"),
-        help="likelihood ratios or perturbation analysis (default: auto, the first that is valid)",
-    )
-    group.add_argument("--seed", type=_whole(0), metavar="N", help="of the random numbers (default: fresh, and reported)")
-    group.add_argument("--precision", type=_typed(share), metavar="R", help="half-width of elasticities to reach (default: 5%%)")
-    group.add_argument("--confidence", type=_typed(share), metavar="C", help="confidence level (default: 95%%)")
-    group.add_argument("--max-seconds", type=_typed(seconds), metavar="T", help="stop after this much computing time")
     _json(p)
     p.add_argument("-o", "--output", metavar="OUT", help="write the ranking as a plot (.svg, .png, .pdf) or as JSON")
 
@@ -294,16 +281,6 @@ def _simulate(commands: Any) -> None:
     )
     p.add_argument("--levels", type=_numbers, metavar="L,…", help="values of EXPR at which to split (default: found by a pilot run)")
     p.add_argument("--max-firings", type=_whole(1), metavar="N", help="stop after so many firings (default: 1e9)")
-    less = p.add_argument_group("less variance, over --horizon")
-    less.add_argument(
-        "--control",
-        nargs="?",
-        const="auto",
-        choices=("auto", "twin", "works", "none"),
-        help="correct by control variates: the exactly solved exponential twin, the works drawn, or (auto) what a pilot finds worth it",
-    )
-    less.add_argument("--antithetic", action="store_true", help="pairs of runs from opposite random numbers")
-    less.add_argument("--warmup", type=_typed(seconds), metavar="T", help="of the horizon: so much is left out (default: nothing)")
     _json(p)
     _result_file(p)
 
