@@ -20,7 +20,7 @@ from spn.dist.law import Floats, Law
 from spn.dist.lognormal import Lognormal
 from spn.dist.weibull import Weibull
 from spn.fitting.arrays import Flags
-from spn.fitting.density import distribution, log_density, log_survival
+from spn.fitting.density import evaluate_cdf, log_density, log_survival
 from spn.fitting.unfit import Unfit
 
 Build = Callable[[Floats], Law]
@@ -66,7 +66,7 @@ def kaplan_meier(x: Floats, cut: Flags) -> tuple[Floats, Floats]:
 def censored_distance(law: Law, x: Floats, cut: Flags) -> float:
     """The largest difference between the product-limit estimate and the law at the complete durations, on either side of the jumps."""
     values, after = kaplan_meier(x, cut)
-    fitted = distribution(law, values)
+    fitted = evaluate_cdf(law, values)
     before = np.append(0.0, after[:-1])
     return float(max(np.abs(after - fitted).max(), np.abs(before - fitted).max()))
 

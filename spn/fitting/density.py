@@ -167,7 +167,7 @@ def _after(start: Floats, jump: Floats, steps: Ints) -> Floats:
     return phases
 
 
-def distribution(law: Law, x: Floats, survival: Floats | None = None) -> Floats:
+def evaluate_cdf(law: Law, x: Floats, survival: Floats | None = None) -> Floats:
     """P(X <= x) for each x > 0: the law's own, but for chains of phases, whose matrix exponential at every point takes long, from the
     logarithms of ``survival`` at these points, where they are known."""
     if isinstance(law, Markovian | HypoExponential):

@@ -23,7 +23,7 @@ from spn.dist.law import Floats, Law
 from spn.dist.mixture import Mixture
 from spn.dist.shifted import Shifted
 from spn.fitting.arrays import Ints
-from spn.fitting.density import distribution, log_survival
+from spn.fitting.density import evaluate_cdf, log_survival
 
 SAMPLES = 200  # of the parametric bootstrap: the least p-value is 1/201
 LARGEST = 1000  # durations in one of them; beyond it the distance times sqrt(n) has long found its limit
@@ -56,7 +56,7 @@ def distance(law: Law, durations: Floats, steps: Steps | None = None) -> float:
     if law.atoms() is not None:
         return _distance_of_steps(law, durations)
     values, counts = steps or steps_of(durations)
-    return _gap(distribution(law, values), counts)
+    return _gap(evaluate_cdf(law, values), counts)
 
 
 def _gap(fitted: Floats, counts: Ints) -> float:
@@ -84,7 +84,7 @@ def statistics(law: Law, steps: Steps) -> tuple[float, float]:
     """
     values, counts = steps
     survival = log_survival(law, values)
-    fitted = distribution(law, values, survival)
+    fitted = evaluate_cdf(law, values, survival)
     n = int(counts.sum())
     with np.errstate(divide="ignore"):
         below = np.repeat(np.log(np.maximum(fitted, 1e-300)), counts)

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from spn.result import Result
     from spn.sgd.compare import Comparison
     from spn.solvers.sensitivity import Sensitivities
-    from spn.solvers.sweep import Table
+    from spn.solvers.sweep import SweepTable
 
 LONGEST: Final = 80  # characters of a law in a table
 MOST: Final = 30  # markings that are drawn without being asked for
@@ -102,7 +102,7 @@ def _comparison(comparison: Comparison) -> Iterator[Block]:
     yield from comparison.notes
 
 
-def _sweep(table: Table) -> Iterator[Block]:
+def _sweep(table: SweepTable) -> Iterator[Block]:
     if any(r.result.measures for r in table.rows):
         yield from sweeps(table)
     yield sweep_grid(table)
@@ -144,7 +144,7 @@ MAKERS: Final[Mapping[str, Callable[[Any], Iterable[Block]]]] = {
     "Model": _model,
     "Result": _result,
     "Comparison": _comparison,
-    "Table": _sweep,
+    "SweepTable": _sweep,
     "States": _states,
     "Sensitivities": _sensitivities,
     "Fit": _fit,

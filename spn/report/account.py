@@ -34,7 +34,7 @@ from spn.show.text import count, duration, number, quantity, with_unit
 from spn.source import Span
 
 if TYPE_CHECKING:
-    from spn.show.sweep import Table
+    from spn.show.sweep import SweepTable
     from spn.solvers.sensitivity import Sensitivities
     from spn.studies import Axis, Slice, Study
 
@@ -50,7 +50,7 @@ class Answered:
 
     model: Model
     result: Result | None = None
-    sweeps: tuple[Table, ...] = ()
+    sweeps: tuple[SweepTable, ...] = ()
     sensitivities: Sensitivities | None = None
     drawing: Drawing | None = None
 
@@ -128,7 +128,7 @@ def _proofs(result: Result) -> Iterator[Block]:
     yield from (Prose(line, "warning") for line in counterexamples(result.properties))
 
 
-def _sweep(table: Table) -> Iterator[Block]:
+def _sweep(table: SweepTable) -> Iterator[Block]:
     if any(r.result.measures for r in table.rows):
         yield from sweeps(table)
     yield sweep_grid(table)

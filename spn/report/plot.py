@@ -19,7 +19,7 @@ from spn.show.text import common_unit, number, percent, quantity
 
 if TYPE_CHECKING:
     from spn.result import Value
-    from spn.show.sweep import Table
+    from spn.show.sweep import SweepTable
     from spn.sim.histogram import Histogram
     from spn.sim.history import History
     from spn.solvers.cdf import Cumulative
@@ -201,7 +201,7 @@ def study(found: Study, measure: str = "", of: str = "measure") -> tuple[Chart, 
 # --- sweeps -----------------------------------------------------------------------------------------------------------------------
 
 
-def sweeps(table: Table, measures: Iterable[str] | None = None) -> tuple[Chart, ...]:
+def sweeps(table: SweepTable, measures: Iterable[str] | None = None) -> tuple[Chart, ...]:
     """Every measure over the first parameter of a sweep that takes several values, a line for each value of the others."""
     asked = tuple(measures or dict.fromkeys(n for r in table.rows for n in r.result.measures))
     if not asked or not table.rows:
@@ -505,5 +505,5 @@ PLOTS: Final[Mapping[str, Callable[..., Chart | tuple[Chart, ...]]]] = {  # by t
     "Histogram": histogram,
     "History": trajectory,
     "Study": study,
-    "Table": sweeps,
+    "SweepTable": sweeps,
 }

@@ -176,7 +176,7 @@ class ConvergenceChecker:
         steps = np.diff(tokens, axis=1)
         variance = (tokens - tokens[:, :1]).var(axis=1, ddof=1).mean(axis=0)
         drifting = (steps**2).mean(axis=(0, 1)) < 2 * (1 - MAX_TOKEN_CORRELATION) * variance
-        growing, shrinking = np.asarray(np.array([steps > 0, steps < 0]).all(axis=2).any(axis=1))
+        growing, shrinking = steps.min(axis=1).max(axis=0) > 0, steps.max(axis=1).min(axis=0) < 0
         saturated = tokens[:, 1:].min(axis=(0, 1)) > [self._graph.saturation[place.name] for place in self._net.places]
         # Growth may end when another place runs empty or reaches a threshold.
         may_end = (shrinking | (growing & ~saturated)).any()

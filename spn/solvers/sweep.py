@@ -30,7 +30,7 @@ class Row:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class Table(Rich):
+class SweepTable(Rich):
     """The results of one sweep, in the order of its points; ``model`` is the one swept. ``complete`` is false if points are missing."""
 
     model: Model
@@ -57,7 +57,7 @@ def sweep(
     executor: object = None,
     max_seconds: float | None = None,
     **options: Any,
-) -> tuple[Table, ...]:
+) -> tuple[SweepTable, ...]:
     """Solve a model at every point of every ``sweep`` it has; ``method`` and ``options`` are those of :func:`spn.solve`.
 
     A parameter that was given a value is not swept. ``watch`` is told which point comes next, and which part of all is done; with an
@@ -83,8 +83,8 @@ def sweep(
     return (*tables[:whole], replace(tables[whole], complete=False))
 
 
-def _table(model: Model, s: Sweep, rows: Sequence[Row]) -> Table:
-    return Table(model=model, names=s.names, rows=tuple(rows))
+def _table(model: Model, s: Sweep, rows: Sequence[Row]) -> SweepTable:
+    return SweepTable(model=model, names=s.names, rows=tuple(rows))
 
 
 def _one_by_one(

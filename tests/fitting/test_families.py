@@ -33,7 +33,7 @@ from spn.dist.law import Floats, Law
 from spn.errors import DataError
 from spn.fitting import fit
 from spn.fitting.bounded import beta, normal, pareto, triangular, uniform
-from spn.fitting.density import distribution, log_density, log_survival
+from spn.fitting.density import evaluate_cdf, log_density, log_survival
 from spn.fitting.families import ESTIMATED
 from spn.fitting.goodness import draws
 from spn.fitting.groups import grouped
@@ -67,7 +67,7 @@ def test_densities_and_survival_functions_are_those_of_the_law(law: Law) -> None
     assert area == pytest.approx(float(law.cdf(high)) - float(law.cdf(low)), abs=1e-7)
     x = np.array(inside)
     assert np.exp(log_survival(law, x)) == pytest.approx(1 - law.cdf(x), rel=1e-9)
-    assert distribution(law, x) == pytest.approx(law.cdf(x), rel=1e-9)
+    assert evaluate_cdf(law, x) == pytest.approx(law.cdf(x), rel=1e-9)
 
 
 def test_chains_of_phases_keep_their_digits_over_many_steps_of_their_shortest_phase() -> None:
@@ -159,7 +159,7 @@ def test_the_law_is_recovered(name: str, law: Law, n: int) -> None:
     assert abs(found.mean() - law.mean()) < 4 * math.sqrt(law.variance() / n) + 0.01 * law.cv() * law.mean()
     assert log_density(found, x).sum() > log_density(law, x).sum() - 2
     grid = np.quantile(x, np.linspace(0.01, 0.99, 99))
-    assert np.abs(distribution(found, grid) - law.cdf(grid)).max() < math.sqrt(math.log(2 / 1e-6) / (2 * n))
+    assert np.abs(evaluate_cdf(found, grid) - law.cdf(grid)).max() < math.sqrt(math.log(2 / 1e-6) / (2 * n))
 
 
 def test_the_floor_is_found_within_its_rate() -> None:
