@@ -9,127 +9,127 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from spn.dist.joint import joint
-    from spn.dist.make import law
-    from spn.errors import AnalysisError, DataError, ModelError, SemanticsError, SpnError
-    from spn.expr.nodes import call, conditional, equal, tokens
-    from spn.fitting import bootstrap, fit, fit_file
-    from spn.loading import export, load, parse
-    from spn.measure import Average, Measure, Sojourn, Throughput, Utilisation
-    from spn.model import Model
-    from spn.net.builder import NetBuilder
-    from spn.net.model import Net
-    from spn.notebook.play import play
-    from spn.reach.states import States, states
-    from spn.report.draw import draw
-    from spn.report.plot import Plot, plot
-    from spn.reporting import write_report
-    from spn.result import Result
+    from spn.core.distributions.factory import law
+    from spn.core.distributions.joint import joint
+    from spn.core.errors import AnalysisError, DataError, ModelError, SemanticsError, SpnError
+    from spn.core.expr.nodes import call, conditional, equal, tokens
+    from spn.core.measure import Average, Measure, Sojourn, Throughput, Utilisation
+    from spn.core.model import Model
+    from spn.core.net.builder import NetBuilder
+    from spn.core.net.model import Net
+    from spn.core.result import Result
+    from spn.experiments.cdf import Cumulative, cdf
+    from spn.experiments.compare import Comparison, compare
+    from spn.experiments.crossover import Crossings, crossing
+    from spn.experiments.paired import Differences, difference
+    from spn.experiments.ranking import Selection, select_best
+    from spn.experiments.sensitivity import sensitivity
+    from spn.experiments.study import study
+    from spn.experiments.study_result import Study
+    from spn.experiments.sweep import sweep
+    from spn.io.loading import export, load, parse
     from spn.sgd import closed_form
     from spn.sgd.build import Built, build_model
     from spn.sgd.calibrate import Calibration, calibrate
-    from spn.sgd.compare import Comparison, compare
-    from spn.sgd.study import study
-    from spn.sgd.studyfile import write_study
     from spn.sgd.uncertainty import Uncertainty, input_uncertainty
-    from spn.sim import simulate
-    from spn.sim.histogram import Histogram, histogram
-    from spn.sim.history import History, path, write_path
-    from spn.sim.paired import Differences, difference
-    from spn.sim.reread import read_path
-    from spn.sim.selection import Selection, select_best
-    from spn.sim.splitting import splitting
-    from spn.sim.timeline import write_timeline
+    from spn.simulation import simulate
+    from spn.simulation.estimators.histogram import Histogram, histogram
+    from spn.simulation.history import History, path, write_path
+    from spn.simulation.history_reader import read_path
+    from spn.simulation.splitting import splitting
+    from spn.simulation.timeline import write_timeline
     from spn.solvers import solve
-    from spn.solvers.cdf import Cumulative, cdf
-    from spn.solvers.crossing import Crossings, crossing
-    from spn.solvers.sensitivity import sensitivity
     from spn.solvers.survey import Verification, methods, verify
-    from spn.solvers.sweep import sweep
+    from spn.statespace.states import States, states
     from spn.structural.analysis import Structure, bounds, structure
-    from spn.studies import Study
-    from spn.trace.readers import read_trace
-    from spn.trace.records import Trace
-    from spn.trace.rows import read_rows
+    from spn.traces.fitting import bootstrap, fit, fit_file
+    from spn.traces.readers.registry import read_trace
+    from spn.traces.records import Trace
+    from spn.traces.rows import read_rows
+    from spn.viz.diagram.draw import draw
+    from spn.viz.notebook.play import play
+    from spn.viz.plot import Plot, plot
+    from spn.viz.reporting import write_report
+    from spn.viz.study_export import write_study
 
 __version__ = "0.1.0"
 
 _WHERE = {
-    "AnalysisError": "spn.errors",
-    "Average": "spn.measure",
+    "AnalysisError": "spn.core.errors",
+    "Average": "spn.core.measure",
     "Built": "spn.sgd.build",
     "Calibration": "spn.sgd.calibrate",
-    "Comparison": "spn.sgd.compare",
-    "Crossings": "spn.solvers.crossing",
-    "Cumulative": "spn.solvers.cdf",
-    "DataError": "spn.errors",
-    "Histogram": "spn.sim.histogram",
-    "History": "spn.sim.history",
-    "Differences": "spn.sim.paired",
-    "Measure": "spn.measure",
-    "Model": "spn.model",
-    "ModelError": "spn.errors",
-    "Plot": "spn.report.plot",
-    "Net": "spn.net.model",
-    "NetBuilder": "spn.net.builder",
-    "Result": "spn.result",
-    "Selection": "spn.sim.selection",
-    "SemanticsError": "spn.errors",
-    "Sojourn": "spn.measure",
-    "SpnError": "spn.errors",
+    "Comparison": "spn.experiments.compare",
+    "Crossings": "spn.experiments.crossover",
+    "Cumulative": "spn.experiments.cdf",
+    "DataError": "spn.core.errors",
+    "Histogram": "spn.simulation.estimators.histogram",
+    "History": "spn.simulation.history",
+    "Differences": "spn.experiments.paired",
+    "Measure": "spn.core.measure",
+    "Model": "spn.core.model",
+    "ModelError": "spn.core.errors",
+    "Plot": "spn.viz.plot",
+    "Net": "spn.core.net.model",
+    "NetBuilder": "spn.core.net.builder",
+    "Result": "spn.core.result",
+    "Selection": "spn.experiments.ranking",
+    "SemanticsError": "spn.core.errors",
+    "Sojourn": "spn.core.measure",
+    "SpnError": "spn.core.errors",
     "Structure": "spn.structural.analysis",
-    "States": "spn.reach.states",
-    "Study": "spn.studies",
-    "Throughput": "spn.measure",
-    "Trace": "spn.trace.records",
+    "States": "spn.statespace.states",
+    "Study": "spn.experiments.study_result",
+    "Throughput": "spn.core.measure",
+    "Trace": "spn.traces.records",
     "Uncertainty": "spn.sgd.uncertainty",
-    "Utilisation": "spn.measure",
+    "Utilisation": "spn.core.measure",
     "Verification": "spn.solvers.survey",
-    "bootstrap": "spn.fitting",
+    "bootstrap": "spn.traces.fitting",
     "bounds": "spn.structural.analysis",
     "build_model": "spn.sgd.build",
     "calibrate": "spn.sgd.calibrate",
-    "call": "spn.expr.nodes",
-    "cdf": "spn.solvers.cdf",
+    "call": "spn.core.expr.nodes",
+    "cdf": "spn.experiments.cdf",
     "closed_form": "spn.sgd",
-    "compare": "spn.sgd.compare",
-    "conditional": "spn.expr.nodes",
-    "crossing": "spn.solvers.crossing",
-    "difference": "spn.sim.paired",
-    "draw": "spn.report.draw",
-    "equal": "spn.expr.nodes",
-    "export": "spn.loading",
-    "fit": "spn.fitting",
-    "fit_file": "spn.fitting",
-    "histogram": "spn.sim.histogram",
+    "compare": "spn.experiments.compare",
+    "conditional": "spn.core.expr.nodes",
+    "crossing": "spn.experiments.crossover",
+    "difference": "spn.experiments.paired",
+    "draw": "spn.viz.diagram.draw",
+    "equal": "spn.core.expr.nodes",
+    "export": "spn.io.loading",
+    "fit": "spn.traces.fitting",
+    "fit_file": "spn.traces.fitting",
+    "histogram": "spn.simulation.estimators.histogram",
     "input_uncertainty": "spn.sgd.uncertainty",
-    "joint": "spn.dist.joint",
-    "law": "spn.dist.make",
-    "load": "spn.loading",
+    "joint": "spn.core.distributions.joint",
+    "law": "spn.core.distributions.factory",
+    "load": "spn.io.loading",
     "methods": "spn.solvers.survey",
-    "load_ipython_extension": "spn.notebook.magic",
-    "play": "spn.notebook.play",
-    "parse": "spn.loading",
-    "path": "spn.sim.history",
-    "select_best": "spn.sim.selection",
-    "read_path": "spn.sim.reread",
-    "plot": "spn.report.plot",
-    "read_rows": "spn.trace.rows",
-    "read_trace": "spn.trace.readers",
-    "sensitivity": "spn.solvers.sensitivity",
-    "simulate": "spn.sim",
+    "load_ipython_extension": "spn.viz.notebook.magic",
+    "play": "spn.viz.notebook.play",
+    "parse": "spn.io.loading",
+    "path": "spn.simulation.history",
+    "select_best": "spn.experiments.ranking",
+    "read_path": "spn.simulation.history_reader",
+    "plot": "spn.viz.plot",
+    "read_rows": "spn.traces.rows",
+    "read_trace": "spn.traces.readers.registry",
+    "sensitivity": "spn.experiments.sensitivity",
+    "simulate": "spn.simulation",
     "solve": "spn.solvers",
-    "splitting": "spn.sim.splitting",
+    "splitting": "spn.simulation.splitting",
     "structure": "spn.structural.analysis",
-    "states": "spn.reach.states",
-    "study": "spn.sgd.study",
-    "sweep": "spn.solvers.sweep",
-    "tokens": "spn.expr.nodes",
+    "states": "spn.statespace.states",
+    "study": "spn.experiments.study",
+    "sweep": "spn.experiments.sweep",
+    "tokens": "spn.core.expr.nodes",
     "verify": "spn.solvers.survey",
-    "write_path": "spn.sim.history",
-    "write_report": "spn.reporting",
-    "write_study": "spn.sgd.studyfile",
-    "write_timeline": "spn.sim.timeline",
+    "write_path": "spn.simulation.history",
+    "write_report": "spn.viz.reporting",
+    "write_study": "spn.viz.study_export",
+    "write_timeline": "spn.simulation.timeline",
 }
 
 __all__ = [

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from spn.resources import cache_folder
+from spn.core.resources import cache_folder
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="POSIX permissions")
 
@@ -74,7 +74,7 @@ def test_planted_pickle_is_not_executed(folder, tmp_path):
 def test_numba_settings_cannot_redirect_the_cache(tmp_path, monkeypatch):
     import numba
 
-    from spn import jit, kernel_cache
+    from spn.core import jit, kernel_cache
 
     monkeypatch.setattr(numba.config, "CACHE_DIR", str(tmp_path))
     assert Path(jit.kernel(lambda: 1).stats.cache_path).is_relative_to(kernel_cache.folder())

@@ -168,12 +168,12 @@ class Runner:
             case "python":
                 self.python.run(block)
             case "spn":
-                from spn.loading import parse
+                from spn.io.loading import parse
 
                 parse(block.text, base=self.folder)
             case "spn fragment":
+                from spn.core.source import Source
                 from spn.lang.parse import parse as parse_only
-                from spn.source import Source
 
                 parse_only(Source("fragment", block.text))
 
@@ -344,7 +344,7 @@ def test_what_fails_at_the_end_of_the_scripts_fails(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("text", ["place p = 1 timed t : p -> q ~ exp(rate = 1/s)\n", "place place\n"])
 def test_a_wrong_model_fails(text: str, tmp_path: Path) -> None:
-    from spn.errors import ModelError
+    from spn.core.errors import ModelError
 
     with pytest.raises(ModelError):
         Runner(tmp_path).run(Block(1, "spn", text))

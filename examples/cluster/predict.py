@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import spn
-from spn.dist.law import Law
+from spn.core.distributions.base import Law
 
 MODELS = Path(__file__).resolve().parents[2] / "models" / "sgd"
 MODEL: Mapping[str, str] = {"async-ps": "async_ps_tcp", "sync-ps": "sync_ps_tcp", "ssp": "stale_sync_tcp", "allreduce": "ring_rounds"}

@@ -12,7 +12,7 @@ from spn import __version__
 from spn.cli.codes import Code
 from spn.cli.inputs import part, positive, seconds, share
 from spn.cli.terminal import complain
-from spn.errors import nearest
+from spn.core.errors import nearest
 
 THEMES: Final = ("light", "dark", "auto")
 METHODS: Final = (  # the keys of spn.solvers.methods.METHODS, which is not loaded for `--help`

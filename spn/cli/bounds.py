@@ -5,11 +5,11 @@ from __future__ import annotations
 import argparse
 from typing import Any
 
-from spn.cli.answers import loaded, print_json
 from spn.cli.codes import Code
+from spn.cli.output import loaded, print_json
 from spn.cli.terminal import prose, show
-from spn.result import plain, plain_value
-from spn.show.structure import asymptotic_lines, throughput_grid
+from spn.core.result import plain, plain_value
+from spn.structural.summary_format import asymptotic_lines, throughput_grid
 from spn.structural.throughput import ThroughputBound
 
 

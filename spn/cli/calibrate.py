@@ -5,12 +5,12 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from spn.cli.answers import print_json
 from spn.cli.codes import Code
 from spn.cli.inputs import existing_file, settings
+from spn.cli.output import print_json
 from spn.cli.terminal import note, say
-from spn.errors import AnalysisError, DataError, refuse
-from spn.report.draw import writable
+from spn.core.errors import AnalysisError, DataError, refuse
+from spn.core.files import writable
 
 
 def run(arguments: argparse.Namespace) -> int:

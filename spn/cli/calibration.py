@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 
 from spn.cli.inputs import existing_file, settings
 from spn.cli.terminal import note, prose, say
-from spn.errors import ModelError, refuse
-from spn.loading import Setting
-from spn.source import Source
+from spn.core.errors import ModelError, refuse
+from spn.core.source import Source
+from spn.io.loading import Setting
 
 if TYPE_CHECKING:
-    from spn.report.document import Document
     from spn.sgd.calibrate import Calibration
+    from spn.viz.document import Document
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,7 +35,7 @@ class Given:
         """The values to load some models with: what is typed, and of what was found the names that any of them has a use for."""
         if not self.found and self.file is None:
             return dict(self.typed)
-        from spn.loading import settable
+        from spn.io.loading import settable
 
         known = {name for model in models for name in settable(model)}
         if known.isdisjoint(self.found):
@@ -77,7 +77,7 @@ def with_fits(document: Document, arguments: argparse.Namespace) -> Document:
     """A report with how the laws found in the trace follow its durations, where there was a trace."""
     if getattr(arguments, "trace", None) is None:
         return document
-    from spn.report.account import Sample, fitted
+    from spn.viz.sections import Sample, fitted
 
     found = _calibrated(*map(existing_file, arguments.trace))
     samples = (Sample(name, fit.describe(), fit.law, found.observed.laws[name].values.tolist()) for name, fit in found.laws.items())

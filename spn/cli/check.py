@@ -6,16 +6,16 @@ import argparse
 from pathlib import Path
 from typing import Any
 
-from spn.cli.answers import print_json
 from spn.cli.calibration import Given, given
 from spn.cli.codes import Code
 from spn.cli.explain import explain
 from spn.cli.inputs import model_files
+from spn.cli.output import print_json
 from spn.cli.terminal import complain, report, say
-from spn.errors import DataError, Diagnostic, ModelError, Severity
-from spn.model import Model
-from spn.net.model import immediates, timed
-from spn.show.text import count
+from spn.core.errors import DataError, Diagnostic, ModelError, Severity
+from spn.core.formatting import count
+from spn.core.model import Model
+from spn.core.net.model import immediates, timed
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -37,7 +37,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _check(path: Path, chosen: Given) -> tuple[Model | None, tuple[Diagnostic, ...]]:
-    from spn.loading import load
+    from spn.io.loading import load
 
     try:
         model = load(path, params=chosen.of(path))
@@ -82,7 +82,7 @@ def _record(path: Path, model: Model | None, found: tuple[Diagnostic, ...]) -> d
 
 def diagnostic_record(d: Diagnostic) -> dict[str, Any]:
     """A diagnostic as plain data, with the file, line and column (from 1) of its span."""
-    from spn.source import position
+    from spn.core.source import position
 
     record: dict[str, Any] = {"severity": d.severity.value, "code": d.code, "message": d.message, "help": d.help, "notes": list(d.notes)}
     if d.span is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 
-from spn.errors import SpnError
+from spn.core.errors import SpnError
 
 INTERRUPTED_EARLY = frozenset({"E0690", "E0706"})  # Ctrl-C before there was anything to print
 

@@ -8,25 +8,26 @@ import io
 from pathlib import Path
 from typing import Any
 
-from spn import budget
 from spn.cli import study
-from spn.cli.answers import print_json
 from spn.cli.calibration import parameters, print_calibration
 from spn.cli.codes import Code
 from spn.cli.inputs import interval, model_file, settings, sweep
+from spn.cli.output import print_json
 from spn.cli.report import page_of
 from spn.cli.sampling import executor, forbid, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show, terminal_width
 from spn.cli.uncertainty import compared, print_compared
-from spn.errors import AnalysisError, ModelError, refuse
-from spn.report.draw import chosen_format, writable
-from spn.report.plot import FORMATS
-from spn.show.crossing import crossing_grid, crossing_lines
-from spn.show.differences import contrast_grid, differences_lines
-from spn.show.grid import width
-from spn.show.selection import selection_grid, selection_lines
-from spn.show.table import Comparison, comparison_grid, comparison_list, saturation_lines
-from spn.show.text import duration, number
+from spn.core import budget
+from spn.core.errors import AnalysisError, ModelError, refuse
+from spn.core.files import writable
+from spn.core.formatting import duration, number
+from spn.core.result_format import Comparison, comparison_grid, comparison_list, saturation_lines
+from spn.core.table import width
+from spn.experiments.tables.crossover import crossing_grid, crossing_lines
+from spn.experiments.tables.differences import contrast_grid, differences_lines
+from spn.experiments.tables.ranking import selection_grid, selection_lines
+from spn.viz.diagram.draw import chosen_format
+from spn.viz.plot import FORMATS
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -59,14 +60,14 @@ def run(arguments: argparse.Namespace) -> int:
     over = sweep(arguments.over)
     paths = [model_file(f) for f in arguments.files]
     if arguments.html:
-        from spn.reporting import check_page
+        from spn.viz.reporting import check_page
 
         check_page(arguments.html)
     for output in arguments.output or ():
         chosen_format(output, None, FORMATS)  # before the work, not after it
         writable(output)
     given, calibration = parameters(arguments, *paths)
-    from spn.sgd.compare import compare
+    from spn.experiments.compare import compare
 
     sampling = {"method": arguments.method, "seed": arguments.seed, "precision": arguments.precision, "confidence": arguments.confidence}
     if arguments.uncertainty is not None:
@@ -86,7 +87,7 @@ def run(arguments: argparse.Namespace) -> int:
     _print(found, calibration, arguments)
     _plot(found, arguments)
     if arguments.html:
-        from spn.report.account import of_comparison
+        from spn.viz.sections import of_comparison
 
         page_of(of_comparison, found, paths, given, calibration, arguments)
     if not found.complete:
@@ -110,7 +111,7 @@ def _uncertain(arguments: argparse.Namespace, paths: list[Path], over: tuple[str
 
 def _plot(found: Any, arguments: argparse.Namespace) -> None:
     for output in arguments.output or ():
-        from spn.report.plot import plot_comparison
+        from spn.viz.plot import plot_comparison
 
         plot_comparison(found, output, of="efficiency" if arguments.efficiency else "measure")
         note(f"wrote {output}")
@@ -141,7 +142,7 @@ def _difference(arguments: argparse.Namespace) -> int:
     sampling = _spanned(arguments, "a difference")
     over, paths = sweep(arguments.over), [model_file(f) for f in arguments.files]
     given, calibration = parameters(arguments, *paths)
-    from spn.sgd.compare import contrast
+    from spn.experiments.compare import contrast
 
     with Progress() as progress:
         found = contrast(
@@ -173,7 +174,7 @@ def _crossing(arguments: argparse.Namespace) -> int:
     name, low, high = interval(arguments.crossing)
     paths = [model_file(f) for f in arguments.files]
     given, calibration = parameters(arguments, *paths)
-    from spn.sgd.compare import crossing_of
+    from spn.experiments.compare import crossing_of
 
     with Progress() as progress:
         found = crossing_of(
@@ -201,7 +202,7 @@ def _best(arguments: argparse.Namespace) -> int:
     sampling = _spanned(arguments, "a selection")
     over, paths = sweep(arguments.over) if arguments.over else None, [model_file(f) for f in arguments.files]
     given, calibration = parameters(arguments, *paths)
-    from spn.sgd.compare import best_of
+    from spn.experiments.compare import best_of
 
     goal = {"goal": arguments.best, "indifference": arguments.indifference}
     found = best_of(paths, over, parameters=given, **goal, **_counted(arguments, "first"), **sampling)

@@ -7,17 +7,18 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from spn.cli.answers import loaded
 from spn.cli.codes import Code
+from spn.cli.output import loaded
 from spn.cli.sampling import forbid, options
 from spn.cli.terminal import Progress, note, say
-from spn.report.draw import chosen_format, draw, write
-from spn.report.raster import unwritten
+from spn.core.files import write
+from spn.viz.diagram.draw import chosen_format, draw
+from spn.viz.diagram.raster import unwritten
 
 if TYPE_CHECKING:
-    from spn.model import Model
-    from spn.report.overlay import Solver
-    from spn.result import Result
+    from spn.core.model import Model
+    from spn.core.result import Result
+    from spn.viz.diagram.overlay import Solver
 
 
 PRECISION: Final = 0.05  # a colour shows no more

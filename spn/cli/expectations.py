@@ -13,14 +13,14 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any, Final
 
-from spn import budget
-from spn.errors import AnalysisError, refuse
-from spn.expr.nodes import Binary, BinaryOp, Node, Number
-from spn.measure import Expectation, Measure
-from spn.model import Model
-from spn.result import Result, Value
-from spn.sim.questions import LONG_RUN, sorts_of
-from spn.solvers.sweep import at
+from spn.core import budget
+from spn.core.errors import AnalysisError, refuse
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Number
+from spn.core.measure import Expectation, Measure
+from spn.core.model import Model
+from spn.core.result import Result, Value
+from spn.experiments.sweep import at
+from spn.simulation.estimators.transient import LONG_RUN, sorts_of
 
 CONFIDENCE: Final = 0.999
 ROUNDING: Final = 1e-9  # relative: what a numeric solution may owe to rounding, where the file asks for equality or order
@@ -117,7 +117,7 @@ def by_method(method: str, seed: int, max_seconds: float = MAX_SECONDS, progress
 
     def answer(model: Model, decided: Callable[[Estimates], bool]) -> Result:
         from spn.solvers import simulation, solve
-        from spn.solvers.choose import exactly
+        from spn.solvers.selection import exactly
 
         if method not in ("auto", "simulate"):
             return _settled(solve(model, method=method))

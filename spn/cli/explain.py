@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from spn.cli.answers import print_json
+from spn.cli.output import print_json
 from spn.cli.terminal import say
-from spn.errors import DataError, nearest, refuse
-from spn.resources import folder
+from spn.core.errors import DataError, nearest, refuse
+from spn.core.resources import folder
 
 
 def explain(text: str, *, json: bool = False) -> None:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from spn.cli.answers import loaded
 from spn.cli.codes import Code
+from spn.cli.output import loaded
 from spn.cli.terminal import note, report, say
-from spn.report.draw import write
+from spn.core.files import write
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Write a model in the format asked for; what the format leaves out is told on stderr. ``-`` is stdout, of the first file alone."""
-    from spn.loading import written
+    from spn.io.loading import written
 
     found = written(loaded(arguments), arguments.to or "", arguments.output)
     report(*found.warnings)

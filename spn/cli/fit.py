@@ -8,20 +8,20 @@ import shlex
 from pathlib import Path
 from typing import Any
 
-from spn.cli.answers import print_json
 from spn.cli.codes import Code
 from spn.cli.inputs import existing_file
+from spn.cli.output import print_json
 from spn.cli.terminal import note, prose, say, show
-from spn.dist.law import Style
-from spn.errors import DataError, SpnError, refuse
-from spn.expr.dims import TIME
-from spn.fitting import Alternative, Bootstrap, Fit, bootstrap, durations, fit_file
-from spn.report.draw import chosen_format
-from spn.show.grid import Align, Column, Grid
-from spn.show.text import count, number, quantity
-from spn.trace.readers import read
-from spn.trace.records import Kind, Trace
-from spn.trace.steps import PHASES, steps
+from spn.core.distributions.base import Style
+from spn.core.errors import DataError, SpnError, refuse
+from spn.core.expr.dimensions import TIME
+from spn.core.formatting import count, number, quantity
+from spn.core.table import Align, Column, Grid
+from spn.traces.fitting import Alternative, Bootstrap, Fit, bootstrap, durations, fit_file
+from spn.traces.readers.registry import read
+from spn.traces.records import Kind, Trace
+from spn.traces.steps import PHASES, steps
+from spn.viz.diagram.draw import chosen_format
 
 _STYLE = Style(unit="s")
 _FIT_OPTIONS = ("family", "criterion", "method", "zeros", "censored", "bootstrap", "plot")
@@ -135,7 +135,7 @@ def _time(seconds: float) -> str:
 
 
 def _fit(path: Path, options: dict[str, Any], arguments: argparse.Namespace) -> int:
-    from spn.report.plot import FORMATS
+    from spn.viz.plot import FORMATS
 
     if arguments.plot:
         chosen_format(arguments.plot, None, FORMATS)
@@ -277,8 +277,8 @@ def _plain(drawn: Bootstrap) -> dict[str, Any]:
 def _plot(found: Fit, path: Path, options: dict[str, Any], arguments: argparse.Namespace) -> None:
     import numpy as np
 
-    from spn.report.labels import law_text
-    from spn.report.plot import plot_fit
+    from spn.viz.diagram.labels import law_text
+    from spn.viz.plot import plot_fit
 
     values, label = durations(read(path, **options), arguments.name, arguments.mark)
     values = np.append(values, np.zeros(found.zeros))

@@ -13,8 +13,8 @@ from spn.cli.calibration import parameters
 from spn.cli.codes import Code
 from spn.cli.inputs import model_files
 from spn.cli.terminal import complain, note, report, say
-from spn.errors import DataError, ModelError, refuse
-from spn.show.text import count
+from spn.core.errors import DataError, ModelError, refuse
+from spn.core.formatting import count
 
 STDIN = "-"
 
@@ -51,7 +51,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 def _texts(path: Path, arguments: argparse.Namespace) -> tuple[str, str]:
     """The text of the file, byte for byte, and the one it should have."""
-    from spn.loading import formatted, unrolled
+    from spn.io.loading import formatted, unrolled
 
     if arguments.unroll:
         return "", unrolled(path, params=parameters(arguments, path)[0])[1]
@@ -61,7 +61,7 @@ def _texts(path: Path, arguments: argparse.Namespace) -> tuple[str, str]:
 
 def _from_stdin(arguments: argparse.Namespace) -> int:
     """Format what comes in; laws and imports are looked for in the current folder."""
-    from spn.loading import formatted, source, unrolled
+    from spn.io.loading import formatted, source, unrolled
 
     data = sys.stdin.buffer.read()
     text = source(data, "<stdin>")

@@ -11,7 +11,7 @@ from fractions import Fraction
 from pathlib import Path
 from typing import Final
 
-from spn.errors import DataError, ModelError, SpnError, nearest, refuse
+from spn.core.errors import DataError, ModelError, SpnError, nearest, refuse
 
 _SETTING: Final = re.compile(r"\s*([^\W\d][\w.\[\]]*)\s*=\s*(.*\S)\s*\Z")
 _RANGE: Final = re.compile(r"([+-]?\d+)\s*\.\.\s*([+-]?\d+)\Z")
@@ -42,7 +42,7 @@ def existing_file(text: str) -> Path:
 def model_file(text: str) -> Path:
     """The same for a model file, which may be a shipped one, or ``-`` for standard input; the nearest is also sought below its folder and
     among the shipped."""
-    from spn.loading import STDIN, parted
+    from spn.io.loading import STDIN, parted
 
     if text == "-":
         return STDIN
@@ -81,7 +81,7 @@ def _short(path: Path) -> str:
 
 
 def _shipped() -> list[Path]:
-    from spn.resources import folder
+    from spn.core.resources import folder
 
     try:
         return _files(folder("models").rglob("*.spn"))

@@ -11,7 +11,7 @@ from spn.cli.terminal import complain
 def run(arguments: argparse.Namespace) -> int:
     """Serve one editor until it leaves; exit code 2 where the server's package is not installed."""
     try:
-        from spn.lsp.server import serve
+        from spn.cli.lsp.server import serve
     except ModuleNotFoundError as error:
         if (error.name or "").split(".")[0] not in ("pygls", "lsprotocol"):
             raise

@@ -12,13 +12,13 @@ import traceback
 from collections.abc import Callable, Sequence
 from importlib import import_module
 
-from spn import budget
 from spn.cli.arguments import parse
 from spn.cli.codes import Code, is_interruption
 from spn.cli.inputs import spare_inputs
 from spn.cli.modes import check_modes
 from spn.cli.terminal import complain, report, status, supervise
-from spn.errors import AnalysisError, SemanticsError, SpnError
+from spn.core import budget
+from spn.core.errors import AnalysisError, SemanticsError, SpnError
 
 DEBUG = "SPN_DEBUG"
 

@@ -6,13 +6,13 @@ import argparse
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from spn.cli.answers import loaded, print_json
 from spn.cli.check import diagnostic_record
 from spn.cli.codes import Code
+from spn.cli.output import loaded, print_json
 from spn.cli.terminal import say, show
-from spn.errors import Diagnostic
-from spn.show.grid import Column, Grid
-from spn.source import position
+from spn.core.errors import Diagnostic
+from spn.core.source import position
+from spn.core.table import Column, Grid
 
 if TYPE_CHECKING:
     from spn.solvers.survey import Offer

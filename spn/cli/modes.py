@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from spn.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, refuse
 
 _SIMULATING: Final = "method=auto|simulate"
 _PAIRED: Final = "difference crossing best"

@@ -7,19 +7,19 @@ import webbrowser
 from pathlib import Path
 from threading import Thread
 
-from spn.cli.answers import loaded
 from spn.cli.codes import Code
+from spn.cli.output import loaded
 from spn.cli.sampling import forbid
 from spn.cli.terminal import note, say
-from spn.game.frames import View
-from spn.game.games import Games
-from spn.game.page import described, page
-from spn.game.recordings import MOST, Recording, counterexample, trajectory
-from spn.game.server import GameServer
-from spn.game.standalone import standalone
-from spn.report.draw import write
-from spn.sim.reread import read_path
-from spn.sim.streams import fresh_seed
+from spn.core.files import write
+from spn.simulation.history_reader import read_path
+from spn.simulation.streams import fresh_seed
+from spn.viz.tokengame.frames import View
+from spn.viz.tokengame.games import Games
+from spn.viz.tokengame.page import described, page
+from spn.viz.tokengame.recordings import MOST, Recording, counterexample, trajectory
+from spn.viz.tokengame.server import GameServer
+from spn.viz.tokengame.standalone import standalone
 
 
 def run(arguments: argparse.Namespace) -> int:

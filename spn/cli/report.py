@@ -8,25 +8,25 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from spn import budget
-from spn.cli.answers import with_questions
 from spn.cli.calibration import parameters, with_fits
 from spn.cli.codes import Code
 from spn.cli.inputs import model_file
+from spn.cli.output import with_questions
 from spn.cli.sampling import options
 from spn.cli.terminal import Progress, note, say
-from spn.errors import ModelError, nearest, refuse
+from spn.core import budget
+from spn.core.errors import ModelError, nearest, refuse
 
 if TYPE_CHECKING:
-    from spn.report.document import Document
+    from spn.viz.document import Document
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Answer the models and write the page."""
-    from spn.loading import load
-    from spn.report.account import of_models
-    from spn.reporting import answered, check_page, put
-    from spn.sim.streams import fresh_seed
+    from spn.io.loading import load
+    from spn.simulation.streams import fresh_seed
+    from spn.viz.reporting import answered, check_page, put
+    from spn.viz.sections import of_models
 
     paths = [model_file(f) for f in arguments.files]
     out = arguments.output or f"{paths[0].stem if len(paths) == 1 else 'report'}.html"
@@ -52,7 +52,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 def shared(paths: Sequence[Path], given: Mapping[str, Any]) -> list[dict[str, Any]]:
     """For each model those of the values that it has parameters for; a ModelError for one that no model has."""
-    from spn.loading import settable
+    from spn.io.loading import settable
 
     known = [settable(path) for path in paths]
     every = [name for names in known for name in names]
@@ -72,9 +72,9 @@ def page_of(
     arguments: argparse.Namespace,
 ) -> None:
     """Write the report of a comparison or study, with the models as their files have them."""
-    from spn.loading import load
-    from spn.reporting import put
-    from spn.sgd.compare import distinct
+    from spn.experiments.compare import distinct
+    from spn.io.loading import load
+    from spn.viz.reporting import put
 
     arguments.seed = found.seed
     models = {n: load(path, params=own) for n, path, own in zip(distinct(list(paths)), paths, shared(paths, given), strict=True)}

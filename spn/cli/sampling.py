@@ -7,9 +7,9 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
-from spn import budget
 from spn.cli.terminal import Progress
-from spn.errors import AnalysisError, refuse
+from spn.core import budget
+from spn.core.errors import AnalysisError, refuse
 
 
 class State(Protocol):
@@ -52,7 +52,7 @@ def executor(arguments: argparse.Namespace) -> dict[str, Any]:
     """The option that sends the work to a cluster, where there is one."""
     if getattr(arguments, "cluster", None) is None:
         return {}
-    from spn.sim.executors import cluster
+    from spn.simulation.executors import cluster
 
     return {"executor": cluster(arguments.cluster)}
 

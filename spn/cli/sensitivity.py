@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import argparse
 
-from spn.cli.answers import keep, loaded, print_json, with_questions
 from spn.cli.codes import Code
+from spn.cli.output import keep, loaded, print_json, with_questions
 from spn.cli.terminal import prose, say, show
-from spn.show.sensitivity import sensitivity_grid, sensitivity_notes
-from spn.solvers.sensitivity import sensitivity
+from spn.experiments.sensitivity import sensitivity
+from spn.experiments.tables.sensitivity import sensitivity_grid, sensitivity_notes
 
 
 def run(arguments: argparse.Namespace) -> int:

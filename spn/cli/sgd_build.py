@@ -6,16 +6,16 @@ import argparse
 from pathlib import Path
 from typing import Any
 
-from spn.cli.answers import print_json
 from spn.cli.codes import Code
 from spn.cli.inputs import existing_file
+from spn.cli.output import print_json
 from spn.cli.terminal import note, prose, say, show
-from spn.expr.dims import RATE, TIME
-from spn.report.draw import writable, write
+from spn.core.expr.dimensions import RATE, TIME
+from spn.core.files import writable, write
+from spn.core.formatting import count, number, quantity
+from spn.core.table import Align, Column, Grid
 from spn.sgd.build import Built, build_model
 from spn.sgd.transmission import table
-from spn.show.grid import Align, Column, Grid
-from spn.show.text import count, number, quantity
 
 
 def run(arguments: argparse.Namespace) -> int:

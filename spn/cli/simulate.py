@@ -6,18 +6,18 @@ import argparse
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from spn import budget
-from spn.cli.answers import answer, keep, loaded, only_data, pictured, print_json, with_questions
 from spn.cli.codes import Code
+from spn.cli.output import answer, keep, loaded, only_data, pictured, print_json, with_questions
 from spn.cli.sampling import forbid, options
 from spn.cli.terminal import Progress, note, prose, say, show
-from spn.errors import AnalysisError, refuse
-from spn.report.plot import plot
-from spn.result import plain
-from spn.show.text import count, number
+from spn.core import budget
+from spn.core.errors import AnalysisError, refuse
+from spn.core.formatting import count, number
+from spn.core.result import plain
+from spn.viz.plot import plot
 
 if TYPE_CHECKING:
-    from spn.sim.history import Written
+    from spn.simulation.history import Written
 
 _ALONE = ("splitting", "levels")  # what answers measures otherwise than by plain runs
 _OF_SAMPLES = ("precision", "absolute", "precise_for", "confidence", "replications", "estimator", "checkpoint", "cluster")
@@ -57,7 +57,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 def _uncertain(arguments: argparse.Namespace) -> int:
     from spn.cli.uncertainty import run as uncertain
-    from spn.sim import simulate
+    from spn.simulation import simulate
 
     forbid(arguments, ("path", "histogram", *_ALONE), "--uncertainty", "leave it out, or --uncertainty")
     loaded(arguments)  # for its warnings and its notes on unused parameters
@@ -65,8 +65,8 @@ def _uncertain(arguments: argparse.Namespace) -> int:
 
 
 def _histogram(arguments: argparse.Namespace) -> int:
-    from spn.show.histogram import histogram_grid, histogram_lines
-    from spn.sim.histogram import histogram
+    from spn.simulation.estimators.histogram import histogram
+    from spn.simulation.estimators.histogram_format import histogram_grid, histogram_lines
 
     forbid(arguments, _ALONE, "a histogram", "leave it out, or --histogram")
     if arguments.absolute is not None:
@@ -92,8 +92,8 @@ def _histogram(arguments: argparse.Namespace) -> int:
 
 
 def _path(arguments: argparse.Namespace) -> int:
-    from spn.report.draw import writable
-    from spn.sim.history import write_path
+    from spn.core.files import writable
+    from spn.simulation.history import write_path
 
     forbid(arguments, ("timeline", "step", "histogram", *_ALONE, *_OF_SAMPLES), "--path, which writes one run", "leave it out, or --path")
     writable(arguments.path)
@@ -104,7 +104,7 @@ def _path(arguments: argparse.Namespace) -> int:
 
 def _drawn(arguments: argparse.Namespace) -> int:
     """One run as a picture: the tokens of places over time."""
-    from spn.sim.history import Written, path
+    from spn.simulation.history import Written, path
 
     found = path(loaded(arguments), arguments.horizon, seed=arguments.seed, **_limits(arguments))
     plot(found, arguments.path)
@@ -118,7 +118,7 @@ def _drawn(arguments: argparse.Namespace) -> int:
 def _trace_out(arguments: argparse.Namespace) -> None:
     """``--trace`` reads a file that is there. One that is not there is written, by a run that has an end; a timeline of ours that is there
     could be meant either way, and is neither read nor lost."""
-    from spn.sim.timeline import replaceable
+    from spn.simulation.timeline import replaceable
 
     file = arguments.trace[0] if len(arguments.trace or ()) == 1 else None
     bounded = arguments.horizon is not None or arguments.max_firings is not None
@@ -139,8 +139,8 @@ def _timeline(arguments: argparse.Namespace) -> int:
 
 def timeline(arguments: argparse.Namespace, out: str) -> int:
     """Write one run as a trace, and say what it holds."""
-    from spn.report.draw import writable
-    from spn.sim.timeline import FURTHEST, write_timeline
+    from spn.core.files import writable
+    from spn.simulation.timeline import FURTHEST, write_timeline
 
     writable(out)
     given = {"seed": arguments.seed, "step": arguments.step, **_limits(arguments)}

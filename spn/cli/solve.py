@@ -7,18 +7,18 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING
 
-from spn import budget
 from spn.cli import sweep, uncertainty
-from spn.cli.answers import answer, interrupted, keep, loaded, only_data, print_json, print_measures, with_questions
 from spn.cli.codes import Code
+from spn.cli.output import answer, interrupted, keep, loaded, only_data, print_json, print_measures, with_questions
 from spn.cli.sampling import forbid, options, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show, status
-from spn.errors import AnalysisError, refuse
-from spn.show.grid import Align, Column, Grid
-from spn.show.text import number
+from spn.core import budget
+from spn.core.errors import AnalysisError, refuse
+from spn.core.formatting import number
+from spn.core.table import Align, Column, Grid
 
 if TYPE_CHECKING:
-    from spn.result import Result
+    from spn.core.result import Result
     from spn.solvers.survey import Verification
 
 
@@ -29,10 +29,10 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _solve(arguments: argparse.Namespace) -> int:
+    from spn.experiments.sweep import open_sweeps
     from spn.solvers import solve
-    from spn.solvers.choose import add_properties, solve_measures
+    from spn.solvers.selection import add_properties, solve_measures
     from spn.solvers.survey import verify
-    from spn.solvers.sweep import open_sweeps
 
     if arguments.cdf is not None:
         return _cdf(arguments)
@@ -80,8 +80,8 @@ def _solve(arguments: argparse.Namespace) -> int:
 
 def _cdf(arguments: argparse.Namespace) -> int:
     """The distribution function of a time instead of the measures."""
-    from spn.show.cdf import cdf_grid, cdf_lines
-    from spn.solvers.cdf import cdf
+    from spn.experiments.cdf import cdf
+    from spn.experiments.tables.cdf import cdf_grid, cdf_lines
 
     forbid(arguments, ("uncertainty", "verify", "precise_for"), "a distribution function", "leave it out, or --cdf")
     model = loaded(arguments)

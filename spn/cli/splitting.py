@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import argparse
 
-from spn.cli.answers import answer, loaded
+from spn.cli.output import answer, loaded
 from spn.cli.sampling import forbid, options
 from spn.cli.terminal import Progress, say, show
-from spn.show.splitting import levels_grid
+from spn.core.splitting_format import levels_grid
 
 OTHERS = ("horizon", "absolute", "precise_for", "checkpoint", "cluster", "estimator")  # options that splitting does not have
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Estimate rare events and print the estimates, then the thresholds."""
-    from spn.sim.splitting import splitting
+    from spn.simulation.splitting import splitting
 
     forbid(arguments, OTHERS, "splitting", "give --precision, --replications or limits")
     model = loaded(arguments)

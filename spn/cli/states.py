@@ -6,19 +6,20 @@ import argparse
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from spn.cli.answers import loaded, print_json
 from spn.cli.codes import Code
+from spn.cli.output import loaded, print_json
 from spn.cli.terminal import Progress, note, prose, say, show
-from spn.report.draw import chosen_format, draw, writable, write
-from spn.show.states import bounds_grid, markings_grid, never_left_grid, states_headline, states_notes
+from spn.core.files import writable, write
+from spn.statespace.summary_format import bounds_grid, markings_grid, never_left_grid, states_headline, states_notes
+from spn.viz.diagram.draw import chosen_format, draw
 
 if TYPE_CHECKING:
-    from spn.reach.states import States
+    from spn.statespace.states import States
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Explore the model's markings and print what there is to say of them."""
-    from spn.reach.states import states
+    from spn.statespace.states import states
 
     model = loaded(arguments)
     if arguments.draw is not None:

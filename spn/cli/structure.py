@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import argparse
 
-from spn.cli.answers import loaded, print_json
 from spn.cli.codes import Code
+from spn.cli.output import loaded, print_json
 from spn.cli.terminal import prose, say, show
-from spn.show.structure import bounds_grid, heading, sections
+from spn.structural.summary_format import bounds_grid, heading, sections
 
 
 def run(arguments: argparse.Namespace) -> int:

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import argparse
 
-from spn.cli.answers import print_json
 from spn.cli.calibration import parameters, print_calibration
 from spn.cli.codes import Code
 from spn.cli.inputs import model_file, prices, sweep
+from spn.cli.output import print_json
 from spn.cli.report import page_of
 from spn.cli.sampling import executor, forbid, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show
-from spn.errors import ModelError, refuse
-from spn.show.study import curves_grid, points_grids, proofs_grid, study_lines
-from spn.show.text import duration
-from spn.studies import Study
+from spn.core.errors import ModelError, refuse
+from spn.core.formatting import duration
+from spn.experiments.study_result import Study
+from spn.experiments.tables.study import curves_grid, points_grids, proofs_grid, study_lines
 
 MOST = 64  # points that are listed; more are in files
 
@@ -32,13 +32,13 @@ def run(arguments: argparse.Namespace) -> int:
     if len(over) < len(arguments.over or ()):
         raise refuse(ModelError, "E0904", "a parameter is varied twice", help="give all of its values in one --over")
     paths = [model_file(f) for f in arguments.files]
-    from spn.sgd.study import study
-    from spn.sgd.studyfile import check_suffix, csv_of, write_study
+    from spn.experiments.study import study
+    from spn.viz.study_export import check_suffix, csv_of, write_study
 
     for output in arguments.output or ():
         check_suffix(output)
     if arguments.html:
-        from spn.reporting import check_page
+        from spn.viz.reporting import check_page
 
         check_page(arguments.html)
     given, calibration = parameters(arguments, *paths)
@@ -70,7 +70,7 @@ def run(arguments: argparse.Namespace) -> int:
         write_study(found, output)
         note(f"wrote {output}")
     if arguments.html:
-        from spn.report.account import of_study
+        from spn.viz.sections import of_study
 
         page_of(of_study, found, paths, given, calibration, arguments)
     if not found.complete:

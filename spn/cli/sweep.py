@@ -5,17 +5,17 @@ from __future__ import annotations
 import argparse
 from typing import Any
 
-from spn.cli.answers import interrupted, keep, print_json
 from spn.cli.codes import Code
+from spn.cli.output import interrupted, keep, print_json
 from spn.cli.terminal import Progress, prose, say, show, terminal_width
-from spn.model import Model
-from spn.show.grid import width
-from spn.show.sweep import sweep_grid, sweep_list, sweep_notes
+from spn.core.model import Model
+from spn.core.table import width
+from spn.experiments.tables.sweep import sweep_grid, sweep_list, sweep_notes
 
 
 def run(model: Model, arguments: argparse.Namespace, progress: Progress, options: dict[str, Any]) -> int:
     """Solve all points and print a table a sweep; the exit code that they deserve."""
-    from spn.solvers.sweep import sweep
+    from spn.experiments.sweep import sweep
 
     tables = sweep(model, arguments.method, watch=progress.show, **options)
     data = {"sweeps": [t.to_dict() for t in tables]}

@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final, TextIO
 
-from spn import budget
 from spn.cli.codes import Code
-from spn.errors import Diagnostic, Severity, render
-from spn.show.grid import Grid, plain
+from spn.core import budget
+from spn.core.errors import Diagnostic, Severity, render
+from spn.core.table import Grid, plain
 
 _CODES: Final = {"bold": "1", "red": "1;31", "yellow": "1;33", "blue": "1;34", "green": "32", "dim": "2"}
 _REFRESH: Final = 0.1  # seconds between two updates of a progress line
@@ -135,7 +135,7 @@ status: Final = Status()
 def supervise(max_seconds: float | None) -> Iterator[None]:
     """Draw progress from a thread, and end the process if it overruns its time limit.
 
-    Computations normally stop themselves (:mod:`spn.budget`), but a call into compiled code cannot.
+    Computations normally stop themselves (:mod:`spn.core.budget`), but a call into compiled code cannot.
     """
     done = threading.Event()
     started = time.monotonic()

@@ -8,20 +8,20 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from spn import budget
-from spn.cli.answers import print_json
 from spn.cli.calibration import Given, given
 from spn.cli.codes import Code, is_interruption
 from spn.cli.expectations import Interrupted, Outcome, Verdict, by_method, judge
 from spn.cli.inputs import model_files
+from spn.cli.output import print_json
 from spn.cli.sampling import progress_line
 from spn.cli.terminal import Progress, complain, report, say, show
-from spn.errors import Diagnostic, SpnError
-from spn.model import Model
-from spn.result import Finding, plain, plain_value
-from spn.show.grid import Align, Column, Grid
-from spn.show.table import counterexamples, holds_text
-from spn.show.text import count, estimate, number, with_unit
+from spn.core import budget
+from spn.core.errors import Diagnostic, SpnError
+from spn.core.formatting import count, estimate, number, with_unit
+from spn.core.model import Model
+from spn.core.result import Finding, plain, plain_value
+from spn.core.result_format import counterexamples, holds_text
+from spn.core.table import Align, Column, Grid
 
 Found = tuple[Path, list[Verdict], Mapping[str, Finding], tuple[Diagnostic, ...]]
 Claims = Mapping[str, Finding]
@@ -66,8 +66,8 @@ def _judged(
     path: Path, chosen: Given, arguments: argparse.Namespace, progress: Progress
 ) -> tuple[list[Verdict], Claims, tuple[Diagnostic, ...]]:
     """The verdicts and what was found of the properties, or the diagnostics that stood in the way."""
-    from spn.loading import load
-    from spn.solvers.choose import MEASURES_SHARE
+    from spn.io.loading import load
+    from spn.solvers.selection import MEASURES_SHARE
 
     answer = by_method(arguments.method, arguments.seed, arguments.max_seconds, progress_line(progress))
     try:

@@ -5,17 +5,17 @@ from __future__ import annotations
 import argparse
 from typing import Any
 
-from spn.cli.answers import print_json
 from spn.cli.codes import Code
 from spn.cli.inputs import existing_file
+from spn.cli.output import print_json
 from spn.cli.terminal import note, say, show
-from spn.expr.dims import TIME
-from spn.report.draw import writable
-from spn.show.grid import Align, Column, Grid
-from spn.show.text import count, number, quantity
-from spn.trace.export import write_records
-from spn.trace.readers import read, sound
-from spn.trace.summary import summary
+from spn.core.expr.dimensions import TIME
+from spn.core.files import writable
+from spn.core.formatting import count, number, quantity
+from spn.core.table import Align, Column, Grid
+from spn.traces.export import write_records
+from spn.traces.readers.registry import read, sound
+from spn.traces.summary import summary
 
 _LISTED = 12  # rows of nodes and links
 

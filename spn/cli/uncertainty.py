@@ -7,16 +7,16 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from spn.cli.answers import answer, asked
 from spn.cli.codes import Code
 from spn.cli.inputs import existing_file, model_file, settings
+from spn.cli.output import answer, asked
 from spn.cli.sampling import forbid
 from spn.cli.terminal import Progress, prose, say, show
-from spn.errors import AnalysisError, refuse
-from spn.report.draw import writable
+from spn.core.errors import AnalysisError, refuse
+from spn.core.files import writable
 
 if TYPE_CHECKING:
-    from spn.result import Result
+    from spn.core.result import Result
     from spn.sgd.uncertainty import UncertainComparison
 
 REPLICATE: Final = "replicate {} of {}"
@@ -25,7 +25,7 @@ REPLICATE: Final = "replicate {} of {}"
 def run(arguments: argparse.Namespace, ask: Callable[..., Result], options: Mapping[str, Any], method: str) -> int:
     """Answer the model at the fitted parameters and at all replicates, and print the answer, then what the input makes of it."""
     from spn.sgd.uncertainty import input_uncertainty
-    from spn.show.uncertainty import uncertainty_grid, uncertainty_lines
+    from spn.sgd.uncertainty_format import uncertainty_grid, uncertainty_lines
 
     _alone(arguments)
     path = model_file(arguments.file)
@@ -74,7 +74,7 @@ def compared(
 
 def print_compared(found: UncertainComparison) -> None:
     """The table of what the input makes of the rows, below that of the comparison."""
-    from spn.show.uncertainty import point_names, uncertain_comparison_grid, uncertainty_lines
+    from spn.sgd.uncertainty_format import point_names, uncertain_comparison_grid, uncertainty_lines
 
     say()
     show(uncertain_comparison_grid(found))

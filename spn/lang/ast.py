@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from spn.expr.dims import Dimension
-from spn.expr.nodes import BinaryOp, Exact, UnaryOp
-from spn.net.model import ArcKind
-from spn.source import Source, Span
+from spn.core.expr.dimensions import Dimension
+from spn.core.expr.nodes import BinaryOp, Exact, UnaryOp
+from spn.core.net.model import ArcKind
+from spn.core.source import Source, Span
 
 # --- expressions ------------------------------------------------------------------------------------------------------------
 

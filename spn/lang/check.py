@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from spn.errors import nearest
-from spn.expr.dims import BANDWIDTH, DATA, NUMBER, TIME
-from spn.expr.nodes import BinaryOp
+from spn.core.errors import nearest
+from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
+from spn.core.expr.nodes import BinaryOp
+from spn.core.net.model import Memory
 from spn.lang import ast, joint
+from spn.lang.distributions import check_law
 from spn.lang.infer import CONDITION, Context, Type, as_number, spell
-from spn.lang.laws import check_law
-from spn.lang.questions import Questions
+from spn.lang.keywords import TRANSFER_ONLY, quoted
+from spn.lang.queries import Questions
 from spn.lang.scope import Kind
 from spn.lang.units import UNITS, Unit, unit_of
-from spn.lang.words import TRANSFER_ONLY, quoted
-from spn.net.model import Memory
 
 KINDS = {
     "count": Type(),

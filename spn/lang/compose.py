@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from spn.expr.dims import Dimension
+from spn.core.expr.dimensions import Dimension
+from spn.core.source import position
 from spn.lang import ast, joint
 from spn.lang.check import Checker, kind_of
+from spn.lang.distributions import check_law
 from spn.lang.infer import Context, spell
-from spn.lang.laws import check_law
+from spn.lang.keywords import quoted
 from spn.lang.scope import FORMALS, IN_BRANCH, IN_COMPONENT, IN_LOOP, Component, Home, Kind, Report
-from spn.lang.words import quoted
-from spn.source import position
 
 MAX_INSTANCES = 40  # inside one another
 JOINABLE = ("when", "resets")

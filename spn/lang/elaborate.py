@@ -11,30 +11,30 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from fractions import Fraction
 
-from spn.dist.families import Exponential
-from spn.dist.law import Law
-from spn.errors import Diagnostic, ModelError, Severity
-from spn.expr.dims import NUMBER, base_unit
-from spn.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number
+from spn.core.distributions.base import Law
+from spn.core.distributions.families import Exponential
+from spn.core.errors import Diagnostic, ModelError, Severity
+from spn.core.expr.dimensions import NUMBER, base_unit
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number
+from spn.core.measure import Delay, Expectation, Horizon, Measure, Passage, Quantile, Sojourn, Utilisation, atoms
+from spn.core.model import RECORDED_STEPS, Model, Parameter, Property, Sweep
+from spn.core.net.check import check as check_net
+from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Link, Memory, Net, Place, Servers, Timed, Transfer, Transition
+from spn.core.source import Span
 from spn.lang import ast, parameters
 from spn.lang.check import Checker, kind_of, shown_unit
 from spn.lang.compose import Composition, inner_first, kind_of_formal
+from spn.lang.distributions import Laws, Resolver
 from spn.lang.expand import Expansion, TooLarge
-from spn.lang.given import Setting, Settings, apply
 from spn.lang.infer import Type
-from spn.lang.laws import Laws, Resolver
+from spn.lang.keywords import TRANSFER_ONLY, quoted
 from spn.lang.libraries import Libraries, Reader, inner_homes
 from spn.lang.lower import Missing, Values, constant, folded
+from spn.lang.overrides import Setting, Settings, apply
 from spn.lang.parameters import Declared
 from spn.lang.scope import Home, Kind, Report, Scope, declare
 from spn.lang.studies import Study, check_question
-from spn.lang.words import TRANSFER_ONLY, quoted
-from spn.measure import Delay, Expectation, Horizon, Measure, Passage, Quantile, Sojourn, Utilisation, atoms
-from spn.model import RECORDED_STEPS, Model, Parameter, Property, Sweep
-from spn.net.check import check as check_net
-from spn.net.model import INFINITE, Arc, ArcKind, Immediate, Link, Memory, Net, Place, Servers, Timed, Transfer, Transition
-from spn.source import Span
-from spn.structural.advice import Said, advise
+from spn.structural.lint import Said, advise
 
 MAX_TOKENS = 2**53
 MAX_NODES = 10_000  # of a measure, with the measures it uses written out

@@ -13,20 +13,20 @@ from fractions import Fraction
 from itertools import product
 from typing import Any
 
-from spn import budget
-from spn.expr.dims import NUMBER, Dimension
-from spn.expr.nodes import BinaryOp, Exact
+from spn.core import budget
+from spn.core.expr.dimensions import NUMBER, Dimension
+from spn.core.expr.nodes import BinaryOp, Exact
+from spn.core.net.model import ArcKind, Instance, Member, Replicas
+from spn.core.source import Span, position
 from spn.lang import ast, joint
 from spn.lang.check import kind_of
 from spn.lang.compose import arguments_of, kind_of_formal
+from spn.lang.keywords import quoted
 from spn.lang.lower import Missing, Values, constant
 from spn.lang.parameters import unfit
 from spn.lang.parse import LONG_CHAIN
 from spn.lang.scope import Component, Home, Kind, Report, Scope
 from spn.lang.units import UNITS
-from spn.lang.words import quoted
-from spn.net.model import ArcKind, Instance, Member, Replicas
-from spn.source import Span, position
 
 MAX_STATEMENTS = 200_000  # written out, empty rounds of loops counted
 MAX_WHOLE = 2**53

@@ -12,10 +12,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
+from spn.core.source import Source
+from spn.lang.concrete_syntax import Block, Piece, Remark, Statement, pieces, structure
 from spn.lang.parse import parse
-from spn.lang.pieces import Block, Piece, Remark, Statement, pieces, structure
 from spn.lang.spacing import TRANSITIONS, Word, words
-from spn.source import Source
 
 WIDTH = 120
 INDENT = "  "

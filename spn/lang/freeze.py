@@ -5,13 +5,13 @@ from __future__ import annotations
 import textwrap
 from dataclasses import fields
 
+from spn.core.source import Source
 from spn.lang import ast
-from spn.lang.filelaws import file_arguments
+from spn.lang.concrete_syntax import nodes, statements
+from spn.lang.distribution_files import file_arguments
+from spn.lang.distributions import Resolver
 from spn.lang.format import WIDTH, formatted
-from spn.lang.laws import Resolver
 from spn.lang.parse import parse
-from spn.lang.pieces import nodes, statements
-from spn.source import Source
 
 
 def frozen(source: Source, resolver: Resolver) -> str:

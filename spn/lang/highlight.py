@@ -7,9 +7,8 @@ from typing import Any, ClassVar
 from pygments.lexer import RegexLexer, bygroups, words
 from pygments.token import Comment, Keyword, Name, Number, Operator, Punctuation, String, Text, Whitespace
 
-from spn.dist.families import FAMILIES
-from spn.lang.units import UNITS
-from spn.lang.words import (
+from spn.core.distributions.families import FAMILIES
+from spn.lang.keywords import (
     CLAIMS,
     CLAUSES,
     COMBINATORS,
@@ -21,6 +20,7 @@ from spn.lang.words import (
     REDUCTIONS,
     STATEMENTS,
 )
+from spn.lang.units import UNITS
 
 CONSTANTS = ("true", "false")
 CALLED = tuple(sorted({*FAMILIES, *COMBINATORS, *FUNCTIONS, *MEASURES, *REDUCTIONS, "home", "leads"}))

@@ -7,17 +7,17 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from spn.dist.families import FAMILIES
-from spn.errors import nearest
-from spn.expr.dims import DATA, NUMBER, RATE, TIME, Dimension
-from spn.expr.evaluate import fold
-from spn.expr.nodes import BinaryOp, Number, UnaryOp
+from spn.core.distributions.families import FAMILIES
+from spn.core.errors import nearest
+from spn.core.expr.dimensions import DATA, NUMBER, RATE, TIME, Dimension
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import BinaryOp, Number, UnaryOp
+from spn.core.source import Span
 from spn.lang import ast
+from spn.lang.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
 from spn.lang.lower import Values, lower
 from spn.lang.scope import Kind, Report, Scope, Symbol
 from spn.lang.units import MAX_POWER, UNITS, proposed
-from spn.lang.words import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
-from spn.source import Span
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +99,7 @@ class Inference:
         return None
 
     def question(self, node: ast.Timed | ast.Until | ast.FromTo, where: Context) -> Type | None:
-        """The type of a measure at a time, and of ``time until`` and ``time from``: :mod:`spn.lang.questions` knows them."""
+        """The type of a measure at a time, and of ``time until`` and ``time from``: :mod:`spn.lang.queries` knows them."""
         help = "it stands in `measure` and `expect` only"
         self.report.error("E0220", f"{short(node)} is a result; {where.what} cannot depend on it", node.span, help=help)
         return None

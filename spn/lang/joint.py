@@ -1,6 +1,6 @@
 """Joint laws in the language: ``dist step = joint("steps.csv")``, then ``~ step.forward``.
 
-A name declared so is a row of its own (see :mod:`spn.dist.joint`), and so is another name for the same table: ``dist other = step``, or the
+A name declared so is a row of its own (see :mod:`spn.core.distributions.joint`), and so is another name for the same table: ``dist other = step``, or the
 parameter of a component, which every instance has its own of. In the checker's table of works, ``"step."`` stands for the columns of a
 table that are not listed (None: all are), ``"step.forward"`` for one of them.
 """
@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from spn.errors import nearest
-from spn.expr.dims import DATA, TIME, Dimension
+from spn.core.errors import nearest
+from spn.core.expr.dimensions import DATA, TIME, Dimension
 from spn.lang import ast
-from spn.lang.filelaws import agreed, check_file
+from spn.lang.distribution_files import agreed, check_file
 from spn.lang.infer import Context, Inference, spell
+from spn.lang.keywords import quoted
 from spn.lang.scope import Kind
-from spn.lang.words import quoted
 
 TABLE = "joint"
 

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from spn.errors import ModelError, SpnError
+from spn.core.errors import ModelError, SpnError
+from spn.core.source import Source, Span, position
 from spn.lang import ast
+from spn.lang.keywords import quoted
 from spn.lang.parse import parse
 from spn.lang.scope import Home, Report, declare
-from spn.lang.words import quoted
-from spn.source import Source, Span, position
 
 MAX_IMPORTS = 200  # files
 

@@ -6,13 +6,13 @@ import math
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from spn.expr.evaluate import Undefined, arithmetic, fold
-from spn.expr.nodes import ONE, Binary, BinaryOp, Call, Conditional, Exact, Function, Node, Number, Tokens, Unary, children
+from spn.core.expr.evaluate import Undefined, arithmetic, fold
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Call, Conditional, Exact, Function, Node, Number, Tokens, Unary, children
+from spn.core.measure import Average, Delay, Horizon, Passage, Quantile, Sojourn, Throughput, Utilisation, expressions_in
+from spn.core.source import Span
 from spn.lang import ast
 from spn.lang.scope import Report
 from spn.lang.units import UNITS
-from spn.measure import Average, Delay, Horizon, Passage, Quantile, Sojourn, Throughput, Utilisation, expressions_in
-from spn.source import Span
 
 LARGEST = 10**300
 MAX_BITS = 4096  # of numerator and denominator; a longer constant is rounded to a float

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from functools import singledispatch
 
-from spn.dist.families import Deterministic, Empirical, Gamma, Lognormal, Mixture, Scaled, Shifted
-from spn.dist.law import Law
-from spn.expr import nodes
-from spn.expr.dims import NUMBER
-from spn.expr.nodes import ONE, Exact
+from spn.core.distributions.base import Law
+from spn.core.distributions.families import Deterministic, Empirical, Gamma, Lognormal, Mixture, Scaled, Shifted
+from spn.core.expr import nodes
+from spn.core.expr.dimensions import NUMBER
+from spn.core.expr.nodes import ONE, Exact
+from spn.core.net.joint import Row, rows
+from spn.core.net.model import Arc, ArcKind, Link, Memory, Net, Place, Servers, Timed, Transition
+from spn.core.source import Source, Span
 from spn.lang import ast
 from spn.lang.joint import TABLE
 from spn.lang.parse import parse_constant
 from spn.lang.write import decimal, written
-from spn.net.joint import Row, rows
-from spn.net.model import Arc, ArcKind, Link, Memory, Net, Place, Servers, Timed, Transition
-from spn.source import Source, Span
 
 _NOWHERE = Source("net", "")
 _SPAN = Span(_NOWHERE, 0, 0)

@@ -6,18 +6,18 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from numbers import Integral, Real
 
-from spn.errors import ModelError
-from spn.expr.dims import NUMBER, Dimension
-from spn.expr.nodes import Exact, exact
+from spn.core.errors import ModelError
+from spn.core.expr.dimensions import NUMBER, Dimension
+from spn.core.expr.nodes import Exact, exact
+from spn.core.model import Parameter
+from spn.core.source import Source, Span
 from spn.lang import ast
 from spn.lang.check import Checker, kind_of
 from spn.lang.infer import Context, Type
+from spn.lang.keywords import quoted
 from spn.lang.lower import Missing, Values, constant
 from spn.lang.parse import parse_constant
 from spn.lang.scope import Report, Scope
-from spn.lang.words import quoted
-from spn.model import Parameter
-from spn.source import Source, Span
 
 Given = int | float | Fraction | str | bool  # what a caller may give: a number in base units, or text as in a model ("10 Gbit/s")
 

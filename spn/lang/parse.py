@@ -21,13 +21,13 @@ from typing import Any
 import lark
 from lark import Token
 
-from spn.errors import Diagnostic, ModelError
-from spn.expr.nodes import COMPARISONS, LOGICAL, BinaryOp, UnaryOp
-from spn.lang import ast, mistakes
+from spn.core.errors import Diagnostic, ModelError
+from spn.core.expr.nodes import COMPARISONS, LOGICAL, BinaryOp, UnaryOp
+from spn.core.net.model import ArcKind
+from spn.core.resources import cache_folder, grammar
+from spn.core.source import Source, Span
+from spn.lang import ast, syntax_errors
 from spn.lang.scan import open_braces
-from spn.net.model import ArcKind
-from spn.resources import cache_folder, grammar
-from spn.source import Source, Span
 
 MAX_DEPTH = 100  # of an expression
 MAX_BLOCKS = 32  # of braces inside braces
@@ -74,7 +74,7 @@ def _run(source: Source, start: str) -> tuple[Any, list[Diagnostic]]:
                 problems.append(e.problem)
                 break
             except lark.UnexpectedInput as e:
-                problem, resume = mistakes.explain(source, at, _offset(e, source), _expected(e))
+                problem, resume = syntax_errors.explain(source, at, _offset(e, source), _expected(e))
                 problems.append(problem)
                 if resume is None or start != "start":
                     break

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from spn.lang.words import CONTINUED, STATEMENTS
+from spn.lang.keywords import CONTINUED, STATEMENTS
 
 _TOKEN = re.compile(
     r"""(?P<skip>\s+|//[^\n]*|/\*[\s\S]*?\*/)

@@ -11,13 +11,13 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from spn.errors import Diagnostic, nearest
-from spn.expr.dims import Dimension
-from spn.expr.nodes import Exact
+from spn.core.errors import Diagnostic, nearest
+from spn.core.expr.dimensions import Dimension
+from spn.core.expr.nodes import Exact
+from spn.core.source import Span
 from spn.lang import ast
+from spn.lang.keywords import quoted
 from spn.lang.units import UNITS, is_unit
-from spn.lang.words import quoted
-from spn.source import Span
 
 
 class Kind(StrEnum):

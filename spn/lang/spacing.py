@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from spn.lang.pieces import Piece
+from spn.lang.concrete_syntax import Piece
+from spn.lang.keywords import AFTER_ARCS, CONTEXTUAL, RESERVED
 from spn.lang.units import is_unit
-from spn.lang.words import AFTER_ARCS, CONTEXTUAL, RESERVED
 
 TRANSITIONS = frozenset({"timed", "immediate", "join"})
 CLAUSES = AFTER_ARCS - {"over"}

@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
-from spn.expr.nodes import Exact
+from spn.core.expr.nodes import Exact
+from spn.core.measure import Delay, Horizon, Passage, Quantile, Special
+from spn.core.model import Parameter
 from spn.lang import ast
+from spn.lang.keywords import quoted
 from spn.lang.lower import LARGEST, Missing, Values, constant
 from spn.lang.parameters import suits
 from spn.lang.scope import Report
-from spn.lang.words import quoted
-from spn.measure import Delay, Horizon, Passage, Quantile, Special
-from spn.model import Parameter
 
 MAX_POINTS = 10_000  # of a sweep
 

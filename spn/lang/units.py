@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from fractions import Fraction
 
-from spn.expr.dims import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
-from spn.expr.nodes import BinaryOp
+from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
+from spn.core.expr.nodes import BinaryOp
 from spn.lang import ast
 
 Unit = tuple[Dimension, Fraction]

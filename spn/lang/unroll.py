@@ -11,20 +11,20 @@ from dataclasses import fields, is_dataclass, replace
 from fractions import Fraction
 from typing import Any
 
-from spn.expr.dims import NUMBER, Dimension
-from spn.expr.evaluate import Undefined, binary
-from spn.expr.nodes import LOGICAL, BinaryOp, UnaryOp
+from spn.core.expr.dimensions import NUMBER, Dimension
+from spn.core.expr.evaluate import Undefined, binary
+from spn.core.expr.nodes import LOGICAL, BinaryOp, UnaryOp
+from spn.core.model import Parameter
+from spn.core.source import Source
 from spn.lang import ast
+from spn.lang.distributions import Resolver
 from spn.lang.elaborate import flat
 from spn.lang.expand import TARGETS
 from spn.lang.format import formatted
-from spn.lang.given import Setting
-from spn.lang.laws import Resolver
 from spn.lang.libraries import Reader
+from spn.lang.overrides import Setting
 from spn.lang.units import UNITS
 from spn.lang.write import decimal, write
-from spn.model import Parameter
-from spn.source import Source
 
 _CONDITIONS = ("always", "home", "leads")  # claims of conditions
 _ARITHMETIC = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.DIV, BinaryOp.IDIV, BinaryOp.MOD, BinaryOp.POW})

@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterable
 from fractions import Fraction
 from typing import Any
 
-from spn.expr.dims import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
-from spn.expr.nodes import COMPARISONS, BinaryOp, Exact, UnaryOp
+from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
+from spn.core.expr.nodes import COMPARISONS, BinaryOp, Exact, UnaryOp
+from spn.core.net.model import ArcKind
+from spn.core.source import Source
 from spn.lang import ast
 from spn.lang.format import formatted
-from spn.lang.words import AFTER_ARCS, RESERVED
-from spn.net.model import ArcKind
-from spn.source import Source
+from spn.lang.keywords import AFTER_ARCS, RESERVED
 
 # How tightly a form binds; one that binds more loosely than its place asks for is put in parentheses.
 _ANY, _OR, _AND, _NOT, _COMPARE, _SUM, _PRODUCT, _UNARY, _POWER, _ATOM = range(10)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.errors import DataError, SpnError, refuse
-from spn.fitting.link import fit_link
+from spn.core.errors import DataError, SpnError, refuse
+from spn.core.source import Source
 from spn.lang.elaborate import declarations
 from spn.lang.format import formatted
 from spn.lang.parameters import Given
@@ -21,10 +21,10 @@ from spn.sgd.opextract import step_graph, worker_node
 from spn.sgd.opgraph import Course, Floats, Operation, StepGraph, contract, course, least
 from spn.sgd.plan import APART, COLLECTIVES, DETAILS, INSIDE, LAWS, MECHANISMS, PER_NODE, SEGMENTED, SERVED, Plan
 from spn.sgd.transmission import ORDERS, bucketed, one_of, ordered, placed
-from spn.source import Source
-from spn.trace import Trace, phases, read, steps
-from spn.trace.records import Collective
-from spn.trace.transfers import receptions
+from spn.traces import Trace, phases, read, steps
+from spn.traces.fitting.link import fit_link
+from spn.traces.records import Collective
+from spn.traces.transfers import receptions
 
 THRESHOLD = 0.002  # of a step
 CLOCK = 1e-9  # seconds: what no trace tells
@@ -102,7 +102,7 @@ def build_model(
     have random ones, by parameters of the model. ``segment``: bytes of a message that pass the link of the one server at a time, of a
     message drawn at random, as over TCP (64 KiB with segmentation offload); without it all share the links equally.
 
-    DataError E0840 to E0843, and those of :func:`spn.trace.read` and :func:`spn.trace.steps`; ValueError for numbers out of range.
+    DataError E0840 to E0843, and those of :func:`spn.traces.read` and :func:`spn.traces.steps`; ValueError for numbers out of range.
     """
     for name, value, known in (("mechanism", mechanism, MECHANISMS), ("detail", detail, DETAILS), ("laws", laws, LAWS)):
         one_of(name, value, known)

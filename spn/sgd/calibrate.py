@@ -7,19 +7,19 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from spn.dist.law import Law
-from spn.errors import DataError, refuse
-from spn.fitting import Fit, fit
-from spn.fitting.clean import equal
-from spn.fitting.files import RESOLUTION
-from spn.fitting.link import LinkFit, fit_link
-from spn.fitting.select import LEAST
-from spn.result import plain_value
+from spn.core.distributions.base import Law
+from spn.core.errors import DataError, refuse
+from spn.core.result import plain_value
 from spn.sgd.observed import Direction, Messages, Observed, Sample, observe
-from spn.trace import read
-from spn.trace.files import digest_of
-from spn.trace.readers import sound
-from spn.trace.records import Problem, Trace
+from spn.traces import read
+from spn.traces.files import digest_of
+from spn.traces.fitting import Fit, fit
+from spn.traces.fitting.clean import equal
+from spn.traces.fitting.files import RESOLUTION
+from spn.traces.fitting.link import LinkFit, fit_link
+from spn.traces.fitting.select import LEAST
+from spn.traces.readers.registry import sound
+from spn.traces.records import Problem, Trace
 
 # What the models in models/sgd call what a trace tells of: laws by the part of a step that they are fitted to, and the mean and the
 # coefficient of variation of these laws, for models that are built on them alone.
@@ -117,15 +117,15 @@ def calibrate(
     """Fit the computation and the update of a step and the links, and find the bytes sent, in one or several profiling traces.
 
     Several traces are the ranks of a job, repeated runs, or a trace of the computation beside one of the messages: durations of all are
-    pooled. ``phases`` says which operation or phase of a step (:func:`spn.trace.steps`) a law is fitted to, by the name of the
+    pooled. ``phases`` says which operation or phase of a step (:func:`spn.traces.steps`) a law is fitted to, by the name of the
     law: ``{"step": "local", "fw0": "fw0"}``; those of :data:`PARTS` are fitted in any case. ``mark`` names the operation that begins a step
     where the profiler left no marks, ``warmup`` how many steps at the beginning to leave out. Without any marks and structure the traces
     must name their operations ``compute`` and, where there is one, ``update``. A known ``bandwidth`` (bytes/s) of the link lets messages of
-    one size tell the latency, a known ``delay`` (seconds) the capacity (:func:`spn.fitting.link.fit_link`). ``strict`` refuses traces
+    one size tell the latency, a known ``delay`` (seconds) the capacity (:func:`spn.traces.fitting.link.fit_link`). ``strict`` refuses traces
     with anything wrong in them. ``seed`` is that of the p-values. ``options`` go to the reader (of tables: ``column``, ``unit``).
 
-    DataError: those of :func:`spn.trace.read`; E0805 where the traces hold no computation; E0804 where they lack an operation
-    asked for; E0809 with ``strict``; those of :func:`spn.fitting.fit` and ``fit_link``.
+    DataError: those of :func:`spn.traces.read`; E0805 where the traces hold no computation; E0804 where they lack an operation
+    asked for; E0809 with ``strict``; those of :func:`spn.traces.fitting.fit` and ``fit_link``.
     """
     paths = [path] if isinstance(path, str | Path) else list(path)
     trace = read(paths[0] if len(paths) == 1 else paths, **options)

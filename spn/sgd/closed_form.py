@@ -16,9 +16,9 @@ from typing import Literal
 
 import numpy as np
 
-from spn.dist.extremes import breakpoints, integrate, mean_of_largest
-from spn.dist.law import Floats, Law
-from spn.errors import AnalysisError, SpnError, refuse
+from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.order_statistics import breakpoints, integrate, mean_of_largest
+from spn.core.errors import AnalysisError, SpnError, refuse
 
 CODE = "E0696"
 MOST_WORKERS = 10_000_000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from spn.model import RECORDED_STEPS
+from spn.core.model import RECORDED_STEPS
 from spn.sgd.joinnet import dropped, joined, parameters, race_begins
 from spn.sgd.opgraph import Course, StepGraph
 from spn.sgd.opnet import Worker, arcs, arrived, worker

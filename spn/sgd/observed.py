@@ -8,12 +8,12 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from spn.dist.law import Floats
-from spn.errors import DataError, SpnError, refuse
-from spn.trace.collectives import collectives
-from spn.trace.records import Collective, Flags, Ints, Kind, Problem, Trace
-from spn.trace.steps import MARKS, PHASES, Steps, members, steps, unknown_operation
-from spn.trace.transfers import Phases, phases, receptions, transfers
+from spn.core.distributions.base import Floats
+from spn.core.errors import DataError, SpnError, refuse
+from spn.traces.collectives import collectives
+from spn.traces.records import Collective, Flags, Ints, Kind, Problem, Trace
+from spn.traces.steps import MARKS, PHASES, Steps, members, steps, unknown_operation
+from spn.traces.transfers import Phases, phases, receptions, transfers
 
 NANOSECONDS = 1e9
 
@@ -79,11 +79,11 @@ class Observed:
 def observe(
     trace: Trace, wanted: Mapping[str, str], *, optional: Sequence[str] = (), mark: str | None = None, warmup: int | None = None
 ) -> Observed:
-    """The durations of ``wanted``, operations or phases of a step (:data:`spn.trace.steps.PHASES`) by the name of the law, and
+    """The durations of ``wanted``, operations or phases of a step (:data:`spn.traces.steps.PHASES`) by the name of the law, and
     the transfers, of the complete steps of a trace; of files without steps (messages only, say) everything.
 
     An operation comes before a phase of the same name. ``optional`` names laws that may be missing. ``mark`` and ``warmup`` as in
-    :func:`spn.trace.steps.steps`. DataError E0805 where nothing tells the steps and an operation of a name wanted is not there either,
+    :func:`spn.traces.steps.steps`. DataError E0805 where nothing tells the steps and an operation of a name wanted is not there either,
     E0804 where there is no such operation or phase.
     """
     found, why = _steps(trace, mark, warmup)

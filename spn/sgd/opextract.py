@@ -15,10 +15,10 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from spn.errors import DataError, refuse
+from spn.core.errors import DataError, refuse
 from spn.sgd.opgraph import Floats, Job, Message, Operation, StepGraph
-from spn.trace import NO_TIME, Collective, Kind, Layer, Trace, steps
-from spn.trace.records import Flags, Ints
+from spn.traces import NO_TIME, Collective, Kind, Layer, Trace, steps
+from spn.traces.records import Flags, Ints
 
 GRAPHS = ("TensorFlow RunMetadata", "TensorFlow timeline", "Chakra", "PyTorch Execution Trace")  # formats that record dependencies
 GRADIENTS = (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER)

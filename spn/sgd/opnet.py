@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
 
-from spn.lang.words import RESERVED
+from spn.lang.keywords import RESERVED
 from spn.sgd.opgraph import Floats, Job, Message, StepGraph, ancestors, merged_jobs
 from spn.sgd.plan import Plan, law
 

@@ -6,17 +6,17 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from spn import __version__
-from spn.dist.law import Law
-from spn.errors import DataError, refuse
-from spn.fitting import Fit
-from spn.fitting.link import LEVEL, Interval, LinkFit
+from spn.core.distributions.base import Law
+from spn.core.errors import DataError, refuse
+from spn.core.model import RECORDED_STEPS
+from spn.core.source import Source
 from spn.lang import ast
 from spn.lang.elaborate import declarations
 from spn.lang.parse import parse
-from spn.model import RECORDED_STEPS
 from spn.sgd.calibrate import BANDWIDTH, DELAY, MEANS, PARTS, SIZE, SPREADS, STEADY, Calibration
 from spn.sgd.plan import duration
-from spn.source import Source
+from spn.traces.fitting import Fit
+from spn.traces.fitting.link import LEVEL, Interval, LinkFit
 
 KINDS: Mapping[str, tuple[str, str]] = {  # of the parameters that a calibration writes: type and unit
     **dict.fromkeys((*MEANS.values(), DELAY), ("time", "s")),

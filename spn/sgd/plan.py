@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.dist.gamma import Gamma
-from spn.fitting import fit
-from spn.fitting.maxima import find_mismatch
+from spn.core.distributions.gamma import Gamma
 from spn.sgd.opgraph import Floats
+from spn.traces.fitting import fit
+from spn.traces.fitting.maxima import find_mismatch
 
 SERVED = ("async-ps", "sync-ps", "ssp", "backup-workers", "k-async", "k-batch")  # by parameter servers
 SEGMENTED = tuple(m for m in SERVED if m != "backup-workers")  # whose links can be shared by segments: nothing under way is dropped

@@ -16,16 +16,16 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.dist.law import Floats, Law
-from spn.errors import DataError, SpnError, refuse
-from spn.fitting import Fit
-from spn.fitting.independence import in_blocks, length_of_blocks
-from spn.fitting.link import LinkFit
-from spn.fitting.resample import again
+from spn.core.distributions.base import Floats, Law
+from spn.core.errors import DataError, SpnError, refuse
 from spn.sgd.calibrate import Calibration, link_of, values_of
 from spn.sgd.observed import Messages, Sample
 from spn.sgd.parameters import settings, texts_of
-from spn.trace.records import Ints
+from spn.traces.fitting import Fit
+from spn.traces.fitting.independence import in_blocks, length_of_blocks
+from spn.traces.fitting.link import LinkFit
+from spn.traces.fitting.resample import again
+from spn.traces.records import Ints
 
 SUFFIX = ".bootstrap.csv"
 LEAST = 20  # replicates below which no interval is told

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from spn.errors import DataError, nearest, refuse
+from spn.core.errors import DataError, nearest, refuse
 from spn.sgd.opgraph import Message, StepGraph, received
 
 ORDERS = ("recorded", "random", "layer", "tic")

@@ -24,18 +24,18 @@ from typing import Any, Generic, TypeVar
 
 import numpy as np
 
-from spn.budget import TimeLimitError, share
-from spn.dist.law import Floats
-from spn.errors import AnalysisError, SpnError, refuse
-from spn.loading import Setting, load, settable
-from spn.model import Model
-from spn.result import Result, Value, plain_value
-from spn.sgd.compare import Comparison, compare
+from spn.core.budget import TimeLimitError, share
+from spn.core.distributions.base import Floats
+from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.model import Model
+from spn.core.result import Result, Value, plain_value
+from spn.experiments.compare import Comparison, compare
+from spn.experiments.study_result import Reading
+from spn.io.loading import Setting, load, settable
 from spn.sgd.parameters import settings
 from spn.sgd.replicates import LEAST, Replicates, replicates_of
-from spn.sim.streams import fresh_seed
+from spn.simulation.streams import fresh_seed
 from spn.solvers import solve
-from spn.studies import Reading
 
 T = TypeVar("T")
 
@@ -106,7 +106,7 @@ class Uncertainty:
         }
 
     def __repr__(self) -> str:
-        from spn.show.uncertainty import uncertainty_text
+        from spn.sgd.uncertainty_format import uncertainty_text
 
         return uncertainty_text(self)
 

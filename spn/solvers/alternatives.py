@@ -8,13 +8,19 @@ from __future__ import annotations
 
 import math
 
-from spn.model import Model
-from spn.net.clocked import general
-from spn.net.model import Net, timed
-from spn.reach.early import together
-from spn.result import Result
-from spn.show.text import number
-from spn.solvers import ctmc, meanfield, mrp, phasetype, semimarkov, simulation, stateclasses
+from spn.core.formatting import number
+from spn.core.model import Model
+from spn.core.net.general_clock import general
+from spn.core.net.model import Net, timed
+from spn.core.result import Result
+from spn.solvers import simulation
+from spn.solvers.ctmc import solver as ctmc
+from spn.solvers.mean_field import solver as meanfield
+from spn.solvers.mrp import solver as mrp
+from spn.solvers.phase_type import solver as phasetype
+from spn.solvers.state_classes import semi_markov
+from spn.solvers.state_classes import solver as stateclasses
+from spn.statespace.bounded_search import together
 
 STAGES = (128, 32, 16)  # a law, of one, two, and more clocks at once
 FIRINGS = 50_000.0  # of each timed transition, for 1 %
@@ -36,7 +42,7 @@ def alternatives(model: Model, result: Result) -> str:
 def _states(model: Model, result: Result) -> str:
     """How many states the chain has that a value to a few digits needs; at least, where the markings are not known."""
     markings = result.details.get("states")
-    known = result.method in (mrp.NAME, semimarkov.NAME, stateclasses.NAME) and isinstance(markings, int)
+    known = result.method in (mrp.NAME, semi_markov.NAME, stateclasses.NAME) and isinstance(markings, int)
     states = _phases(model.net) * (float(str(markings)) if known else 1.0)
     return f" {'about' if known else 'more than'} {_shown(states)} states"
 

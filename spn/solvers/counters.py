@@ -12,16 +12,18 @@ from dataclasses import replace
 from fractions import Fraction
 from typing import Any
 
-from spn.expr.linear import linear
-from spn.expr.nodes import ONE, Atom, Node, Number, as_node, conditional, places_of
-from spn.measure import Average, Horizon, Measure, Sojourn, Throughput, atoms, evaluated, expressions_in
-from spn.model import Model
-from spn.net import semantics
-from spn.net.model import ArcKind, Net, initial_marking
-from spn.net.parts import expressions
-from spn.provenance import provenance
-from spn.result import Result, Value
-from spn.solvers import ctmc, meanfield, simulation
+from spn.core.expr.linear import linear
+from spn.core.expr.nodes import ONE, Atom, Node, Number, as_node, conditional, places_of
+from spn.core.measure import Average, Horizon, Measure, Sojourn, Throughput, atoms, evaluated, expressions_in
+from spn.core.model import Model
+from spn.core.net import semantics
+from spn.core.net.components import expressions
+from spn.core.net.model import ArcKind, Net, initial_marking
+from spn.core.provenance import provenance
+from spn.core.result import Result, Value
+from spn.solvers import simulation
+from spn.solvers.ctmc import solver as ctmc
+from spn.solvers.mean_field import solver as meanfield
 from spn.solvers.mixed import with_exact
 from spn.structural.bounds import bounds
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from spn.errors import Diagnostic
-from spn.model import Model
-from spn.net.joint import correlated
+from spn.core.errors import Diagnostic
+from spn.core.model import Model
+from spn.core.net.joint import correlated
 
 CODE = "E0684"
 

@@ -6,26 +6,22 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, replace
 from typing import Any, Final, Protocol
 
-from spn.errors import Diagnostic
-from spn.model import Model
-from spn.reach.properties import qualify_growth
-from spn.reach.space import Limits
-from spn.result import Result
-from spn.solvers import (
-    ctmc,
-    forkjoin,
-    joint,
-    maxplus,
-    meanfield,
-    mrp,
-    parts,
-    phasetype,
-    productform,
-    schedule,
-    semimarkov,
-    simulation,
-    stateclasses,
-)
+from spn.core.errors import Diagnostic
+from spn.core.model import Model
+from spn.core.result import Result
+from spn.solvers import components, joint, simulation
+from spn.solvers.ctmc import solver as ctmc
+from spn.solvers.deterministic import max_plus
+from spn.solvers.deterministic import solver as schedule
+from spn.solvers.fork_join import solver as forkjoin
+from spn.solvers.mean_field import solver as meanfield
+from spn.solvers.mrp import solver as mrp
+from spn.solvers.phase_type import solver as phasetype
+from spn.solvers.product_form import solver as productform
+from spn.solvers.state_classes import semi_markov
+from spn.solvers.state_classes import solver as stateclasses
+from spn.statespace.properties import qualify_growth
+from spn.statespace.space import Limits
 
 Options = Mapping[str, Any]
 
@@ -119,17 +115,17 @@ METHODS: Final[Mapping[str, Method]] = {
         _optional(ctmc, ctmc.Options, "Markov chain of the markings: exponential and phase-type laws", look=ctmc.look),
         _plain(productform, "closed networks of delays, shared links and exponential servers, of any size"),
         _plain(forkjoin, "rounds with a barrier, any laws and any number of workers"),
-        _plain(maxplus, "throughputs of event graphs with constant delays, in fractions"),
+        _plain(max_plus, "throughputs of event graphs with constant delays, in fractions"),
         Method(
-            name=parts.NAME,
+            name=components.NAME,
             title="independent parts of a net, each by the exact method that suits it",
             exact=True,
             options=CHAIN_OPTIONS,
-            may=parts.may,
-            compute=lambda model, o, reason: parts.compute(model, o, reason=reason),
+            may=components.may,
+            compute=lambda model, o, reason: components.compute(model, o, reason=reason),
         ),
         _optional(mrp, ctmc.Options, "one clock at a time that is neither exponential nor phase-type, or repeats its work", look=mrp.look),
-        _optional(semimarkov, ctmc.Options, "any number of general clocks at once, all drawn anew at every firing", look=semimarkov.look),
+        _optional(semi_markov, ctmc.Options, "any number of general clocks at once, all drawn anew at every firing", look=semi_markov.look),
         _optional(
             stateclasses,
             stateclasses.Options,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from spn.result import Result
+from spn.core.result import Result
 
 EXACT = "exact"
 

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from spn.errors import AnalysisError, refuse
-from spn.model import Model
-from spn.result import Result
+from spn.core.errors import AnalysisError, refuse
+from spn.core.model import Model
+from spn.core.result import Result
 from spn.solvers.methods import METHODS
 
 # These prescribe how to compute. The others are targets and limits, which any method can meet.

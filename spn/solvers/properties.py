@@ -1,6 +1,6 @@
 """Properties of the timed net.
 
-What the untimed analysis (:mod:`spn.reach.properties`) leaves undecided is tried on the exact
+What the untimed analysis (:mod:`spn.statespace.properties`) leaves undecided is tried on the exact
 graph of markings and clocks if all delays are discrete, and then on simulated runs. A run can
 refute a property but never prove one.
 """
@@ -16,24 +16,24 @@ from itertools import count, islice
 
 import numpy as np
 
-from spn import budget
-from spn.compiled import CompiledNet, compile_net
-from spn.dist.families import Deterministic, Mixture, Uniform
-from spn.dist.law import Law
-from spn.dist.leaves import leaves
-from spn.errors import AnalysisError
-from spn.model import Model, Property
-from spn.net import semantics
-from spn.net.joint import correlated
-from spn.net.model import Marking, Net, Timed, initial_marking, timed
-from spn.provenance import provenance
-from spn.reach.growth import path_to, sequence
-from spn.reach.packing import packed
-from spn.reach.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
-from spn.reach.space import Graph, Limits
-from spn.result import Finding, Result
-from spn.schedule.growth import repeatable_from
-from spn.schedule.steps import SETTLING, TANGIBLE, State, Steps
+from spn.core import budget
+from spn.core.compiled import CompiledNet, compile_net
+from spn.core.distributions.base import Law
+from spn.core.distributions.families import Deterministic, Mixture, Uniform
+from spn.core.distributions.leaves import leaves
+from spn.core.errors import AnalysisError
+from spn.core.model import Model, Property
+from spn.core.net import semantics
+from spn.core.net.joint import correlated
+from spn.core.net.model import Marking, Net, Timed, initial_marking, timed
+from spn.core.provenance import provenance
+from spn.core.result import Finding, Result
+from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
+from spn.solvers.deterministic.unboundedness import repeatable_from
+from spn.statespace.packing import packed
+from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
+from spn.statespace.space import Graph, Limits
+from spn.statespace.unboundedness import path_to, sequence
 
 DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
 # Both searches run in Python, where a step costs time in proportion to the size of the net.
@@ -164,8 +164,8 @@ def _favour_extremes(distribution: Law) -> Law:
 
 def _simulate_run(compiled: CompiledNet, rules: semantics.Rules, seed: int) -> Iterator[tuple[int | None, Marking, bool]]:
     """Yield (transition fired or None, marking, whether the run has ended) along a timed run."""
-    from spn.sim.engine import Ending
-    from spn.sim.reference import Trajectory
+    from spn.simulation.engines.protocol import Ending
+    from spn.simulation.engines.reference import Trajectory
 
     rng = np.random.default_rng(seed)
     trajectory = Trajectory(compiled, (), rng)

@@ -6,24 +6,24 @@ import math
 from dataclasses import replace
 from typing import Any
 
-from spn import budget
-from spn.errors import AnalysisError, Diagnostic
-from spn.model import Model
-from spn.result import Result
+from spn.core import budget
+from spn.core.errors import AnalysisError, Diagnostic
+from spn.core.model import Model
+from spn.core.result import Result
 
 NAME = "simulate"
 
 
 def may(model: Model) -> list[Diagnostic]:
     """The questions that are not estimated, each with its place in the text."""
-    from spn.sim.questions import refusals
+    from spn.simulation.estimators.transient import refusals
 
     return list(refusals(model))
 
 
 def compute(model: Model, *, reason: str = "", **options: Any) -> Result:
-    """Estimates with confidence intervals, by :func:`spn.sim.simulate` (its options)."""
-    from spn.sim import simulate
+    """Estimates with confidence intervals, by :func:`spn.simulation.simulate` (its options)."""
+    from spn.simulation import simulate
 
     if math.isfinite(left := budget.remaining()):
         options["max_seconds"] = min(math.ceil(100 * left) / 100, options.get("max_seconds", math.inf))

@@ -8,31 +8,28 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-from spn import budget
-from spn.errors import AnalysisError, Diagnostic, SpnError
-from spn.keywords import strict_keywords
-from spn.model import Model, checked
-from spn.reach.space import Limits
-from spn.result import Result, plain
-from spn.show.text import count
-from spn.solvers import (
-    ctmc,
-    forkjoin,
-    maxplus,
-    meanfield,
-    mrp,
-    parts,
-    phasetype,
-    productform,
-    schedule,
-    semimarkov,
-    simulation,
-    stateclasses,
-)
+from spn.core import budget
+from spn.core.errors import AnalysisError, Diagnostic, SpnError
+from spn.core.formatting import count
+from spn.core.keywords import strict_keywords
+from spn.core.model import Model, checked
+from spn.core.result import Result, plain
+from spn.solvers import components, simulation
 from spn.solvers.alternatives import chain_of_phases, simulated
-from spn.solvers.choose import exact_candidates, for_some
 from spn.solvers.counters import drop_unmeasured, solve_reduced
+from spn.solvers.ctmc import solver as ctmc
+from spn.solvers.deterministic import max_plus
+from spn.solvers.deterministic import solver as schedule
+from spn.solvers.fork_join import solver as forkjoin
+from spn.solvers.mean_field import solver as meanfield
 from spn.solvers.methods import METHODS, Method
+from spn.solvers.mrp import solver as mrp
+from spn.solvers.phase_type import solver as phasetype
+from spn.solvers.product_form import solver as productform
+from spn.solvers.selection import exact_candidates, for_some
+from spn.solvers.state_classes import semi_markov
+from spn.solvers.state_classes import solver as stateclasses
+from spn.statespace.space import Limits
 from spn.structural.stations import Network, stations
 
 LOOK = 20_000  # markings that are explored to tell whether a method applies, and what it would cost
@@ -41,7 +38,7 @@ TOO_MANY = frozenset({"E0602", "E0603"})  # markings
 SURE = 0.9999  # confidence of a simulation that checks another method
 ROUNDING = 1e-7  # relative, of exact figures
 # These methods share the state-space exploration, so they cannot check it for each other.
-ALIKE = frozenset({ctmc.NAME, mrp.NAME, semimarkov.NAME, stateclasses.NAME, phasetype.NAME, parts.NAME})
+ALIKE = frozenset({ctmc.NAME, mrp.NAME, semi_markov.NAME, stateclasses.NAME, phasetype.NAME, components.NAME})
 PHASES_SHARE = 0.5  # of the time for a second opinion that phases may take; the rest is left for a simulation
 PHASES_STATES = 50_000  # of a chain by phases that is built for a second opinion
 
@@ -98,7 +95,7 @@ def _cost(name: str, model: Model) -> str:
             return f"{productform.markings(model):.3g} markings, none of them built; {len(found.stations)} stations"
         case forkjoin.NAME:
             return "about a second, no markings"
-        case maxplus.NAME:
+        case max_plus.NAME:
             return f"{count(len(model.net.transitions), 'transition')}, no markings"
         case schedule.NAME:
             return "markings with remaining times, until they repeat"
@@ -221,7 +218,7 @@ def _compute(name: str, model: Model, options: Mapping[str, Any]) -> Result:
 
 def _alike(name: str, result: Result) -> bool:
     """Whether a method shares more with what gave a result than the reading of the model."""
-    used = {p["method"] for p in result.details["parts"]} if result.method == parts.NAME else set()
+    used = {p["method"] for p in result.details["parts"]} if result.method == components.NAME else set()
     return name in used or any({name, other} <= ALIKE for other in {result.method, *used})
 
 

@@ -6,19 +6,19 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from spn.errors import AnalysisError, refuse
-from spn.keywords import strict_keywords
-from spn.net.model import Net
+from spn.core.errors import AnalysisError, refuse
+from spn.core.keywords import strict_keywords
+from spn.core.net.model import Net
 from spn.structural import semiflows as search
-from spn.structural.advice import confusions
 from spn.structural.algebra import Clock, TooLong, kernel, reduced
 from spn.structural.bounds import place_bounds
 from spn.structural.classes import classes, obstacles, restrictions
 from spn.structural.conflicts import ConflictSet, conflict_sets
 from spn.structural.incidence import Incidence, Vector, incidence
+from spn.structural.lint import confusions
 from spn.structural.liveness import Commoner, commoner, inapplicable
+from spn.structural.lp import moving_certificate, positive_certificate
 from spn.structural.product_form import ProductForm, product_form
-from spn.structural.programs import moving_certificate, positive_certificate
 from spn.structural.proof import weighted_sum
 from spn.structural.siphons import Places, Sets, minimal_siphons, minimal_traps
 from spn.structural.throughput import ThroughputBound, throughput_bounds

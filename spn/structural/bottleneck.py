@@ -18,8 +18,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.expr.nodes import Number
-from spn.net.model import INFINITE, Immediate, Net, Timed, place_index, timed
+from spn.core.expr.nodes import Number
+from spn.core.net.model import INFINITE, Immediate, Net, Timed, place_index, timed
 from spn.structural.algebra import Clock, TooLong, kernel
 from spn.structural.bounds import place_bounds
 from spn.structural.conflicts import condition

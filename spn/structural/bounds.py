@@ -17,11 +17,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.expr.nodes import Binary, BinaryOp, Node, Number, Tokens
-from spn.net.model import ArcKind, Immediate, Net, Transition
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens
+from spn.core.net.model import ArcKind, Immediate, Net, Transition
 from spn.structural.algebra import product
 from spn.structural.incidence import Incidence, Vector, constant, incidence
-from spn.structural.programs import minimum, whole
+from spn.structural.lp import minimum, whole
 from spn.structural.semiflows import Limits, extreme_rays
 
 QUICK = Limits(most=1_000, seconds=0.5)

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 
-from spn.expr.nodes import Number
-from spn.net.model import ArcKind, Immediate, Memory, Net, Timed, place_index
+from spn.core.expr.nodes import Number
+from spn.core.net.model import ArcKind, Immediate, Memory, Net, Timed, place_index
 from spn.structural.incidence import constant
 
 

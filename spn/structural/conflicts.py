@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from dataclasses import dataclass
 
-from spn.net.model import ArcKind, Immediate, Net, Transition
+from spn.core.net.model import ArcKind, Immediate, Net, Transition
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """Markings that sums of tokens exclude: freedom from deadlock and other claims, proved without visiting a marking.
 
 A dead marking disables every transition: one of its inputs lacks tokens, an inhibitor has enough, or the guard is false. Together with the
-sums of tokens that are known (:mod:`spn.structural.kept`) these are linear inequalities, some of them alternatives. Where they leave no
+sums of tokens that are known (:mod:`spn.structural.invariants`) these are linear inequalities, some of them alternatives. Where they leave no
 marking none is dead. They are solved by propagation of bounds, in whole numbers, and by cases where several alternatives stay open (the
 search of Davis, Logemann and Loveland 1962, CACM 5, 394, with linear inequalities in place of clauses). In most nets of machines, workers
 and barriers one alternative after the other falls by itself, so that the proof takes a time in proportion to the net, where markings are
@@ -12,13 +12,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from spn.expr.evaluate import fold
-from spn.expr.nodes import Node, Tokens
-from spn.net.model import Net, place_index
-from spn.net.semantics import PlaceArcs, TransitionRules, rules
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import Node, Tokens
+from spn.core.net.model import Net, place_index
+from spn.core.net.semantics import PlaceArcs, TransitionRules, rules
 from spn.structural.algebra import Clock, TooLong
 from spn.structural.inequalities import AtLeast, System, Ways, impossible
-from spn.structural.kept import Known, known, more_known
+from spn.structural.invariants import Known, known, more_known
 from spn.structural.proof import negated
 
 SECONDS = 1.0

@@ -18,10 +18,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.expr.evaluate import fold
-from spn.expr.linear import linear
-from spn.expr.nodes import Node, Number, Tokens
-from spn.net.model import Arc, ArcKind, Net, Transition, place_index
+from spn.core.expr.evaluate import fold
+from spn.core.expr.linear import linear
+from spn.core.expr.nodes import Node, Number, Tokens
+from spn.core.net.model import Arc, ArcKind, Net, Transition, place_index
 
 Vector = Mapping[int, int]  # index to entry, no zeros
 

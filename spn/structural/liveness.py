@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from spn.net.model import ArcKind, Net
+from spn.core.net.model import ArcKind, Net
 from spn.structural.classes import classes, is_ordinary, obstacles, restrictions
 from spn.structural.incidence import constant
 from spn.structural.siphons import Places, Sets, maximal_trap

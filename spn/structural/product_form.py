@@ -23,9 +23,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
-from spn.dist.exponential import Exponential
-from spn.expr.nodes import Number
-from spn.net.model import INFINITE, ArcKind, Memory, Net, Timed, Transition, place_index
+from spn.core.distributions.exponential import Exponential
+from spn.core.expr.nodes import Number
+from spn.core.net.model import INFINITE, ArcKind, Memory, Net, Timed, Transition, place_index
 from spn.structural.algebra import Clock, TooLong, kernel, reduced
 from spn.structural.classes import classes, obstacles
 from spn.structural.incidence import constant

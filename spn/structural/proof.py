@@ -18,17 +18,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from fractions import Fraction
 from itertools import product as combinations
 
-from spn import budget
-from spn.expr.evaluate import fold
-from spn.expr.linear import added, linear, scaled
-from spn.expr.nodes import Binary, BinaryOp, Node, Number, Unary, UnaryOp
-from spn.expr.text import name
-from spn.net.model import Net
+from spn.core import budget
+from spn.core.expr.evaluate import fold
+from spn.core.expr.linear import added, linear, scaled
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Unary, UnaryOp
+from spn.core.expr.text import name
+from spn.core.net.model import Net
 from spn.structural.algebra import product
 from spn.structural.bounds import Bounds, bounds
 from spn.structural.incidence import Incidence, Vector, incidence
 from spn.structural.inequalities import AtLeast, System
-from spn.structural.programs import minimum, whole
+from spn.structural.lp import minimum, whole
 
 MOST_SYSTEMS = 64
 MOST_SIZE = 4_000  # places and columns together

@@ -17,10 +17,10 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from spn.errors import Diagnostic
-from spn.expr.nodes import constant
-from spn.net.model import ArcKind, Immediate, Net, Timed, Transition, initial_marking
-from spn.source import Span
+from spn.core.errors import Diagnostic
+from spn.core.expr.nodes import constant
+from spn.core.net.model import ArcKind, Immediate, Net, Timed, Transition, initial_marking
+from spn.core.source import Span
 from spn.structural.incidence import constant as multiplicity
 
 CODE = "E0656"

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from spn.net.model import ArcKind, Net, Transition, place_index
+from spn.core.net.model import ArcKind, Net, Transition, place_index
 from spn.structural.algebra import Clock, TooLong
 from spn.structural.incidence import constant
 from spn.structural.semiflows import Limits

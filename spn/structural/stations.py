@@ -22,13 +22,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from spn.dist.exponential import Exponential
-from spn.dist.law import Law
-from spn.errors import Diagnostic
-from spn.expr.evaluate import Undefined, evaluate
-from spn.expr.nodes import Node, Number, constant, places_of
-from spn.net.model import INFINITE, ArcKind, Immediate, Memory, Net, Servers, Timed, Transition, initial_marking
-from spn.source import Span
+from spn.core.distributions.base import Law
+from spn.core.distributions.exponential import Exponential
+from spn.core.errors import Diagnostic
+from spn.core.expr.evaluate import Undefined, evaluate
+from spn.core.expr.nodes import Node, Number, constant, places_of
+from spn.core.net.model import INFINITE, ArcKind, Immediate, Memory, Net, Servers, Timed, Transition, initial_marking
+from spn.core.source import Span
 from spn.structural.incidence import constant as multiplicity
 
 CODE = "E0655"

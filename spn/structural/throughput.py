@@ -24,15 +24,15 @@ import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from spn.dist.joint import columns_of
-from spn.errors import AnalysisError, nearest, refuse
-from spn.expr.nodes import Number
-from spn.net.model import INFINITE, ArcKind, Immediate, Memory, Net, Timed, Transition, place_index
+from spn.core.distributions.joint import columns_of
+from spn.core.errors import AnalysisError, nearest, refuse
+from spn.core.expr.nodes import Number
+from spn.core.net.model import INFINITE, ArcKind, Immediate, Memory, Net, Timed, Transition, place_index
 from spn.structural.bounds import bounds as quick_bounds
 from spn.structural.bounds import place_bounds
 from spn.structural.conflicts import condition
 from spn.structural.incidence import Incidence, constant, incidence
-from spn.structural.programs import Solution, minimum
+from spn.structural.lp import Solution, minimum
 
 STIFF = 1e6  # ratio of mean times beyond which a program in floating point is not relied upon
 MOST_SIZE = 2_000  # places and transitions together
@@ -361,7 +361,7 @@ def _is_reset(net: Net, t: Timed) -> bool:
 
 def _size(t: Timed) -> float | None:
     """The mean work of a clock; None where its scale varies, and where which clocks start may depend on the works of others drawn with it
-    (:mod:`spn.dist.joint`)."""
+    (:mod:`spn.core.distributions.joint`)."""
     return t.law.mean() * float(t.scale.value) if isinstance(t.scale, Number) and not columns_of(t.law) else None
 
 

@@ -17,8 +17,8 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import spn
-from spn.sim import load_kernels
-from spn.sim.streams import Crew
+from spn.simulation import load_kernels
+from spn.simulation.streams import Crew
 
 NETS = {"async_ps, 16 workers": ("models/sgd/async_ps.spn", {"workers": 16}), "mm1k": ("models/basics/mm1k.spn", {})}
 ROUNDS = 3

@@ -15,13 +15,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import spn
-from spn.expr.nodes import Number, Tokens
-from spn.measure import Average, Measure, Throughput
-from spn.model import Model
-from spn.net.builder import NetBuilder
-from spn.net.model import Net
-from spn.reach import explore
-from spn.solvers import ctmc
+from spn.core.expr.nodes import Number, Tokens
+from spn.core.measure import Average, Measure, Throughput
+from spn.core.model import Model
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Net
+from spn.solvers.ctmc import solver as ctmc
+from spn.statespace import explore
 from tests.bench.bench_kanban import kanban
 
 NETS = Path(__file__).parents[1] / "cases" / "nets"

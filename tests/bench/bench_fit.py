@@ -15,10 +15,10 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.dist.families import Erlang, Exponential, Gamma, HyperExponential, Lognormal, Mixture, Shifted, Weibull
-from spn.dist.law import Floats
-from spn.fitting import fit
-from spn.fitting.goodness import draws, rounded
+from spn.core.distributions.base import Floats
+from spn.core.distributions.families import Erlang, Exponential, Gamma, HyperExponential, Lognormal, Mixture, Shifted, Weibull
+from spn.traces.fitting import fit
+from spn.traces.fitting.goodness_of_fit import draws, rounded
 
 LAWS = (
     Exponential(rate=5),

@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from spn.interop.greatspn import write as write_pnpro
-from spn.interop.pnml_out import write as write_pnml
-from spn.loading import parse
-from spn.model import Model
+from spn.core.model import Model
+from spn.io.greatspn import write as write_pnpro
+from spn.io.loading import parse
+from spn.io.pnml_out import write as write_pnml
 
 PAIRS = 2500
 

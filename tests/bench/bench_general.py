@@ -6,11 +6,11 @@ import time
 from collections.abc import Callable
 from fractions import Fraction as F
 
-from spn.dist.families import Deterministic, Lognormal, Uniform
-from spn.dist.law import Law
-from spn.model import Model
-from spn.net.builder import NetBuilder
-from spn.result import Result
+from spn.core.distributions.base import Law
+from spn.core.distributions.families import Deterministic, Lognormal, Uniform
+from spn.core.model import Model
+from spn.core.net.builder import NetBuilder
+from spn.core.result import Result
 from spn.solvers import solve
 from tests.solvers.nets import E, X, model
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import sys
 import time
 
-from spn.markov import long_run
-from spn.measure import FiringRate
-from spn.net.builder import NetBuilder
-from spn.net.model import Net
-from spn.reach import Limits, explore
+from spn.core.measure import FiringRate
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Net
+from spn.solvers.markov import long_run
+from spn.statespace import Limits, explore
 
 REWORK = {"redo1": 0.36, "redo2": 0.42, "redo3": 0.39, "redo4": 0.33}
 ACCEPT = {"ok1": 0.84, "ok2": 0.98, "ok3": 0.91, "ok4": 0.77}

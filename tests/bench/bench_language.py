@@ -15,11 +15,11 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from spn.cli.lsp.analysis import analyse
+from spn.core.source import Source
+from spn.io.loading import parse
 from spn.lang.format import formatted
 from spn.lang.parse import parse as parse_text
-from spn.loading import parse
-from spn.lsp.analysis import analyse
-from spn.source import Source
 
 TRANSITIONS = 20
 HEAD = "param mu : 1/s = 1/s\nplace a = 1, b\ndist step = exp(rate = mu)\n"

@@ -9,7 +9,7 @@ import math
 import sys
 import time
 
-from spn.loading import load
+from spn.io.loading import load
 from spn.solvers import solve
 
 Z, U = 0.34, 0.0015  # seconds of a worker's own round, and of the server for one gradient

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import time
 
-from spn.dist.extremes import mean_of_largest
-from spn.dist.families import Coxian, Erlang, Exponential, HyperExponential, Lognormal
-from spn.dist.law import Law
-from spn.expr.nodes import equal, tokens
-from spn.model import Model
-from spn.net.builder import NetBuilder
-from spn.reach import Limits
+from spn.core.distributions.base import Law
+from spn.core.distributions.families import Coxian, Erlang, Exponential, HyperExponential, Lognormal
+from spn.core.distributions.order_statistics import mean_of_largest
+from spn.core.expr.nodes import equal, tokens
+from spn.core.model import Model
+from spn.core.net.builder import NetBuilder
 from spn.solvers import solve
-from spn.solvers.chain import state_space
+from spn.solvers.ctmc.chain import state_space
+from spn.statespace import Limits
 from tests.solvers.nets import P, X, model
 
 

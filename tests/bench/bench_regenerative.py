@@ -11,12 +11,12 @@ import sys
 import time
 from fractions import Fraction
 
-from spn.dist.families import Deterministic
-from spn.expr.nodes import tokens
-from spn.measure import Average, Measure, Throughput
-from spn.model import Model
-from spn.net.builder import NetBuilder
-from spn.solvers import mrp
+from spn.core.distributions.families import Deterministic
+from spn.core.expr.nodes import tokens
+from spn.core.measure import Average, Measure, Throughput
+from spn.core.model import Model
+from spn.core.net.builder import NetBuilder
+from spn.solvers.mrp import solver as mrp
 
 ONE = Deterministic(value=Fraction(1))
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 
 import spn
-from spn.report.account import of_study
-from spn.report.html import page
-from spn.resources import folder
-from spn.result import Value
-from spn.studies import Axis, Curve, Mechanism, Point, Study
+from spn.core.resources import folder
+from spn.core.result import Value
+from spn.experiments.study_result import Axis, Curve, Mechanism, Point, Study
+from spn.viz.html import page
+from spn.viz.sections import of_study
 
 MECHANISMS = ("async_ps", "sync_ps", "ring", "halving_doubling", "tree")
 WORKERS = tuple(float(2**k) for k in range(8))

@@ -16,13 +16,13 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.markov import long_run
-from spn.markov.longrun import LongRun
-from spn.measure import FiringRate
-from spn.net.builder import NetBuilder
-from spn.net.model import Net
-from spn.reach import Limits, explore
-from spn.reach.space import Floats, Rates
+from spn.core.measure import FiringRate
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Net
+from spn.solvers.markov import long_run
+from spn.solvers.markov.longrun import LongRun
+from spn.statespace import Limits, explore
+from spn.statespace.space import Floats, Rates
 from tests.bench.bench_kanban import kanban
 from tests.bench.chains import product_form, ring
 from tests.cases import net_json

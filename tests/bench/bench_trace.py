@@ -57,7 +57,7 @@ _MARK = """  {
 """
 _READ = """
 import resource, sys, time
-from spn.trace import read, steps
+from spn.traces import read, steps
 begin, cpu = time.perf_counter(), time.process_time()
 trace = read(sys.argv[1])
 wall, cpu = time.perf_counter() - begin, time.process_time() - cpu

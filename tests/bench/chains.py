@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from spn.reach.space import Floats, Ints, Rates
+from spn.statespace.space import Floats, Ints, Rates
 
 
 def ring(tokens: int, rates: tuple[float, ...]) -> tuple[Rates, Ints]:

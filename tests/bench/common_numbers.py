@@ -9,12 +9,12 @@ import math
 import time
 
 import spn
-from spn.model import Model
-from spn.sim import load_kernels
-from spn.sim.control import Control
-from spn.sim.run import questions
-from spn.sim.streams import Choice
-from spn.sim.synchronised import Runs, Span
+from spn.core.model import Model
+from spn.simulation import load_kernels
+from spn.simulation.common_random_numbers import Runs, Span
+from spn.simulation.control import Control
+from spn.simulation.run import questions
+from spn.simulation.streams import Choice
 
 CASES = {
     "basics/md1k": ({}, 20_000.0),

@@ -1,4 +1,4 @@
-/* The direct method in plain C, for comparison: the same tree of sums, generator and ziggurat as spn/sim/direct, on nets of single or
+/* The direct method in plain C, for comparison: the same tree of sums, generator and ziggurat as spn/simulation/engines/direct, on nets of single or
    infinite servers without inhibitors, guards or immediates (a capacity is a bound on a place). Measured: one place, one transition.
 
    The net is a block of numbers on stdin: places, transitions, watched place, watched transition, firings; the initial marking; then per

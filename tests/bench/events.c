@@ -1,5 +1,5 @@
 /* The event queue in plain C, for comparison: the same generator, ziggurats and gamma draws, indexed heap with keys beside the ids, virtual
-   time of links, lists of those that a crowded place alone may disable, and gates, as spn/sim/kernels.py. For nets of single clocks with one law
+   time of links, lists of those that a crowded place alone may disable, and gates, as spn/simulation/engines/kernels.py. For nets of single clocks with one law
    out of four, restart, constant arcs, links shared equally, one at a time, and immediates of one priority. Measured: one place, one
    transition.
 

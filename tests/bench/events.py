@@ -12,16 +12,16 @@ import time
 
 import numpy as np
 
-from spn.dist.gamma import Gamma
-from spn.dist.law import Law
-from spn.dist.lognormal import Lognormal
-from spn.expr.nodes import tokens
-from spn.measure import FiringRate, TimeAverage
-from spn.net.model import Immediate, Link, Net, Place, Timed, Transfer
-from spn.sim.fast import CompiledTrajectory
-from spn.sim.setup import prepare
+from spn.core.distributions.base import Law
+from spn.core.distributions.gamma import Gamma
+from spn.core.distributions.lognormal import Lognormal
+from spn.core.expr.nodes import tokens
+from spn.core.measure import FiringRate, TimeAverage
+from spn.core.net.model import Immediate, Link, Net, Place, Timed, Transfer
+from spn.simulation.engines.compiled import CompiledTrajectory
+from spn.simulation.engines.setup import prepare
 from tests.bench import events_in_c
-from tests.sim.nets import gives, takes
+from tests.simulation.nets import gives, takes
 
 WANTED = {"64 workers, two links": 5.0, "fine-grained training": 3.0, "1,000 workers, one lock": 1.0}  # million firings per CPU second
 TO_C = 0.7

@@ -6,17 +6,17 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from spn.compiled import compile_net
-from spn.compiled import layout as at
-from spn.compiled.dependency import Dependencies
-from spn.dist.deterministic import Deterministic
-from spn.dist.exponential import Exponential
-from spn.dist.gamma import Gamma
-from spn.dist.law import Law
-from spn.dist.lognormal import Lognormal
-from spn.dist.random import NORMAL_TAIL, TAIL, normal_tables, tables
-from spn.expr.nodes import constant
-from spn.net.model import ArcKind, Net, Timed, Transition
+from spn.core.compiled import compile_net
+from spn.core.compiled import layout as at
+from spn.core.compiled.dependency import Dependencies
+from spn.core.distributions.base import Law
+from spn.core.distributions.deterministic import Deterministic
+from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.gamma import Gamma
+from spn.core.distributions.lognormal import Lognormal
+from spn.core.distributions.random import NORMAL_TAIL, TAIL, normal_tables, tables
+from spn.core.expr.nodes import constant
+from spn.core.net.model import ArcKind, Net, Timed, Transition
 from tests.bench.in_c import build, run
 
 SOURCE = Path(__file__).with_name("events.c")

@@ -8,11 +8,11 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from spn.compiled import compile_net
-from spn.dist.exponential import Exponential
-from spn.dist.random import TAIL, tables
-from spn.expr.nodes import constant
-from spn.net.model import INFINITE, ArcKind, Net, Timed
+from spn.core.compiled import compile_net
+from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.random import TAIL, tables
+from spn.core.expr.nodes import constant
+from spn.core.net.model import INFINITE, ArcKind, Net, Timed
 
 SOURCE = Path(__file__).with_name("direct.c")
 

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import time
 
-from spn.loading import load
-from spn.measure import primitives
-from spn.sim.control import Control
-from spn.sim.streams import Crew
+from spn.core.measure import primitives
+from spn.io.loading import load
+from spn.simulation.control import Control
+from spn.simulation.streams import Crew
 
 TURNS = 12
 FIRINGS = 200_000

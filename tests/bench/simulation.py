@@ -14,16 +14,16 @@ from functools import partial
 
 import numpy as np
 
-from spn.expr.nodes import tokens
-from spn.measure import FiringRate, TimeAverage
-from spn.net.model import INFINITE, Net, Place, Timed
-from spn.sim.direct.fast import CompiledDirect
-from spn.sim.direct.plan import plan
-from spn.sim.fast import CompiledTrajectory
-from spn.sim.setup import prepare
+from spn.core.expr.nodes import tokens
+from spn.core.measure import FiringRate, TimeAverage
+from spn.core.net.model import INFINITE, Net, Place, Timed
+from spn.simulation.engines.compiled import CompiledTrajectory
+from spn.simulation.engines.direct.compiled import CompiledDirect
+from spn.simulation.engines.direct.plan import plan
+from spn.simulation.engines.setup import prepare
 from tests.bench.bench_kanban import kanban
 from tests.bench.in_c import best as best_in_c
-from tests.sim.nets import exp, gives, takes
+from tests.simulation.nets import exp, gives, takes
 
 ARRIVAL, SERVICE, ROOM = 0.9, 1.0, 10
 WANTED = {"M/M/1/10": 25.0, "asgd100": 20.0, "kanban5": 12.0}  # million firings per CPU second by the direct method

@@ -13,12 +13,12 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from spn.measure import FiringRate
-from spn.net.builder import NetBuilder
-from spn.net.model import ArcKind, Net, Timed
-from spn.net.semantics import rules
-from spn.reach import Limits, StateSpace, explore
-from spn.reach.graph import law_rates
+from spn.core.measure import FiringRate
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import ArcKind, Net, Timed
+from spn.core.net.semantics import rules
+from spn.statespace import Limits, StateSpace, explore
+from spn.statespace.graph import law_rates
 from tests.bench.bench_kanban import kanban
 
 LIMITS = Limits(states=20_000_000, memory=1.6e10)

@@ -1,4 +1,4 @@
-/* The stream of random numbers of spn/dist/random.py, and its exponential ziggurat, whose tables the programs read. */
+/* The stream of random numbers of spn/core/distributions/random.py, and its exponential ziggurat, whose tables the programs read. */
 #include <math.h>
 #include <stdint.h>
 

@@ -8,11 +8,11 @@ from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
-from spn.dist.families import Beta, Erlang, Gamma, HyperExponential, Lognormal, Pareto, Triangular, Uniform, Weibull
-from spn.dist.law import Law
-from spn.expr.nodes import Binary, BinaryOp, Function, Node, Number, Operand, as_node, call, tokens
-from spn.net.builder import NetBuilder
-from spn.net.model import Net
+from spn.core.distributions.base import Law
+from spn.core.distributions.families import Beta, Erlang, Gamma, HyperExponential, Lognormal, Pareto, Triangular, Uniform, Weibull
+from spn.core.expr.nodes import Binary, BinaryOp, Function, Node, Number, Operand, as_node, call, tokens
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Net
 
 MEMORY = {"enabling": "restart", "age": "resume", "identical": "repeat"}
 ARITHMETIC = {ast.Add: BinaryOp.ADD, ast.Sub: BinaryOp.SUB, ast.Mult: BinaryOp.MUL, ast.Div: BinaryOp.DIV}

@@ -14,13 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from spn.dist.families import Exponential
-from spn.expr.nodes import Binary, BinaryOp
-from spn.loading import load
-from spn.measure import Expectation, Measure
-from spn.model import Model
-from spn.net.model import Memory, Net, Timed, Transition
-from spn.sim import simulate
+from spn.core.distributions.families import Exponential
+from spn.core.expr.nodes import Binary, BinaryOp
+from spn.core.measure import Expectation, Measure
+from spn.core.model import Model
+from spn.core.net.model import Memory, Net, Timed, Transition
+from spn.io.loading import load
+from spn.simulation import simulate
 from spn.solvers import may_solve, solve
 
 ROOT = Path(__file__).resolve().parents[2]

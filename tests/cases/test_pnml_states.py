@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from spn.errors import AnalysisError
-from spn.reach.states import States, states
+from spn.core.errors import AnalysisError
+from spn.statespace.states import States, states
 
-pnml = pytest.importorskip("spn.interop.pnml")
+pnml = pytest.importorskip("spn.io.pnml")
 
 SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases" / "pnml"
 CASES = sorted(f.parent for f in SHARED.glob("*/expected.json")) if SHARED.is_dir() else []

@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
-from spn.dist.families import Exponential
-from spn.expr.nodes import Node, tokens
-from spn.measure import Average, Measure, Throughput
-from spn.model import Model
-from spn.net.model import Net, timed
+from spn.core.distributions.families import Exponential
+from spn.core.expr.nodes import Node, tokens
+from spn.core.measure import Average, Measure, Throughput
+from spn.core.model import Model
+from spn.core.net.model import Net, timed
 from tests.cases.net_json import expression, load
 
 SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases"
@@ -52,9 +52,9 @@ def model(folder: Path) -> tuple[Model, dict[str, float], dict[str, Any]]:
 @needs_cases
 def test_by_other_exact_methods() -> None:
     """Those that are no Markov chains and yet solved exactly: constant delays, repeated work. There are some, and all are right."""
-    from spn.result import Result
+    from spn.core.result import Result
     from spn.solvers import may_solve
-    from spn.solvers.choose import exactly
+    from spn.solvers.selection import exactly
 
     solved = []
     for folder in CASES:
@@ -101,7 +101,7 @@ def test_exact(folder: Path) -> None:
 @needs_cases
 @pytest.mark.parametrize("folder", [f for f in CASES if f.name not in LARGE], ids=lambda f: f.name)
 def test_simulated(folder: Path) -> None:
-    from spn.sim import simulate
+    from spn.simulation import simulate
 
     m, right, _ = model(folder)
     if not right:

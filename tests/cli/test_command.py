@@ -324,13 +324,13 @@ def test_a_run_over_a_horizon(spn: Run) -> None:
 def test_figures_short_of_the_precision_are_printed_and_said_to_be(
     interrupted: bool, code: int, spn: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from spn.result import Result, Value
+    from spn.core.result import Result, Value
 
     def cut_short(*_: object, **__: object) -> Result:
         details = {"interrupted": True} if interrupted else {}
         return Result(method="simulate", reason="", measures={"rate": Value(value=0.4, half_width=0.1)}, converged=False, details=details)
 
-    monkeypatch.setattr("spn.sim.simulate", cut_short)
+    monkeypatch.setattr("spn.simulation.simulate", cut_short)
     done = spn("simulate", "mm1k.spn")
     assert done.code == code
     assert "0.40" in done.out and "± 0.10" in done.out and "NOT CONVERGED" in done.out

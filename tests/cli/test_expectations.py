@@ -13,11 +13,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from spn.cli.expectations import CONFIDENCE, Outcome, decide, judge
-from spn.expr.nodes import Number
-from spn.measure import Expectation, Throughput
-from spn.model import Model
-from spn.net.model import Net
-from spn.result import Result, Value
+from spn.core.expr.nodes import Number
+from spn.core.measure import Expectation, Throughput
+from spn.core.model import Model
+from spn.core.net.model import Net
+from spn.core.result import Result, Value
 from tests.cli.conftest import Run
 
 PASS, FAIL, OPEN = Outcome.PASS, Outcome.FAIL, Outcome.UNDECIDED

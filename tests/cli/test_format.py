@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from spn.loading import load, parse
+from spn.io.loading import load, parse
 
 from .conftest import MM1K, Run
 

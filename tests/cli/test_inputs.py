@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from spn.cli.inputs import seconds, settings, share, sweep
-from spn.errors import ModelError
+from spn.core.errors import ModelError
 
 
 def test_settings_keep_their_values_as_written() -> None:

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from spn.cli.main import main
-from spn.loading import load, parse
+from spn.io.loading import load, parse
 from tests.bench.resnet_trace import Layer, write_trace
 
 LAYERS = [Layer("a", (400_000, 1000), 3.0), Layer("b", (900_000,), 1.0)]

@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from spn.errors import DataError, ModelError, render
+from spn.core.errors import DataError, ModelError, render
+from spn.core.net.model import Member, Replicas
+from spn.io.loading import load, parse
 from spn.lang.expand import MAX_STATEMENTS
-from spn.loading import load, parse
-from spn.net.model import Member, Replicas
 from spn.solvers import solve
 
 HEAD = """

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from spn.errors import ModelError, render
-from spn.loading import parse
+from spn.core.errors import ModelError, render
+from spn.io.loading import parse
 
 GOLDEN = Path(__file__).parent / "golden"
 

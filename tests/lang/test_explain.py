@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from spn.errors import SpnError
-from spn.loading import parse
-from spn.sim import simulate
-from spn.sim.splitting import splitting
+from spn.core.errors import SpnError
+from spn.io.loading import parse
+from spn.simulation import simulate
+from spn.simulation.splitting import splitting
 from spn.solvers import solve
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -12,13 +12,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from spn.errors import ModelError
+from spn.core.errors import ModelError
+from spn.core.source import Source
 from spn.lang import ast
+from spn.lang.concrete_syntax import pieces
 from spn.lang.format import WIDTH, formatted
 from spn.lang.parse import parse
-from spn.lang.pieces import pieces
 from spn.lang.write import RULES, written
-from spn.source import Source
 
 from .test_docs import EXAMPLES
 from .test_robust import EVERYTHING

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from spn.core.resources import grammar
+from spn.lang.keywords import CONTEXTUAL, RESERVED
 from spn.lang.units import UNITS
-from spn.lang.words import CONTEXTUAL, RESERVED
-from spn.resources import grammar
 
 from .test_format import TEXTS
 
@@ -21,7 +21,7 @@ from pygments.token import Error, Keyword, Name, Operator, Text  # noqa: E402
 from spn.lang.highlight import CALLED, SpnLexer  # noqa: E402
 
 ROOT = Path(__file__).resolve().parents[2]
-TEXTMATE: dict[str, Any] = json.loads((ROOT / "editors/vscode/syntaxes/spn.tmLanguage.json").read_text(encoding="utf-8"))
+TEXTMATE: dict[str, Any] = json.loads((ROOT / "grammar/editors/vscode/syntaxes/spn.tmLanguage.json").read_text(encoding="utf-8"))
 
 
 def grammar_words() -> set[str]:
@@ -100,7 +100,7 @@ def test_textmate_patterns_are_patterns() -> None:
 
 
 def test_the_extension_is_complete() -> None:
-    folder = ROOT / "editors/vscode"
+    folder = ROOT / "grammar/editors/vscode"
     package = json.loads((folder / "package.json").read_text(encoding="utf-8"))
     assert package["contributes"]["grammars"][0]["scopeName"] == TEXTMATE["scopeName"]
     for path in (

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from spn.dist.joint import Column
-from spn.errors import ModelError
+from spn.cli.lsp.names import names_of
+from spn.core.distributions.joint import Column
+from spn.core.errors import ModelError
+from spn.core.net.model import Timed, timed
+from spn.core.source import Source
+from spn.io.loading import load, parse, unrolled
 from spn.lang.netfile import net_text
 from spn.lang.parse import parse as tree_of
-from spn.loading import load, parse, unrolled
-from spn.lsp.names import names_of
-from spn.net.model import Timed, timed
-from spn.source import Source
 
 LISTED = """
 dist step = joint(forward = [10 ms, 30 ms, 12 ms], backward = [21 ms, 64 ms, 25 ms])

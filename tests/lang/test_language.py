@@ -6,16 +6,16 @@ from fractions import Fraction
 
 import pytest
 
-from spn import loading
-from spn.dist.families import Deterministic, Erlang, Exponential, Lognormal, Mixture, Scaled, Shifted, Uniform
-from spn.errors import ModelError
-from spn.expr.dims import BANDWIDTH, NUMBER, RATE, TIME
-from spn.expr.evaluate import evaluate
-from spn.expr.nodes import ONE, Binary, BinaryOp, Number, Tokens, call, conditional, equal, tokens
-from spn.measure import Average, Sojourn, Throughput, Utilisation
-from spn.model import Model
-from spn.net.builder import NetBuilder
-from spn.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transfer
+from spn.core.distributions.families import Deterministic, Erlang, Exponential, Lognormal, Mixture, Scaled, Shifted, Uniform
+from spn.core.errors import ModelError
+from spn.core.expr.dimensions import BANDWIDTH, NUMBER, RATE, TIME
+from spn.core.expr.evaluate import evaluate
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Number, Tokens, call, conditional, equal, tokens
+from spn.core.measure import Average, Sojourn, Throughput, Utilisation
+from spn.core.model import Model
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transfer
+from spn.io import loading
 
 F = Fraction
 AROUND = "place a = 1  place b, c  "
@@ -405,7 +405,7 @@ def test_every_family_has_a_spelling(text: str) -> None:
 
 
 def test_every_family_of_the_table_is_tried_above() -> None:
-    from spn.dist.families import FAMILIES
+    from spn.core.distributions.families import FAMILIES
 
     texts = {test_every_family_has_a_spelling: 0}
     marks = [m for f in texts for m in f.pytestmark] + test_laws.pytestmark  # type: ignore[attr-defined]

@@ -9,17 +9,17 @@ from pathlib import Path
 
 import pytest
 
-from spn.dist.families import Empirical, Exponential, Lognormal
-from spn.errors import DataError, ModelError, refuse
-from spn.expr.dims import BANDWIDTH, NUMBER, TIME
-from spn.expr.nodes import Exact
+from spn.core.distributions.families import Empirical, Exponential, Lognormal
+from spn.core.errors import DataError, ModelError, refuse
+from spn.core.expr.dimensions import BANDWIDTH, NUMBER, TIME
+from spn.core.expr.nodes import Exact
+from spn.core.model import Model
+from spn.core.net.model import Timed
+from spn.core.source import Source
+from spn.io.loading import load, parse
+from spn.lang.distributions import Fitted
 from spn.lang.elaborate import elaborate
-from spn.lang.laws import Fitted
 from spn.lang.parse import parse as parse_tree
-from spn.loading import load, parse
-from spn.model import Model
-from spn.net.model import Timed
-from spn.source import Source
 
 TEXT = """
 param workers : count = 4 in 1..64
@@ -246,7 +246,7 @@ def test_a_file_that_cannot_be_read_is_reported_where_it_is_named() -> None:
 
 
 def test_fit_reads_files_beside_the_model(tmp_path: Path) -> None:
-    pytest.importorskip("spn.fitting")
+    pytest.importorskip("spn.traces.fitting")
     (tmp_path / "d.csv").write_text("step_ms\n" + "".join(f"{10 + (7 * i) % 11}\n" for i in range(60)))
     file = tmp_path / "m.spn"
     file.write_text('place a = 1\ntimed t : a -> a ~ fit("d.csv", family = lognormal)\ntimed u : a -> a ~ empirical("d.csv")')

@@ -10,15 +10,15 @@ import pytest
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
 
-from spn.dist.law import Law
-from spn.errors import ModelError
-from spn.expr.nodes import COMPARISONS, Binary, BinaryOp, Number, Unary, UnaryOp, call, conditional, tokens
+from spn.core.distributions.base import Law
+from spn.core.errors import ModelError
+from spn.core.expr.nodes import COMPARISONS, Binary, BinaryOp, Number, Unary, UnaryOp, call, conditional, tokens
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Memory, Net
+from spn.core.source import Source
+from spn.io.loading import load, parse
 from spn.lang.format import formatted
 from spn.lang.netfile import law_text, net_text
-from spn.loading import load, parse
-from spn.net.builder import NetBuilder
-from spn.net.model import Memory, Net
-from spn.source import Source
 
 from ..dist.laws import ALL, identify
 from .test_format import ROOT

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from spn.errors import ModelError, SpnError, render
+from spn.core.errors import ModelError, SpnError, render
+from spn.io.loading import parse
 from spn.lang.scan import tokens
-from spn.loading import parse
 
 from .test_language import SGD
 

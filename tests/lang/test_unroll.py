@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from spn.core.model import Model
+from spn.core.net.model import Timed
+from spn.core.source import Source
+from spn.io.loading import formatted, load, parse, unrolled
 from spn.lang import ast
+from spn.lang.concrete_syntax import nodes
 from spn.lang.format import formatted as canonical
 from spn.lang.parse import parse as tree
-from spn.lang.pieces import nodes
 from spn.lang.write import decimal
-from spn.loading import formatted, load, parse, unrolled
-from spn.model import Model
-from spn.net.model import Timed
-from spn.source import Source
 
 from .test_docs import EXAMPLES
 from .test_format import ROOT

@@ -7,12 +7,12 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from spn.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
+from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
+from spn.core.net.model import ArcKind
+from spn.core.source import Source, Span
 from spn.lang import ast
+from spn.lang.keywords import CLAIMS, PLAIN_CLAIMS
 from spn.lang.parse import is_condition
-from spn.lang.words import CLAIMS, PLAIN_CLAIMS
-from spn.net.model import ArcKind
-from spn.source import Source, Span
 
 NOWHERE = Source("made", "")
 SPAN = Span(NOWHERE, 0, 0)

@@ -1,6 +1,6 @@
 """A slow, independent elimination of vanishing markings: exact rational linear algebra on the markings that the semantics reaches.
 
-Only :mod:`spn.net.semantics` is shared with the product: it is the definition. Nets have exponential laws of constant rate.
+Only :mod:`spn.core.net.semantics` is shared with the product: it is the definition. Nets have exponential laws of constant rate.
 """
 
 from __future__ import annotations
@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.net import semantics
-from spn.net.model import Marking, Net, Timed, initial_marking
-from spn.net.semantics import Rules
+from spn.core.net import semantics
+from spn.core.net.model import Marking, Net, Timed, initial_marking
+from spn.core.net.semantics import Rules
 from tests.oracles.chains import solve
 
 Row = dict[Marking, Fraction]

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from spn import budget
-from spn.reach.space import Floats, Ints, Rates, compressed
+from spn.core import budget
+from spn.statespace.space import Floats, Ints, Rates, compressed
 
 SAME = 1e-12  # relative difference below which two rates or rewards are one
 SEED = 20031130

@@ -11,8 +11,8 @@ import numpy as np
 from scipy.integrate import quad
 from scipy.special import hyp1f1, ndtr
 
-from spn.dist import families as f
-from spn.dist.law import Law
+from spn.core.distributions import families as f
+from spn.core.distributions.base import Law
 
 
 def transform(law: Law, s: float) -> float:

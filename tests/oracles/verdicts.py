@@ -12,15 +12,15 @@ import random
 
 import numpy as np
 
-from spn.compiled import compile_net
-from spn.errors import SemanticsError
-from spn.loading import parse
-from spn.net import semantics
-from spn.net.model import Marking, Net, initial_marking, transition_index
-from spn.reach.properties import Verdict
-from spn.reach.space import Limits
-from spn.sim.reference import Trajectory
+from spn.core.compiled import compile_net
+from spn.core.errors import SemanticsError
+from spn.core.net import semantics
+from spn.core.net.model import Marking, Net, initial_marking, transition_index
+from spn.io.loading import parse
+from spn.simulation.engines.reference import Trajectory
 from spn.solvers.properties import check_properties
+from spn.statespace.properties import Verdict
+from spn.statespace.space import Limits
 
 CLAIMS = ("always #p1 < 2", "deadlock_free", "bounded", "live", "reversible", "home(#p2 > 0)", "leads(#p1 > 0, #p2 > 0)")
 DISCRETE = ("det(1 s)", "det(1 s)", "det(2 s)", "det(3 s)", "det(0 s)", "empirical([1 s, 3 s])", "1 MB over net")

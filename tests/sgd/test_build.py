@@ -11,7 +11,7 @@ import pytest
 
 import spn
 from spn import closed_form as form
-from spn.errors import DataError, ModelError
+from spn.core.errors import DataError, ModelError
 from spn.sgd.build import Built, build_model
 from spn.sgd.nettext import written
 from spn.sgd.opgraph import Message, Operation, StepGraph, course, reduced
@@ -230,8 +230,8 @@ def test_staleness_is_bounded_by_proof(trace):
 
 
 def test_the_text_is_canonical_and_says_where_it_is_from(trace):
+    from spn.core.source import Source
     from spn.lang.format import formatted
-    from spn.source import Source
 
     found = build_model(trace, batch=32)
     assert formatted(Source("x", found.text)) == found.text

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from spn.dist.families import Deterministic
-from spn.errors import DataError
-from spn.loading import load, settable
-from spn.net.model import Timed
+from spn.core.distributions.families import Deterministic
+from spn.core.errors import DataError
+from spn.core.net.model import Timed
+from spn.io.loading import load, settable
 from spn.sgd.calibrate import calibrate
 
 ROOT = Path(__file__).resolve().parents[2]

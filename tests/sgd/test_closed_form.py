@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import spn
-from spn.errors import AnalysisError
+from spn.core.errors import AnalysisError
 from spn.sgd import closed_form as form
 from spn.sgd.closed_form import (
     asynchronous_limit,

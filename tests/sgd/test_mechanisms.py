@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from spn.dist.make import law
-from spn.errors import SpnError
-from spn.loading import load, parse
-from spn.model import Model
-from spn.result import Result
+from spn.core.distributions.factory import law
+from spn.core.errors import SpnError
+from spn.core.model import Model
+from spn.core.result import Result
+from spn.io.loading import load, parse
 from spn.sgd import closed_form as form
-from spn.sim.history import path
+from spn.simulation.history import path
 from spn.solvers import solve
 
 ROOT = Path(__file__).resolve().parents[2]

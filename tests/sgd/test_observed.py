@@ -11,13 +11,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from spn.errors import DataError
-from spn.fitting import fit
-from spn.loading import load
+from spn.core.errors import DataError
+from spn.io.loading import load
 from spn.sgd.calibrate import Calibration, calibrate
 from spn.sgd.observed import observe
 from spn.solvers import solve
-from spn.trace import read, steps
+from spn.traces import read, steps
+from spn.traces.fitting import fit
 
 ROOT = Path(__file__).resolve().parents[2]
 TRACES = ROOT.parent / "shared/traces"

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from spn.errors import DataError
-from spn.loading import load
-from spn.net.model import Timed
+from spn.core.errors import DataError
+from spn.core.net.model import Timed
+from spn.io.loading import load
 from spn.sgd.calibrate import calibrate
 from spn.sgd.parameters import settings, written
 

@@ -8,13 +8,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from spn.errors import DataError
-from spn.fitting import fit
-from spn.loading import load
-from spn.net.model import Timed
+from spn.core.errors import DataError
+from spn.core.net.model import Timed
+from spn.io.loading import load
 from spn.sgd import parameters
 from spn.sgd.calibrate import Calibration, calibrate
 from spn.sgd.replicates import Replicates, beside, block_length, bootstrap, replicates_of, written
+from spn.traces.fitting import fit
 
 ROOT = Path(__file__).resolve().parents[2]
 

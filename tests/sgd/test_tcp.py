@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from spn.loading import load, parse
-from spn.sim import simulate
+from spn.io.loading import load, parse
+from spn.simulation import simulate
 
 SGD = Path(__file__).resolve().parents[2] / "models/sgd"
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from spn.errors import AnalysisError
-from spn.result import Value
+from spn.core.errors import AnalysisError
+from spn.core.result import Value
 from spn.sgd.replicates import Replicates
 from spn.sgd.uncertainty import input_uncertainty, spread_of, uncertain_comparison
 

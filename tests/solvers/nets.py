@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from spn.expr.nodes import Node, tokens
-from spn.measure import Average, Measure, Throughput
-from spn.model import Model
-from spn.net.builder import NetBuilder
-from spn.net.model import Net
+from spn.core.expr.nodes import Node, tokens
+from spn.core.measure import Average, Measure, Throughput
+from spn.core.model import Model
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Net
 
 
 def P(condition: Node) -> Average:

@@ -7,13 +7,13 @@ import math
 import pytest
 from hypothesis import given, settings
 
-from spn.errors import SemanticsError
-from spn.expr.nodes import Node, tokens
-from spn.measure import Average, Throughput
-from spn.net.model import ArcKind, Net
+from spn.core.errors import SemanticsError
+from spn.core.expr.nodes import Node, tokens
+from spn.core.measure import Average, Throughput
+from spn.core.net.model import ArcKind, Net
 from spn.solvers import solve
-from tests.reach.test_explore import nets
 from tests.solvers.nets import model
+from tests.statespace.test_explore import nets
 
 
 def flows(net: Net, place: str) -> tuple[Node, Node]:

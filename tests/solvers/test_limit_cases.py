@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 import spn
-from spn.errors import AnalysisError, ModelError, SemanticsError
-from spn.model import Model
-from spn.reach import space
-from spn.solvers.statelimit import state_limit
+from spn.core.errors import AnalysisError, ModelError, SemanticsError
+from spn.core.model import Model
+from spn.solvers.state_limit import state_limit
+from spn.statespace import space
 
 
 def cycle(delay: str, arc: str = "b") -> Model:

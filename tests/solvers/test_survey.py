@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from spn.loading import load, parse
+from spn.io.loading import load, parse
 from spn.solvers import solve
 from spn.solvers.methods import METHODS
 from spn.solvers.survey import methods, taken, verify

@@ -10,14 +10,15 @@ from typing import Any
 
 import pytest
 
-from spn import budget
 from spn.cli.main import main
-from spn.errors import AnalysisError
-from spn.loading import parse
-from spn.reach import properties
-from spn.sgd.compare import compare
-from spn.solvers import choose, ctmc, solve
-from spn.solvers.sweep import sweep
+from spn.core import budget
+from spn.core.errors import AnalysisError
+from spn.experiments.compare import compare
+from spn.experiments.sweep import sweep
+from spn.io.loading import parse
+from spn.solvers import selection, solve
+from spn.solvers.ctmc import solver as ctmc
+from spn.statespace import properties
 
 MODEL = """param n : count = 1 place a = n, b
 timed t : a -> b ~ exp(mean = 1 s) servers 1 timed u : b -> a ~ exp(mean = 1 s) servers 1
@@ -89,7 +90,7 @@ def test_measures_are_printed_first(monkeypatch: pytest.MonkeyPatch, capsys: pyt
         printed.append(capsys.readouterr().out)
         return {}
 
-    monkeypatch.setattr(choose, "findings", record)
+    monkeypatch.setattr(selection, "findings", record)
     assert main(["solve", str(path), "--method", "ctmc", "--max-seconds", "1000"]) == 0
     assert "steps" in printed[0]
 

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from spn.errors import AnalysisError
-from spn.loading import parse
-from spn.reach.space import Limits
-from spn.reach.states import states
-from spn.sgd.study import study
+from spn.core.errors import AnalysisError
+from spn.experiments.study import study
+from spn.io.loading import parse
 from spn.solvers import solve
 from spn.solvers.properties import check_properties
+from spn.statespace.space import Limits
+from spn.statespace.states import states
 from tests.oracles.verdicts import cross_check, replay_witness
 
 EXP = "exp(mean = 1 s)"

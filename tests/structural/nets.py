@@ -6,10 +6,10 @@ from collections import deque
 
 from hypothesis import strategies as st
 
-from spn.expr.nodes import tokens
-from spn.net import semantics
-from spn.net.builder import NetBuilder
-from spn.net.model import Marking, Net, initial_marking
+from spn.core.expr.nodes import tokens
+from spn.core.net import semantics
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Marking, Net, initial_marking
 
 MOST = 3_000
 

@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 
-from spn.expr.nodes import ONE, tokens
-from spn.loading import load, parse
-from spn.net.builder import NetBuilder
-from spn.net.model import Net, Timed
+from spn.core.expr.nodes import ONE, tokens
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Net, Timed
+from spn.io.loading import load, parse
 from spn.structural.analysis import structure
 from spn.structural.bounds import place_bounds
 from spn.structural.classes import classes, obstacles
@@ -127,9 +127,9 @@ def test_a_product_form_for_some_rates_only() -> None:
 
 def log_gap(net: Net) -> float:
     """How far the logarithm of the exact steady state is from linear in the marking, server factors taken out."""
-    from spn.markov import long_run
-    from spn.reach import Limits
-    from spn.solvers.chain import state_space
+    from spn.solvers.ctmc.chain import state_space
+    from spn.solvers.markov import long_run
+    from spn.statespace import Limits
 
     space = state_space(net, (), Limits()).space
     solved = long_run(space.rates, space.initial, 1e-12)

@@ -8,14 +8,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from spn.expr.evaluate import evaluate
-from spn.expr.nodes import tokens
-from spn.loading import load, parse
-from spn.net import semantics
-from spn.net.model import Net, place_index
+from spn.core.expr.evaluate import evaluate
+from spn.core.expr.nodes import tokens
+from spn.core.net import semantics
+from spn.core.net.model import Net, place_index
+from spn.io.loading import load, parse
 from spn.structural.bounds import bounds
 from spn.structural.exclusion import always, no_dead_marking
-from spn.structural.kept import known, more_known
+from spn.structural.invariants import known, more_known
 from tests.structural.nets import reachable, wild
 
 SGD = Path(__file__).resolve().parents[2] / "models" / "sgd"

@@ -7,9 +7,9 @@ from itertools import combinations
 import pytest
 from hypothesis import given, settings
 
-from spn.loading import parse
-from spn.net import semantics
-from spn.net.model import Net
+from spn.core.net import semantics
+from spn.core.net.model import Net
+from spn.io.loading import parse
 from spn.structural.analysis import structure
 from spn.structural.bounds import bounds, place_bounds
 from spn.structural.semiflows import Limits

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from spn.expr.evaluate import evaluate
-from spn.expr.nodes import Node, Operators, equal, tokens
-from spn.loading import parse
-from spn.net.model import Net
+from spn.core.expr.evaluate import evaluate
+from spn.core.expr.nodes import Node, Operators, equal, tokens
+from spn.core.net.model import Net
+from spn.io.loading import parse
 from spn.solvers import solve
 from spn.structural.proof import prove
 from tests.structural.nets import reachable, wild

@@ -9,10 +9,10 @@ from itertools import combinations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from spn.loading import load, parse
-from spn.net import semantics
-from spn.net.builder import NetBuilder
-from spn.net.model import Net
+from spn.core.net import semantics
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Net
+from spn.io.loading import load, parse
 from spn.structural.algebra import Clock, kernel, product, reduced
 from spn.structural.incidence import incidence
 from spn.structural.semiflows import Limits, Rays, extreme_rays, place_semiflows, transition_semiflows

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 
-from spn.errors import AnalysisError, SpnError
-from spn.expr.nodes import tokens
-from spn.loading import load, parse
-from spn.measure import Average, Measure, Throughput
-from spn.model import Model
-from spn.net.model import Net, timed
+from spn.core.errors import AnalysisError, SpnError
+from spn.core.expr.nodes import tokens
+from spn.core.measure import Average, Measure, Throughput
+from spn.core.model import Model
+from spn.core.net.model import Net, timed
+from spn.io.loading import load, parse
 from spn.solvers import may_solve, solve
 from spn.structural.analysis import bounds
 from spn.structural.bottleneck import asymptotic
@@ -131,7 +131,7 @@ def test_wrong_values_are_seen() -> None:
 
 
 def test_a_result_outside_its_bounds_is_an_internal_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    from spn.solvers import ctmc
+    from spn.solvers.ctmc import solver as ctmc
 
     right = ctmc.average
     monkeypatch.setattr(ctmc, "average", lambda reward, pi: 1.5 * right(reward, pi))

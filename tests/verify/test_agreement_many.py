@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from spn.net.model import Net
-from tests.sim.nets import random_nets
-from tests.sim.test_agreement import compare
+from spn.core.net.model import Net
+from tests.simulation.engines.test_agreement import compare
+from tests.simulation.nets import random_nets
 
 
 @settings(max_examples=1500, deadline=None, suppress_health_check=list(HealthCheck))

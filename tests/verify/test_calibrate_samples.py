@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from spn.errors import DataError
-from spn.loading import load, settable
+from spn.core.errors import DataError
+from spn.io.loading import load, settable
 from spn.sgd.calibrate import calibrate
 from spn.sgd.parameters import settings, written
 

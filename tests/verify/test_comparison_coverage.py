@@ -12,8 +12,8 @@ import pytest
 from scipy.stats import binom
 
 import spn
-from spn.model import Model
-from spn.sim import load_kernels
+from spn.core.model import Model
+from spn.simulation import load_kernels
 
 QUEUE = """
 units none

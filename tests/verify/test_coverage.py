@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from spn.loading import load
-from spn.sim import load_kernels, simulate
+from spn.io.loading import load
+from spn.simulation import load_kernels, simulate
 
 MODELS = Path(__file__).resolve().parents[2] / "models"
 SEEDS = 400

@@ -8,14 +8,14 @@ import numpy as np
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from spn.expr.nodes import tokens
-from spn.measure import FiringRate, TimeAverage
-from spn.net.model import Net
-from spn.sim.direct.fast import CompiledDirect
-from spn.sim.direct.plan import plan
-from spn.sim.setup import prepare
-from tests.sim.direct.test_direct import exponential_twin, pair, queue, same, story
-from tests.sim.nets import random_nets
+from spn.core.expr.nodes import tokens
+from spn.core.measure import FiringRate, TimeAverage
+from spn.core.net.model import Net
+from spn.simulation.engines.direct.compiled import CompiledDirect
+from spn.simulation.engines.direct.plan import plan
+from spn.simulation.engines.setup import prepare
+from tests.simulation.engines.direct.test_direct import exponential_twin, pair, queue, same, story
+from tests.simulation.nets import random_nets
 
 BATCHES = 100
 FIRINGS = 10_000_000  # a batch

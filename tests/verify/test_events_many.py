@@ -9,14 +9,14 @@ import numpy as np
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from spn.dist.families import Deterministic
-from spn.measure import FiringRate
-from spn.net.model import INFINITE, Link, Net, Place, Timed, Transfer
-from spn.sim.fast import CompiledTrajectory
-from spn.sim.setup import prepare
-from tests.sim.nets import exp, gives, takes
-from tests.sim.test_agreement import compare
-from tests.sim.test_events import MEASURED, crowded_nets
+from spn.core.distributions.families import Deterministic
+from spn.core.measure import FiringRate
+from spn.core.net.model import INFINITE, Link, Net, Place, Timed, Transfer
+from spn.simulation.engines.compiled import CompiledTrajectory
+from spn.simulation.engines.setup import prepare
+from tests.simulation.engines.test_agreement import compare
+from tests.simulation.engines.test_events import MEASURED, crowded_nets
+from tests.simulation.nets import exp, gives, takes
 
 BATCHES = 50
 FIRINGS = 2_000_000  # a batch

@@ -9,11 +9,11 @@ import pytest
 import scipy.stats
 from scipy.optimize import minimize
 
-from spn.dist.families import Coxian, Erlang, Gamma, HyperExponential, HypoExponential, Lognormal, Mixture, Shifted, Weibull
-from spn.dist.law import Floats, Law
-from spn.fitting import fit
-from spn.fitting.density import log_density
-from spn.fitting.goodness import draws
+from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.families import Coxian, Erlang, Gamma, HyperExponential, HypoExponential, Lognormal, Mixture, Shifted, Weibull
+from spn.traces.fitting import fit
+from spn.traces.fitting.density import log_density
+from spn.traces.fitting.goodness_of_fit import draws
 
 SETS, DRAWN = 150, 60  # recordings of a law, and samples drawn from each fit
 CASES: list[tuple[str, Law, int]] = [

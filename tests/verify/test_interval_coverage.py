@@ -17,8 +17,8 @@ import pytest
 from scipy.special import ndtr
 
 import spn
-from spn.sim import load_kernels, simulate
-from tests.sim.test_stopping import RACE
+from spn.simulation import load_kernels, simulate
+from tests.simulation.test_stopping import RACE
 
 SEEDS = 1000
 LEAST, MOST = 930, 970  # of 1,000

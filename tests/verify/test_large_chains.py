@@ -8,10 +8,10 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from spn.markov import long_run
-from spn.measure import FiringRate
-from spn.reach import Limits, explore
-from spn.reach.graph import explore_graph
+from spn.core.measure import FiringRate
+from spn.solvers.markov import long_run
+from spn.statespace import Limits, explore
+from spn.statespace.graph import explore_graph
 from tests.bench.bench_kanban import kanban
 
 

@@ -7,9 +7,9 @@ from math import comb
 import numpy as np
 import pytest
 
-from spn.measure import FiringRate
-from spn.net.model import Net
-from spn.reach import explore
+from spn.core.measure import FiringRate
+from spn.core.net.model import Net
+from spn.statespace import explore
 from tests.bench.bench_kanban import kanban
 from tests.bench.statespace import LIMITS, NETS, bytes_of
 

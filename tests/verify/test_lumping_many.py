@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.symmetry.random_models import text
-from tests.symmetry.test_lumped import assert_same, solved
+from tests.structural.symmetry.random_models import text
+from tests.structural.symmetry.test_lumped import assert_same, solved
 
 
 @pytest.mark.parametrize("hundred", range(10))

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from spn.loading import load
-from spn.sim import simulate
+from spn.io.loading import load
+from spn.simulation import simulate
 from spn.solvers import solve
 
 SGD = Path(__file__).resolve().parents[2] / "models/sgd"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.test_time import assert_agrees_with_oracle
+from tests.simulation.engines.test_time import assert_agrees_with_oracle
 
 
 @pytest.mark.parametrize("seed", range(100, 200))

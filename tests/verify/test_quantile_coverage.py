@@ -12,9 +12,9 @@ import math
 
 import pytest
 
-from spn.loading import parse
-from spn.result import Value
-from spn.sim import load_kernels, simulate
+from spn.core.result import Value
+from spn.io.loading import parse
+from spn.simulation import load_kernels, simulate
 
 SEEDS = 200
 MOST = 22

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from spn.dist.families import Erlang, Gamma
-from spn.solvers import mrp, solve
+from spn.core.distributions.families import Erlang, Gamma
+from spn.solvers import solve
+from spn.solvers.mrp import solver as mrp
 from tests.bench.bench_regenerative import tandem
 from tests.oracles.queues import arrivals, mg1k
+from tests.solvers.mrp.test_solver import random_net
 from tests.solvers.nets import E, X, model
-from tests.solvers.test_mrp import random_net
 
 
 @pytest.mark.parametrize("seed", range(100, 300))

@@ -12,7 +12,7 @@ import pytest
 from scipy import stats
 
 import spn
-from tests.sim.test_convergence import SLOW_NETS, parse
+from tests.simulation.estimators.test_convergence import SLOW_NETS, parse
 
 CASES = ("slow periods", "nearly decomposable", "unlikely branch", "mixture", "draining credit", "async_ps")
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 import spn
-from tests.sim.splitting.test_splitting import MACHINES, QUEUE
+from tests.simulation.splitting.test_splitting import MACHINES, QUEUE
 
 RUNS, LEAST = 400, 355
 

@@ -6,9 +6,10 @@ import random
 
 import pytest
 
-from spn.errors import AnalysisError
-from spn.loading import parse
-from spn.solvers import solve, stateclasses
+from spn.core.errors import AnalysisError
+from spn.io.loading import parse
+from spn.solvers import solve
+from spn.solvers.state_classes import solver as stateclasses
 
 LAWS = ["erlang(2, mean = 1)", "erlang(3, mean = 0.7)", "hyperexp(probs = [0.4, 0.6], rates = [1, 3])"]
 PLACES = ["p0", "p1", "p2", "p3"]

@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from spn.expr.nodes import Node
-from spn.loading import load
-from spn.model import Model
-from spn.net.model import Net, timed
-from spn.reach import Limits
-from spn.reach.graph import explore_graph
+from spn.core.expr.nodes import Node
+from spn.core.model import Model
+from spn.core.net.model import Net, timed
+from spn.io.loading import load
+from spn.statespace import Limits
+from spn.statespace.graph import explore_graph
 from spn.structural.analysis import bounds, structure
 from spn.structural.bounds import place_bounds
 from spn.structural.throughput import violation
-from tests.interop.test_pnml import BANK, ids
+from tests.io.test_pnml import BANK, ids
 from tests.structural import test_classes, test_place_bounds, test_proof, test_throughput
 from tests.structural.nets import conserving, plain, wild
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import tracemalloc
 from pathlib import Path
 
-from spn.loading import parse
-from spn.sim.timeline import write_timeline
-from tests.sim.test_timeline import RING
+from spn.io.loading import parse
+from spn.simulation.timeline import write_timeline
+from tests.simulation.test_timeline import RING
 
 
 def test_memory_does_not_grow(tmp_path: Path) -> None:

@@ -1,0 +1,124 @@
+"""A wall-clock deadline shared by all stages of a computation.
+
+Long loops call :func:`check`. Limits nest, and the earliest deadline applies. The deadline is a
+context variable, so a new thread starts without one. Kernel compilation is not counted.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar
+from functools import wraps
+from numbers import Real
+from typing import ParamSpec, TypeVar, cast
+
+from spn.core.errors import AnalysisError, SpnError, refuse
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_deadline: ContextVar[float] = ContextVar("deadline", default=math.inf)
+
+
+class TimeLimitError(AnalysisError):
+    """The time limit was reached before there was a result."""
+
+
+class _Expired(Exception):
+    """Unwinds to the enclosing limit. Solvers would mistake an SpnError for a fact about the net."""
+
+
+class _Clock:
+    """Monotonic seconds that stand still during compilation. numba's lock serialises the pauses."""
+
+    def __init__(self) -> None:
+        self.pauses = 0
+        self._offset = 0.0
+        self._paused_at = 0.0
+
+    def now(self) -> float:
+        return self._paused_at if self.pauses else time.monotonic() - self._offset
+
+    def pause(self) -> None:
+        self._paused_at = self.now()
+        self.pauses += 1
+
+    def resume(self) -> None:
+        self._offset = time.monotonic() - self._paused_at
+        self.pauses -= 1
+
+
+clock = _Clock()
+
+
+def remaining() -> float:
+    """Return the seconds until the deadline, or infinity if there is none."""
+    return max(0.0, _deadline.get() - clock.now())
+
+
+def check() -> None:
+    """Abandon the enclosing :func:`limit` block if its deadline has passed."""
+    if clock.now() >= _deadline.get():
+        raise _Expired
+
+
+def limit(seconds: float | None) -> AbstractContextManager[None]:
+    """Limit the duration of a block.
+
+    Parameters
+    ----------
+    seconds : float or None
+        Wall-clock seconds. None keeps the enclosing limit.
+
+    Raises
+    ------
+    TimeLimitError
+        If the block calls :func:`check` after the deadline.
+    AnalysisError
+        If ``seconds`` is not a non-negative number.
+    """
+    if seconds is None:
+        seconds = math.inf
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float, Real)) or not seconds >= 0:
+        raise refuse(AnalysisError, "E0705", f"max_seconds must be a non-negative number of seconds, got {seconds!r}")
+    return _until(min(_deadline.get(), clock.now() + seconds))
+
+
+def limited(function: Callable[P, T]) -> Callable[P, T]:
+    """Run a function under the limit given by its keyword-only argument ``max_seconds``."""
+
+    @wraps(function)
+    def run(*args: P.args, **kwargs: P.kwargs) -> T:
+        with limit(cast("float | None", kwargs.get("max_seconds"))):
+            return function(*args, **kwargs)
+
+    return run
+
+
+def share(fraction: float) -> AbstractContextManager[None]:
+    """Limit a block to a positive fraction of the remaining time."""
+    return limit(fraction * remaining())
+
+
+def suspended() -> AbstractContextManager[None]:
+    """Lift the deadline for a block that keeps time itself and returns partial results."""
+    return _until(math.inf)
+
+
+def time_limit_error() -> SpnError:
+    """Build the error that reports an exhausted time limit."""
+    return refuse(TimeLimitError, "E0697", "the time limit was reached", help="raise --max-seconds (max_seconds in Python)")
+
+
+@contextmanager
+def _until(deadline: float) -> Iterator[None]:
+    token = _deadline.set(deadline)
+    try:
+        yield
+    except _Expired:
+        raise time_limit_error() from None
+    finally:
+        _deadline.reset(token)

@@ -1,0 +1,97 @@
+"""The table of families: every law by the name that the language gives it.
+
+``FAMILIES`` holds the families with parameters. The laws made of other laws have a grammar of their own in the language
+(``mix(0.9: a, 0.1: b)``, ``shift(d, by)``, ``scale(d, by)``) and are built by their constructors: :class:`Mixture`, :class:`Shifted`,
+:class:`Scaled`. All constructors check their values and raise ValueError with a text for people.
+"""
+
+from __future__ import annotations
+
+from spn.core.distributions import (
+    beta,
+    coxian,
+    deterministic,
+    empirical,
+    erlang,
+    exponential,
+    gamma,
+    hyperexponential,
+    hypoexponential,
+    lognormal,
+    normal,
+    pareto,
+    phase_type,
+    triangular,
+    uniform,
+    weibull,
+)
+from spn.core.distributions.beta import Beta
+from spn.core.distributions.coxian import Coxian
+from spn.core.distributions.deterministic import Deterministic
+from spn.core.distributions.empirical import Empirical
+from spn.core.distributions.erlang import Erlang
+from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.family import Family, Form, Parameter, Role, Shape
+from spn.core.distributions.gamma import Gamma
+from spn.core.distributions.hyperexponential import HyperExponential
+from spn.core.distributions.hypoexponential import HypoExponential
+from spn.core.distributions.lognormal import Lognormal
+from spn.core.distributions.mixture import Mixture
+from spn.core.distributions.normal import TruncatedNormal
+from spn.core.distributions.pareto import Pareto
+from spn.core.distributions.phase_type import PhaseTypeLaw
+from spn.core.distributions.scaled import Scaled
+from spn.core.distributions.shifted import Shifted
+from spn.core.distributions.triangular import Triangular
+from spn.core.distributions.uniform import Uniform
+from spn.core.distributions.weibull import Weibull
+
+FAMILIES: dict[str, Family] = {
+    module.FAMILY.name: module.FAMILY
+    for module in (
+        exponential,
+        deterministic,
+        uniform,
+        erlang,
+        gamma,
+        hyperexponential,
+        hypoexponential,
+        coxian,
+        phase_type,
+        weibull,
+        lognormal,
+        pareto,
+        normal,
+        triangular,
+        beta,
+        empirical,
+    )
+}
+
+__all__ = [
+    "FAMILIES",
+    "Beta",
+    "Coxian",
+    "Deterministic",
+    "Empirical",
+    "Erlang",
+    "Exponential",
+    "Family",
+    "Form",
+    "Gamma",
+    "HyperExponential",
+    "HypoExponential",
+    "Lognormal",
+    "Mixture",
+    "Parameter",
+    "Pareto",
+    "PhaseTypeLaw",
+    "Role",
+    "Scaled",
+    "Shape",
+    "Shifted",
+    "Triangular",
+    "TruncatedNormal",
+    "Uniform",
+    "Weibull",
+]

@@ -1,0 +1,30 @@
+"""Writing output files, with errors that name the file."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from spn.core.errors import DataError, refuse
+
+
+def writable(path: str | os.PathLike[str]) -> None:
+    """A DataError where a file can never be written there: better before long work than after it. Nothing is created."""
+    target = Path(path)
+    reason = ""
+    if target.is_dir():
+        reason = "it is a folder"
+    elif not target.parent.is_dir():
+        reason = f"there is no folder {target.parent}"
+    elif not os.access(target if target.exists() else target.parent, os.W_OK):
+        reason = "permission denied"
+    if reason:
+        raise refuse(DataError, "E0914", f"cannot write {os.fspath(path)}: {reason}", help="give another path with -o")
+
+
+def write(content: bytes, path: str | os.PathLike[str]) -> None:
+    """Write a file; a DataError that names it where that fails."""
+    try:
+        Path(path).write_bytes(content)
+    except OSError as error:
+        raise refuse(DataError, "E0914", f"cannot write {os.fspath(path)}: {error.strerror}", help="give another path with -o") from None

@@ -1,0 +1,43 @@
+"""Where compiled kernels are kept between runs, and whether they are there. Importing this costs nothing: no numba.
+
+numba's cache notices a change of the file that holds a function, but not of the files whose functions it calls; so the folder is named
+after a digest of all sources that are compiled in.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from functools import cache
+from importlib.metadata import version
+from pathlib import Path
+
+from spn.core.resources import cache_folder
+
+KERNEL_FILES = frozenset(
+    {"kernels.py", "layout.py", "kinds.py", "instants.py", "random.py", "jit.py"}
+)  # sources whose constants or code are compiled in
+EXPLORATION = "kernels.expand-*.nbi"
+
+
+@cache
+def folder() -> Path | None:
+    """The folder of this version of the kernels, or None if there is no safe one."""
+    return cache_folder(f"kernels/{_digest()}")
+
+
+def exploration_is_compiled() -> bool:
+    """Whether the kernel of state spaces only has to be loaded."""
+    return _is_cached(EXPLORATION)
+
+
+def _is_cached(pattern: str) -> bool:
+    path = folder()
+    return path is not None and any(path.rglob(pattern))
+
+
+def _digest() -> str:
+    digest = hashlib.sha256(version("numba").encode())
+    for path in sorted(Path(__file__).parent.rglob("*.py")):
+        if path.name in KERNEL_FILES:
+            digest.update(path.read_bytes())
+    return digest.hexdigest()[:16]

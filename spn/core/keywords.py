@@ -1,0 +1,36 @@
+"""One error for unknown keywords, in every public function that takes a model."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Collection, Iterable
+from functools import wraps
+from typing import ParamSpec, TypeVar
+
+from spn.core.errors import AnalysisError, nearest, refuse
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str) -> None:
+    """Raise AnalysisError E0616 for the first keyword that is not an option of ``owner``."""
+    for name in keywords:
+        if name not in allowed:
+            near = nearest(name, sorted(allowed))
+            how = f'pass parameters={{"{name}": ...}}' if "parameters" in allowed else f"use spn.load(path, {name}=...)"
+            help = (f"did you mean {near}? " if near else "") + f"to set a model parameter, {how}"
+            options = f"the options are: {', '.join(sorted(allowed)) or 'none'}"
+            raise refuse(AnalysisError, "E0616", f"unknown option of {owner}: {name}", help=help, notes=[options])
+
+
+def strict_keywords(function: Callable[P, T]) -> Callable[P, T]:
+    """Apply :func:`check_keywords` to a function whose signature lists all its options."""
+    allowed = inspect.signature(function).parameters
+
+    @wraps(function)
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:
+        check_keywords(kwargs, allowed, function.__name__)
+        return function(*args, **kwargs)
+
+    return wrapper

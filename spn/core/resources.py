@@ -1,0 +1,94 @@
+"""Where things lie: the grammar and the shipped models (at the top of a checkout or an editable install, beside the package in a wheel),
+and what is kept between runs."""
+
+from __future__ import annotations
+
+import os
+import stat
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+from spn.core.errors import DataError, refuse
+
+_PACKAGE = Path(__file__).resolve().parent
+
+
+def folder(name: str) -> Path:
+    """The folder ``grammar``, ``models`` or ``docs/errors``; an error if the installation lost it."""
+    for parent in (_PACKAGE.parent, _PACKAGE / "_data"):
+        if (parent / name).is_dir() and (parent is not _PACKAGE.parent or (parent / "pyproject.toml").is_file()):
+            return parent / name
+    raise refuse(DataError, "E0900", f"the folder {name}/ of this installation is missing", help="reinstall the package")
+
+
+def cache_folder(name: str) -> Path | None:
+    """Return a cache folder that no other user can write to, creating it if necessary.
+
+    Parser tables and compiled kernels are pickles, so whoever can replace them can run code as
+    this user. The user's cache folder is tried first, then the temporary folder.
+
+    Parameters
+    ----------
+    name : str
+        Path relative to the root of the cache.
+
+    Returns
+    -------
+    Path or None
+        A path without symbolic links, or None if no location is safe. Do not cache in that case.
+    """
+    for locate in (_user_cache, _temporary_cache):
+        with suppress(OSError, RuntimeError):  # RuntimeError: no home folder, or a loop of links
+            return _make_private(locate(), name)
+    return None
+
+
+def _user_cache() -> Path:
+    base = Path(os.environ.get("XDG_CACHE_HOME", ""))
+    # The XDG specification declares relative paths invalid; they could point into a downloaded project.
+    return ((base if base.is_absolute() else Path.home() / ".cache") / "spn").resolve()
+
+
+def _temporary_cache() -> Path:
+    # The last component is not resolved: anybody can create a link of that name.
+    return Path(tempfile.gettempdir()).resolve() / f"spn-{os.getuid() if os.name == 'posix' else 0}"
+
+
+def _make_private(root: Path, name: str) -> Path:
+    """Create ``root / name``; raise PermissionError if another user could change its contents."""
+    target = root / name
+    if os.name != "posix":  # mode bits do not describe access; only the profile is known to be private
+        if not root.is_relative_to(Path.home().resolve()):
+            raise PermissionError(root)
+        target.mkdir(parents=True, exist_ok=True)
+        return target
+    for path in (*reversed(target.parents), target):  # top down: what was checked cannot be swapped
+        if not os.path.lexists(path):
+            path.mkdir(mode=0o700, exist_ok=True)
+        _check_entry(path, ancestor=path in root.parents)
+    if root.stat().st_mode & 0o077:  # others can enter, so the permissions of every entry matter
+        for path in root.rglob("*"):
+            _check_entry(path, ancestor=False)
+        root.chmod(0o700)
+    for path in target.rglob("*"):
+        with suppress(FileNotFoundError):  # a concurrent run renamed its temporary file
+            if path.is_symlink() or path.lstat().st_uid != os.getuid():
+                raise PermissionError(path)
+    if not os.access(target, os.W_OK):
+        raise PermissionError(target)
+    return target
+
+
+def _check_entry(path: Path, *, ancestor: bool) -> None:
+    """Reject links and what others can modify. Ancestors may be sticky or belong to the system."""
+    status = path.lstat()
+    owners = {os.getuid(), 0, Path("/").stat().st_uid} if ancestor else {os.getuid()}
+    writable = status.st_mode & 0o022 and not (ancestor and status.st_mode & stat.S_ISVTX)
+    if stat.S_ISLNK(status.st_mode) or status.st_uid not in owners or writable:
+        raise PermissionError(path)
+
+
+def grammar() -> str:
+    """The text of the one grammar."""
+    return (folder("grammar") / "spn.lark").read_text(encoding="utf-8")

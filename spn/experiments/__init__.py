@@ -1,0 +1,1 @@
+"""Analyses that solve many models: sweeps, comparisons, crossovers, ranking and sensitivity."""

@@ -1,0 +1,1 @@
+"""Text tables for the results of experiments."""

@@ -1,9 +1,0 @@
-"""Arrays besides :data:`spn.dist.law.Floats`."""
-
-from typing import Any
-
-import numpy as np
-from numpy.typing import NDArray
-
-Flags = NDArray[np.bool_]
-Ints = NDArray[np.signedinteger[Any]]

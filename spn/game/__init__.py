@@ -1,1 +1,0 @@
-"""The token game: a net played firing by firing, by the rules of :mod:`spn.net.semantics`, on a page in the browser."""

@@ -1,0 +1,272 @@
+"""Petri nets of JMT, the Java Modelling Tools (``.jsimg``, ``.jsim``): places and transitions of its simulator.
+
+A transition has modes, each with what it takes, what inhibits it, its servers, its law or none (immediate), a priority (higher first) and
+a weight; every mode becomes a transition of its own. Classes of customers are colours: with several, every place becomes one for each
+class, ``place.class``. Sources whose arrivals go straight to a place are read too, and sinks; queues and other stations are refused. Laws
+and their parameters as in JMT's user manual (https://jmt.sourceforge.net).
+"""
+
+from __future__ import annotations
+
+import math
+import operator
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from fractions import Fraction
+from functools import reduce
+
+from spn.core.distributions.base import Law
+from spn.core.distributions.factory import law
+from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, refuse
+from spn.core.expr.nodes import Node, Number, Tokens
+from spn.core.measure import Average, Measure, Throughput
+from spn.core.model import Model
+from spn.core.net.check import check
+from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Net, Place, Timed, Transition
+from spn.io.xml import Element
+from spn.io.xml import parse as parse_xml
+
+MOST = 2**63 - 1
+
+
+def read(data: bytes, name: str, title: str) -> Model:
+    """The model in a file of JMT. DataError E0822 where it is none; ModelError E0832 for what is no Petri net in it, with its place."""
+    root = parse_xml(data, name)
+    sim = root if root.name == "sim" else root.first("sim")
+    if sim is None:
+        raise refuse(DataError, "E0822", "there is no model (<sim>) in this file", span=root.span)
+    return _Reader(sim, title).model()
+
+
+@dataclass(slots=True)
+class _Reader:
+    sim: Element
+    title: str
+    warnings: list[Diagnostic] = field(default_factory=list)
+
+    @property
+    def classes(self) -> list[str]:
+        return [c.attributes.get("name", "") for c in self.sim.all("userClass")]
+
+    def model(self) -> Model:
+        nodes = {e.attributes.get("name", ""): e for e in self.sim.all("node")}
+        kinds = {n: _kind(e) for n, e in nodes.items()}
+        places = tuple(p for n, e in nodes.items() if kinds[n] == "place" for p in self._places(n, e))
+        known = {p.name for p in places}
+        sinks = frozenset(n for n, kind in kinds.items() if kind == "sink")
+        transitions: list[Transition] = []
+        modes: dict[tuple[str, str], str] = {}
+        for n, e in nodes.items():
+            if kinds[n] == "transition":
+                found = self._modes(n, e, known, sinks)
+                modes.update({(n, mode): t.name for mode, t in found.items()})
+                transitions += found.values()
+            elif kinds[n] == "source":
+                transitions += self._arrivals(n, e, known)
+        net = Net(name=self.title, places=places, transitions=tuple(transitions), span=self.sim.span)
+        if problems := check(net):
+            raise ModelError(*problems)
+        measures = tuple(self._measures(known, modes))
+        return Model(name=self.title, net=net, measures=measures, unitless=True, warnings=tuple(self.warnings), source=self.sim.span.source)
+
+    # --- places
+
+    def _coloured(self, station: str, name: str) -> str:
+        """The name of the place that holds the customers of one class."""
+        return station if len(self.classes) == 1 else f"{station}.{name}"
+
+    def _places(self, name: str, e: Element) -> Iterator[Place]:
+        storage = _section(e, "Storage")
+        for c, most in {"": _value(_parameter(storage, "totalCapacity"), -1), **_by_class(_parameter(storage, "capacities"))}.items():
+            if most >= 0:
+                raise _unread(f"place {name} has a capacity{f' for {c}' if c else ''}, beyond which customers are lost or wait", e)
+        held = self._preloaded(name)
+        for c in self.classes:
+            yield Place(name=self._coloured(name, c), initial=held.get(c, 0), span=e.span)
+
+    def _preloaded(self, station: str) -> dict[str, int]:
+        preload = self.sim.first("preload")
+        here = [p for p in (preload.children if preload else []) if p.attributes.get("stationName") == station]
+        return {
+            c.attributes.get("refClass", ""): int(_number(c.attributes.get("population", "0"), c, whole=True))
+            for p in here
+            for c in p.children
+        }
+
+    # --- transitions
+
+    def _modes(self, name: str, e: Element, places: set[str], sinks: frozenset[str]) -> dict[str, Transition]:
+        enabling, timing, firing = (_section(e, s) for s in ("Enabling", "Timing", "Firing"))
+        names = [_text(m) for m in _items(_parameter(timing, "modeNames"))]
+        found = {}
+        for i, mode in enumerate(names):
+            arcs = [
+                *self._arcs(_item(enabling, "enablingConditions", i), ArcKind.INPUT, places),
+                *self._arcs(_item(enabling, "inhibitingConditions", i), ArcKind.INHIBITOR, places),
+                *self._arcs(_item(firing, "firingOutcomes", i), ArcKind.OUTPUT, places, sinks),
+            ]
+            found[mode] = self._mode(name if len(names) == 1 else f"{name}.{mode}", timing, i, tuple(arcs))
+        return found
+
+    def _mode(self, name: str, timing: Element, i: int, arcs: tuple[Arc, ...]) -> Transition:
+        strategy = _item(timing, "timingStrategies", i)
+        priority, weight = (_item(timing, k, i) for k in ("firingPriorities", "firingWeights"))
+        chance = Number(Fraction(_number(_text(weight) or "1", weight)))
+        if _class(strategy) == "ZeroServiceTimeStrategy":
+            return Immediate(name=name, arcs=arcs, priority=max(0, _value(priority, 0)) + 1, weight=chance, span=strategy.span)
+        servers = _value(_item(timing, "numbersOfServers", i), 1)
+        if servers == 0 or servers < -1:
+            raise _unread(f"{name} has {servers} servers", strategy)
+        return Timed(
+            name=name,
+            law=_law(strategy, name),
+            arcs=arcs,
+            servers=INFINITE if servers == -1 else servers,
+            weight=chance,
+            span=strategy.span,
+        )
+
+    def _arcs(self, condition: Element, kind: ArcKind, places: set[str], sinks: frozenset[str] = frozenset()) -> Iterator[Arc]:
+        """The arcs of one condition or outcome: a number for each station and class; 0 is no arc."""
+        for vector in (v for inner in _items(condition) for v in _items(inner)):
+            station = next((_text(p) for p in vector.children if p.attributes.get("name") == "stationName"), "")
+            entries = next((p for p in vector.children if p.attributes.get("array") == "true"), None)
+            for c, n in _by_class(entries).items():
+                if n <= 0 or station in sinks:
+                    continue
+                place = self._coloured(station, c)
+                if place not in places:
+                    raise _unread(f"an arc joins a transition and {station or 'nothing'}, which is no place", vector)
+                yield Arc(kind=kind, place=place, multiplicity=Number(Fraction(n)), span=vector.span)
+
+    def _arrivals(self, name: str, e: Element, places: set[str]) -> Iterator[Timed]:
+        targets = [c.attributes.get("target", "") for c in self.sim.all("connection") if c.attributes.get("source") == name]
+        strategies = _parameter(_section(e, "RandomSource"), "ServiceStrategy")
+        for c, strategy in _paired(strategies):
+            if _class(strategy) != "ServiceTimeStrategy":
+                continue  # customers of this class do not come from here
+            if len(targets) != 1 or self._coloured(targets[0], c) not in places:
+                raise _unread(f"the source {name} sends customers to {', '.join(targets) or 'nowhere'}; one place is read", e)
+            arc = Arc(kind=ArcKind.OUTPUT, place=self._coloured(targets[0], c), span=e.span)
+            yield Timed(name=self._coloured(name, c), law=_law(strategy, name), arcs=(arc,), span=e.span)
+
+    # --- measures
+
+    def _measures(self, places: set[str], modes: Mapping[tuple[str, str], str]) -> Iterator[Measure]:
+        left = []
+        for e in self.sim.all("measure"):
+            kind, station, of = (e.attributes.get(k, "") for k in ("type", "referenceNode", "referenceUserClass"))
+            title = e.attributes.get("name", kind)
+            held: list[Node] = [Tokens(p) for c in self.classes if (p := self._coloured(station, c)) in places and of in ("", c)]
+            if kind == "Number of Customers" and held:
+                total = reduce(operator.add, held[1:], held[0])
+                yield Measure(name=title, body=Average(total), span=e.span)
+            elif kind == "Firing Throughput" and (station, of) in modes:
+                yield Measure(name=title, body=Throughput(modes[station, of]), span=e.span)
+            else:
+                left.append(title)
+        if left:
+            message = f"measures that are no numbers of customers or throughputs of a mode are left out: {', '.join(left)}"
+            self.warnings.append(Diagnostic(code="W0503", message=message, span=self.sim.span, severity=Severity.WARNING))
+
+
+# --- the parts of a file --------------------------------------------------------------------------------------------------------------
+
+
+def _kind(e: Element) -> str:
+    """What a node is, by the sections that it is made of."""
+    sections = {s.attributes.get("className", "") for s in e.all("section")}
+    for section, kind in (("Storage", "place"), ("Enabling", "transition"), ("RandomSource", "source"), ("JobSink", "sink")):
+        if section in sections:
+            return kind
+    name = e.attributes.get("name", "")
+    raise _unread(f"{name} is no place, transition, source or sink but made of {', '.join(sorted(sections)) or 'nothing'}", e)
+
+
+def _section(e: Element, name: str) -> Element:
+    found = next((s for s in e.all("section") if s.attributes.get("className") == name), None)
+    if found is None:
+        raise _unread(f"{e.attributes.get('name', '')} has no section {name}", e)
+    return found
+
+
+def _parameter(section: Element, name: str) -> Element | None:
+    return next((p for p in section.all("parameter") if p.attributes.get("name") == name), None)
+
+
+def _items(array: Element | None) -> list[Element]:
+    return list(array.all("subParameter")) if array else []
+
+
+def _item(section: Element, name: str, i: int) -> Element:
+    """What an array of a section says of mode ``i``."""
+    found = _items(_parameter(section, name))
+    if i >= len(found):
+        raise _unread(f"{name} has {len(found)} entries, fewer than there are modes", section)
+    return found[i]
+
+
+def _paired(array: Element | None) -> Iterator[tuple[str, Element]]:
+    """The entries of an array by class: names (``refClass``) and entries in turn."""
+    name = ""
+    for e in array.children if array else []:
+        if e.name == "refClass":
+            name = e.text.strip()
+        else:
+            yield name, e
+
+
+def _by_class(array: Element | None) -> dict[str, int]:
+    return {name: _value(e, 0) for name, e in _paired(array)}
+
+
+def _text(e: Element) -> str:
+    value = e.first("value")
+    return value.text.strip() if value else ""
+
+
+def _value(e: Element | None, missing: int) -> int:
+    return missing if e is None or not _text(e) else int(_number(_text(e), e, whole=True))
+
+
+def _number(text: str, e: Element, *, whole: bool = False) -> float:
+    try:
+        found = float(text)
+    except ValueError:
+        found = math.nan
+    if not math.isfinite(found) or (whole and (found != int(found) or abs(found) > MOST)):
+        raise refuse(ModelError, "E0825", f"{text!r} is no {'whole ' if whole else ''}number", span=e.span)
+    return found
+
+
+def _class(e: Element) -> str:
+    return e.attributes.get("classPath", "").rpartition(".")[2]
+
+
+# --- laws -----------------------------------------------------------------------------------------------------------------------------
+
+_LAWS: Mapping[str, Callable[[Mapping[str, float]], Law]] = {
+    "Exponential": lambda v: law("exp", rate=v["lambda"]),
+    "DeterministicDistr": lambda v: law("det", v["t"]),
+    "Uniform": lambda v: law("uniform", v["min"], v["max"]),
+    "Erlang": lambda v: law("erlang", int(v["r"]), rate=v["alpha"]),
+    "HyperExp": lambda v: law("hyperexp", probs=[v["p"], 1 - v["p"]], rates=[v["lambda1"], v["lambda2"]]),
+    "CoxianDistr": lambda v: law("coxian", rates=[v["lambda0"], v["lambda1"]], completion=[v["phi0"], 1.0]),
+}
+
+
+def _law(strategy: Element, name: str) -> Law:
+    """The law of a strategy: its class, and the parameters in the entry after it."""
+    parts = _items(strategy)
+    family = _class(parts[0]) if parts else ""
+    if family not in _LAWS:
+        raise _unread(f"the times of {name} are {family or _class(strategy) or 'missing'}; read are {', '.join(_LAWS)}", strategy)
+    given = {p.attributes.get("name", ""): _number(_text(p), p) for p in _items(parts[-1]) if _text(p)}
+    try:
+        return _LAWS[family](given)
+    except KeyError as missing:
+        raise _unread(f"the law of {name}, {family}, has no parameter {missing.args[0]}", strategy) from None
+
+
+def _unread(message: str, e: Element) -> SpnError:
+    return refuse(ModelError, "E0832", message, span=e.span)

@@ -1,0 +1,47 @@
+"""What laws of all kinds share while they are checked: their files, and the dimension of their work."""
+
+from __future__ import annotations
+
+from spn.core.errors import nearest
+from spn.core.expr.dimensions import Dimension
+from spn.lang import ast
+from spn.lang.infer import Context, Inference, spell
+
+FILE_OPTIONS = {
+    "fit": ("name", "family", "criterion", "mark", "column", "unit", "method", "zeros", "censored"),
+    "empirical": ("name", "mark", "column", "unit"),
+    "joint": ("mark", "unit"),
+}
+
+
+def agreed(inference: Inference, work: Dimension | None, due: Dimension | None, node: ast.Expr, where: Context) -> Dimension | None:
+    if work is None or due is None or work == due:
+        return work or due
+    help = "over a link the law is of a size, elsewhere of a time"
+    message = f"{where.what}: a law of {spell(due)} is due, this is one of {spell(work)}"
+    inference.report.error("E0303", message, node.span, help=help)
+    return None
+
+
+def check_file(inference: Inference, node: ast.Call) -> None:
+    """The arguments of a law that is read from a file: the file, then options."""
+    name, report = node.function.text, inference.report
+    options = FILE_OPTIONS[name]
+    first, *rest = node.arguments or (None,)
+    if first is None or first.name is not None or not isinstance(first.value, ast.Text):
+        report.error("E0207", f'{name}(…) takes a file first: {name}("file.csv", …)', node.span)
+        return
+    for a in rest:
+        if a.name is None or a.name.text not in options:
+            near = nearest(a.name.text, options) if a.name else None
+            help = f"did you mean {near} = …?" if near else f"options are {', '.join(options)}"
+            report.error("E0207", f"{name}(…) does not take this", a.span, help=help)
+        elif not isinstance(a.value, ast.Text | ast.Name):
+            report.error("E0207", f"{a.name.text} is a word or a text in double quotes", a.value.span)
+
+
+def file_arguments(node: ast.Call) -> tuple[str, dict[str, str]]:
+    first, *rest = node.arguments
+    assert isinstance(first.value, ast.Text)
+    options = {a.name.text: a.value.value if isinstance(a.value, ast.Text) else a.value.span.text for a in rest if a.name}
+    return first.value.value, options

@@ -1,0 +1,1 @@
+"""Engines that generate one trajectory: the reference in Python and the compiled kernels."""

@@ -1,0 +1,51 @@
+"""Arithmetic on simulation time, shared by the reference engine and the kernel.
+
+Time is counted in ticks (:mod:`spn.core.compiled.clocks`), so that discrete delays are integers. An
+instant is a double-double number: the nearest double and its rounding error. With 106 bits of
+precision, adding a delay is exact in practice, and equal sums of delays give equal pairs in any
+order of addition. The second part never exceeds half a unit in the last place of the first, so
+pairs compare lexicographically.
+
+The kernel compiles these functions one by one, so they must not call each other.
+
+References
+----------
+M. Joldes, J.-M. Muller and V. Popescu, "Tight and rigorous error bounds for basic building blocks
+of double-word arithmetic", ACM TOMS 44(2), 2017, algorithm 4.
+"""
+
+from __future__ import annotations
+
+import math
+
+Instant = tuple[float, float]
+ZERO: Instant = (0.0, 0.0)
+ROUNDING = 2.0**-44  # relative error of a few hundred floating-point operations
+
+
+def add(instant: Instant, ticks: float) -> Instant:
+    """Return the instant that is ``ticks`` later."""
+    high, low = instant
+    total = high + ticks
+    if not total < math.inf:
+        return math.inf, 0.0
+    absorbed = total - high
+    error = (high - (total - absorbed)) + (ticks - absorbed) + low
+    rounded = total + error
+    return rounded, error - (rounded - total)
+
+
+def elapsed(start: Instant, end: Instant) -> float:
+    """Return the ticks from ``start`` to ``end``, rounded to a double."""
+    return (end[0] - start[0]) + (end[1] - start[1])
+
+
+def snap(ticks: float) -> float:
+    """Return the nearest integer if it differs from ``ticks`` only by rounding, else ``ticks``.
+
+    This restores exact ties after a multiplication or division by a speed.
+    """
+    if not ticks < 2.0**52:
+        return ticks
+    nearest = float(math.floor(ticks + 0.5))
+    return nearest if abs(ticks - nearest) <= ROUNDING * nearest else ticks

@@ -1,0 +1,572 @@
+"""The reference simulator: what a trajectory is, in plain Python on top of :mod:`spn.core.net.semantics`.
+
+It defines the dynamics; the kernel (:mod:`spn.simulation.engines.kernels`) is compared with it draw for draw, so the order of everything that draws
+or compares is fixed here.
+
+*Time* and work are counted in ticks, with the exact addition of :mod:`spn.simulation.engines.instants`. Three delays of 0.1 s therefore tie with one
+of 0.3 s, and deterministic nets do not drift.
+
+*Virtual time.* Transitions whose clocks always run at the same rate (one speed expression; for transfers also one share, cap and set of
+links) form a group. A group keeps the work attained per clock, its clocks keep the attained work at which they finish: a change of rate
+touches no clock. (Fair queueing's virtual time: Demers, Keshav, Shenker, SIGCOMM 1989.) The attained work begins at 0 whenever the group
+was idle.
+
+*Order of draws.* After each firing (with the immediates that it enables) the timed transitions are brought in line in the order of the
+net: clocks in excess are stopped, missing ones are started. A choice among n draws one uniform number where n > 1 and none otherwise.
+A law with several alternatives draws one uniform number to pick one. A column of a joint law takes its value from the current row; a row is
+drawn by one uniform number where the table has more than one.
+
+*Choices made here.* At a tie the competitors are transitions, not clocks: two clocks of one transition that expire together do not
+double its weight; a weight is read only where two or more of the highest priority compete. The latency of a transfer passes in real
+time, whatever its speed; resumed, what is left of it goes on; under repeat it is waited for anew. Firings that resolve a vanishing
+initial marking are not counted: at time 0 the initial tangible distribution holds. Scaled discrete work stays exact where it is a whole
+number of ticks.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import astuple, dataclass, field
+from typing import TypeVar
+
+import numpy as np
+
+from spn.core.compiled import CompiledNet
+from spn.core.compiled.net import latency
+from spn.core.distributions.joint import Column
+from spn.core.distributions.leaves import Leaf, draw_leaf
+from spn.core.distributions.random import Random, Source, seeds_of
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import constant
+from spn.core.measure import Primitive
+from spn.core.net import semantics
+from spn.core.net.model import Marking, Memory, Timed, initial_marking
+from spn.simulation.engines.errors import check_token_counts, explain
+from spn.simulation.engines.instants import ZERO, Instant, add, elapsed, snap
+from spn.simulation.engines.memory import ALWAYS, most_clocks, too_many
+from spn.simulation.engines.protocol import Ending, Floats, zero_time_limit
+from spn.simulation.engines.rewards import Meter
+from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
+from spn.simulation.engines.zero_time import zero_time_loop
+
+Item = TypeVar("Item")
+PROGRESS = ("attained", "since", "rate", "share", "working", "due", "touched")  # what changes of a pace
+
+
+@dataclass(slots=True)
+class Clock:
+    """A running clock. ``due`` is the instant of expiry at a constant speed, the attained work at expiry in a group, and the instant of
+    entering the links while ``entering``; ``total`` is the work drawn."""
+
+    due: Instant
+    total: float
+    started: Instant
+    entering: bool = False
+
+
+@dataclass(slots=True)
+class Parked:
+    """A stopped clock: ``left`` of its latency while ``entering``, else of its work."""
+
+    left: Instant
+    total: float
+    started: Instant
+    entering: bool = False
+
+
+@dataclass(slots=True)
+class Station:
+    """The clocks of one timed transition."""
+
+    index: int
+    transition: Timed
+    group: int | None
+    factor: float
+    scaled: bool
+    latency: float
+    running: list[Clock] = field(default_factory=list)
+    parked: list[Parked] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class CurrentRow:
+    """The current row of a joint law: which of the table's, and the columns given of it."""
+
+    at: int | None = None
+    given: set[str] = field(default_factory=set)
+
+
+@dataclass(slots=True)
+class Pace:
+    """The common progress of a group: attained work ``attained`` at instant ``since``, growing at ``rate``; ``share`` is the links'
+    part of the rate; ``due`` is the real instant of the next finish."""
+
+    members: tuple[int, ...]
+    transfer: bool
+    attained: Instant = ZERO
+    since: Instant = ZERO
+    rate: float = 0.0
+    share: float = 0.0
+    working: int = 0
+    due: Instant | None = None
+    touched: bool = False
+
+
+class Trajectory:
+    """One trajectory of a compiled net; the :class:`spn.simulation.engines.protocol.Engine` in plain Python.
+
+    It draws from the stream (:class:`spn.core.distributions.random.Random`) that has the seed of ``rng``, as the kernel does; with ``library`` from
+    ``rng`` itself. Streams of their own for single transitions can be put into ``work_streams`` and ``choice_streams`` (for choices among
+    several of which it is the first), and for the rows of joint laws into ``row_streams``."""
+
+    def __init__(self, compiled: CompiledNet, primitives: Sequence[Primitive], rng: np.random.Generator, *, library: bool = False) -> None:
+        self.compiled = compiled
+        self.library = library
+        self.work_streams: dict[int, Source] = {}
+        self.choice_streams: dict[int, Source] = {}
+        self.row_streams: dict[str, Source] = {}
+        self.current: dict[str, CurrentRow] = {name: CurrentRow() for name in compiled.clockwork.joint}
+        self.random: Source
+        self.reseed(rng)
+        self.rules = semantics.rules(compiled.net)
+        self.ticks = float(compiled.ticks)
+        self.now: Instant = ZERO
+        self.time = 0.0
+        self.firings = 0
+        self.marking: Marking = initial_marking(compiled.net)
+        self.stations = {i: self._station(i, t) for i, t in enumerate(compiled.net.transitions) if isinstance(t, Timed)}
+        self.paces = [Pace(members=g.members, transfer=bool(g.links)) for g in compiled.groups]
+        self.meter = Meter(self.rules, primitives)
+        self.on_firing: Callable[[int, Marking, float], None] | None = None
+        self.expired: Clock | None = None  # the clock whose transition fired last
+        self._clocks: dict[Marking, dict[int, int]] = {}
+        self._choices: dict[Marking, list[tuple[int, float]]] = {}
+        self._at_instant: list[int] = []
+        self._started = False
+        self._limit = 0
+
+    def _station(self, index: int, t: Timed) -> Station:
+        group = next((k for k, g in enumerate(self.compiled.groups) if index in g.members), None)
+        scale = constant(fold(t.scale))
+        return Station(
+            index=index,
+            transition=t,
+            group=group,
+            factor=self.compiled.clockwork.factors[index],
+            scaled=scale is None or not 0 < scale < math.inf,
+            latency=latency(t, self.compiled.clockwork),
+        )
+
+    # --- the course of events ------------------------------------------------------------------------------------------
+
+    def run(self, firings: int, horizon: float) -> Ending:
+        """See :meth:`spn.simulation.engines.protocol.Engine.run`."""
+        if not self._started:
+            self._start()
+        until = self.firings + firings
+        while self.firings < until:
+            instant = self._next()
+            if instant is None or self.seconds(instant) > horizon:
+                self._hold(horizon)
+                return Ending.STILL if instant is None else Ending.HORIZON
+            self._advance(instant)
+            if not self._enter_links():
+                self._expire()
+        return Ending.FIRINGS
+
+    def totals(self) -> Floats:
+        """See :meth:`spn.simulation.engines.protocol.Engine.totals`."""
+        return self.meter.totals()
+
+    def counters(self) -> Floats:
+        """See :meth:`spn.simulation.engines.protocol.Engine.counters`."""
+        return np.array(self.meter.counters)
+
+    def rates(self) -> Floats:
+        """See :meth:`spn.simulation.engines.protocol.Engine.rates`."""
+        return np.array(self.meter.rates)
+
+    def snapshot(self) -> Snapshot:
+        """See :meth:`spn.simulation.engines.protocol.Engine.snapshot`."""
+        rest = {
+            "sources": [source_state(s) for s in self._sources()],
+            "now": self.now,
+            "time": self.time,
+            "firings": self.firings,
+            "marking": list(self.marking),
+            "started": self._started,
+            "limit": self._limit,
+            "at_instant": list(self._at_instant),
+            "running": [[astuple(c) for c in s.running] for s in self.stations.values()],
+            "parked": [[astuple(c) for c in s.parked] for s in self.stations.values()],
+            "paces": [{name: getattr(p, name) for name in PROGRESS} for p in self.paces],
+            "rows": [(row.at, list(row.given)) for row in self.current.values()],
+            "meter": self.meter.held(),
+        }
+        return Snapshot(kind(self), self.firings, {}, rest)
+
+    def restore(self, snapshot: Snapshot, *, draws: bool = True) -> None:
+        """See :meth:`spn.simulation.engines.protocol.Engine.restore`."""
+        rest = snapshot.of(self).rest
+        for source, state in zip(self._sources(), rest["sources"], strict=True):
+            if draws:
+                set_source(source, state)
+        self.now, self.time, self.firings = _instant(rest["now"]), rest["time"], rest["firings"]
+        self.marking = tuple(rest["marking"])
+        self._started, self._limit, self._at_instant = rest["started"], rest["limit"], list(rest["at_instant"])
+        for s, running, parked in zip(self.stations.values(), rest["running"], rest["parked"], strict=True):
+            s.running = [Clock(_instant(due), total, _instant(started), entering) for due, total, started, entering in running]
+            s.parked = [Parked(_instant(left), total, _instant(started), entering) for left, total, started, entering in parked]
+        for pace, held in zip(self.paces, rest["paces"], strict=True):
+            for name in PROGRESS:
+                setattr(pace, name, _instant(held[name]) if isinstance(held[name], Sequence) else held[name])
+        for row, (at, given) in zip(self.current.values(), rest["rows"], strict=True):
+            row.at, row.given = at, set(given)
+        self.meter.hold(rest["meter"])
+
+    def _sources(self) -> list[Source]:
+        """All that it draws from."""
+        return [self.random, *self.work_streams.values(), *self.choice_streams.values(), *self.row_streams.values()]
+
+    def reseed(self, rng: np.random.Generator) -> None:
+        """Draw from the stream that has the seed of another generator from now on. What is drawn already stays."""
+        self.rng = rng
+        self.random = rng if self.library else Random(seeds_of(rng))
+
+    @property
+    def drew(self) -> bool:
+        """Whether anything was drawn from the common stream; that of the library is taken to have been."""
+        return not isinstance(self.random, Random) or self.random.drew
+
+    def forget(self, most: int) -> None:
+        """Drop what is remembered of markings, once it is of more than ``most``: it can be computed anew."""
+        for known in (self._clocks, self._choices):
+            if len(known) > most:
+                known.clear()
+        self.meter.forget(most)
+
+    def seconds(self, instant: Instant) -> float:
+        return instant[0] / self.ticks
+
+    def _start(self) -> None:
+        self._started = True
+        self._limit = zero_time_limit(len(self.marking), len(self.rules.transitions), sum(self.marking))
+        self._settle(set(), counted=False)
+
+    def _hold(self, horizon: float) -> None:
+        if math.isfinite(horizon) and horizon > self.time:
+            self.meter.pass_time(horizon - self.time)
+            self.time = horizon
+
+    def _advance(self, instant: Instant) -> None:
+        time = self.seconds(instant)
+        if not time < math.inf:
+            raise explain(self.compiled.net, self.marking, -1, ())
+        if time > self.time:
+            self.meter.pass_time(time - self.time)
+            self.time = time
+            self._at_instant.clear()
+        self.now = instant
+        for pace in self.paces:
+            if pace.due == instant:
+                pace.attained, pace.since = min(self._finishes(pace)), instant
+
+    # --- what happens next ---------------------------------------------------------------------------------------------
+
+    def _next(self) -> Instant | None:
+        return min(self._dues(), default=None)
+
+    def _dues(self) -> Iterable[Instant]:
+        for s in self.stations.values():
+            for c in s.running:
+                if s.group is None or c.entering:
+                    yield c.due
+        for pace in self.paces:
+            if pace.due is not None:
+                yield pace.due
+
+    def _finishes(self, pace: Pace) -> Iterable[Instant]:
+        return (c.due for t in pace.members for c in self.stations[t].running if not c.entering)
+
+    def _enter_links(self) -> bool:
+        """Let the transfers whose latency ends now enter their links; whether there were any."""
+        entered = False
+        for s in self.stations.values():
+            for c in s.running:
+                if c.entering and c.due == self.now:
+                    assert s.group is not None
+                    self._begin_work(self.paces[s.group])
+                    c.due, c.entering, entered = add(self.paces[s.group].attained, c.total), False, True
+        if entered:
+            self._pace_all()
+            self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
+        return entered
+
+    def _expired(self, s: Station) -> list[int]:
+        """The clocks of a transition that expire now, by their places in the list."""
+        if s.group is None:
+            return [i for i, c in enumerate(s.running) if c.due == self.now]
+        pace = self.paces[s.group]
+        if pace.due != self.now:
+            return []
+        return [i for i, c in enumerate(s.running) if not c.entering and c.due == pace.attained]
+
+    def _expire(self) -> None:
+        expired = {t: clocks for t, s in self.stations.items() if (clocks := self._expired(s))}
+        t = self._winner(sorted(expired))
+        self._finish(t, expired[t][0])
+
+    def _finish(self, t: int, which: int) -> None:
+        """Let one of the clocks of a transition end, and fire it."""
+        s = self.stations[t]
+        if s.group is not None and not s.running[which].entering:
+            self._end_work(self.paces[s.group])
+        self.expired = _take(s.running, which)
+        self._fire(t)
+
+    def _winner(self, candidates: list[int]) -> int:
+        """Of the transitions that expire at one instant: the highest priority, then by weight."""
+        transitions = self.rules.transitions
+        highest = max(transitions[t].transition.priority for t in candidates)
+        best = [t for t in candidates if transitions[t].transition.priority == highest]
+        if len(best) == 1:
+            return best[0]
+        return self._choose([(t, float(w)) for t, w in semantics.positive_weights(self.rules, best, self.marking)])
+
+    # --- firing --------------------------------------------------------------------------------------------------------
+
+    def _fire(self, t: int) -> None:
+        reset: set[int] = set()
+        self._fire_one(t, reset, counted=True)
+        self._settle(reset, counted=True)
+
+    def _fire_one(self, t: int, reset: set[int], *, counted: bool) -> None:
+        before = self.marking
+        self.marking = semantics.fire(self.rules, t, before)
+        check_token_counts(self.compiled.net, self.marking)
+        names = self.rules.transitions[t].transition.resets
+        reset.update(i for i, tr in enumerate(self.rules.transitions) if tr.transition.name in names)
+        self._at_instant.append(t)
+        if len(self._at_instant) > self._limit:
+            raise zero_time_loop(self.compiled.net, self.marking, self._at_instant[-1000:], self.time)
+        if counted:
+            self.firings += 1
+            self.meter.fired(t, before)
+            if self.on_firing is not None:
+                self.on_firing(t, self.marking, self.time)
+
+    def _settle(self, reset: set[int], *, counted: bool) -> None:
+        """Fire immediates until the marking is tangible, then bring the clocks in line."""
+        while choices := self._immediates():
+            self._fire_one(self._choose(choices), reset, counted=counted)
+        self._align(reset)
+
+    def _align(self, reset: set[int]) -> None:
+        """Bring the clocks in line with a new tangible marking: those of ``reset`` end, those in excess are stopped, missing ones start."""
+        needed = self._needed()
+        for t, s in self.stations.items():
+            if t in reset:
+                self._forget(s)
+            if needed[t] > ALWAYS and needed[t] > most_clocks():
+                raise too_many(s.transition, needed[t])
+            while len(s.running) > needed[t]:
+                self._stop_one(s, needed[t])
+            while len(s.running) < needed[t]:
+                self._start_one(s)
+        self._pace_all()
+        self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
+
+    def _immediates(self) -> list[tuple[int, float]]:
+        found = self._choices.get(self.marking)
+        if found is None:
+            found = [(t, float(w)) for t, w in semantics.enabled_immediates(self.rules, self.marking)]
+            self._choices[self.marking] = found
+        return found
+
+    def _needed(self) -> dict[int, int]:
+        found = self._clocks.get(self.marking)
+        if found is None:
+            found = {t: semantics.running_clocks(self.rules, t, self.marking) for t in self.stations}
+            self._clocks[self.marking] = found
+        return found
+
+    def _choose(self, weighted: Sequence[tuple[int, float]]) -> int:
+        """One of several, with probability in proportion to its weight."""
+        if len(weighted) == 1:
+            return weighted[0][0]
+        self.meter.record_choice(weighted)
+        u = self.choice_streams.get(weighted[0][0], self.random).random() * _total(weighted)
+        reached = 0.0
+        for t, w in weighted:
+            reached += w
+            if u < reached:
+                return t
+        return weighted[-1][0]
+
+    def _pick(self, n: int) -> int:
+        return int(self.random.random() * n) if n > 1 else 0
+
+    # --- clocks --------------------------------------------------------------------------------------------------------
+
+    def _forget(self, s: Station) -> None:
+        while s.running:
+            if s.group is not None and not s.running[-1].entering:
+                self._end_work(self.paces[s.group])
+            s.running.pop()
+        s.parked.clear()
+
+    def _stop_one(self, s: Station, keep: int) -> None:
+        """Stop one clock, chosen at random; where all have to stop no choice is drawn."""
+        which = self._pick(len(s.running)) if keep > 0 else len(s.running) - 1
+        clock = s.running[which]
+        if s.group is not None and not clock.entering:
+            self._end_work(self.paces[s.group])
+            reached = self.paces[s.group].attained
+        else:
+            reached = self.now
+        _take(s.running, which)
+        if s.transition.memory is Memory.RESUME:
+            s.parked.append(Parked(add(add(clock.due, -reached[0]), -reached[1]), clock.total, clock.started, clock.entering))
+        elif s.transition.memory is Memory.REPEAT:
+            s.parked.append(Parked(ZERO, clock.total, clock.started))
+
+    def _start_one(self, s: Station) -> None:
+        if not s.parked:
+            self.meter.record_start(s.index)
+            self._start_work(s, self._draw(s))
+            return
+        parked = _take(s.parked, self._pick(len(s.parked)))
+        if s.transition.memory is Memory.REPEAT:
+            self._start_work(s, parked.total)
+        else:
+            due = add(add(self._join_group(s, entering=parked.entering), parked.left[0]), parked.left[1])
+            s.running.append(Clock(due, parked.total, parked.started, parked.entering))
+
+    def _start_work(self, s: Station, work: float) -> None:
+        """Start a clock with all its work (and latency) before it."""
+        entering = s.latency > 0
+        due = add(self._join_group(s, entering=entering), s.latency if entering else work)
+        s.running.append(Clock(due, work, self.now, entering))
+
+    def _join_group(self, s: Station, *, entering: bool) -> Instant:
+        """Return the origin of a starting clock: the attained work of the group that it joins, or now."""
+        if s.group is None or entering:
+            return self.now
+        self._begin_work(self.paces[s.group])
+        return self.paces[s.group].attained
+
+    def _draw(self, s: Station) -> float:
+        """Draw the work of a new clock, in ticks."""
+        rows, source = self.compiled.clockwork.rows[s.index], self.work_streams.get(s.index, self.random)
+        row = rows[0]
+        if len(rows) > 1:
+            u = source.random()
+            row = next(r for r in rows if u < r.upto)
+        return self._to_ticks(s, self._draw_leaf(row.leaf, source), discrete=row.discrete)
+
+    def _to_ticks(self, s: Station, work: float, *, discrete: bool) -> float:
+        ticks = work * s.factor * self.ticks
+        scale = float(semantics.scale(self.rules, s.index, self.marking)) if s.scaled else 1.0
+        return snap(round(ticks, 0) * scale) if discrete else ticks * scale
+
+    def _draw_leaf(self, leaf: Leaf, source: Source) -> float:
+        return self._draw_column(leaf, leaf.law) if isinstance(leaf.law, Column) else draw_leaf(leaf, source)
+
+    def _draw_column(self, leaf: Leaf, column: Column) -> float:
+        """From the current row; where it has given this column already, or there is none yet, a new row is drawn first."""
+        row, many = self.current[column.row], len(column.values)
+        if row.at is None or column.column in row.given:
+            row.at = int(self.row_streams.get(column.row, self.random).random() * many) if many > 1 else 0
+            row.given.clear()
+        row.given.add(column.column)
+        return float(leaf.shift) + float(leaf.scale) * float(column.values[row.at])
+
+    # --- groups --------------------------------------------------------------------------------------------------------
+
+    def _touch(self, pace: Pace) -> None:
+        """Bring the attained work of a group up to now."""
+        pace.attained = add(pace.attained, snap(pace.rate * elapsed(pace.since, self.now)))
+        pace.since = self.now
+        pace.touched = True
+
+    def _begin_work(self, pace: Pace) -> None:
+        """A clock joins a group; an idle group begins again at 0."""
+        if pace.working == 0:
+            pace.attained, pace.since = ZERO, self.now
+        self._touch(pace)
+        pace.working += 1
+
+    def _end_work(self, pace: Pace) -> None:
+        self._touch(pace)
+        pace.working -= 1
+
+    def _pace_all(self) -> None:
+        """New rates for the groups that work, and the next finish of those that changed."""
+        speeds = [float(semantics.speed(self.rules, p.members[0], self.marking)) if p.working else 0.0 for p in self.paces]
+        shares = self._shares(speeds)
+        for pace, speed in zip(self.paces, speeds, strict=True):
+            pace.share = shares.get(pace.members[0], 0.0) if pace.transfer else 1.0
+            rate = speed * pace.share
+            if pace.working and rate != pace.rate:
+                self._touch(pace)
+                pace.rate = rate
+            if pace.touched:
+                pace.due = self._due(pace)
+                pace.touched = False
+
+    def _running(self) -> dict[str, int]:
+        return {s.transition.name: len(s.running) for s in self.stations.values()}
+
+    def _progressing(self) -> list[int]:
+        return [t for pace in self.paces if pace.due is not None for t in pace.members]
+
+    def _used(self) -> dict[str, float]:
+        """The rate used on each link."""
+        used = dict.fromkeys(self.rules.links, 0.0)
+        for group, pace in zip(self.compiled.groups, self.paces, strict=True):
+            for name in group.links:
+                used[name] += pace.share * pace.working
+        return used
+
+    def _shares(self, speeds: Sequence[float]) -> dict[int, float]:
+        """The links' rate for one transfer of each group (by its first member); frozen ones take no part."""
+        transfers = {p.members[0]: p.working for p, v in zip(self.paces, speeds, strict=True) if p.transfer and p.working and v > 0}
+        return semantics.link_rates(self.rules, self.marking, transfers) if transfers else {}
+
+    def _due(self, pace: Pace) -> Instant | None:
+        if not pace.working or pace.rate == 0:
+            return None
+        clock = min((c for t in pace.members for c in self.stations[t].running if not c.entering), key=lambda c: c.due)
+        work = elapsed(pace.attained, clock.due)
+        if work <= 0:
+            return self.now
+        due = add(self.now, snap(work / pace.rate))
+        # Every change of rate rounds. If the clock's lifetime is an integer up to that rounding,
+        # make it exact, so that it ties with discrete delays that started with it.
+        lifetime = snap(elapsed(clock.started, due))
+        if lifetime.is_integer() and lifetime > elapsed(clock.started, self.now):
+            return add(clock.started, lifetime)
+        return due
+
+
+def _instant(pair: Sequence[float]) -> Instant:
+    """An instant that may have come as a list."""
+    high, low = pair
+    return high, low
+
+
+def _take(items: list[Item], which: int) -> Item:
+    """Remove an item, the last one taking its place."""
+    item = items[which]
+    last = items.pop()
+    if which < len(items):
+        items[which] = last
+    return item
+
+
+def _total(weighted: Sequence[tuple[int, float]]) -> float:
+    total = 0.0
+    for _, w in weighted:
+        total += w
+    return total

@@ -1,0 +1,120 @@
+"""Integrals of the primitives of measures along a reference trajectory."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from spn.core.errors import SemanticsError, refuse
+from spn.core.expr.evaluate import Undefined
+from spn.core.expr.nodes import Node
+from spn.core.measure import FiringRate, LinkRate, Primitive, RunningClocks, TimeAverage
+from spn.core.net import semantics
+from spn.core.net.model import Marking
+from spn.core.net.semantics import Rules
+from spn.simulation.engines.layout import UNLIKELY
+from spn.simulation.engines.protocol import Counter, Floats
+
+
+def measured(r: Rules, node: Node, m: Marking) -> float:
+    """A measured expression in a marking; a SemanticsError where it is undefined."""
+    try:
+        return float(semantics.value(r, node, m))
+    except Undefined as error:
+        raise refuse(
+            SemanticsError,
+            "E0702",
+            f"a measure reads an expression that is undefined ({error}) in marking {semantics.marking_text(r.net, m)}",
+            span=getattr(node, "span", None),
+            help="guard the expression with if(...)",
+        ) from None
+
+
+class Meter:
+    """Accumulates, for each primitive, its integral over time or its sum over firings."""
+
+    def __init__(self, rules: Rules, primitives: Sequence[Primitive]) -> None:
+        self.rules = rules
+        self.primitives = tuple(primitives)
+        self.sums = [0.0] * len(self.primitives)
+        self.rates = [0.0] * len(self.primitives)
+        self.counters = [[0.0] * len(rules.transitions) for _ in Counter]
+        self._clocks: list[tuple[int, int]] = []  # (transition, running clocks)
+        self._progressing: Sequence[int] = ()
+        self._index = {t.name: i for i, t in enumerate(rules.net.transitions)}
+        self._rewards: dict[int, list[tuple[int, Node]]] = {}
+        for i, p in enumerate(self.primitives):
+            if isinstance(p, FiringRate):
+                self._rewards.setdefault(self._index[p.transition], []).append((i, p.value))
+        self._known: dict[tuple[int, Marking], float] = {}
+
+    def _read(self, i: int, node: Node, m: Marking) -> float:
+        key = (i, m)
+        if key not in self._known:
+            self._known[key] = measured(self.rules, node, m)
+        return self._known[key]
+
+    def forget(self, most: int) -> None:
+        """Drop the values remembered of markings, once they are more than ``most``."""
+        if len(self._known) > most:
+            self._known.clear()
+
+    def changed(self, m: Marking, running: Mapping[str, int], used: Mapping[str, float], progressing: Sequence[int]) -> None:
+        """The state has changed: read the rates at which the integrals grow."""
+        self._clocks = [(self._index[name], n) for name, n in running.items() if n]
+        self._progressing = progressing
+        for i, p in enumerate(self.primitives):
+            match p:
+                case TimeAverage(value=v):
+                    self.rates[i] = self._read(i, v, m)
+                case RunningClocks(transition=t):
+                    self.rates[i] = float(running[t])
+                case LinkRate(link=name):
+                    self.rates[i] = used[name]
+
+    def pass_time(self, seconds: float) -> None:
+        for i, rate in enumerate(self.rates):
+            self.sums[i] += rate * seconds
+        for t, clocks in self._clocks:
+            self.counters[Counter.CLOCK_TIME][t] += clocks * seconds
+        for t in self._progressing:
+            self.counters[Counter.PROGRESS_TIME][t] += seconds
+
+    def record_start(self, t: int) -> None:
+        """Count a delay drawn for transition ``t``."""
+        self.counters[Counter.STARTS][t] += 1
+
+    def record_choice(self, weighted: Sequence[tuple[int, float]]) -> None:
+        """Count the unlikely branches of a choice among (transition, weight) pairs."""
+        weights = [weight for _, weight in weighted]
+        threshold, total = UNLIKELY * max(weights), sum(weights)
+        for t, weight in weighted:
+            if weight < threshold:
+                self.counters[Counter.OFFERS][t] += 1
+                self.counters[Counter.EXPECTED][t] += weight / total
+
+    def fired(self, t: int, before: Marking) -> None:
+        self.counters[Counter.FIRINGS][t] += 1
+        for i, node in self._rewards.get(t, ()):
+            self.sums[i] += self._read(i, node, before)
+
+    def totals(self) -> Floats:
+        return np.array(self.sums)
+
+    def held(self) -> dict[str, Any]:
+        """The sums and what they grow by, for a snapshot."""
+        return {
+            "sums": list(self.sums),
+            "rates": list(self.rates),
+            "counters": [list(row) for row in self.counters],
+            "clocks": self._clocks,
+            "progressing": self._progressing,
+        }
+
+    def hold(self, held: Mapping[str, Any]) -> None:
+        """Go on from what was :meth:`held`."""
+        self.sums, self.rates = list(held["sums"]), list(held["rates"])
+        self.counters = [list(row) for row in held["counters"]]
+        self._clocks, self._progressing = held["clocks"], held["progressing"]

@@ -1,0 +1,1 @@
+"""Point estimates, confidence intervals and convergence checks from trajectories."""

@@ -1,0 +1,89 @@
+"""What the transitions and places of a net did during a long run, for the convergence checks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from spn.core.net.model import Net, initial_marking
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.intervals import regroup
+
+SPACING = 1.25  # ratio of the lengths of the run at two consecutive stored observations
+STORED = 12  # observations; the oldest is then at about a tenth of the run
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Activity:
+    """The activity of one long run after its warm-up.
+
+    Attributes
+    ----------
+    duration : float
+        Simulated seconds that ``counters`` cover.
+    counters : ndarray, shape (counters, transitions)
+        See :class:`spn.simulation.engines.protocol.Counter`.
+    total_firings : float
+        Firings since time 0.
+    tokens : ndarray, shape (groups, places)
+        Mean of the markings at the ends of the batches, for consecutive groups of batches.
+    extremes : ndarray, shape (2, 2, places)
+        Maxima of the negated and the plain token counts, in the first quarter and in the whole run.
+    marking : ndarray, shape (places,)
+        The last marking.
+    """
+
+    duration: float
+    counters: Floats
+    total_firings: float
+    tokens: Floats
+    extremes: Floats
+    marking: Floats
+
+
+class ActivityLog:
+    """Observations at the end of each batch of a long run.
+
+    Counters are stored at geometrically spaced points only, which bounds the memory of large nets.
+    """
+
+    def __init__(self, net: Net) -> None:
+        self._initial = self._marking = np.array(initial_marking(net), dtype=np.float64)
+        self._shape = (len(Counter), len(net.transitions))
+        self._times: list[float] = []
+        self._token_changes: list[NDArray[np.float32]] = []
+        self._latest: tuple[float, Floats] = (0.0, np.zeros(self._shape))
+        self._stored = [self._latest]
+
+    def record(self, observation: Floats) -> int:
+        """Store the result of :func:`spn.simulation.record.now_of` and return where its counters start."""
+        end = len(observation) - len(self._initial)
+        start = end - self._shape[0] * self._shape[1]
+        if self._latest[1][Counter.FIRINGS].sum() > SPACING * self._stored[-1][1][Counter.FIRINGS].sum():
+            self._stored = [*self._stored[1 - STORED :], self._latest]
+        self._latest = float(observation[0]), observation[start:end].reshape(self._shape)
+        self._marking = observation[end:]
+        self._times.append(self._latest[0])
+        self._token_changes.append((self._marking - self._initial).astype(np.float32))
+        return start
+
+    def merge(self) -> None:
+        """Keep every second observation, after batches were joined in pairs."""
+        self._times, self._token_changes = self._times[1::2], self._token_changes[1::2]
+
+    def summarise(self, warm_up: int, groups: int) -> Activity:
+        """Return the activity after the first ``warm_up`` batches, with markings in ``groups`` groups."""
+        earliest = self._times[warm_up - 1] if warm_up else 0.0
+        start, before = next((stored for stored in self._stored if stored[0] >= earliest), self._stored[-1])
+        end, counters = self._latest
+        markings = self._initial + np.array(self._token_changes)
+        return Activity(
+            duration=end - start,
+            counters=counters - before,
+            total_firings=float(counters[Counter.FIRINGS].sum()),
+            tokens=regroup(markings[warm_up:], groups) / ((len(markings) - warm_up) // groups),
+            extremes=np.array([(-part.min(axis=0), part.max(axis=0)) for part in (markings[: len(markings) // 4], markings)]),
+            marking=self._marking,
+        )

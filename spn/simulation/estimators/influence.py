@@ -1,0 +1,128 @@
+"""Structural facts used by the convergence checks: what can affect a measure, and what can still fire."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import Literal
+
+from spn.core.compiled.dependency import changed_places, enabling_reads, reads
+from spn.core.expr.nodes import Node, constant
+from spn.core.measure import Delay, FiringRate, Horizon, LinkRate, Passage, Quantile, RunningClocks, TimeAverage, primitives
+from spn.core.net.model import INFINITE, ArcKind, Net, Timed, Transition, initial_marking
+
+Element = tuple[Literal["place", "transition", "link"], str]
+
+
+def measured_elements(body: Node, net: Net) -> Iterator[Element]:
+    """Yield the places, transitions and links that a measure reads directly."""
+    for primitive in primitives(body, net):
+        match primitive:
+            case TimeAverage(value=value) | Passage(condition=value) | Quantile(value=value, given=None):
+                yield from (("place", name) for name in reads(value))
+            case FiringRate(transition=transition, value=value) | Quantile(given=str(transition), value=value):
+                yield "transition", transition
+                yield from (("place", name) for name in reads(value))
+            case RunningClocks(transition=transition):
+                yield "transition", transition
+            case LinkRate(link=link):
+                yield "link", link
+            case Horizon(measure=measure):
+                yield from measured_elements(measure, net)
+            case Delay(first=first, second=second):
+                yield "transition", first
+                yield "transition", second
+
+
+class InfluenceGraph:
+    """Dependencies between the elements of a net.
+
+    Attributes
+    ----------
+    saturation : dict of str to float
+        For each place, the token count above which further tokens change no transition's
+        behaviour; infinite if there is no such count.
+    """
+
+    def __init__(self, net: Net) -> None:
+        self._net = net
+        self._sources: dict[Element, set[Element]] = defaultdict(set)
+        capped = frozenset(p.name for p in net.places if p.capacity is not None)
+        self.saturation = {p.name: float("inf") if p.name in capped else 0.0 for p in net.places}
+        for transition in net.transitions:
+            self._add(transition, capped)
+
+    def _add(self, transition: Transition, capped: frozenset[str]) -> None:
+        node: Element = ("transition", transition.name)
+        in_expressions = reads(*_expressions(transition))
+        self._sources[node].update(("place", name) for name in enabling_reads(transition, capped) | in_expressions)
+        for name in changed_places(transition):
+            self._sources["place", name].add(node)
+        for name in transition.resets:
+            self._sources["transition", name].add(node)
+        servers = 1.0
+        if isinstance(transition, Timed):
+            servers = float("inf") if transition.servers == INFINITE else transition.servers
+            for name in transition.transfer.links if transition.transfer else ():
+                self._sources["link", name].add(node)
+                self._sources[node].add(("link", name))
+        self.saturation.update(dict.fromkeys(in_expressions, float("inf")))
+        for arc in transition.arcs:
+            if arc.kind is not ArcKind.OUTPUT:
+                tokens = float(constant(arc.multiplicity) or "inf") * servers
+                self.saturation[arc.place] = max(self.saturation[arc.place], tokens)
+
+    def writers(self, place: str) -> set[str]:
+        """Return the names of the transitions that change the token count of a place."""
+        return {name for _, name in self._sources["place", place]}
+
+    def cone(self, elements: Iterable[Element]) -> set[Element]:
+        """Return the cone of influence: the given elements and all that can affect them."""
+        cone = set(elements)
+        pending = list(cone)
+        while pending:
+            new = self._sources[pending.pop()] - cone
+            cone |= new
+            pending.extend(new)
+        return cone
+
+    def conflicting(self) -> set[int]:
+        """Return the indices of the potentially firable transitions that compete with another for tokens."""
+        consumers = defaultdict(set)
+        for index in self.potentially_firable(initial_marking(self._net)):
+            transition = self._net.transitions[index]
+            for place in changed_places(transition) & {arc.place for arc in transition.arcs if arc.kind is ArcKind.INPUT}:
+                consumers[place].add(index)
+        return {index for group in consumers.values() if len(group) > 1 for index in group}
+
+    def potentially_firable(self, marking: Iterable[float]) -> set[int]:
+        """Return the indices of the transitions that no empty siphon disables in ``marking``."""
+        transitions = self._net.transitions
+        marked = {place.name for place, tokens in zip(self._net.places, marking, strict=True) if tokens > 0}
+        missing = [
+            {arc.place for arc in t.arcs if arc.kind in (ArcKind.INPUT, ArcKind.TEST) and constant(arc.multiplicity)} - marked
+            for t in transitions
+        ]
+        waiting = defaultdict(list)
+        for index, places in enumerate(missing):
+            for place in places:
+                waiting[place].append(index)
+        firable = [index for index, places in enumerate(missing) if not places]
+        for index in firable:  # grows during the loop
+            for arc in transitions[index].arcs:
+                for other in waiting.pop(arc.place, ()) if arc.kind is ArcKind.OUTPUT else ():
+                    missing[other].remove(arc.place)
+                    if not missing[other]:
+                        firable.append(other)
+        return set(firable)
+
+
+def _expressions(transition: Transition) -> Iterator[Node]:
+    yield transition.weight
+    yield from (arc.multiplicity for arc in transition.arcs)
+    if transition.guard is not None:
+        yield transition.guard
+    if isinstance(transition, Timed):
+        yield from (transition.speed, transition.scale)
+        if transition.transfer is not None:
+            yield transition.transfer.share

@@ -1,0 +1,44 @@
+"""How many draws it takes to sample the tail of a distribution."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from spn.core.distributions.base import Law
+from spn.core.distributions.leaves import leaves
+
+# Survival probabilities that delimit the cells of a discretised continuous distribution.
+CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 40)])
+
+
+class Tail:
+    """The upper tail of a distribution, discretised from the largest value downwards."""
+
+    def __init__(self, distribution: Law) -> None:
+        cells = []
+        for leaf in leaves(distribution):
+            atoms = leaf.law.atoms()
+            if atoms is None:
+                values = leaf.law.quantile(1 - (CELL_EDGES[1:] + CELL_EDGES[:-1]) / 2)
+                probabilities = -np.diff(CELL_EDGES)
+            else:
+                values, probabilities = np.array(atoms, dtype=np.float64).T
+            cells.append([float(leaf.shift) + float(leaf.scale) * values, leaf.prob * probabilities])
+        table = np.concatenate(cells, axis=1)
+        values, probabilities = table[:, np.argsort(-table[0])]
+        with np.errstate(all="ignore"):  # a mean of 0 or an overflow gives nan, which selects no cell
+            excess = values / (probabilities @ values) - 1
+            variance = np.cumsum(probabilities * excess**2)
+            self._mean_share = np.cumsum(probabilities * excess)
+        self._dominates_variance = variance >= variance[-1] / 2
+        self._probability = np.cumsum(probabilities)
+
+    def critical_probability(self, negligible: float) -> float:
+        """Return the probability of the rarest values that a sample must contain.
+
+        These are the largest values that together carry half of the variance and more than the
+        fraction ``negligible`` of the mean. A sample without them is biased and underestimates
+        its own error.
+        """
+        critical = self._probability[self._dominates_variance & (self._mean_share > negligible)]
+        return float(critical[0]) if len(critical) else 1.0

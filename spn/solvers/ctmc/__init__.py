@@ -1,0 +1,1 @@
+"""Analysis of nets whose marking process is a continuous-time Markov chain."""

@@ -1,0 +1,1 @@
+"""Exact round times of fork-join nets."""

@@ -1,0 +1,1 @@
+"""Mean-field approximation for large populations."""

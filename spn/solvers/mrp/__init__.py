@@ -1,0 +1,1 @@
+"""Markov regenerative analysis of nets with at most one active general transition."""

@@ -1,0 +1,104 @@
+"""How long a clock lives unless it ends before: its law as methods on panels see it, with the places where it is not smooth."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+from fractions import Fraction
+
+import numpy as np
+
+from spn.core.distributions.base import Law
+from spn.core.distributions.leaves import leaves
+from spn.core.distributions.triangular import Triangular
+from spn.core.expr.nodes import exact
+from spn.solvers.state_classes.race import Runner
+from spn.statespace.space import Floats
+
+HALVINGS = 50  # of panels towards a place where a density is unbounded, or its derivatives are
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Life:
+    """How long a clock lives unless it ends before. ``atoms``: values of positive probability. ``edges``: other places at which its
+    distribution function is not smooth, ``rough`` those of them where it is like no polynomial on either side. ``end``: none lives longer,
+    ``step``: the length of a panel over which the function is resolved; ``bulk``: only the tail of a law without end is beyond."""
+
+    runner: Runner
+    atoms: tuple[tuple[Fraction, float], ...]
+    edges: tuple[Fraction, ...]
+    rough: tuple[Fraction, ...]
+    end: float
+    step: float
+    bulk: float
+
+    def smooth(self, x: Floats) -> Floats:
+        """P(life <= x) without the atoms."""
+        total = np.zeros_like(x)
+        for leaf in self.runner.smooth():
+            total += leaf.prob * leaf.law.cdf(np.maximum((x / self.runner.factor - float(leaf.shift)) / float(leaf.scale), 0.0))
+        return total
+
+    def below(self, x: Floats) -> Floats:
+        """P(life <= x)."""
+        return self.smooth(x) + sum(p * (x >= float(v)) for v, p in self.atoms)
+
+    def breaks(self, low: float, high: float) -> Floats:
+        """Places inside an interval between which the distribution function is resolved by Gauss points."""
+        places = [float(x) for x in (*self.edges, *(v for v, _ in self.atoms))]
+        for edge in map(float, self.rough):
+            away = self.step * 2.0 ** -np.arange(HALVINGS)
+            places += [*(edge + away).tolist(), *(edge - away).tolist()]
+        return np.array(sorted({x for x in places if low < x < high}))
+
+
+def life_of(law: Law, factor: Fraction) -> Life:
+    """The life that is ``factor`` times a draw of a law with a finite mean."""
+    runner = Runner(law=law, factor=float(factor))
+    atoms, edges = _atoms(law, factor), _edges(runner)
+    step, end, bulk = _extent(runner)
+    end = max([end, *(float(x) for x, _ in atoms)])
+    found = Life(runner=runner, atoms=atoms, edges=edges, rough=(), end=end, step=step, bulk=bulk)
+    return replace(found, rough=tuple(x for x in edges if _is_rough(found, float(x))))
+
+
+def _atoms(law: Law, factor: Fraction) -> tuple[tuple[Fraction, float], ...]:
+    found: dict[Fraction, float] = {}
+    for leaf in leaves(law):
+        for v, prob in leaf.law.atoms() or ():
+            value = factor * (Fraction(exact(leaf.shift)) + Fraction(exact(leaf.scale)) * Fraction(exact(v)))
+            found[value] = found.get(value, 0.0) + leaf.prob * prob
+    return tuple((v, prob) for v, prob in sorted(found.items()) if prob > 0)
+
+
+def _edges(runner: Runner) -> tuple[Fraction, ...]:
+    modes = [
+        runner.factor * (float(leaf.shift) + float(leaf.scale) * leaf.law.mode)
+        for leaf in runner.smooth()
+        if isinstance(leaf.law, Triangular)
+    ]
+    return tuple(sorted({Fraction(exact(float(x))).limit_denominator(10**9) for x in (*runner.kinks(), *modes)}))
+
+
+def _extent(runner: Runner) -> tuple[float, float, float]:
+    """The length over which polynomials resolve the distribution function, where it has reached 1, and where 0.99."""
+    step, end, bulk = math.inf, 0.0, 0.0
+    for leaf in runner.smooth():
+        scale, shift = runner.factor * float(leaf.scale), runner.factor * float(leaf.shift)
+        q = leaf.law.quantile(np.array([0.01, 0.1, 0.5, 0.9, 0.99, 1 - 1e-15]))
+        end = max(end, shift + scale * float(q[5]) * 1.05)
+        bulk = max(bulk, shift + scale * float(q[4]))
+        step = min(step, scale * float(min(0.4 * (q[3] - q[1]), 0.8 * (q[2] - q[1]), 0.7 * (q[2] - q[0]))))
+    return step, end, bulk
+
+
+def _is_rough(life: Life, edge: float) -> bool:
+    """Whether the distribution function leaves an edge like a power that is no whole number."""
+    for side in (1.0, -1.0):
+        near = edge + side * life.step * np.array([1e-3, 2e-3, 4e-3])
+        change = np.abs(life.smooth(near) - life.smooth(np.array([edge])))
+        if (change > 1e-15).all():
+            powers = np.diff(np.log2(change))
+            if abs(powers[1] - round(float(powers[1]))) > 0.02 or abs(powers[1] - powers[0]) > 0.02:
+                return True
+    return False

@@ -1,0 +1,1 @@
+"""Approximation of general distributions by phase-type distributions."""

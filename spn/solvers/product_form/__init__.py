@@ -1,0 +1,1 @@
+"""Exact analysis of closed product-form queueing networks."""

@@ -1,0 +1,1 @@
+"""Exact analysis of nets with several concurrent general transitions."""

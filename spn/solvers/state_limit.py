@@ -1,0 +1,54 @@
+"""The largest Markov chain that the automatic method builds before it simulates instead."""
+
+from __future__ import annotations
+
+import math
+
+from spn.core.net.check import MAX_COUNT
+from spn.core.net.model import Net
+from spn.statespace.space import Limits
+from spn.structural.bounds import bounds
+
+# Costs of exploration and stationary solution together, rounded up from docs/benchmarks.md.
+STATES_PER_SECOND = 100_000
+BYTES_PER_STATE = 500
+DEFAULT_SECONDS = 60.0
+MIN_STATES = 50_000  # cheaper than starting the simulator
+OVERESTIMATE = 10  # factor by which `estimate_markings` may exceed the limit of a promising net
+SPECULATIVE_DIVISOR = 3  # a net that is not expected to fit gets this much less time
+
+
+def state_limit(net: Net, seconds: float | None = None, phases: float = 1) -> int:
+    """Return the number of states that can be solved in the available time and memory.
+
+    An exploration that hits the limit is wasted, so the full time is granted only to nets that the
+    compiled explorer handles (no links) and whose invariants suggest that they fit.
+
+    Parameters
+    ----------
+    net : Net
+        The net.
+    seconds : float, optional
+        Time budget, 60 s by default.
+    phases : float
+        Estimated number of states per marking.
+    """
+    states = STATES_PER_SECOND * (seconds if seconds is not None and math.isfinite(seconds) else DEFAULT_SECONDS)
+    if net.links or phases > OVERESTIMATE * states / estimate_markings(net):
+        states /= SPECULATIVE_DIVISOR
+    return int(max(MIN_STATES, min(states, Limits().memory / BYTES_PER_STATE)))
+
+
+def estimate_markings(net: Net) -> float:
+    """Estimate the number of markings from place invariants; infinite if a place has no bound."""
+    structure = bounds(net)
+    free = {p.name for p in net.places}
+    if any(structure.most.get(p, math.inf) > MAX_COUNT for p in free):
+        return math.inf
+    markings = 1.0
+    for flow in structure.flows:
+        if places := free & flow.weights.keys():
+            tokens = max(structure.most[p] for p in places)
+            markings *= math.prod((tokens + k) / k for k in range(1, len(places)))
+            free -= places
+    return markings * math.prod(structure.most[p] + 1.0 for p in free)

@@ -1,0 +1,614 @@
+"""Properties decided by structural proofs and on the untimed reachability graph.
+
+The untimed graph lets every running clock expire next, so it contains every run of the timed net,
+vanishing markings included. A safety property that holds there holds for all delays. Any other
+verdict carries over only if timing excludes no firing order (:func:`time_limited`). Otherwise it
+is undecided here, and :mod:`spn.solvers.properties` examines the timed net itself.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from fractions import Fraction
+
+import numpy as np
+
+from spn.core import budget
+from spn.core.distributions.base import Law
+from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.leaves import leaves
+from spn.core.errors import AnalysisError, Diagnostic, SpnError
+from spn.core.expr.evaluate import Undefined, fold
+from spn.core.expr.linear import added, linear, scaled
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node, constant
+from spn.core.model import Property
+from spn.core.net import semantics
+from spn.core.net.model import Marking, Memory, Net, Timed, Transition, initial_marking, timed
+from spn.core.net.semantics import Rules
+from spn.statespace import batch as many
+from spn.statespace.components import closed, strong_components
+from spn.statespace.explore import expression_values
+from spn.statespace.graph import explore_graph
+from spn.statespace.space import Bools, Graph, Ints, Limits
+from spn.statespace.unboundedness import SHOWN, path_to
+from spn.statespace.vanishing import ranges
+from spn.structural.bounds import place_bounds
+from spn.structural.exclusion import always, no_dead_marking
+from spn.structural.incidence import incidence
+from spn.structural.liveness import commoner, inapplicable
+from spn.structural.proof import prove, unchanged
+from spn.structural.semiflows import Limits as SearchLimits
+from spn.structural.siphons import minimal_siphons
+
+SUMS = "the sums of tokens that are kept leave no {} marking"
+SAFETY = ("always", "invariant", "bounded", "deadlock_free")
+UNBOUNDED = ("E0600", "E0601")
+LARGE = 200_000  # arcs from which a kernel is worth its loading
+MARKS = 200_000_000  # states times transitions up to which the nearest marking that shows a net not to be live is sought
+SEARCHED = 5_000  # markings looked at for a counterexample where the graph cannot be built
+SEARCH = SearchLimits(most=200, seconds=1.0)  # for siphons
+ENDLESS = frozenset({"exp", "erlang", "gamma", "hyperexp", "hypoexp", "coxian", "ph", "weibull", "lognormal", "normal"})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Verdict:
+    """The verdict on one property.
+
+    ``holds`` is about the timed net and ``untimed`` about the net with its delays ignored; None
+    means undecided. ``firings`` lead from the initial marking to ``marking``, where it fails.
+    """
+
+    holds: bool | None
+    reason: str = ""
+    firings: tuple[str, ...] = ()
+    marking: Marking | None = None
+    untimed: bool | None = None
+
+
+# Yields (position, verdict) for those properties that it decides, given the untimed graph if any.
+TimedCheck = Callable[[Net, dict[int, Property], Limits, "GraphChecker | None"], Iterator[tuple[int, Verdict]]]
+
+
+def decide(net: Net, properties: Sequence[Property], limits: Limits, timed_checks: Sequence[TimedCheck] = ()) -> tuple[Verdict, ...]:
+    """Return the verdict on every property, in order.
+
+    Structural proofs come first, then the untimed graph, a partial search and ``timed_checks``.
+    Each stage but the last gets half of the remaining time (:mod:`spn.core.budget`). An error in a
+    marking of the untimed graph is raised if it leaves a property undecided.
+    """
+    verdicts = [Verdict(holds=None, reason="the time limit was reached; raise --max-seconds")] * len(properties)
+
+    def undecided() -> dict[int, Property]:
+        return {i: p for i, p in enumerate(properties) if verdicts[i].holds is None}
+
+    for i, p in enumerate(properties):
+        with suppress(budget.TimeLimitError), budget.share(0.5):
+            budget.check()
+            if (proof := _by_structure(net, p)) is not None:
+                verdicts[i] = replace(proof, untimed=proof.holds)
+    if not undecided():
+        return tuple(verdicts)
+    checker, failure = None, None
+    try:
+        with suppress(budget.TimeLimitError), budget.share(0.5):
+            budget.check()
+            rules = semantics.rules(untimed(net))
+            checker = GraphChecker(rules, explore_graph(rules.net, limits))
+            restricting = time_limited(net, rules, checker.graph)
+            for i, p in undecided().items():
+                verdicts[i] = _carry_over(p, checker.verdict(p), restricting or _heavy_tailed(net, p))
+    except SpnError as error:
+        failure = error
+        for i, p in undecided().items():
+            verdicts[i] = _without_graph(net, p, error, limits)
+    checks = (_search_feasible, *timed_checks)
+    for check in checks:
+        if pending := undecided():
+            with suppress(budget.TimeLimitError), budget.share(1 if check is checks[-1] else 0.5):
+                budget.check()
+                for i, verdict in check(net, pending, limits, checker):
+                    verdicts[i] = replace(verdict, untimed=verdicts[i].untimed)
+    if undecided() and failure is not None and not isinstance(failure, AnalysisError):
+        raise failure
+    return tuple(verdicts)
+
+
+def _carry_over(p: Property, verdict: Verdict, restricting: str) -> Verdict:
+    """Turn a verdict on the untimed graph into one on the timed net."""
+    if not restricting or verdict.holds is None or (verdict.holds and p.claim in SAFETY):
+        return replace(verdict, untimed=verdict.holds)
+    reason = f"{'holds' if verdict.holds else 'fails'} in the untimed net, but the delays of {restricting} may exclude some of its runs"
+    return Verdict(holds=None, reason=reason, untimed=verdict.holds)
+
+
+def untimed(net: Net) -> Net:
+    """The same net with exponential clocks: every enabled transition whose clocks run may fire next. Links are left out where every
+    transfer gets some of them in every marking."""
+
+    def exponential(t: Transition) -> Transition:
+        if not isinstance(t, Timed):
+            return t
+        share = None if t.transfer is None else constant(fold(t.transfer.share))
+        transfer = None if share is not None and 0 < share < math.inf else t.transfer
+        return replace(t, law=Exponential(rate=1.0), scale=as_node(1), memory=Memory.RESTART, resets=(), transfer=transfer)
+
+    return replace(net, transitions=tuple(exponential(t) for t in net.transitions))
+
+
+def takes_any_time(law: Law) -> bool:
+    """Whether the law may be as short and as long as you like."""
+    return any(x.law.family in ENDLESS and x.shift == 0 and x.scale > 0 for x in leaves(law))
+
+
+def time_limited(net: Net, r: Rules, graph: Graph) -> str:
+    """Name the transitions whose delays may exclude runs of the untimed graph (rules ``r``).
+
+    The result is empty if at most one restricted clock (:func:`is_bounded`) runs at a time, and it
+    cannot have zero delay while another clock runs. The others can then expire before or after it,
+    so every firing order has positive probability.
+    """
+    bounded = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed) and is_bounded(t)}
+    if not bounded:
+        return ""
+    b = many.batch(r)
+    for start, block in graph.markings.blocks():
+        budget.check()
+        rows = block[~graph.vanishing[start : start + len(block)]]
+        if np.any(sum(many.running(b, i, rows) for i in bounded) > 1):
+            return _list_names(list(bounded.values()))
+        for i, t in bounded.items():
+            if _may_be_instant(t):
+                active = rows[many.running(b, i, rows) > 0]
+                zero = t.law.cdf(0.0) > 0 or not np.all(expression_values(r, t.scale, active) > 0)
+                if zero and _has_competitor(b, i, graph):
+                    return t.name
+    return ""
+
+
+def _heavy_tailed(net: Net, p: Property) -> str:
+    """Name the transitions that keep "always reachable" from implying "reached with probability 1".
+
+    Two renewal processes with infinite means may eventually stop meeting. Repeating unbounded work
+    can take an infinite mean time even if the work has a finite mean.
+    """
+    if p.claim != "leads":
+        return ""
+    heavy = [t for t in timed(net) if math.isinf(t.law.mean()) or (t.memory is Memory.REPEAT and np.isinf(t.law.quantile(1.0)))]
+    return _list_names(heavy) if sum(1 if t.servers == 1 else 2 for t in heavy) > 1 else ""
+
+
+def _has_competitor(b: many.Batch, t: int, graph: Graph) -> bool:
+    """Whether a transition is ever enabled in a marking where another timed one can fire."""
+    rivals = (graph.transition != t) & ~graph.vanishing[graph.source]
+    return bool(many.running(b, t, graph.markings[np.unique(graph.source[rivals])]).any())
+
+
+def _list_names(transitions: Sequence[Transition]) -> str:
+    names = [t.name for t in transitions]
+    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+
+
+def _may_be_instant(t: Timed) -> bool:
+    return not isinstance(t.scale, Number) or not t.scale.value > 0 or bool(t.law.cdf(0.0) > 0)
+
+
+# --- without the graph ------------------------------------------------------------------------------------------------------------
+
+
+def _growth_in_timed_net(net: Net, growth: Diagnostic, limits: Limits) -> Diagnostic | None:
+    """Given that the untimed net is unbounded, return evidence that the timed one is, if any."""
+    bounded = {t.name: t for t in timed(net) if is_bounded(t)}
+    if any(_may_be_instant(t) for t in bounded.values()):
+        return None
+    if len(bounded) <= 1 and all(t.servers == 1 for t in bounded.values()):
+        return growth
+    # Any number of unrestricted clocks can expire before the first restricted one does.
+    transitions = tuple(replace(t, guard=as_node(0)) if t.name in bounded else t for t in untimed(net).transitions)
+    try:
+        with budget.share(0.5):
+            explore_graph(replace(net, transitions=transitions), replace(limits, states=min(limits.states, SEARCHED)))
+    except SpnError as error:
+        if error.diagnostics[0].code in UNBOUNDED:
+            return error.diagnostics[0]
+    return None
+
+
+def _untimed_growth(net: Net, growth: Diagnostic) -> Diagnostic:
+    names = _list_names([t for t in timed(net) if is_bounded(t)])
+    return replace(growth, message=f"the untimed net is unbounded, but the delays of {names} may bound the timed net")
+
+
+@contextmanager
+def qualify_growth(net: Net) -> Iterator[None]:
+    """Reword an E0600 from the block if it is only established for the untimed net."""
+    try:
+        yield
+    except AnalysisError as error:
+        first = error.diagnostics[0]
+        if first.code == "E0600" and _growth_in_timed_net(net, first, Limits()) is None:
+            raise AnalysisError(_untimed_growth(net, first)) from None
+        raise
+
+
+def _without_graph(net: Net, p: Property, error: SpnError, limits: Limits) -> Verdict:
+    first = error.diagnostics[0]
+    if first.code not in UNBOUNDED:
+        return Verdict(holds=None, reason=first.message)
+    growth = _growth_in_timed_net(net, first, limits)
+    if growth is None:
+        return Verdict(holds=None, reason=_untimed_growth(net, first).message, untimed=False if p.claim == "bounded" else None)
+    if p.claim == "bounded":
+        return Verdict(holds=False, reason="; ".join((growth.message, *growth.notes)), untimed=False)
+    return Verdict(holds=None, reason=growth.message)
+
+
+class Monitor:
+    """Recognises markings that refute a property once the timed net has reached them.
+
+    What is unreachable from a marking in the untimed graph is unreachable in the timed net too.
+    Without that graph, only a marking in which nothing can fire refutes a liveness property.
+    """
+
+    def __init__(self, rules: Rules, p: Property, checker: GraphChecker | None) -> None:
+        self.rules, self.property = rules, p
+        self.traps: set[bytes] = set()
+        self.refutable = p.claim != "bounded" and (checker is None or checker.verdict(p).holds is False)
+        if checker is not None and self.refutable and p.claim not in SAFETY:
+            rows = checker.graph.markings[np.flatnonzero(checker.traps(p))]
+            self.traps = {row.tobytes() for row in rows.astype(np.int64, copy=False)}
+
+    def _truth(self, condition: Node, m: Marking) -> bool | None:
+        try:
+            return semantics.value(self.rules, condition, m) != 0
+        except Undefined:
+            return None
+
+    def is_waiting(self, m: Marking, before: bool) -> bool:
+        """For ``leads(A, B)``: whether A has held without B since, given that for the last marking."""
+        if self.property.claim != "leads":
+            return False
+        first, then = self.property.conditions
+        return (before or self._truth(first, m) is True) and self._truth(then, m) is False
+
+    def violation(self, m: Marking, *, final: bool, waiting: bool) -> str:
+        """Return why ``m`` refutes the property, or "". ``final``: nothing can fire in ``m``."""
+        p = self.property
+        if p.claim in ("always", "invariant"):
+            return "violated" if self._truth(_condition(p), m) is False else ""
+        if not final and not (self.traps and np.array(m, dtype=np.int64).tobytes() in self.traps):
+            return ""
+        match p.claim:
+            case "deadlock_free" if semantics.is_dead(self.rules, m):
+                return "no transition is enabled"
+            case "live" if self.rules.transitions:
+                return "no transition can fire again" if final else "some transition can never fire again"
+            case "reversible" if m != initial_marking(self.rules.net):
+                return "there is no way back to the initial marking"
+            case "home" if self._truth(p.conditions[0], m) is False:
+                return "from some marking it can never be reached"
+            case "leads" if waiting:
+                return "the first condition has held, and the second can no longer be reached"
+        return ""
+
+
+def _search_feasible(
+    net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
+) -> Iterator[tuple[int, Verdict]]:
+    """Search breadth first along firings that are possible whatever the ages of the clocks.
+
+    This finds short counterexamples that are too improbable for simulation.
+    """
+    r = semantics.rules(net)
+    monitors = {i: monitor for i, p in properties.items() if (monitor := Monitor(r, p, checker)).refutable}
+    instant = {i: _may_be_instant(t) for i, t in enumerate(net.transitions) if isinstance(t, Timed) and is_bounded(t)}
+    first = initial_marking(net)
+    parents: dict[Marking, tuple[Marking, int] | None] = {first: None}
+    queue = deque([(first, frozenset[int]())])
+    while queue and monitors and len(parents) < SEARCHED:
+        budget.check()
+        m, before = queue.popleft()
+        waiting = frozenset(i for i, monitor in monitors.items() if monitor.is_waiting(m, i in before))
+        try:
+            enabled = semantics.may_fire(r, m)
+            successors = [(t, semantics.fire(r, t, m)) for t in enabled]
+            final = not enabled
+        except SpnError:  # Reported by the exploration or by a timed run.
+            successors, final = [], False
+        for i, monitor in list(monitors.items()):
+            if reason := monitor.violation(m, final=final, waiting=i in waiting):
+                del monitors[i]
+                yield i, Verdict(holds=False, reason=reason, firings=_way(net, parents, m), marking=m)
+        clocks = {t: semantics.running_clocks(r, t, m) for t, _ in successors if t in instant}
+        if len(successors) > 1 and any(instant[t] for t in clocks):
+            continue
+        for t, after in successors:
+            if after not in parents and (t not in clocks or sum(clocks.values()) == 1):
+                parents[after] = (m, t)
+                queue.append((after, waiting))
+
+
+def _way(net: Net, found: dict[Marking, tuple[Marking, int] | None], m: Marking) -> tuple[str, ...]:
+    names: list[str] = []
+    while (step := found[m]) is not None:
+        m, t = step
+        names.append(net.transitions[t].name)
+    return tuple(reversed(names))
+
+
+def _condition(p: Property) -> Node:
+    return Binary(BinaryOp.EQ, *p.conditions) if p.claim == "invariant" else p.conditions[0]
+
+
+# --- by the structure -------------------------------------------------------------------------------------------------------------
+
+
+def _by_structure(net: Net, p: Property) -> Verdict | None:
+    """What the structure proves, so that no state space is needed (nor finite); None where it proves nothing."""
+    match p.claim:
+        case "invariant":
+            return _kept(net, p) or _always_by_structure(net, _condition(p))
+        case "always":
+            return _always_by_structure(net, p.conditions[0])
+        case "bounded":
+            return _bounded_by_structure(net)
+        case "deadlock_free" | "live":
+            return _by_siphons(net, p.claim)
+    return None
+
+
+def _always_by_structure(net: Net, condition: Node) -> Verdict | None:
+    why = prove(net, condition) or (SUMS.format("other") if always(net, condition) else None)
+    return None if why is None else Verdict(holds=True, reason=f"by the structure: {why}")
+
+
+def _kept(net: Net, p: Property) -> Verdict | None:
+    """An invariant that is wrong from the start, and that no firing changes."""
+    left, right = p.conditions
+    gap = added(linear(fold(left)), scaled(linear(fold(right)), Fraction(-1)))
+    if gap is None or not unchanged(incidence(net), gap[0]):
+        return None
+    initial = {q.name: q.initial for q in net.places}
+    if sum((w * initial[place] for place, w in gap[0].items()), gap[1]) == 0:
+        return None
+    return Verdict(holds=False, reason="no firing changes it, and it is wrong from the start", marking=initial_marking(net))
+
+
+def _bounded_by_structure(net: Net) -> Verdict | None:
+    bounds = place_bounds(net, best=False)
+    known = [b for b in bounds if b is not None]
+    if len(known) < len(bounds):
+        return None
+    most = max(known, default=0)
+    where = f": no place ever holds more than {most:,}" if known else ""
+    return Verdict(holds=True, reason=f"by the structure{where}")
+
+
+def _by_siphons(net: Net, claim: str) -> Verdict | None:
+    """Freedom from deadlock, by sums of tokens or by Commoner's condition, and by the latter liveness for nets with a free choice."""
+    if claim == "deadlock_free" and no_dead_marking(net):
+        return Verdict(holds=True, reason=f"by the structure: {SUMS.format('dead')}")
+    if inapplicable(net):
+        return None
+    found = commoner(net, minimal_siphons(net, SEARCH))
+    holds = found.live if claim == "live" else found.deadlock_free
+    return Verdict(holds=True, reason="by the structure: every siphon holds a marked trap") if holds else None
+
+
+# --- on the graph -----------------------------------------------------------------------------------------------------------------
+
+
+class GraphChecker:
+    """Decides properties on a finite graph, each of whose arcs has positive probability.
+
+    States are markings, or markings with clocks. ``noun`` is what the reasons call them. An arc
+    with transition -1 changes clocks only.
+    """
+
+    def __init__(self, rules: Rules, graph: Graph, noun: str = "markings") -> None:
+        self.net, self.rules, self.graph, self.noun = rules.net, rules, graph, noun
+        self.n = len(self.graph.markings)
+        self.indptr = np.concatenate([[0], np.cumsum(np.bincount(self.graph.source, minlength=self.n))])
+        self._parts: tuple[int, Ints, list[bool]] | None = None
+
+    def verdict(self, p: Property) -> Verdict:
+        match p.claim:
+            case "always" | "invariant":
+                found = self._always(_condition(p))
+            case "bounded":
+                found = self._bounded()
+            case "deadlock_free":
+                found = self._deadlock_free()
+            case "reversible":
+                found = self._reversible()
+            case "live":
+                found = self._live()
+            case "home":
+                found = self._home(p.conditions[0])
+            case _:
+                found = self._leads(*p.conditions)
+        if found.holds or p.claim not in SAFETY:
+            for condition in p.conditions:
+                undefined = np.flatnonzero(np.isnan(expression_values(self.rules, condition, self.graph.markings)))
+                if len(undefined):
+                    where = semantics.marking_text(self.net, tuple(self.graph.markings[int(undefined[0])].tolist()))
+                    return Verdict(holds=None, reason=f"the condition is undefined in marking {where}")
+        return found
+
+    def traps(self, p: Property) -> Bools:
+        """Return the states from which the goal of a liveness property cannot be reached."""
+        if p.claim == "live":
+            _, label, never_left = self._components()
+            fired = firing_in(np.flatnonzero(never_left), label, self.graph, len(self.net.transitions))
+            trapped = np.zeros(self.n, dtype=bool)
+            for t in np.flatnonzero(~fired.all(axis=0)):
+                trapped |= self._never(self.graph.transition == t)
+            return trapped
+        goal = self._initial() if p.claim == "reversible" else self._where(p.conditions[-1])
+        return ~self._reaching(goal, np.ones(self.n, dtype=bool))
+
+    def _initial(self) -> Bools:
+        return np.concatenate([(rows == self.graph.markings[0]).all(axis=1) for _, rows in self.graph.markings.blocks()])
+
+    # --- paths
+
+    def _to(self, state: int) -> tuple[str, ...]:
+        path = path_to(state, self.graph.parent)
+        return tuple(self.net.transitions[int(self.graph.via[s])].name for s in path[1:] if self.graph.via[s] >= 0)
+
+    def _fails(self, state: int, reason: str) -> Verdict:
+        marking: Marking = tuple(self.graph.markings[state].tolist())
+        return Verdict(holds=False, reason=reason, firings=self._to(state), marking=marking)
+
+    def _where(self, condition: Node) -> Bools:
+        return np.asarray(expression_values(self.rules, condition, self.graph.markings) != 0)
+
+    def _components(self) -> tuple[int, Ints, list[bool]]:
+        """Strongly connected components: how many, of each state, and which are never left."""
+        if self._parts is None:
+            count, label = strong_components(self.indptr, self.graph.target)
+            self._parts = count, label, closed(count, label, self.graph.source, self.graph.target)
+        return self._parts
+
+    # --- claims
+
+    def _always(self, condition: Node) -> Verdict:
+        violated = np.flatnonzero(~self._where(condition))
+        if len(violated):
+            return self._fails(int(violated[0]), "violated")
+        return Verdict(holds=True, reason=f"in all {self.n:,} {self.noun}")
+
+    def _bounded(self) -> Verdict:
+        most = self.graph.markings.most() if self.graph.markings.places else np.zeros(1, dtype=np.int64)
+        where = self.net.places[int(most.argmax())].name if self.net.places else ""
+        shown = f"; at most {int(most.max())} tokens in a place, {where}" if where else ""
+        return Verdict(holds=True, reason=f"{self.n:,} {self.noun}{shown}")
+
+    def _deadlock_free(self) -> Verdict:
+        ends = np.flatnonzero(np.diff(self.indptr) == 0).tolist()
+        markings = self.graph.markings
+        dead = next((s for s in ends if semantics.is_dead(self.rules, tuple(markings[s].tolist()))), None)
+        if dead is not None:
+            return self._fails(dead, "no transition is enabled")
+        stuck = f"; {len(ends)} of them stuck, where every speed is 0" if ends else ""
+        return Verdict(holds=True, reason=f"in all {self.n:,} {self.noun} a transition is enabled{stuck}")
+
+    def _reversible(self) -> Verdict:
+        lost = np.flatnonzero(~self._reaching(self._initial(), np.ones(self.n, dtype=bool)))
+        if not len(lost):
+            return Verdict(holds=True, reason=f"from all {self.n:,} {self.noun} there is a way back")
+        return self._fails(int(lost[0]), "somewhere there is no way back to the initial marking")
+
+    def _live(self) -> Verdict:
+        _, label, never_left = self._components()
+        transitions = len(self.net.transitions)
+        final = np.flatnonzero(never_left)
+        missing = ~firing_in(final, label, self.graph, transitions)
+        lost = np.flatnonzero(missing.any(axis=0))
+        if not len(lost):
+            return Verdict(holds=True, reason=f"all {transitions} transitions can always fire again")
+        if self.n * len(lost) <= MARKS:
+            never = {int(t): self._never(self.graph.transition == t) for t in lost}
+            state = min(int(np.argmax(states)) for states in never.values())
+            names = [self.net.transitions[t].name for t, states in never.items() if states[state]]
+        else:
+            row = np.full(len(never_left), -1)
+            row[final] = np.arange(len(final))
+            failing = np.append(missing.any(axis=1), False)  # the last for components that are left again
+            state = int(np.flatnonzero(failing[row[label]])[0])
+            names = [self.net.transitions[int(t)].name for t in np.flatnonzero(missing[row[label[state]]])]
+        shown = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+        return self._fails(state, f"from some marking on {shown} can never fire again")
+
+    def _never(self, arcs: Bools) -> Bools:
+        """The states from which none of the arcs can be reached."""
+        sources = np.zeros(self.n, dtype=bool)
+        sources[self.graph.source[arcs]] = True
+        return ~self._reaching(sources, np.ones(self.n, dtype=bool))
+
+    def _home(self, condition: Node) -> Verdict:
+        never = np.flatnonzero(~self._reaching(self._where(condition), np.ones(self.n, dtype=bool)))
+        if not len(never):
+            return Verdict(holds=True, reason=f"it can be reached from all {self.n:,} {self.noun}")
+        return self._fails(int(never[0]), "from some marking it can never be reached")
+
+    def _leads(self, first: Node, then: Node) -> Verdict:
+        """Whenever ``first`` holds, ``then`` holds at once or later with probability 1."""
+        target = self._where(then)
+        everywhere = np.ones(self.n, dtype=bool)
+        hopeless = ~self._reaching(target, everywhere)
+        doubtful = self._reaching(hopeless, ~target) & ~target
+        states = np.flatnonzero(self._where(first) & doubtful)
+        if not len(states):
+            return Verdict(holds=True, reason="always, then or later, with probability 1")
+        first_of_all = int(states[0])
+        way = self._forwards(first_of_all, hopeless, ~target)
+        if not way:
+            return self._fails(first_of_all, "the first may hold, and the second never hold from then on")
+        shown = f"{', '.join(way[:SHOWN])}{f' and {len(way) - SHOWN} more firings' if len(way) > SHOWN else ''}"
+        return self._fails(first_of_all, f"the first may hold, and the second need never hold from then on: not after {shown}")
+
+    def _forwards(self, state: int, goal: Bools, through: Bools) -> list[str]:
+        """The firings of a shortest way from a state to a goal by states in ``through``."""
+        found: dict[int, tuple[int, int]] = {}
+        waiting = deque([state])
+        at = state
+        while not goal[at]:
+            at = waiting.popleft()
+            for arc in range(int(self.indptr[at]), int(self.indptr[at + 1])):
+                new = int(self.graph.target[arc])
+                if new != state and new not in found and (through[new] or goal[new]):
+                    found[new] = at, arc
+                    waiting.append(new)
+        names: list[str] = []
+        while at != state:
+            at, arc = found[at]
+            if self.graph.transition[arc] >= 0:
+                names.append(self.net.transitions[int(self.graph.transition[arc])].name)
+        return names[::-1]
+
+    def _reaching(self, goal: Bools, through: Bools) -> Bools:
+        """The states from which ``goal`` can be reached by states in ``through`` (the goal included)."""
+        budget.check()
+        if len(self.graph.target) > LARGE:
+            from spn.statespace import kernels
+
+            marked = goal.copy()
+            source, target = self.graph.source.astype(np.int32, copy=False), self.graph.target.astype(np.int32, copy=False)
+            kernels.backwards(source, target, through, marked)
+            return marked
+        order = np.argsort(self.graph.target, kind="stable")
+        sources = self.graph.source[order]
+        starts = np.searchsorted(self.graph.target[order], np.arange(self.n + 1))
+        reached = goal.copy()
+        front = np.flatnonzero(goal)
+        while len(front):
+            _, at = ranges(starts[front], starts[front + 1] - starts[front])
+            before = np.unique(sources[at])
+            front = before[~reached[before] & through[before]]
+            reached[front] = True
+        return reached
+
+
+def firing_in(final: Ints, label: Ints, graph: Graph, transitions: int) -> Bools:
+    """Which transitions fire in each of some components that are never left (components, transitions); ``label``: that of each state."""
+    row = np.full(int(label.max(initial=0)) + 1, -1)
+    row[final] = np.arange(len(final))
+    fired = np.zeros((len(final), transitions), dtype=bool)
+    at = row[label[graph.source]]
+    inside = (at >= 0) & (graph.transition >= 0)
+    fired[at[inside], graph.transition[inside]] = True
+    return fired
+
+
+def is_bounded(t: Timed) -> bool:
+    """Whether a clock is restricted: its next delay may not be arbitrarily short and long.
+
+    Under ``memory repeat`` the drawn work is kept, so it acts like a constant from then on.
+    """
+    scaled = not isinstance(t.scale, Number) or not t.scale.value > 0
+    delayed = t.transfer is not None and t.transfer.latency > 0
+    return scaled or delayed or t.memory is Memory.REPEAT or not takes_any_time(t.law)

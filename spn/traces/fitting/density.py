@@ -1,0 +1,175 @@
+"""Logarithms of densities and of survival functions, which keep the digits of far tails."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+import numpy as np
+
+from spn.core.distributions.base import Floats, Law, PhaseType
+from spn.core.distributions.beta import Beta
+from spn.core.distributions.erlang import Erlang
+from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.gamma import Gamma
+from spn.core.distributions.hyperexponential import HyperExponential
+from spn.core.distributions.hypoexponential import HypoExponential
+from spn.core.distributions.lognormal import Lognormal
+from spn.core.distributions.markovian import Markovian
+from spn.core.distributions.mixture import Mixture
+from spn.core.distributions.normal import TruncatedNormal
+from spn.core.distributions.pareto import Pareto
+from spn.core.distributions.scaled import Scaled
+from spn.core.distributions.shifted import Shifted
+from spn.core.distributions.triangular import Triangular
+from spn.core.distributions.uniform import Uniform
+from spn.core.distributions.weibull import Weibull
+from spn.traces.fitting.arrays import Flags, Ints
+from spn.traces.fitting.errors import Unfit
+
+STEPS = 2.0**40  # of the fastest rate that a chain is followed through: beyond them powers of matrices have lost their digits
+TERMS = 20  # of a series in numbers up to 1: the next is below 1e-18
+LEAST_SURVIVAL = 1e-16  # where a survival function is one minus a distribution function, what is left of its digits
+
+
+def log_density(law: Law, x: Floats) -> Floats:
+    """ln f(x) for each x > 0, -inf outside the support; TypeError for a family without a density here."""
+    match law:
+        case Exponential(rate=rate):
+            return np.asarray(math.log(rate) - rate * x)
+        case Gamma(shape=shape, scale=scale):
+            return _gamma(shape, scale, x)
+        case Erlang(k=k, rate=rate):
+            return _gamma(float(k), 1 / rate, x)
+        case Lognormal(mu=mu, sigma=sigma):
+            log = np.log(x)
+            return np.asarray(-log - math.log(sigma) - math.log(2 * math.pi) / 2 - ((log - mu) / sigma) ** 2 / 2)
+        case Weibull(shape=shape, scale=scale):
+            log = np.log(x / scale)
+            return np.asarray(math.log(shape / scale) + (shape - 1) * log - np.exp(shape * log))
+        case HyperExponential(probs=probs, rates=rates):
+            return np.asarray(np.logaddexp.reduce([math.log(p * r) - r * x for p, r in zip(probs, rates, strict=True) if p > 0], axis=0))
+        case Shifted(law=tail, by=by):
+            return _inside(x > float(by), x - float(by), lambda y: log_density(tail, y))
+        case Scaled(law=other, by=by):
+            return log_density(other, x / float(by)) - math.log(float(by))
+        case Mixture(parts=parts):
+            return np.asarray(np.logaddexp.reduce([math.log(p) + log_density(part, x) for p, part in parts], axis=0))
+        case Markovian() | HypoExponential():
+            return _chain(law.phase_type(), x, density=True)
+    return _of_an_interval(law, x)
+
+
+def _of_an_interval(law: Law, x: Floats) -> Floats:
+    match law:
+        case Uniform(low=low, high=high):
+            return np.where((x >= low) & (x <= high), -math.log(high - low), -np.inf)
+        case Triangular(low=low, mode=mode, high=high):
+            with np.errstate(divide="ignore", invalid="ignore"):
+                height = np.where(x < mode, (x - low) / (mode - low), (high - x) / (high - mode) if high > mode else 1.0)
+                inside = (x >= low) & (x <= high)
+                return np.where(inside, math.log(2 / (high - low)) + np.log(np.where(inside, height, 1.0)), -np.inf)
+        case Beta(alpha=alpha, beta=beta, low=low, high=high):
+            width = high - low
+            constant = math.lgamma(alpha + beta) - math.lgamma(alpha) - math.lgamma(beta) - math.log(width)
+            inside = (x > low) & (x < high)
+            y = np.where(inside, (x - low) / width, 0.5)
+            return np.where(inside, constant + (alpha - 1) * np.log(y) + (beta - 1) * np.log1p(-y), -np.inf)
+        case Pareto(alpha=alpha, scale=scale):
+            return np.where(x >= scale, math.log(alpha / scale) - (alpha + 1) * np.log(np.maximum(x, scale) / scale), -np.inf)
+        case TruncatedNormal(mu=mu, sigma=sigma):
+            share = math.erfc(-mu / sigma / math.sqrt(2)) / 2
+            return np.asarray(-(((x - mu) / sigma) ** 2) / 2 - math.log(sigma * share * math.sqrt(2 * math.pi)))
+    raise TypeError(f"no density of {law.family}")
+
+
+def log_survival(law: Law, x: Floats) -> Floats:
+    """ln P(X > x) for each x > 0, with the digits of the tail where the family has a formula; else not below ln 1e-16."""
+    match law:
+        case Exponential(rate=rate):
+            return np.asarray(-rate * x)
+        case Weibull(shape=shape, scale=scale):
+            return np.asarray(-((x / scale) ** shape))
+        case Lognormal(mu=mu, sigma=sigma):
+            from scipy.special import log_ndtr
+
+            return np.asarray(log_ndtr((mu - np.log(x)) / sigma))
+        case Gamma() | Erlang():
+            from scipy.special import gammaincc
+
+            shape, scale = (law.shape, law.scale) if isinstance(law, Gamma) else (float(law.k), 1 / law.rate)
+            return np.log(np.maximum(gammaincc(shape, x / scale), np.finfo(float).tiny))
+        case HyperExponential(probs=probs, rates=rates):
+            return np.asarray(np.logaddexp.reduce([math.log(p) - r * x for p, r in zip(probs, rates, strict=True) if p > 0], axis=0))
+        case Pareto(alpha=alpha, scale=scale):
+            return np.asarray(-alpha * np.log(np.maximum(x, scale) / scale))
+        case Shifted(law=tail, by=by):
+            y = np.maximum(x - float(by), np.finfo(float).tiny)
+            return np.where(x > float(by), log_survival(tail, y), 0.0)
+        case Mixture(parts=parts):
+            return np.asarray(np.logaddexp.reduce([math.log(p) + log_survival(part, x) for p, part in parts], axis=0))
+        case Markovian() | HypoExponential():
+            return _chain(law.phase_type(), x, density=False)
+    return np.log(np.maximum(1 - law.cdf(x), LEAST_SURVIVAL))
+
+
+def _inside(inside: Flags, y: Floats, f: Callable[[Floats], Floats]) -> Floats:
+    found = np.full(len(y), -np.inf)
+    found[inside] = f(y[inside])
+    return found
+
+
+def _gamma(shape: float, scale: float, x: Floats) -> Floats:
+    """In terms of x over the mean, so that large shapes lose no digits to large terms of either sign."""
+    y = x / (shape * scale)
+    constant = shape * math.log(shape) - shape - math.lgamma(shape)
+    return np.asarray(constant - math.log(shape * scale) - np.log(y) - shape * (y - 1 - np.log(y)))
+
+
+def _chain(chain: PhaseType, x: Floats, *, density: bool) -> Floats:
+    """By steps of one mean time of the fastest rate: the phases after whole steps, taken by binary powers of the matrix of one step, then
+    the series of uniformisation (Jensen 1953) for the rest of the last one.
+
+    All terms are positive, so that no digits cancel. Unfit where a duration takes more than :data:`STEPS` steps.
+    """
+    generator = np.array(chain.generator)
+    fastest = float(-generator.diagonal().min())
+    longest = fastest * float(x.max())
+    if longest > STEPS:
+        raise Unfit(f"the longest duration is {longest:.4g} times the mean of its shortest phase")
+    jump = np.eye(len(generator)) + generator / fastest
+    last = np.array(chain.exits()) if density else np.ones(len(generator))
+    whole, rest = np.divmod(fastest * x, 1.0)
+    cells, place = np.unique(whole.astype(np.int64), return_inverse=True)
+    terms = [last]
+    for k in range(1, TERMS):
+        terms.append(jump @ terms[-1] / k)
+    coefficients = (_after(np.array(chain.alpha), jump, cells) @ np.array(terms).T)[place]
+    found = coefficients[:, -1].copy()
+    for k in range(TERMS - 2, -1, -1):
+        found = found * rest + coefficients[:, k]
+    with np.errstate(divide="ignore"):
+        return np.asarray(np.log(found) - rest)
+
+
+def _after(start: Floats, jump: Floats, steps: Ints) -> Floats:
+    """The phases after each number of steps: a row each."""
+    term = np.eye(len(jump)) / math.e
+    power = term.copy()
+    for k in range(1, TERMS):
+        term = term @ jump / k
+        power += term
+    phases = np.tile(start, (len(steps), 1))
+    for bit in range(int(steps.max()).bit_length()):
+        taken = (steps >> bit & 1).astype(bool)
+        phases[taken] = phases[taken] @ power
+        power = power @ power
+    return phases
+
+
+def evaluate_cdf(law: Law, x: Floats, survival: Floats | None = None) -> Floats:
+    """P(X <= x) for each x > 0: the law's own, but for chains of phases, whose matrix exponential at every point takes long, from the
+    logarithms of ``survival`` at these points, where they are known."""
+    if isinstance(law, Markovian | HypoExponential):
+        return np.asarray(-np.expm1(log_survival(law, x) if survival is None else survival))
+    return law.cdf(x)

@@ -1,0 +1,168 @@
+"""Laws of the families that share mean, deviation and where there are three parameters skewness with the durations.
+
+Robust where a likelihood is not at its best (rounded or trimmed durations), and what many tools report; maximum likelihood is the rule.
+The moments of the sample are those by n.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.families import FAMILIES
+from spn.core.distributions.gamma import Gamma
+from spn.core.distributions.hypoexponential import HypoExponential
+from spn.core.distributions.lognormal import Lognormal
+from spn.core.distributions.pareto import Pareto
+from spn.core.distributions.shifted import Shifted
+from spn.core.distributions.triangular import Triangular
+from spn.core.distributions.uniform import Uniform
+from spn.core.distributions.weibull import Weibull
+from spn.core.expr.nodes import exact
+from spn.traces.fitting.bounded import beta_of_moments, cut_normal
+from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.moments import match_moments
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    mean: float
+    sd: float
+    skewness: float
+    low: float
+    high: float
+    n: int
+
+    @property
+    def cv(self) -> float:
+        return self.sd / self.mean
+
+
+def by_moments(family: str, x: Floats) -> Law:
+    """The law of ``family`` with the moments of the durations; Unfit where it cannot have them, KeyError for a family without."""
+    sd = float(x.std())
+    if sd == 0:
+        raise Unfit("all durations are equal")
+    mean = float(x.mean())
+    skewness = float((((x - mean) / sd) ** 3).mean())
+    return MOMENTS[family](Sample(mean, sd, skewness, float(x.min()), float(x.max()), len(x)))
+
+
+def _two(family: str) -> Callable[[Sample], Law]:
+    """A family that the language builds from mean and cv."""
+    return lambda s: FAMILIES[family].build({"mean": exact(s.mean), "cv": exact(s.cv)})
+
+
+def _erlang(s: Sample) -> Law:
+    k = max(1, round(1 / s.cv**2))
+    return FAMILIES["erlang"].build({"k": exact(k), "mean": exact(s.mean)})
+
+
+def _uniform(s: Sample) -> Law:
+    half = math.sqrt(3) * s.sd
+    if half > s.mean:
+        raise Unfit(f"a uniform law from 0 on varies less (cv {s.cv:.4g})")
+    return Uniform(low=s.mean - half, high=s.mean + half)
+
+
+def _triangular(s: Sample) -> Law:
+    """The law with three moments: its ends and its mode less the mean are the roots of u^3 - 6 sd^2 u - 10 sd^3 skewness."""
+    limit = 2 * math.sqrt(2) / 5
+    if abs(s.skewness) > limit:
+        raise Unfit(f"a triangular law has a skewness of at most {limit:.4g} (here {s.skewness:.4g})")
+    angle = math.acos(max(-1.0, min(1.0, s.skewness / limit))) / 3
+    low, mode, high = sorted(s.mean + math.sqrt(8) * s.sd * math.cos(angle - 2 * math.pi * k / 3) for k in range(3))
+    if low < 0:
+        raise Unfit("its low end would be negative")
+    return Triangular(low=low, mode=mode, high=high)
+
+
+def _pareto(s: Sample) -> Law:
+    alpha = 1 + math.sqrt(1 + 1 / s.cv**2)
+    return Pareto(alpha=alpha, scale=s.mean * (alpha - 1) / alpha)
+
+
+def _hypoexponential(s: Sample) -> Law:
+    square = s.cv**2
+    if not 0.5 <= square < 1:
+        raise Unfit(f"two stages have a cv from {math.sqrt(0.5):.4g} to 1, not {s.cv:.4g}")
+    root = math.sqrt(2 * square - 1)
+    return HypoExponential(rates=(2 / (s.mean * (1 + root)), 2 / (s.mean * (1 - root))))
+
+
+def _two_erlangs(s: Sample) -> Law:
+    return match_moments(s.mean, s.cv).law
+
+
+def _floor(s: Sample, tail: Law) -> Law:
+    """The tail, whose mean is that above the floor."""
+    floor = s.mean - tail.mean()
+    if floor < 0:
+        raise Unfit("the floor would be negative")
+    if floor > s.low:
+        raise Unfit(f"the floor, {floor:.4g} s, would be above the least duration")
+    return Shifted(law=tail, by=exact(floor))
+
+
+def _shifted_exponential(s: Sample) -> Law:
+    return _floor(s, Exponential(rate=1 / s.sd))
+
+
+def _shifted_gamma(s: Sample) -> Law:
+    _right_skewed(s)
+    shape = 4 / s.skewness**2
+    return _floor(s, Gamma(shape=shape, scale=s.sd / math.sqrt(shape)))
+
+
+def _shifted_lognormal(s: Sample) -> Law:
+    """With w = exp(sigma^2), the skewness is (w + 2) sqrt(w - 1): a cubic in sqrt(w - 1)."""
+    _right_skewed(s)
+    half = s.skewness / 2
+    root = math.asinh(half) / 3  # u^3 + 3 u = skewness, u = 2 sinh(asinh(skewness / 2) / 3)
+    w = 1 + (2 * math.sinh(root)) ** 2
+    mu = math.log(s.sd) - math.log(w * (w - 1)) / 2
+    return _floor(s, Lognormal(mu=mu, sigma=math.sqrt(math.log(w))))
+
+
+def _shifted_weibull(s: Sample) -> Law:
+    from scipy.optimize import brentq
+
+    def skewness(shape: float) -> float:
+        one, two, three = (math.gamma(1 + k / shape) for k in (1, 2, 3))
+        return float((three - 3 * one * two + 2 * one**3) / (two - one * one) ** 1.5)
+
+    low, high = 0.1, 1000.0
+    if not skewness(high) < s.skewness < skewness(low):
+        raise Unfit(f"no Weibull law has the skewness {s.skewness:.4g}")
+    shape = float(brentq(lambda c: skewness(c) - s.skewness, low, high))
+    unit = Weibull(shape=shape, scale=1.0)
+    return _floor(s, Weibull(shape=shape, scale=s.sd / math.sqrt(unit.variance())))
+
+
+def _right_skewed(s: Sample) -> None:
+    if s.skewness <= 0:
+        raise Unfit(f"the tail must be to the right (skewness {s.skewness:.4g})")
+
+
+MOMENTS: dict[str, Callable[[Sample], Law]] = {
+    "exp": lambda s: Exponential(rate=1 / s.mean),
+    "erlang": _erlang,
+    "gamma": _two("gamma"),
+    "lognormal": _two("lognormal"),
+    "weibull": _two("weibull"),
+    "hyperexp": _two("hyperexp"),
+    "normal": lambda s: cut_normal(s.mean, s.sd),
+    "uniform": _uniform,
+    "triangular": _triangular,
+    "beta": lambda s: beta_of_moments(s.mean, s.sd, s.low, s.high, s.n),
+    "pareto": _pareto,
+    "hypoexp": _hypoexponential,
+    "hyper_erlang": _two_erlangs,
+    "shifted_exp": _shifted_exponential,
+    "shifted_gamma": _shifted_gamma,
+    "shifted_lognormal": _shifted_lognormal,
+    "shifted_weibull": _shifted_weibull,
+}

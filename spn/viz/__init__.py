@@ -1,0 +1,1 @@
+"""Diagrams, plots, HTML reports, the token game and notebook displays."""

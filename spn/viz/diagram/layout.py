@@ -1,0 +1,138 @@
+"""Where everything of a diagram goes: laid out by Graphviz from sizes alone, so that equal diagrams get equal layouts on all machines.
+
+Points and lengths in 1/72 inch, the origin at the upper left.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from spn.core.errors import AnalysisError, refuse
+from spn.viz.diagram.dot import GAP, NAME, NOTE, Frames, backwards, clusters, size, to_dot
+from spn.viz.diagram.fold import columns
+from spn.viz.diagram.graphviz import render
+from spn.viz.diagram.model import Diagram, Line, Look, Node
+
+MARGIN: Final = 8.0
+MOST: Final = 10_000  # places, transitions and arcs: a layout of more takes minutes, and shows nothing that a reader could follow
+
+Point = tuple[float, float]
+
+
+@dataclass(frozen=True, slots=True)
+class Box:
+    """A rectangle from (left, top) to (right, bottom)."""
+
+    left: float
+    top: float
+    right: float
+    bottom: float
+
+    @property
+    def width(self) -> float:
+        return self.right - self.left
+
+    @property
+    def height(self) -> float:
+        return self.bottom - self.top
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """``centres`` of the shapes of nodes; ``curves`` of arcs, each a cubic spline (a point, then three for each piece) in the direction of
+    its tokens; ``labels`` the centres of the texts of arcs; ``frames`` and the centres of their ``titles``."""
+
+    width: float
+    height: float
+    centres: tuple[Point, ...]
+    curves: tuple[tuple[Point, ...], ...]
+    labels: Mapping[int, Point]
+    frames: Mapping[Frames, Box]
+    titles: Mapping[Frames, Point]
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What a Graphviz engine made of a DOT text whose arcs have numbers as ids, in the coordinates of drawings."""
+
+    bounds: Box
+    objects: Mapping[str, Mapping[str, str]]
+    edges: Mapping[int, Mapping[str, str]]
+
+    @property
+    def width(self) -> float:
+        return self.bounds.width + 2 * MARGIN
+
+    @property
+    def height(self) -> float:
+        return self.bounds.height + 2 * MARGIN
+
+    def at(self, name: str, attribute: str = "pos") -> Point:
+        """The centre of a node, or another point of an object."""
+        return self._placed(self.objects[name][attribute])
+
+    def box(self, name: str) -> Box:
+        """The rectangle of a cluster."""
+        x0, y0, x1, y1 = self.objects[name]["bb"].split(",")
+        left, bottom = self._placed(f"{x0},{y0}")
+        right, top = self._placed(f"{x1},{y1}")
+        return Box(left, top, right, bottom)
+
+    def curve(self, n: int) -> tuple[Point, ...]:
+        """The points of an arc, from its tail."""
+        return tuple(map(self._placed, self.edges[n]["pos"].split()))
+
+    def label(self, n: int) -> Point | None:
+        """The centre of an arc's text."""
+        return self._placed(self.edges[n]["lp"]) if "lp" in self.edges[n] else None
+
+    def _placed(self, text: str) -> Point:
+        x, y = text.split(",")
+        return float(x) - self.bounds.left + MARGIN, self.bounds.bottom - float(y) + MARGIN
+
+
+def read(dot: str) -> Plan:
+    """A DOT text laid out; an AnalysisError where no Graphviz engine is to be had."""
+    data = json.loads(render(dot, "json"))
+    left, low, right, high = (float(x) for x in data.get("bb", "0,0,0,0").split(","))
+    objects = {o["name"]: o for o in data.get("objects", ())}
+    return Plan(Box(left, low, right, high), objects, {int(e["id"]): e for e in data.get("edges", ())})
+
+
+def laid_out(diagram: Diagram) -> Layout:
+    """The layout of a diagram; an AnalysisError where no Graphviz engine is to be had, and at once where there is too much to draw."""
+    size = len(diagram.nodes) + len(diagram.lines)
+    if size > MOST:
+        raise refuse(
+            AnalysisError,
+            "E0911",
+            f"the drawing would have {size:,} places, transitions and arcs; up to {MOST:,} are laid out",
+            help="draw it for smaller parameter values, without --unfold, or write DOT for other programs: `spn draw MODEL -o net.dot`",
+        )
+    plan, column = read(to_dot(diagram, blank=True)), columns(diagram)
+    frames = list(clusters(diagram))
+    return Layout(
+        plan.width,
+        plan.height,
+        tuple(_centre(node, plan.at(f"n{n}")) for n, node in enumerate(diagram.nodes)),
+        tuple(_curve(line, plan.curve(n), column) for n, line in enumerate(diagram.lines)),
+        {n: at for n in range(len(diagram.lines)) if (at := plan.label(n)) is not None},
+        {key: plan.box(f"cluster_{n}") for n, key in enumerate(frames)},
+        {key: plan.at(f"cluster_{n}", "lp") for n, key in enumerate(frames)},
+    )
+
+
+def _centre(node: Node, at: Point) -> Point:
+    """Of the shape, which in a transition is not that of the table that it stands in."""
+    if node.look is Look.PLACE:
+        return at
+    above = size([node.label], NAME)[1]
+    below = GAP + size(node.notes, NOTE)[1] if node.notes else 0
+    return at[0], at[1] + (above + GAP - below) / 2
+
+
+def _curve(line: Line, points: Sequence[Point], column: Mapping[int, int]) -> tuple[Point, ...]:
+    return tuple(reversed(points)) if backwards(line, column) else tuple(points)

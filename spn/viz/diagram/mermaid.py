@@ -1,0 +1,61 @@
+"""A diagram as a Mermaid flowchart, which many web pages and editors draw by themselves. Mermaid decides the layout and has no shapes of
+Petri nets: transitions are boxes, tokens a row of dots."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from spn.core.net.model import ArcKind
+from spn.viz.diagram.dot import MAX_DOTS, Frames, clusters, frame_title
+from spn.viz.diagram.model import Diagram, Line, Look, Node
+from spn.viz.theme import LIGHT, Theme
+
+_ARROWS: Final = {ArcKind.TEST: "-.->", ArcKind.INHIBITOR: "--o", ArcKind.FLUSH: "==>"}
+_SPECIAL: Final = {"#": "#35;", '"': "#quot;", "<": "#lt;", ">": "#gt;", "&": "#amp;", "`": "#96;", "\\": "#92;"}
+
+
+def to_mermaid(diagram: Diagram, theme: Theme = LIGHT) -> str:
+    """The text of a flowchart."""
+    lines = ["flowchart LR", *_inside(diagram, (), {frames: n for n, frames in enumerate(clusters(diagram))}, "  ")]
+    lines += [f"  {_arc(line)}" for line in diagram.lines]
+    for look in Look:
+        members = [f"n{n}" for n, node in enumerate(diagram.nodes) if node.look is look]
+        if members:
+            fill, text = _colours(look)
+            style = f"fill:{theme.colour(fill)},color:{theme.colour(text)},stroke:{theme.colour('ink')}"
+            lines += [f"  classDef {look} {style}", f"  class {','.join(members)} {look}"]
+    return "\n".join(lines) + "\n"
+
+
+def _colours(look: Look) -> tuple[str, str]:
+    if look in (Look.IMMEDIATE, Look.DETERMINISTIC):
+        return "ink", "paper"
+    return ("exponential" if look is Look.PLACE else look.value), "ink"
+
+
+def _inside(diagram: Diagram, frames: Frames, numbers: dict[Frames, int], indent: str) -> Iterator[str]:
+    yield from (f"{indent}n{n}{_node(node)}" for n, node in enumerate(diagram.nodes) if node.frames == frames)
+    for inner, n in numbers.items():
+        if inner[:-1] == frames:
+            yield f'{indent}subgraph f{n}["{escaped(" ".join(frame_title(inner[-1])))}"]'
+            yield from _inside(diagram, inner, numbers, indent + "  ")
+            yield f"{indent}end"
+
+
+def _node(node: Node) -> str:
+    marks = [] if not node.tokens else ["●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens)]
+    text = "<br/>".join(map(escaped, [node.label, *marks, *node.notes]))
+    return f'(("{text}"))' if node.look is Look.PLACE else f'["{text}"]'
+
+
+def _arc(line: Line) -> str:
+    place, transition = f"n{line.place}", f"n{line.transition}"
+    tail, head = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
+    label = f'|"{escaped(line.label)}"|' if line.label else ""
+    return f"{tail} {_ARROWS.get(line.kind, '-->')}{label} {head}"
+
+
+def escaped(text: str) -> str:
+    """A text as Mermaid prints it."""
+    return "".join(_SPECIAL.get(c, c) for c in text)

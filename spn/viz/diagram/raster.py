@@ -1,0 +1,110 @@
+"""A drawing as PNG or PDF, by matplotlib: no other program is needed, and texts stay texts in the PDF."""
+
+from __future__ import annotations
+
+import io
+import math
+import warnings
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+from spn.viz.diagram.metrics import width
+from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
+from spn.viz.fonts import families, lacking
+from spn.viz.theme import LIGHT, Theme
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
+RESOLUTION: Final = 192  # dots an inch
+LEAST: Final = 96  # at which the smallest texts can still be read
+LONGEST: Final = 4_000  # pixels of a side, if that leaves the texts readable
+MAX_PIXELS: Final = 60_000_000
+NARROWER: Final = 0.88  # the font of matplotlib is wider than Helvetica
+
+
+def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) -> bytes:
+    """The bytes of a file. The same drawing gives the same bytes."""
+    from matplotlib.backends.backend_agg import FigureCanvasAgg
+    from matplotlib.figure import Figure
+
+    figure = Figure(figsize=(scene.width / 72, scene.height / 72), facecolor=theme.colour("paper"))
+    FigureCanvasAgg(figure)
+    axes = figure.add_axes((0, 0, 1, 1))
+    axes.set_axis_off()
+    axes.set_xlim(0, scene.width)
+    axes.set_ylim(scene.height, 0)
+    fonts = families(_texts(scene))
+    for order, shape in enumerate(_shapes(scene.layers)):
+        _draw(axes, shape, theme, order, fonts)
+    buffer = io.BytesIO()
+    metadata = {"CreationDate": None, "Producer": None, "Creator": None, "Title": scene.title} if form == "pdf" else {"Software": None}
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", UserWarning)  # a character that the font lacks is drawn as a box
+        figure.savefig(buffer, format=form, dpi=_resolution(scene), metadata=metadata, facecolor=figure.get_facecolor())
+    return buffer.getvalue()
+
+
+def unwritten(scene: Scene) -> str:
+    """The characters of a drawing that are boxes in its picture, for want of a font."""
+    return lacking(_texts(scene))
+
+
+def _texts(scene: Scene) -> list[str]:
+    return [s.text for s in _shapes(scene.layers) if isinstance(s, Text)]
+
+
+def _resolution(scene: Scene) -> float:
+    """Less for large drawings, whose pictures no viewer could show whole."""
+    wide, high = scene.width / 72, scene.height / 72
+    return min(RESOLUTION, max(LEAST, LONGEST / max(wide, high)), math.sqrt(MAX_PIXELS / (wide * high)))
+
+
+def _shapes(groups: Iterable[Shape | Group]) -> Iterator[Shape]:
+    for item in groups:
+        if isinstance(item, Group):
+            yield from _shapes(item.items)
+        else:
+            yield item
+
+
+def _draw(axes: Axes, s: Shape, theme: Theme, order: int, fonts: Sequence[str]) -> None:
+    from matplotlib import patches
+    from matplotlib.path import Path
+
+    if isinstance(s, Text):
+        _write(axes, s, theme, order, fonts)
+        return
+    look: dict[str, Any] = {
+        "facecolor": theme.colour(s.fill) if s.fill else "none",
+        "edgecolor": theme.colour(s.stroke) if s.stroke else "none",
+        "linewidth": s.line,
+        "linestyle": (0, (4, 3)) if s.dashed else "solid",
+        "zorder": order,
+    }
+    match s:
+        case Circle(x=x, y=y, r=r):
+            axes.add_artist(patches.Circle((x, y), r, **look))
+        case Rectangle(x=x, y=y, width=wide, height=high, r=r) if r:
+            axes.add_artist(patches.FancyBboxPatch((x, y), wide, high, boxstyle=f"round,pad=0,rounding_size={r}", **look))
+        case Rectangle(x=x, y=y, width=wide, height=high):
+            axes.add_artist(patches.Rectangle((x, y), wide, high, **look))
+        case Spline(points=points):
+            codes: Sequence[Any] = [Path.MOVETO, *[Path.CURVE4] * (len(points) - 1)]
+            axes.add_artist(patches.PathPatch(Path(points, codes), capstyle="butt", **look))
+        case Polygon(points=points):
+            axes.add_artist(patches.Polygon(points, closed=True, joinstyle="miter", **look))
+
+
+def _write(axes: Axes, s: Text, theme: Theme, order: int, fonts: Sequence[str]) -> None:
+    """A text no wider than the room that the layout gave it."""
+    from matplotlib.font_manager import FontProperties
+    from matplotlib.textpath import text_to_path
+
+    text = s.text.replace("$", r"\$")
+    size = s.size * NARROWER
+    natural = text_to_path.get_text_width_height_descent(s.text, FontProperties(family=fonts, size=size), ismath=False)[0]
+    squeeze = min(1.0, width(s.text, s.size) / natural) if natural else 1.0
+    alignment: Literal["left", "center"] = "left" if s.start else "center"
+    colour = theme.colour(s.fill)
+    axes.text(s.x, s.y, text, size=size * squeeze, color=colour, ha=alignment, va="baseline", family=fonts, zorder=order)

@@ -1,0 +1,99 @@
+"""A drawing as a TikZ picture, to be read by ``\\input`` into a LaTeX document: its fonts, and colours that it may change."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from spn.viz.diagram.layout import Point
+from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
+from spn.viz.theme import LIGHT, Theme
+
+_SPECIAL: Final = {c: f"\\{c}" for c in "&%$#_{}"} | {
+    "\\": r"\textbackslash{}",
+    "~": r"\textasciitilde{}",
+    "^": r"\textasciicircum{}",
+    "<": r"\textless{}",
+    ">": r"\textgreater{}",
+    "|": r"\textbar{}",
+    '"': r"\textquotedbl{}",
+    "×": r"$\times$",
+    "−": "$-$",
+    "≠": r"$\neq$",
+    "∞": r"$\infty$",
+    "…": r"\dots{}",
+}
+
+
+def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
+    """The text of a ``tikzpicture``; it needs the package tikz, and lmodern or another font of all sizes."""
+    roles = dict.fromkeys(role for shape in _shapes(scene.layers) for role in (shape.fill, shape.stroke) if role)
+    lines = ["% \\usepackage[T1]{fontenc}\\usepackage{lmodern,tikz}", *(f"% {line}" for line in scene.title.splitlines())]
+    lines += [f"\\definecolor{{{_name(role)}}}{{HTML}}{{{theme.colour(role)[1:].upper()}}}" for role in ["paper", *roles] if role]
+    lines.append("\\begin{tikzpicture}[x=1bp, y=-1bp, line width=0.8bp, every node/.style={inner sep=0pt, font=\\sffamily}]")
+    if theme is not LIGHT:
+        lines.append(f"\\fill[spnpaper] (0,0) rectangle ({_n(scene.width)},{_n(scene.height)});")
+    for layer in scene.layers:
+        lines += _group(layer)
+    return "\n".join([*lines, "\\end{tikzpicture}"]) + "\n"
+
+
+def _shapes(items: Sequence[Shape | Group]) -> Iterator[Shape]:
+    for item in items:
+        if isinstance(item, Group):
+            yield from _shapes(item.items)
+        else:
+            yield item
+
+
+def _group(group: Group) -> Iterator[str]:
+    if name := group.data.get("name"):
+        yield f"% {group.css} {name}".replace("\n", " ")
+    for item in group.items:
+        if isinstance(item, Group):
+            yield from _group(item)
+        else:
+            yield _shape(item)
+
+
+def _shape(s: Shape) -> str:
+    if isinstance(s, Text):
+        anchor = "base west" if s.start else "base"
+        font = f"\\sffamily\\fontsize{{{_n(s.size)}}}{{{_n(1.2 * s.size)}}}\\selectfont"
+        return f"\\node[anchor={anchor}, text={_name(s.fill)}, font={font}] at {_at((s.x, s.y))} {{{escaped(s.text)}}};"
+    look = [f"draw={_name(s.stroke)}"] * bool(s.stroke) + [f"fill={_name(s.fill)}"] * bool(s.fill)
+    look += [f"line width={_n(0.8 * s.line)}bp"] * (s.line != 1) + ["dash pattern=on 4bp off 3bp"] * s.dashed
+    return f"\\path[{', '.join(look)}] {_path(s)};"
+
+
+def _path(s: Shape) -> str:
+    match s:
+        case Circle(x=x, y=y, r=r):
+            return f"{_at((x, y))} circle[radius={_n(r)}bp]"
+        case Rectangle(x=x, y=y, width=width, height=height, r=r):
+            corners = f"[rounded corners={_n(r)}bp] " if r else ""
+            return f"{corners}{_at((x, y))} rectangle {_at((x + width, y + height))}"
+        case Spline(points=points):
+            pieces = (points[n : n + 3] for n in range(1, len(points), 3))
+            return _at(points[0]) + "".join(f" .. controls {_at(a)} and {_at(b)} .. {_at(c)}" for a, b, c in pieces)
+        case Polygon(points=points):
+            return " -- ".join(map(_at, points)) + " -- cycle"
+    raise TypeError(f"no shape: {s!r}")
+
+
+def escaped(text: str) -> str:
+    """A text as LaTeX prints it."""
+    return "".join(_SPECIAL.get(c, c) for c in text)
+
+
+def _name(role: str) -> str:
+    """Of a colour: the role with letters and digits alone."""
+    return "spn" + "".join(c for c in role if c.isalnum())
+
+
+def _at(point: Point) -> str:
+    return f"({_n(point[0])},{_n(point[1])})"
+
+
+def _n(x: float) -> str:
+    return f"{x:.2f}".rstrip("0").rstrip(".") if x else "0"

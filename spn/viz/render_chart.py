@@ -1,0 +1,219 @@
+"""Charts drawn by matplotlib, in one style, as SVG, PNG or PDF.
+
+Colours are Okabe and Ito's (told apart by every kind of colour vision), each with a marker or hatching of its own. A filled marker is an
+exact value, a hollow one an estimate with its interval. The same chart gives the same file.
+"""
+
+from __future__ import annotations
+
+import io
+import math
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from spn.viz.chart import Axis, Chart, Series
+from spn.viz.fonts import families
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
+COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000")
+MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X")
+HATCHES: Final = ("", "//", "..", "\\\\", "xx", "--", "++")
+ACROSS: Final = 3  # charts in a row
+GREY: Final = "#999999"
+DASHED: Final = (0, (4, 3))
+_STYLE: Final[dict[str, Any]] = {
+    "font.size": 10,
+    "axes.spines.top": False,
+    "axes.spines.right": False,
+    "axes.grid": True,
+    "grid.color": "#e0e0e0",
+    "grid.linewidth": 0.6,
+    "axes.axisbelow": True,
+    "legend.framealpha": 0.85,
+    "legend.edgecolor": "white",
+    "legend.fancybox": False,
+    "lines.linewidth": 1.5,
+    "lines.markersize": 5,
+    "hatch.linewidth": 0.5,
+    "svg.hashsalt": "spn",
+    "figure.facecolor": "white",
+}
+
+
+def painted(charts: Sequence[Chart], form: str, title: str = "") -> bytes:
+    """The bytes of a picture of charts side by side (at least one), in svg, png or pdf."""
+    import matplotlib
+    from matplotlib.backends.backend_agg import FigureCanvasAgg
+    from matplotlib.figure import Figure
+
+    with matplotlib.rc_context(cast(Any, {**_STYLE, "font.family": families(_texts(charts, title))})):
+        figure = Figure(figsize=_size(charts), layout="constrained")
+        FigureCanvasAgg(figure)
+        across = min(len(charts), ACROSS)
+        panels = figure.subplots(-(-len(charts) // across), across, squeeze=False).flat
+        for axes, chart in zip(panels, charts, strict=False):
+            _draw(axes, chart)
+            if len(charts) > 1 and chart.title:
+                axes.set_title(_plain(chart.title), fontsize=10)
+        for axes in panels[len(charts) :]:
+            axes.remove()
+        if title:
+            figure.suptitle(_plain(title), fontsize=10)
+        return _saved(figure, form)
+
+
+def _texts(charts: Sequence[Chart], title: str) -> list[str]:
+    found = [title]
+    for c in charts:
+        found += [c.title, c.x.title, c.y.title, *c.categories, *(s.name for s in c.series)]
+    return found
+
+
+def _size(charts: Sequence[Chart]) -> tuple[float, float]:
+    """In inches; bars on their side take a line each."""
+    flat = max((len(c.categories) * (1 if c.stacked else len(c.series)) for c in charts if c.flat), default=0)
+    wide, high = (6.4, 4.2) if len(charts) == 1 else (4.2, 3.8)
+    if flat:
+        high = max(2.0, 1.2 + 0.28 * flat)
+    return wide * min(len(charts), ACROSS), high * -(-len(charts) // ACROSS)
+
+
+def _saved(figure: Figure, form: str) -> bytes:
+    """The bytes of the figure, without the date that most formats would hold."""
+    buffer = io.BytesIO()
+    dates = {"svg": {"Date": None}, "pdf": {"CreationDate": None}}
+    figure.savefig(buffer, format=form, dpi=160, metadata=dates.get(form))
+    return buffer.getvalue()
+
+
+def _plain(text: str) -> str:
+    """A text in which matplotlib finds no formula."""
+    return text.replace("$", r"\$")
+
+
+def _draw(axes: Axes, chart: Chart) -> None:
+    if chart.categories:
+        _bars(axes, chart)
+    else:
+        for i, s in enumerate(chart.series):
+            _series(axes, s, i)
+    for axis, side in ((chart.x, "y" if chart.flat else "x"), (chart.y, "x" if chart.flat else "y")):
+        (axes.set_xlabel if side == "x" else axes.set_ylabel)(_plain(axis.title))
+        _ends(axes, axis, side)
+    _legend(axes, chart)
+
+
+def _series(axes: Axes, s: Series, i: int) -> None:
+    colour, marker, name = COLOURS[i % len(COLOURS)], MARKERS[i % len(MARKERS)], _plain(s.name) or "_"
+    match s.kind:
+        case "ideal":
+            axes.plot(s.x, s.y, color=GREY, linestyle=DASHED, linewidth=1, zorder=1, label=name)
+        case "band":
+            axes.fill_between(s.x, s.low, s.high, color=COLOURS[5], alpha=0.25, linewidth=0, label=name)
+        case "step":
+            axes.step(s.x, s.y, where="post", color=colour, label=name)
+        case "curve":
+            axes.plot(s.x, s.y, color=colour, linestyle=(0, (5, 2)) if i else "-", label=name)
+        case "points":
+            axes.plot(s.x, s.y, "o", color=colour, markersize=3, label=name)
+        case _:
+            axes.plot(s.x, s.y, color=colour, label=name, zorder=2)
+            _markers(axes, s, colour, marker)
+
+
+def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
+    """Filled for exact values, hollow with bars for estimates, a cross on the axis for none; rings where the chart has some."""
+    exact = [i for i in range(len(s.x)) if not s.estimated(i) and not math.isnan(s.y[i])]
+    none = [s.x[i] for i in range(len(s.x)) if math.isnan(s.y[i])]
+    if none:  # an empty line that is not clipped would take all room from the layout
+        axes.plot(none, [0.0] * len(none), "x", color=colour, transform=axes.get_xaxis_transform(), clip_on=False, zorder=4)
+    rest = [i for i in range(len(s.x)) if s.estimated(i)]
+    axes.plot([s.x[i] for i in exact], [s.y[i] for i in exact], marker, color=colour, zorder=3)
+    if rest:
+        x, y = [s.x[i] for i in rest], [s.y[i] for i in rest]
+        axes.errorbar(x, y, yerr=_errors(s, rest), fmt=marker, color=colour, markerfacecolor="white", elinewidth=1, capsize=2, zorder=3)
+    for i in s.rings:
+        axes.plot([s.x[i]], [s.y[i]], "o", markersize=12, markerfacecolor="none", markeredgecolor=colour, zorder=4)
+        axes.vlines(s.x[i], 0, s.y[i], color=colour, linewidth=0.8, linestyles=(0, (1, 2)), zorder=1)
+
+
+def _errors(s: Series, points: Sequence[int]) -> tuple[list[float], list[float]]:
+    """How far the intervals reach down and up; nothing where they have no end."""
+
+    def reach(length: float) -> float:
+        return max(0.0, length) if math.isfinite(length) else 0.0
+
+    return [reach(s.y[i] - s.low[i]) for i in points], [reach(s.high[i] - s.y[i]) for i in points]
+
+
+def _bars(axes: Axes, chart: Chart) -> None:
+    count = len(chart.categories)
+    wide = 0.8 if chart.stacked else 0.8 / len(chart.series)
+    base = [0.0] * count
+    draw, towards = (axes.barh, "left") if chart.flat else (axes.bar, "bottom")
+    for i, s in enumerate(chart.series):
+        aside = 0.0 if chart.stacked else (i - (len(chart.series) - 1) / 2) * wide
+        at = [x + aside for x in s.x]
+        heights = [y if math.isfinite(y) else 0.0 for y in s.y]
+        look = {"color": COLOURS[i % len(COLOURS)], "label": _plain(s.name) or "_", "edgecolor": "white", "linewidth": 0.5}
+        cast(Any, draw)(at, heights, wide, hatch=HATCHES[i % len(HATCHES)], **{towards: [base[int(x)] for x in s.x]}, **look)
+        known = [k for k in range(len(s.y)) if s.estimated(k)]
+        if known and not chart.stacked:
+            reach = {"xerr" if chart.flat else "yerr": _errors(s, known)}
+            middle, ends = [at[k] for k in known], [heights[k] for k in known]
+            places = (ends, middle) if chart.flat else (middle, ends)
+            axes.errorbar(*places, fmt="none", ecolor="#333333", elinewidth=1, capsize=2, **cast(Any, reach))
+        if chart.stacked:
+            for x, h in zip(s.x, heights, strict=True):
+                base[int(x)] += h
+    _name_bars(axes, chart)
+
+
+def _name_bars(axes: Axes, chart: Chart) -> None:
+    shown = range(0, len(chart.categories), 1 if chart.flat else 1 + len(chart.categories) // 16)
+    names = [_plain(chart.categories[i]) for i in shown]
+    if chart.flat:
+        axes.set_yticks(list(shown), names)
+        axes.invert_yaxis()
+        axes.axvline(0, color="#555555", linewidth=0.8)
+        axes.grid(visible=False, axis="y")
+    else:
+        axes.set_xticks(list(shown), names)
+        axes.grid(visible=False, axis="x")
+
+
+def _ends(axes: Axes, axis: Axis, side: str) -> None:
+    from matplotlib.ticker import MaxNLocator
+
+    if axis.log:
+        (axes.set_xscale if side == "x" else axes.set_yscale)("log")
+    if axis.whole:
+        (axes.xaxis if side == "x" else axes.yaxis).set_major_locator(MaxNLocator(integer=True, nbins=9))
+    if axis.low is not None or axis.high is not None:
+        (axes.set_xlim if side == "x" else axes.set_ylim)(axis.low, axis.high)
+
+
+def _legend(axes: Axes, chart: Chart) -> None:
+    from matplotlib.lines import Line2D
+
+    handles, labels = axes.get_legend_handles_labels()
+    look: dict[str, Any] = {"color": "#555555", "linestyle": "none", "marker": "o"}
+    marked = [s for s in chart.series if s.kind == "line"]
+    estimated = {s.estimated(i) for s in marked for i in range(len(s.x)) if not math.isnan(s.y[i])}
+    if estimated == {True, False}:
+        handles.append(Line2D([], [], **look))
+        labels.append("exact")
+    if True in estimated:
+        handles.append(Line2D([], [], markerfacecolor="white", **look))
+        labels.append(chart.interval)
+    if any(s.rings for s in marked):
+        handles.append(Line2D([], [], markersize=12, markerfacecolor="none", **look))
+        labels.append(chart.ringed)
+    if any(math.isnan(y) for s in marked for y in s.y):
+        handles.append(Line2D([], [], **{**look, "marker": "x"}))
+        labels.append("no value")
+    if len(handles) > 0:
+        axes.legend(handles, labels, loc="best", fontsize=9)

@@ -1,0 +1,108 @@
+"""Reports made from models: answer them, and write the page."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from spn.core import budget
+from spn.core.errors import AnalysisError, refuse
+from spn.core.files import writable, write
+from spn.core.keywords import check_keywords
+from spn.core.model import Model, checked
+from spn.core.result import Result
+from spn.core.result_format import Comparison
+from spn.experiments.sensitivity import Sensitivities, sensitivity
+from spn.experiments.study_result import Study
+from spn.experiments.sweep import open_sweeps, sweep
+from spn.solvers import simulation, solve
+from spn.solvers.methods import AUTO
+from spn.viz.diagram.draw import Drawing, draw
+from spn.viz.document import Document
+from spn.viz.html import page
+from spn.viz.sections import Answered, of_comparison, of_models, of_study
+
+FEW: Final = 5_000  # states up to which a report says what the measures depend on
+LONGEST: Final = 30.0  # seconds for a simulation: a measure near 0 may never get the precision that all others have at once
+
+
+def write_report(
+    subject: Model | Sequence[Model] | Comparison | Study,
+    path: str | os.PathLike[str],
+    *,
+    models: Mapping[str, Model] | None = None,
+    commands: Sequence[str] = (),
+    method: str = "auto",
+    **options: Any,
+) -> None:
+    """Write one HTML page that needs no network: what models ask and answer, or a comparison or study that was made.
+
+    Models are answered first, by ``method`` with the ``options`` of :func:`spn.solve`, all points of their sweeps where they have some. A
+    comparison or study comes with its ``models``, by the names that mechanisms have in it. ``commands`` say how to repeat it. A path that
+    does not end in .html is an AnalysisError, a file that cannot be written a DataError.
+    """
+    check_page(path)
+    if not isinstance(subject, Model | Sequence):
+        check_keywords([*options, *(["method"] if method != AUTO else [])], ("models", "commands"), "a report of finished results")
+    if isinstance(subject, Model | Sequence):
+        if not subject or models is not None:
+            raise refuse(AnalysisError, "E0705", "pass at least one model as the subject; models= is for comparisons and studies")
+        asked = [subject] if isinstance(subject, Model) else list(subject)
+        put(of_models([answered(m, method, **options) for m in asked], commands), path)
+    elif isinstance(subject, Study):
+        put(of_study(subject, models or {}, commands), path)
+    else:
+        put(of_comparison(subject, models or {}, commands), path)
+
+
+def check_page(path: str | os.PathLike[str]) -> None:
+    """Refuse before the work what could not be written after it."""
+    if not os.fspath(path).lower().endswith((".html", ".htm")):
+        raise refuse(AnalysisError, "E0913", f"a report is an HTML page, not {os.fspath(path)}", help="give it a name that ends in .html")
+    writable(path)
+
+
+def put(document: Document, path: str | os.PathLike[str]) -> None:
+    """Write a document as a page."""
+    write(page(document).encode(), path)
+
+
+def answered(model: Model, method: str = "auto", *, watch: Callable[[str, float], None] | None = None, **options: Any) -> Answered:
+    """A model with its answers; with what they depend on where that is quickly told. ``watch`` is told of the points of sweeps.
+
+    ``max_seconds`` limits the call; the default is :data:`LONGEST` per point if it may simulate."""
+    checked(model)
+    points = sum(len(s.points) for s in open_sweeps(model))
+    with budget.limit(options.pop("max_seconds", None)):
+        default = LONGEST * max(1, points) if method in (AUTO, simulation.NAME) and math.isinf(budget.remaining()) else None
+        if points:
+            return Answered(model=model, sweeps=sweep(model, method, watch=watch, max_seconds=default, **options))
+        result = solve(model, method, max_seconds=default, **options)
+        with suppress(budget.TimeLimitError), budget.share(1):
+            return Answered(
+                model=model, result=result, sensitivities=_sensitivities(model, result), drawing=_drawing(model, method, options)
+            )
+        return Answered(model=model, result=result)
+
+
+def _drawing(model: Model, method: str, options: Mapping[str, Any]) -> Drawing | None:
+    """The net with mean tokens, utilisation and throughputs on it, as well as colours can show them; None where no method tells them."""
+    rough = {} if method not in (AUTO, simulation.NAME) else {"precision": 0.05, "absolute": 0.005, "max_seconds": 10.0}
+    kept = {k: v for k, v in options.items() if k not in ("absolute", "precise_for", "checkpoint")}
+    try:
+        return draw(model, theme="auto", results=lambda asked: solve(asked, method, **{**kept, **rough}))
+    except AnalysisError:
+        return None
+
+
+def _sensitivities(model: Model, result: Result) -> Sensitivities | None:
+    quick = result.method == "ctmc" and result.measures and result.details.get("states", FEW + 1) <= FEW
+    if not quick or not model.parameters:
+        return None
+    try:
+        return sensitivity(model)
+    except AnalysisError:
+        return None  # several recurrent classes, or no long-run measure

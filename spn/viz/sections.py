@@ -1,0 +1,337 @@
+"""What reports say: documents made of results alone, so that equal results give equal reports."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from spn.core.distributions.base import Law
+from spn.core.expr.dimensions import NUMBER
+from spn.core.formatting import count, duration, number, quantity, with_unit
+from spn.core.model import Model, Parameter
+from spn.core.result import Provenance, Result
+from spn.core.result_format import (
+    FAILED,
+    Comparison,
+    classes_grid,
+    comparison_grid,
+    comparison_list,
+    counterexamples,
+    figures,
+    headline,
+    measures_grid,
+    properties_grid,
+    saturation_lines,
+    warnings_of,
+)
+from spn.core.source import Span
+from spn.core.table import Align, Column, Grid
+from spn.experiments.tables.sweep import sweep_grid, sweep_notes
+from spn.viz.diagram.draw import Drawing, draw
+from spn.viz.document import Block, Document, Folded, Net, Prose, Section, Verbatim
+from spn.viz.plot import fit, scaling, staleness, study, sweeps, time_shares, tornado
+
+if TYPE_CHECKING:
+    from spn.experiments.sensitivity import Sensitivities
+    from spn.experiments.study_result import Axis, Slice, Study
+    from spn.experiments.tables.sweep import SweepTable
+
+MOST_COLUMNS = 12  # of a table of a comparison; beyond, a row a point is easier to read
+PROOFS = "Claims about every marking that can be reached; no figure and no sample stands behind them, but a proof."
+FOLDED_ROWS = 40  # from which on a table is folded away
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Answered:
+    """A model with what was found out about it: its ``result``, or those at the points of its ``sweeps``; what its measures depend on;
+    and a ``drawing`` with results on it, instead of the plain one."""
+
+    model: Model
+    result: Result | None = None
+    sweeps: tuple[SweepTable, ...] = ()
+    sensitivities: Sensitivities | None = None
+    drawing: Drawing | None = None
+
+    @property
+    def results(self) -> tuple[Result, ...]:
+        """All of them."""
+        own = () if self.result is None else (self.result,)
+        return (*own, *(row.result for table in self.sweeps for row in table.rows))
+
+
+# --- models -----------------------------------------------------------------------------------------------------------------------
+
+
+def of_models(answers: Sequence[Answered], commands: Sequence[str], calibration: Sequence[str] = ()) -> Document:
+    """The report of one or several models: for each the question, the answers, the net, its parameters and what is proved."""
+    several = len(answers) > 1
+    sections = [part for a in answers for part in _model(a, calibration, several=several)]
+    title = " and ".join(a.model.name for a in answers) if len(answers) < 4 else f"{len(answers)} models"
+    lead = () if several else (Prose(answers[0].model.doc, "lead"),)
+    found = [r for a in answers for r in a.results]
+    return Document(title, lead, (*sections, _repeat(commands, [r.provenance for r in found])), _foot(found))
+
+
+def _model(a: Answered, calibration: Sequence[str], *, several: bool) -> Iterator[Section]:
+    level = 3 if several else 2
+    if several:
+        yield Section(a.model.name, (Prose(a.model.doc),))
+    if a.model.measures:
+        yield Section("What was asked", (_questions(a.model),), level)
+    if a.result is not None:
+        yield Section("Answers", tuple(_answers(a.result)), level)
+    for table in a.sweeps:
+        yield Section(f"Over {' and '.join(table.names)}", tuple(_sweep(table)), level)
+    if a.result is not None and a.result.properties:
+        yield Section("What is proved", tuple(_proofs(a.result)), level)
+    if a.sensitivities is not None and (charts := tornado(a.sensitivities)):
+        yield Section("What the answers depend on", (_reading(a.sensitivities), *charts), level)
+    yield Section("The model", tuple(_net(a.model, calibration, drawing=a.drawing)), level)
+
+
+def _questions(model: Model) -> Grid:
+    """Every measure as the file has it, and what the file says it means."""
+    rows = tuple((m.name, _definition(m.span), _meaning(m.doc, m.span)) for m in model.measures)
+    return Grid((Column("measure"), Column("is"), Column("meaning")), rows)
+
+
+def _definition(span: Span | None) -> str:
+    """What stands after the equals sign of a statement."""
+    return "" if span is None else " ".join(span.text.partition("=")[2].split())
+
+
+def _meaning(doc: str, span: Span | None) -> str:
+    """The description of a statement: the lines before it, else the remark after it."""
+    if doc or span is None:
+        return " ".join(doc.split())
+    line = span.source.text[span.end :].partition("\n")[0]
+    found = re.match(r"[^\n]*?//\s*(.*)", line)
+    return found[1].strip() if found else ""
+
+
+def _answers(result: Result) -> Iterator[Block]:
+    yield Prose(f"{headline(result)}.")
+    yield from (Prose(w, "warning") for w in warnings_of(result))
+    if result.measures:
+        yield measures_grid(result)
+    if (classes := classes_grid(result)) is not None:
+        yield classes
+    yield Prose(f"{figures(result)}.")
+
+
+def _proofs(result: Result) -> Iterator[Block]:
+    yield Prose(PROOFS)
+    if (found := properties_grid(result)) is not None:
+        yield found
+    yield from (Prose(line, "warning") for line in counterexamples(result.properties))
+
+
+def _sweep(table: SweepTable) -> Iterator[Block]:
+    if any(r.result.measures for r in table.rows):
+        yield from sweeps(table)
+    yield sweep_grid(table)
+    yield from (Prose(note) for note in sweep_notes(table))
+
+
+def _reading(found: Sensitivities) -> Prose:
+    slow = "; ".join(f"{measure} depends most on the speed of {transition}" for measure, transition in found.bottleneck.items())
+    return Prose(f"By how many percent a measure changes where something is larger, or faster, by 1 %. Of the transitions, {slow}.")
+
+
+def _net(
+    model: Model, calibration: Sequence[str], varied: Mapping[str, str] | None = None, drawing: Drawing | None = None
+) -> Iterator[Block]:
+    caption = "Colours show mean tokens and utilisation, widths throughputs." if drawing is not None else ""
+    yield Net(drawing or draw(model, theme="auto"), caption)
+    if model.parameters:
+        yield _parameters(model, calibration, varied or {})
+    yield from (Prose(f"Fitted: {fit}", "note") for fit in model.fits)
+    yield from (Prose(w.message, "warning") for w in model.warnings)
+    if model.source is not None:
+        yield Verbatim(model.source.text.rstrip(), "the text of the model")
+
+
+def _parameters(model: Model, calibration: Sequence[str], varied: Mapping[str, str]) -> Grid:
+    """Every parameter with where its value is from; of those that are ``varied``, by name, the values."""
+    columns = (Column("parameter"), Column("value", Align.RIGHT), Column("from"), Column("allowed"), Column("meaning"))
+    traced = {p.name: line for p in model.parameters for line in calibration if re.match(rf"{re.escape(p.name)}\b", line)}
+    following = _following(model.parameters, varied)
+    rows = []
+    for p in model.parameters:
+        dimension = NUMBER if model.unitless else p.dimension
+        ends = ["" if end is None else quantity(end, dimension) for end in (p.low, p.high)]
+        value = ("true" if p.value else "false") if p.kind == "bool" else quantity(p.value, dimension)
+        given = (varied[p.name], "varied") if p.name in varied else (value, _origin(p, traced.get(p.name)))
+        if p.name in following:
+            given = (p.text, "computed")
+        rows.append((p.name, *given, " to ".join(ends) if any(ends) else "", _meaning(p.doc, p.span)))
+    return Grid(columns, tuple(rows))
+
+
+def _following(parameters: Sequence[Parameter], varied: Mapping[str, str]) -> set[str]:
+    """The parameters that are computed from varied ones, whose values in the model are those of one point alone."""
+    found: set[str] = set()
+    for p in parameters:  # each is declared after those that it is computed from
+        if not p.given and p.name not in varied and not {*varied, *found}.isdisjoint(re.findall(r"\w+", p.text)):
+            found.add(p.name)
+    return found
+
+
+def _origin(p: Parameter, traced: str | None) -> str:
+    if not p.given:
+        return "the model file"
+    return f"the trace: {traced}" if traced else "given"
+
+
+# --- comparisons ------------------------------------------------------------------------------------------------------------------
+
+
+def of_comparison(
+    comparison: Comparison, models: Mapping[str, Model], commands: Sequence[str], calibration: Sequence[str] = ()
+) -> Document:
+    """The report of a comparison; ``models`` has every mechanism by the name it has there."""
+    first = next(iter(models.values()))
+    asked = next((m for m in first.measures if m.name == comparison.measure), None)
+    question = f"How does `{comparison.measure}` of {_some(tuple(models))} depend on `{comparison.over}`?"
+    meaning = _meaning(asked.doc, asked.span) if asked is not None else ""
+    lead = (Prose(question, "lead"), *([Prose(f"`{comparison.measure}`: {meaning}")] if meaning else []))
+    varied = {comparison.over: _values(comparison)}
+    nets = (Section("The models", ()), *(Section(name, (Prose(m.doc), *_net(m, calibration, varied)), 3) for name, m in models.items()))
+    seed = getattr(comparison, "seed", None)
+    title = f"{_some(tuple(models))} over {comparison.over}"
+    foot = f"{duration(comparison.seconds)}{f', seed {seed}' if seed is not None else ''}"
+    return Document(title, lead, (Section("Answer", tuple(_compared(comparison))), *nets, _repeat(commands, ())), foot)
+
+
+def _values(comparison: Comparison) -> str:
+    """The least and the largest value of the parameter."""
+    found = [*(r.at for r in comparison.rows), *(f.parameters[comparison.over] for f in comparison.failures)]
+    ats = [at / comparison.over_factor for at in found]
+    return f"{min(ats):g} to {with_unit(f'{max(ats):g}', comparison.over_unit)}"
+
+
+def _compared(comparison: Comparison) -> Iterator[Block]:
+    for line in saturation_lines(comparison):
+        yield Prose(line)
+    if not comparison.complete:
+        yield Prose("Interrupted: the rows are those that were done.", "warning")
+    yield from (Prose(note, "warning") for note in comparison.notes)
+    yield scaling(comparison)
+    if comparison.scaling and any(r.efficiency is not None for r in comparison.rows):
+        yield scaling(comparison, "efficiency")
+    wide = comparison_grid(comparison)
+    yield wide if len(wide.columns) <= MOST_COLUMNS else comparison_list(comparison)
+    yield Folded("how every point was answered", (_methods(comparison),))
+
+
+def _methods(comparison: Comparison | Slice) -> Grid:
+    """The points of each mechanism that were answered alike, with the reason."""
+    rows: dict[tuple[str, str, str], list[str]] = {}
+    for r in comparison.rows:
+        key = (r.mechanism, r.method, str(getattr(r, "reason", "")))
+        rows.setdefault(key, []).append(f"{r.at / comparison.over_factor:g}")
+    for f in comparison.failures:
+        rows.setdefault((f.mechanism, FAILED, f.reason), []).append(f"{f.parameters[comparison.over] / comparison.over_factor:g}")
+    columns = (Column("mechanism"), Column("method"), Column("why"), Column(f"at {comparison.over}"))
+    return Grid(columns, tuple((*key, ", ".join(ats)) for key, ats in rows.items()))
+
+
+def _some(names: Sequence[str]) -> str:
+    return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}"
+
+
+# --- studies ----------------------------------------------------------------------------------------------------------------------
+
+
+def of_study(found: Study, models: Mapping[str, Model], commands: Sequence[str], calibration: Sequence[str] = ()) -> Document:
+    """The report of a study; ``models`` has every mechanism by its name."""
+    axes = [a.name for a in found.axes]
+    names = [m.name for m in found.mechanisms]
+    question = f"How does `{found.measure}` of {_some(names)} depend on {_some([f'`{a}`' for a in axes])}?"
+    varied = {a.name: _span(a) for a in found.axes}
+    sections = [
+        Section("Answer", tuple(_studied(found))),
+        *([Section("Where the time of workers goes", times)] if (times := tuple(time_shares(found))) else []),
+        *([Section("How stale gradients are", stale)] if (stale := tuple(staleness(found))) else []),
+        *([Section("What is proved", proved)] if (proved := tuple(_proved(found))) else []),
+        Section("The models", ()),
+        *(Section(name, (Prose(m.doc), *_net(m, calibration, varied)), 3) for name, m in models.items()),
+        _repeat(commands, [p.provenance for p in found.points]),
+    ]
+    foot = f"{count(len(found.points), 'point')} in {duration(found.seconds)}, seed {found.seed}, spn {found.version}"
+    return Document(f"{_some(names)} over {_some(axes)}", (Prose(question, "lead"),), tuple(sections), foot)
+
+
+def _studied(found: Study) -> Iterator[Block]:
+    from spn.experiments.tables.study import answer_lines, curves_grid, points_grids
+
+    yield from (Prose(f"{line}.") for line in answer_lines(found))
+    if not found.complete:
+        yield Prose("Interrupted: the points are those that were done.", "warning")
+    yield from (Prose(note, "warning") for note in found.notes)
+    yield curves_grid(found)
+    yield from study(found)
+    yield from study(found, of="efficiency")
+    methods = (replace(_methods(s), title=s.title) for s in found.slices())
+    yield Folded("all points, and how they were answered", (*points_grids(found), *methods))
+
+
+def _proved(found: Study) -> Iterator[Block]:
+    from spn.experiments.tables.study import proofs_grid, refutations
+
+    if (grid := proofs_grid(found)) is not None:
+        yield Prose(PROOFS)
+        yield grid
+    yield from (Prose(line, "warning") for line in refutations(found))
+
+
+def _span(axis: Axis) -> str:
+    """The least and the largest value."""
+    ends = (axis.values[0] / axis.factor, axis.values[-1] / axis.factor)
+    return " to ".join((number(ends[0]), with_unit(number(ends[1]), axis.unit)))
+
+
+# --- calibrations -----------------------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """Durations in seconds, the law that was fitted to them under a ``name``, and what there is to say of the fit."""
+
+    name: str
+    description: str
+    law: Law
+    durations: Sequence[float]
+
+
+def fitted(document: Document, samples: Sequence[Sample]) -> Document:
+    """A report with how laws follow the durations that they were fitted to, before its last section."""
+    blocks: list[Block] = []
+    for s in samples:
+        blocks.append(Prose(f"`{s.name}`: {s.description}."))
+        if len(set(s.durations)) > 1:
+            blocks += (replace(c, title=f"{s.name}: {c.title}") for c in fit(s.durations, s.law.cdf, s.law.quantile))
+    section = Section("How the laws fit the trace", tuple(blocks))
+    return replace(document, sections=(*document.sections[:-1], section, *document.sections[-1:])) if blocks else document
+
+
+# --- repeating it -----------------------------------------------------------------------------------------------------------------
+
+
+def _repeat(commands: Sequence[str], provenances: Iterable[Provenance | None]) -> Section:
+    """The commands, and what made the figures."""
+    blocks: list[Block] = [Prose("These commands make the same figures again:"), Verbatim("\n".join(commands))] if commands else []
+    known = {p.digest: p for p in provenances if p is not None}
+    if known:
+        rows = tuple((p.model, p.digest[:16], "" if p.seed is None else str(p.seed), p.version) for p in known.values())
+        grid = Grid((Column("model"), Column("digest"), Column("seed", Align.RIGHT), Column("spn")), rows)
+        blocks.append(grid if len(rows) < FOLDED_ROWS else Folded("where every figure is from", (grid,)))
+        libraries = next(iter(known.values())).versions
+        blocks.append(Prose(f"With {', '.join(f'{n} {v}' for n, v in libraries.items())}."))
+    return Section("To repeat it", tuple(blocks))
+
+
+def _foot(found: Sequence[Result]) -> str:
+    return f"Answered in {duration(sum(r.seconds for r in found))}."

@@ -1,0 +1,565 @@
+"use strict";
+
+/* The token game. `play` shows a net in an element and lets it be played.
+
+   The rules of the net are not here: every state comes from `ask`, a function from a request to the promise of an answer, both as
+   spn.viz.tokengame.games.Games describes them. It is a server, a kernel of a notebook, or, in a page on its own, the table of markings below. */
+
+const MOST = 4000; // frames of a live game that are kept to be undone
+const SPEEDS = [0.5, 1, 2, 5, 10, 30, 100, 1000]; // firings a second
+const SHOWN = 20; // states shown a second, at most
+const SLOW = 5; // firings a second up to which tokens are seen moving
+const LISTED = 40; // entries of a long list that changes all the time
+
+/** Answers from the table of all reachable markings: see spn.viz.tokengame.table. Times are left out. */
+function answersOf(table) {
+  const number = new Map(table.markings.map((marking, i) => [String(marking), i]));
+  const games = [];
+  const frame = (at, arc, chosen) => ({
+    fired: arc ? arc[0] : null, chosen, taken: arc ? arc[3] : [], brought: arc ? arc[4] : [],
+    time: null, marking: table.markings[at], able: [...new Set(table.arcs[at].map((a) => a[0]))], end: table.ends[at] || "",
+    clocks: [], counts: null, tokens: null, measures: null,
+  });
+  const drawn = (arcs) => {
+    let left = Math.random() * arcs.reduce((sum, arc) => sum + arc[2], 0);
+    return arcs.find((arc) => (left -= arc[2]) < 0) || arcs[arcs.length - 1];
+  };
+  return async (request) => {
+    if ("begin" in request) {
+      const at = request.marking ? number.get(String(request.marking)) : 0;
+      if (at === undefined) return { error: "this marking is not in the page's table" };
+      games.push([at]);
+      return { game: games.length - 1, seed: null, frames: [frame(at, null, false)] };
+    }
+    const way = games[request.game];
+    way.length = request.at + 1;
+    const frames = [];
+    for (let k = 0; k < request.count; k++) {
+      const arcs = table.arcs[way[way.length - 1]];
+      const chosen = k === 0 && request.fire !== null;
+      const arc = chosen ? arcs.find((a) => a[0] === request.fire) : drawn(arcs);
+      if (!arc) break;
+      way.push(arc[1]);
+      frames.push(frame(arc[1], arc, chosen));
+    }
+    return { frames };
+  };
+}
+
+/** Answers from the server that the page came from. */
+function answersOfServer() {
+  return async (request) => {
+    try {
+      const answer = await fetch("play", { method: "POST", body: JSON.stringify(request) });
+      return await answer.json();
+    } catch {
+      return { error: "the game's server has ended: start it again with spn play, and open the page that it names" };
+    }
+  };
+}
+
+// --- small things -------------------------------------------------------------------------------------------------------------------
+
+function element(tag, attributes = {}, ...children) {
+  const made = document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) {
+    if (name.startsWith("on")) made.addEventListener(name.slice(2), value);
+    else if (value !== null && value !== false) made.setAttribute(name, value === true ? "" : value);
+  }
+  made.append(...children);
+  return made;
+}
+
+function drawing(tag, attributes = {}, ...children) {
+  const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) made.setAttribute(name, value);
+  made.append(...children);
+  return made;
+}
+
+/** A number to a few digits, as the rest of the toolkit writes it. */
+function figure(x, digits = 4) {
+  if (x === null || x === undefined) return "–";
+  if (x === 0) return "0";
+  const size = Math.floor(Math.log10(Math.abs(x)));
+  if (size < -4 || size > 8) return x.toExponential(digits - 1).replace(/\.?0+e/, "e").replace("e+", "e");
+  const text = x.toFixed(Math.max(0, Math.min(20, digits - 1 - size)));
+  return text.includes(".") ? text.replace(/\.?0+$/, "") : text;
+}
+
+/** Seconds in a unit that suits them. */
+function duration(seconds) {
+  if (seconds === null) return "frozen";
+  const [factor, unit] = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"], [1e-3, "ms"], [1e-6, "µs"]]
+    .find(([least]) => seconds >= least) || [1e-9, "ns"];
+  return `${figure(seconds / factor, 3)} ${unit}`;
+}
+
+const put = (node, text) => { if (node.textContent !== text) node.textContent = text; };
+const wait = (milliseconds) => new Promise((done) => setTimeout(done, milliseconds));
+
+// --- the picture --------------------------------------------------------------------------------------------------------------------
+
+class Picture {
+  constructor(box, data, fire) {
+    this.box = box;
+    this.data = data;
+    this.svg = box.querySelector("svg");
+    this.svg.setAttribute("role", "group"); // there are buttons in it
+    this.moving = null;
+    const named = (kind) => new Map([...this.svg.querySelectorAll(`.${kind}[data-name]`)].map((node) => [node.dataset.name, node]));
+    this.nodes = { place: named("place"), transition: named("transition") };
+    this.places = data.places.map(({ name }) => {
+      const node = this.nodes.place.get(name);
+      return { tokens: node.querySelector(".tokens"), x: +node.dataset.x, y: +node.dataset.y, r: node.querySelector(".shape").r.baseVal.value, held: 0 };
+    });
+    this.transitions = data.transitions.map(({ name }, t) => this.button(this.nodes.transition.get(name), name, () => fire(t)));
+    this.arcs = new Map();
+    for (const arc of this.svg.querySelectorAll(".arc")) {
+      const key = this.arc(arc.dataset.transition, arc.dataset.place, arc.classList.contains("output"));
+      if (!this.arcs.has(key) && !arc.matches(".test, .inhibitor")) this.arcs.set(key, arc.querySelector(".curve"));
+    }
+    this.travellers = this.svg.appendChild(drawing("g", { "aria-hidden": "true" }));
+    this.svg.removeAttribute("width");
+    this.svg.removeAttribute("height");
+    const { x, y, width, height } = this.svg.viewBox.baseVal;
+    this.whole = { x, y, width, height };
+    this.fit();
+    this.listen();
+  }
+
+  arc(transition, place, out) {
+    return `${transition}\n${place}\n${out}`;
+  }
+
+  /** A transition as a button, with a frame while it may fire and a bar for what is left to its first clock. */
+  button(node, name, fire) {
+    const { x, y, width, height } = node.querySelector(".shape").getBBox();
+    const halo = drawing("rect", { class: "halo", x: x - 4, y: y - 2, width: width + 6, height: height + 4, rx: 3 });
+    const clock = drawing("rect", { class: "clock", x: x - 3, width: 2, y, height: 0 });
+    node.append(halo, clock);
+    node.setAttribute("aria-label", `fire ${name}`);
+    const able = () => node.classList.contains("able");
+    node.addEventListener("click", () => { if (able() && !this.dragged) fire(); });
+    node.addEventListener("keydown", (event) => {
+      if (!able() || (event.key !== "Enter" && event.key !== " ")) return;
+      event.preventDefault();
+      event.stopPropagation();
+      fire();
+    });
+    return { node, clock, y, height, x: x + width / 2 };
+  }
+
+  /** Shows a state: the tokens, what may fire, and how far the clocks are. */
+  show(frame) {
+    this.finish();
+    this.mark(frame.marking);
+    const clocks = new Map(frame.clocks.map(([t, , some]) => [t, some]));
+    const able = new Set(frame.able);
+    this.transitions.forEach(({ node, clock, y, height }, t) => {
+      node.classList.toggle("able", able.has(t));
+      node.classList.toggle("last", frame.fired === t);
+      for (const [name, value] of [["tabindex", "0"], ["role", "button"]]) {
+        if (able.has(t)) node.setAttribute(name, value);
+        else node.removeAttribute(name);
+      }
+      const left = clocks.has(t) ? clocks.get(t)[0][1] : 0;
+      clock.setAttribute("height", height * left);
+      clock.setAttribute("y", y + height * (1 - left));
+    });
+  }
+
+  mark(marking) {
+    this.places.forEach((place, i) => {
+      if (place.held === marking[i]) return;
+      place.held = marking[i];
+      place.tokens.replaceChildren(...tokens(place, marking[i]));
+    });
+  }
+
+  /** Lets the tokens of a firing move: from the places to the transition, then from it. */
+  async move(before, frame, milliseconds) {
+    if (frame.fired === null || matchMedia("(prefers-reduced-motion: reduce)").matches) return;
+    const between = before.marking.slice();
+    for (const [p, n] of frame.taken) between[p] -= n;
+    this.finish();
+    this.mark(between);
+    this.hurried = false;
+    await this.travel(frame.taken, frame.fired, false, milliseconds / 2);
+    if (!this.hurried) await this.travel(frame.brought, frame.fired, true, milliseconds / 2);
+  }
+
+  travel(moved, t, out, milliseconds) {
+    const name = this.data.transitions[t].name;
+    const travellers = moved.flatMap(([p, n]) => {
+      const path = this.arcs.get(this.arc(name, this.data.places[p].name, out));
+      if (!path) return [];
+      const dot = drawing("g", { class: "traveller" }, drawing("circle", { r: n > 1 ? 6 : 4 }));
+      if (n > 1) dot.append(drawing("text", { y: 2.8 }, String(n)));
+      this.travellers.append(dot);
+      return [{ dot, path, length: path.getTotalLength() }];
+    });
+    if (!travellers.length) return Promise.resolve();
+    return new Promise((done) => {
+      const began = performance.now();
+      const end = () => { travellers.forEach(({ dot }) => dot.remove()); this.moving = null; done(); };
+      const step = (now) => {
+        const part = Math.min(1, Math.max(0, (now - began) / milliseconds));
+        for (const { dot, path, length } of travellers) {
+          const at = path.getPointAtLength(length * part);
+          dot.setAttribute("transform", `translate(${at.x} ${at.y})`);
+        }
+        if (part < 1) this.moving.request = requestAnimationFrame(step);
+        else end();
+      };
+      this.moving = { end, request: 0 };
+      step(began);
+    });
+  }
+
+  /** Ends a movement at once. */
+  finish() {
+    this.hurried = true;
+    if (!this.moving) return;
+    cancelAnimationFrame(this.moving.request);
+    this.moving.end();
+  }
+
+  // what is seen of it
+
+  look({ x, y, width, height }) {
+    this.view = { x, y, width, height };
+    this.svg.setAttribute("viewBox", `${x} ${y} ${width} ${height}`);
+  }
+
+  /** The whole net, small ones not larger than reads well. */
+  fit() {
+    const { x, y, width, height } = this.whole;
+    const most = 2.2;
+    const grow = Math.max(1, Math.min(this.box.clientWidth / (most * width), this.box.clientHeight / (most * height)));
+    this.look({ x: x - (width * (grow - 1)) / 2, y: y - (height * (grow - 1)) / 2, width: width * grow, height: height * grow });
+  }
+
+  zoom(factor, at = { x: this.view.x + this.view.width / 2, y: this.view.y + this.view.height / 2 }) {
+    const width = Math.min(4 * this.whole.width, Math.max(60, this.view.width / factor));
+    const by = width / this.view.width;
+    this.look({ x: at.x - (at.x - this.view.x) * by, y: at.y - (at.y - this.view.y) * by, width, height: this.view.height * by });
+  }
+
+  point(event) {
+    return new DOMPoint(event.clientX, event.clientY).matrixTransform(this.svg.getScreenCTM().inverse());
+  }
+
+  listen() {
+    this.svg.addEventListener("wheel", (event) => {
+      if (this.data.embedded && !event.ctrlKey && !event.metaKey) return; // the wheel scrolls the notebook
+      event.preventDefault();
+      this.zoom(Math.exp(-event.deltaY / 400), this.point(event));
+    }, { passive: false });
+    let from = null;
+    this.svg.addEventListener("pointerdown", (event) => { from = { at: this.point(event), x: event.clientX, y: event.clientY }; this.dragged = false; });
+    this.svg.addEventListener("pointermove", (event) => {
+      if (!from || !event.buttons) return;
+      if (!this.dragged && Math.hypot(event.clientX - from.x, event.clientY - from.y) < 4) return;
+      this.dragged = true;
+      const now = this.point(event);
+      this.look({ ...this.view, x: this.view.x + from.at.x - now.x, y: this.view.y + from.at.y - now.y });
+    });
+    this.svg.addEventListener("pointerup", () => { from = null; });
+  }
+
+  /** Marks the nodes that are found, and goes to one of them. */
+  found(names, goTo) {
+    for (const nodes of Object.values(this.nodes)) {
+      for (const [name, node] of nodes) node.classList.toggle("found", names.has(name));
+    }
+    const at = goTo && (this.nodes.place.get(goTo) || this.nodes.transition.get(goTo));
+    if (!at) return;
+    const width = Math.min(this.view.width, 500, (350 * this.view.width) / this.view.height), height = (this.view.height * width) / this.view.width;
+    this.look({ x: at.dataset.x - width / 2, y: at.dataset.y - height / 2, width, height });
+  }
+}
+
+/** Up to five tokens as dots, more as a number. */
+function tokens({ x, y, r }, count) {
+  if (count > 5) {
+    const text = String(count);
+    return [drawing("text", { x, y: y + 4, "font-size": text.length > 4 ? 7 : text.length > 3 ? 9 : 11 }, text)];
+  }
+  const far = r * 0.42, [w, h] = [[-far, far], [-far, far]];
+  const spots = [[], [[0, 0]], [[w[0], 0], [w[1], 0]], [[0, h[0]], [w[0], h[1] * 0.8], [w[1], h[1] * 0.8]],
+    [[w[0], h[0]], [w[1], h[0]], [w[0], h[1]], [w[1], h[1]]], [[w[0], h[0]], [w[1], h[0]], [0, 0], [w[0], h[1]], [w[1], h[1]]]];
+  return spots[count].map(([dx, dy]) => drawing("circle", { cx: x + dx, cy: y + dy, r: r * 0.2 }));
+}
+
+// --- the page -----------------------------------------------------------------------------------------------------------------------
+
+/** A table with a row for each entry, whose last cells change. */
+function rows(heads, entries) {
+  const body = element("tbody");
+  const cells = entries.map(({ name, hint }) => {
+    const changing = heads.slice(1).map(() => element("td"));
+    body.append(element("tr", { "data-name": name, title: hint || null }, element("th", { scope: "row" }, name), ...changing));
+    return changing;
+  });
+  const table = element("table", {}, element("thead", {}, element("tr", {}, ...heads.map((head) => element("th", { scope: "col" }, head)))), body);
+  return { table, body, set: (i, ...texts) => texts.forEach((text, k) => put(cells[i][k], text)) };
+}
+
+function part(title, ...content) {
+  return element("details", { open: true }, element("summary", {}, title), ...content);
+}
+
+function play(root, data, ask) {
+  const recording = data.recording;
+  let frames = recording ? recording.frames.slice() : [];
+  let at = 0, dropped = 0, playing = false;
+  let game = null, offset = 0; // the frame at which the present game began
+  let seed = data.seed;
+  let queue = Promise.resolve();
+
+  // what is there
+
+  const button = (text, hint, does) => element("button", { type: "button", title: hint, onclick: does }, text);
+  const undo = button("Undo", "one firing back (left arrow)", () => back());
+  const run = button("Play", "let it run, or pause (space)", () => toggle());
+  const next = button("Step", "the next firing (right arrow)", () => { halt(); step(); });
+  const start = button("Restart", "back to the beginning (home)", () => restart());
+  const again = button("New run", "begin anew with other random numbers", () => restart(true));
+  const speed = element("select", { "aria-label": "speed", title: "firings a second", onchange: () => {} },
+    ...SPEEDS.map((s) => element("option", { value: s, selected: s === 2 }, `${s} / s`)));
+  const search = element("input", { type: "search", placeholder: "Find a place or transition", "aria-label": "find a place or transition" });
+  const slider = element("input", { type: "range", min: 0, value: 0, "aria-label": "firing", oninput: () => { halt(); jump(+slider.value); } });
+  const clock = element("output", { class: "time" });
+  const message = element("p", { class: "message", role: "status" });
+  const spoken = element("p", { class: "spoken", "aria-live": "polite" });
+  const box = element("div", { class: "picture" });
+  box.innerHTML = data.svg;
+  const able = element("ol", { class: "able" });
+  const history = element("ol", { class: "history" });
+  const measures = rows(["measure", "so far"], data.measures.map((m) => ({ name: m.name, hint: m.doc })));
+  const places = rows(["place", "tokens", "mean"], data.places.map((p) => ({ name: p.name, hint: p.doc })));
+  const transitions = rows(["transition", "fired", "per s"], data.transitions.map((t) => ({ name: t.name, hint: t.text })));
+  const zooms = element("div", { class: "zooms", role: "group", "aria-label": "zoom" },
+    button("+", "closer (+)", () => picture.zoom(1.3)), button("−", "farther (−)", () => picture.zoom(1 / 1.3)),
+    button("Fit", "the whole net (0)", () => picture.fit()));
+  root.classList.add("spn-game");
+  if (data.embedded) {
+    root.classList.add("embedded");
+    root.tabIndex = 0;
+    root.dataset.lmSuppressShortcuts = "true"; // JupyterLab leaves the keys to us
+  }
+  root.replaceChildren(
+    element("header", {}, element("h1", {}, data.name), clock,
+      element("div", { class: "controls", role: "toolbar", "aria-label": "the game" }, start, undo, run, next, speed, ask && data.live ? again : ""),
+      search),
+    element("div", { class: "stage" }, box, zooms, message, slider),
+    element("aside", {}, part("May fire next", able), data.measures.length ? part("Measures", measures.table) : "",
+      part("Places", places.table), part("Transitions", transitions.table), part("Last firings", history)),
+    spoken);
+  const picture = new Picture(box, data, (t) => choose(t));
+
+  // showing
+
+  const frame = () => frames[at];
+
+  function show() {
+    const f = frame();
+    picture.show(f);
+    const chosen = frames.slice(0, at + 1).filter((x) => x.chosen).length;
+    put(clock, `${f.time === null ? "times left out" : `${figure(f.time, 6)} s`} · firing ${(dropped + at).toLocaleString("en")}`);
+    slider.max = frames.length - 1;
+    slider.value = at;
+    slider.disabled = frames.length < 2;
+    undo.disabled = at === 0;
+    next.disabled = run.disabled = f.end !== "" || (at === frames.length - 1 && !ask);
+    put(message, said(f, chosen));
+    listAble(f);
+    listHistory();
+    data.measures.forEach((m, i) => measures.set(i, `${figure(f.measures && f.measures[i])} ${m.unit}`.trim()));
+    data.places.forEach((_, i) => places.set(i, f.marking[i].toLocaleString("en"), figure(f.tokens && f.tokens[i], 3)));
+    data.transitions.forEach((_, i) => transitions.set(
+      i, f.counts ? f.counts[i].toLocaleString("en") : "–", figure(f.counts && f.time ? f.counts[i] / f.time : null, 3)));
+  }
+
+  function said(f, chosen) {
+    const ends = { dead: "Dead marking: no transition is enabled.", stuck: "Stuck marking: transitions are enabled, but every speed is 0." };
+    const lines = [];
+    if (recording && game === null) lines.push(recording.title, at === frames.length - 1 ? recording.ending : "");
+    else if (f.end) lines.push(ends[f.end]);
+    if (chosen && f.time !== null) lines.push(`${chosen === 1 ? "One firing was" : `${chosen} firings were`} chosen by hand: the estimates are those of this game.`);
+    return lines.join(" ").trim();
+  }
+
+  function listAble(f) {
+    const clocks = new Map(f.clocks.map(([t, n, some]) => [t, { n, some }]));
+    const soonest = (t) => (clocks.has(t) ? clocks.get(t).some[0][0] ?? Infinity : 0);
+    const sorted = f.able.slice().sort((a, b) => soonest(a) - soonest(b));
+    const items = sorted.slice(0, LISTED).map((t, k) => {
+      const own = clocks.get(t);
+      const left = own ? own.some.map(([seconds]) => duration(seconds)).join(", ") + (own.n > own.some.length ? `, … (${own.n} clocks)` : "") : "";
+      const fires = element("button", { type: "button", disabled: !canChoose(t), title: k < 9 ? `fire it now (${k + 1})` : "fire it now", onclick: () => choose(t) },
+        element("b", {}, data.transitions[t].name), element("span", {}, data.transitions[t].timed ? left && `in ${left}` : "immediate"));
+      if (own) fires.append(element("div", {}, ...own.some.map(([, rest]) => element("i", { style: `width: ${(100 * rest).toFixed(1)}%` }))));
+      return element("li", {}, fires);
+    });
+    if (sorted.length > LISTED) items.push(element("li", {}, `and ${sorted.length - LISTED} more`));
+    able.replaceChildren(...(items.length ? items : [element("li", {}, "nothing")]));
+  }
+
+  function listHistory() {
+    const first = Math.max(0, at - LISTED);
+    const items = frames.slice(first + 1, at + 1).map((f, k) => element("li", {}, element("button", {
+      type: "button", title: "go back there", onclick: () => { halt(); jump(first + 1 + k); },
+    }, element("span", {}, (dropped + first + 1 + k).toLocaleString("en")), element("b", {}, data.transitions[f.fired].name),
+    element("span", {}, f.time === null ? "" : `${figure(f.time, 6)} s`), f.chosen ? " by hand" : "")));
+    history.replaceChildren(...items.reverse());
+  }
+
+  function speak(f) {
+    const held = data.places.flatMap((p, i) => (f.marking[i] ? [`${p.name} ${f.marking[i]}`] : []));
+    const most = 12;
+    put(spoken, `${f.fired === null ? "" : `${data.transitions[f.fired].name} fired. `}${held.slice(0, most).join(", ")}${held.length > most ? " and others" : ""}`);
+  }
+
+  // playing
+
+  /** One thing after the other, whatever is pressed meanwhile. */
+  function inTurn(does) {
+    picture.finish();
+    queue = queue.then(does).catch((error) => put(message, String(error.message || error)));
+    return queue;
+  }
+
+  async function asked(request) {
+    const answer = await ask(request);
+    if (answer.error) throw new Error(answer.error);
+    return answer;
+  }
+
+  const following = () => game === null && at < frames.length - 1;
+  const canChoose = (t) => ask !== null || (following() && frames[at + 1].fired === t);
+
+  /** More frames after the present one, in place of those that may have followed it. */
+  async function extend(fire, count) {
+    if (game === null || at < offset) {
+      const { game: begun, frames: [first] } = await asked({ begin: seed, marking: frame().marking, time: frame().time });
+      const { fired, chosen, taken, brought } = frame();
+      frames[at] = { ...first, fired, chosen, taken, brought };
+      [game, offset] = [begun, at];
+    }
+    const { frames: more } = await asked({ game, at: at - offset, fire, count });
+    frames.length = at + 1;
+    frames.push(...more);
+  }
+
+  /** Forwards by up to `count` firings; whether there was one. */
+  async function forwards(count, milliseconds) {
+    if (at === frames.length - 1 && ask && !frame().end) await extend(null, count);
+    const before = frame(), reached = Math.min(at + count, frames.length - 1);
+    if (reached === at) return false;
+    at = reached;
+    if (milliseconds) await picture.move(before, frame(), milliseconds);
+    trim();
+    show();
+    return true;
+  }
+
+  function trim() {
+    const many = at - MOST;
+    if (game === null || many < MOST / 4) return;
+    frames.splice(0, many);
+    [at, offset, dropped] = [at - many, offset - many, dropped + many];
+  }
+
+  const step = () => inTurn(async () => { if (await forwards(1, 500)) speak(frame()); });
+
+  function choose(t) {
+    halt();
+    return inTurn(async () => {
+      if (!frame().able.includes(t)) return;
+      const before = frame();
+      if (!(following() && frames[at + 1].fired === t)) {
+        if (!ask) return;
+        await extend(t, 1);
+      }
+      at += 1;
+      await picture.move(before, frame(), 500);
+      show();
+      speak(frame());
+    });
+  }
+
+  function jump(to) {
+    return inTurn(() => { at = Math.max(0, Math.min(to, frames.length - 1)); show(); speak(frame()); });
+  }
+
+  function back() {
+    halt();
+    return inTurn(() => { at = Math.max(0, at - 1); show(); speak(frame()); });
+  }
+
+  function restart(fresh = false) {
+    halt();
+    return inTurn(async () => {
+      if (recording && !fresh) frames = recording.frames.slice();
+      else {
+        const begun = await asked({ begin: fresh ? null : seed });
+        ({ game, seed, frames } = begun);
+      }
+      if (recording && !fresh) game = null;
+      [at, offset, dropped] = [0, 0, 0];
+      show();
+    });
+  }
+
+  function halt() {
+    playing = false;
+    put(run, "Play");
+  }
+
+  async function toggle() {
+    if (playing) return halt();
+    playing = true;
+    put(run, "Pause");
+    while (playing) {
+      const rate = +speed.value, count = Math.max(1, Math.round(rate / SHOWN)), began = performance.now();
+      let moved = false;
+      await inTurn(async () => { moved = playing && (await forwards(count, rate <= SLOW ? 600 / rate : 0)); });
+      if (!moved) return halt();
+      await wait(Math.max(0, (1000 * count) / rate - (performance.now() - began)));
+    }
+  }
+
+  // finding and keys
+
+  let last = "";
+  function find(goOn) {
+    const wanted = search.value.trim().toLowerCase();
+    const names = [...data.places, ...data.transitions].map((x) => x.name).filter((name) => wanted && name.toLowerCase().includes(wanted));
+    for (const row of [...places.body.rows, ...transitions.body.rows]) row.hidden = Boolean(wanted) && !names.includes(row.dataset.name);
+    last = goOn && names.length ? names[(names.indexOf(last) + 1) % names.length] : "";
+    picture.found(new Set(names), last);
+  }
+  search.addEventListener("input", () => find(false));
+  search.addEventListener("keydown", (event) => {
+    if (event.key === "Enter") find(true);
+    if (event.key === "Escape") { search.value = ""; find(false); search.blur(); }
+  });
+
+  const keys = {
+    " ": toggle, ArrowRight: () => { halt(); step(); }, ArrowLeft: back, Home: () => restart(), "+": () => picture.zoom(1.3), "=": () => picture.zoom(1.3),
+    "-": () => picture.zoom(1 / 1.3), 0: () => picture.fit(), "/": () => search.focus(),
+  };
+  (data.embedded ? root : document).addEventListener("keydown", (event) => {
+    const typing = event.target.closest("input, select"), pressing = event.target.closest("button, summary, [role=button]");
+    if (typing || event.ctrlKey || event.metaKey || event.altKey || (pressing && event.key === " ")) return;
+    const nth = able.querySelectorAll("button")[+event.key - 1];
+    const does = keys[event.key] || (/^[1-9]$/.test(event.key) && nth && !nth.disabled ? () => nth.click() : null);
+    if (!does) return;
+    event.preventDefault();
+    does();
+  });
+
+  return recording ? inTurn(show) : restart();
+}

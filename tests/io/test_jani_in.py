@@ -1,0 +1,185 @@
+"""JANI models read as nets: what was written reads back to the same values; automata, locations, synchronisation, and refusals."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from spn.cli.output import asked
+from spn.core.errors import DataError, ModelError
+from spn.core.net.model import Immediate
+from spn.io.jani import write
+from spn.io.loading import load, parse, settable
+from spn.solvers import solve
+from tests.io.test_export import RICH
+
+IMMEDIATES = """units none
+place idle = 3, up, w[i in 1..2], done
+timed go : idle -> up ~ exp(rate = 1/3) servers inf
+immediate left : up -> w[1] weight 2
+immediate right : up, !2*w[1] -> w[2]
+timed a : w[1] -> done ~ exp(rate = 2) servers 2
+timed b : w[2] -> done ~ exp(rate = 0.3)
+immediate back : 2*done -> 2*idle priority 3
+measure m = E(#idle)
+measure x = throughput(go)
+measure y = throughput(left)
+measure t = E(time until #w[1] == 2)
+"""
+
+
+@pytest.mark.parametrize("text", [RICH, IMMEDIATES], ids=["rich", "immediates"])
+def test_round_trip(text: str) -> None:
+    model = parse(text)
+    again = parse(write(model).files[""])
+    right, found = solve(model), solve(again)
+    assert {m.name for m in again.measures} == {m.name for m in model.measures}
+    for name in right.measures:
+        assert found[name] == pytest.approx(right[name], rel=1e-9)
+
+
+def test_storm_solves_the_markov_automaton(tmp_path: Path) -> None:
+    """Averages and throughputs of immediates; Storm counts other rewards of edges whole where several edges have a rate."""
+    storm = pytest.importorskip("tests.io.storm")
+    model = parse(IMMEDIATES)
+    file = tmp_path / "net.jani"
+    file.write_text(write(model).files[""])
+    right = solve(model)
+    assert storm.of_jani(file, ["m", "y"]) == pytest.approx([right["m"], right["y"]], rel=1e-5)
+
+
+def variable(name: str, low: int, high: int, initial: Any) -> dict[str, Any]:
+    return {"name": name, "type": {"kind": "bounded", "base": "int", "lower-bound": low, "upper-bound": high}, "initial-value": initial}
+
+
+def edge(at: str, to: str, rate: Any, action: str = "", guard: Any = True, **assigned: Any) -> dict[str, Any]:
+    changes = [{"ref": k, "value": v} for k, v in assigned.items()]
+    found = {"location": at, "guard": {"exp": guard}, "destinations": [{"location": to, "assignments": changes}]}
+    return found | ({"rate": {"exp": rate}} if rate is not None else {}) | ({"action": action} if action else {})
+
+
+def automaton(name: str, locations: str, *edges: dict[str, Any]) -> dict[str, Any]:
+    return {"name": name, "locations": [{"name": x} for x in locations], "initial-locations": [locations[0]], "edges": list(edges)}
+
+
+def jani(*automata: dict[str, Any], **more: Any) -> str:
+    return json.dumps({"jani-version": 1, "name": "x", "type": "ctmc", "automata": list(automata), **more})
+
+
+def test_automata_that_synchronise() -> None:
+    """A machine that fails at rate 0.2 and one repairman who also rests; both take part in a repair, at the product of their rates: a chain
+    of four states, solved by linear algebra."""
+    machine = automaton("m", "ud", edge("u", "d", 0.2), edge("d", "u", "mu", "repair"))
+    crew = automaton("c", "wr", edge("w", "w", 2, "repair"), edge("w", "r", 0.5), edge("r", "w", 1))
+    text = jani(machine, crew, constants=[{"name": "mu", "type": "real"}, {"name": "T", "type": "real"}])
+    with pytest.raises(ModelError, match="-p mu=1"):
+        parse(text)
+    model = parse(text, mu="3/2")
+    assert {t.name for t in model.net.transitions} == {"m.1", "repair", "c.2", "c.3"}
+    found = solve(asked(model))
+    assert found["E(#m.u)"] == pytest.approx(_up(), rel=1e-12)
+    assert found["E(#c.w)"] == pytest.approx(2 / 3, rel=1e-12)
+
+
+def _up() -> float:
+    """Up or down, the crew at work or resting."""
+    q = np.zeros((4, 4))  # up, down; up, down while resting
+    for i, j, rate in ((0, 1, 0.2), (1, 0, 3.0), (0, 2, 0.5), (1, 3, 0.5), (2, 0, 1.0), (3, 1, 1.0), (2, 3, 0.2)):
+        q[i, j] += rate
+        q[i, i] -= rate
+    pi = np.linalg.lstsq(np.vstack([q.T, np.ones(4)]), np.array([0, 0, 0, 0, 1.0]), rcond=None)[0]
+    return float(pi[0] + pi[2])
+
+
+def test_assignments_and_bounds() -> None:
+    """x goes from -2 to 3 in a circle, set back by an assignment that is no step; functions are written out."""
+    text = jani(
+        automaton(
+            "a",
+            "l",
+            edge("l", "l", 1, guard={"op": "<", "left": "x", "right": 3}, x={"op": "+", "left": 1, "right": "x"}),
+            edge("l", "l", {"op": "call", "function": "twice", "args": [2]}, guard={"op": "=", "left": "x", "right": 3}, x=-2),
+        ),
+        variables=[variable("x", -2, 3, -2)],
+        functions=[
+            {"name": "twice", "type": "int", "parameters": [{"name": "k", "type": "int"}], "body": {"op": "*", "left": 2, "right": "k"}}
+        ],
+        properties=[
+            {
+                "name": "last",
+                "expression": {
+                    "op": "filter",
+                    "fun": "max",
+                    "values": {"op": "Smax", "exp": {"op": "=", "left": "x", "right": 3}},
+                    "states": {"op": "initial"},
+                },
+            },
+            {
+                "name": "soon",
+                "expression": {
+                    "op": "filter",
+                    "fun": "max",
+                    "values": {"op": "Pmax", "exp": {"op": "F", "exp": {"op": "≥", "left": "x", "right": -1}, "time-bounds": {"upper": 2}}},
+                    "states": {"op": "initial"},
+                },
+            },
+            {"name": "odd", "expression": True},
+        ],
+    )
+    model = parse(text)
+    assert "left out: odd" in model.warnings[0].message
+    found = solve(model)
+    assert found["last"] == pytest.approx((1 / 4) / (5 + 1 / 4), rel=1e-12)
+    assert found["soon"] == pytest.approx(1 - 0.1353352832366127, rel=1e-9)  # 1 - exp(-2)
+
+
+def test_open_choices_are_told() -> None:
+    edges = [edge("a", "b", None), edge("a", "c", None), edge("b", "a", 1), edge("c", "a", 1)]
+    model = parse(jani(automaton("m", "abc", *edges)).replace("ctmc", "ma"))
+    assert "equally likely" in model.warnings[0].message
+    assert sum(isinstance(t, Immediate) for t in model.net.transitions) == 2
+    assert solve(asked(model))["E(#m.b)"] == pytest.approx(0.5, rel=1e-12)
+
+
+def test_constants(tmp_path: Path) -> None:
+    file = tmp_path / "x.jani"
+    file.write_text(jani(automaton("a", "l"), constants=[{"name": "n", "type": "int", "value": 3}], variables=[variable("x", 0, 9, "n")]))
+    assert settable(file) == ("n",)
+    assert load(file, n=5).net.places[0].initial == 5
+    with pytest.raises(ModelError, match="there are n"):
+        load(file, m=5)
+
+
+@pytest.mark.parametrize(
+    ("text", "code", "says"),
+    [
+        ('{"jani-version": 1,', "E0820", "well-formed JSON"),
+        ('{"a": NaN}', "E0820", "NaN"),
+        ('{"traceEvents": []}', "E0822", "not a model"),
+        ('{"a": 1.5e999999999}', "E0820", "beyond all measure"),
+        (jani(automaton("a", "l")).replace("ctmc", "mdp"), "E0832", "type mdp"),
+        (jani(automaton("a", "l", edge("l", "l", None))), "E0832", "no rate"),
+        (jani(automaton("a", "l", edge("l", "l", "y"))), "E0832", "y is no constant"),
+        (jani(automaton("a", "l", edge("l", "l", -1))), "E0825", "-1"),
+        (jani(automaton("a", "lm", edge("l", "z", 1))), "E0832", "z, which is no location"),
+        (jani(automaton("a", "l"), variables=[variable("x", 0, 3, None)]), "E0832", "no initial value"),
+        (jani(automaton("a", "l"), variables=[{"name": "r", "type": "real", "initial-value": 1}]), "E0832", "neither int nor bool"),
+        (
+            jani(
+                automaton("a", "l", edge("l", "l", {"op": "call", "function": "f", "args": []})),
+                functions=[{"name": "f", "parameters": [], "body": {"op": "call", "function": "f", "args": []}}],
+            ),
+            "E0832",
+            "calls itself",
+        ),
+    ],
+)
+def test_what_is_refused(text: str, code: str, says: str) -> None:
+    with pytest.raises((DataError, ModelError)) as caught:
+        parse(text)
+    first = caught.value.diagnostics[0]
+    assert first.code == code and says in first.message

@@ -1,0 +1,184 @@
+"""Simulated runs as traces: read back by our own readers, with the same steps, operations, bytes and laws.
+
+Tests that compare with a chance of failing state it; their seeds are fixed.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from spn.core.errors import SpnError
+from spn.core.net.model import Timed
+from spn.io.loading import load, parse
+from spn.simulation.history import path as follow
+from spn.simulation.timeline import completing, write_timeline
+from spn.traces import phases, read, read_rows, steps
+from spn.traces.fitting import fit_file
+
+RING = """
+component worker(out : link, gate : place, compute : dist) {
+  place ready = 1, sent
+  timed backward : ready -> sent ~ compute
+  timed send     : sent  -> gate ~ 3 MB over out  latency 1 ms
+}
+dist compute = gamma(mean = 20 ms, cv = 0.25)
+link nic[i in 1..2](capacity = 1 GB/s)
+place gate
+for i in 1..2 { use worker w[i](nic[i], gate, compute) }
+immediate barrier : 2*gate -> w[*].ready
+measure rounds = throughput(barrier)
+measure examples = 32 * rounds
+"""
+
+
+def written(tmp_path: Path, text: str, horizon: float, **more: Any) -> tuple[Path, list[dict[str, Any]]]:
+    out = tmp_path / more.pop("name", "run.json")
+    write_timeline(parse(text, name="ring.spn"), out, horizon, seed=3, **more)
+    data = out.read_bytes()
+    return out, json.loads(gzip.decompress(data) if out.suffix == ".gz" else data)["traceEvents"]
+
+
+def test_it_is_whole_and_sound(tmp_path: Path) -> None:
+    out, events = written(tmp_path, RING, 2.0)
+    trace = read(out)
+    assert trace.problems == ()
+    names = {e["pid"]: e["args"]["name"] for e in events if e["name"] == "process_name"}
+    assert sorted(names.values()) == ["link nic[1]", "link nic[2]", "ring", "steps", "w[1]", "w[2]"]
+    slices: dict[tuple[int, int], list[tuple[float, float]]] = {}
+    for e in events:
+        if e["ph"] == "X":
+            slices.setdefault((e["pid"], e["tid"]), []).append((e["ts"], e["ts"] + e["dur"]))
+    for spans in slices.values():
+        assert all(a[1] <= b[0] + 1e-6 for a, b in pairwise(sorted(spans)))
+    flows = [e for e in events if e["ph"] in "sf"]
+    assert len(flows) % 2 == 0 and {e["id"] for e in flows if e["ph"] == "s"} == {e["id"] for e in flows if e["ph"] == "f"}
+
+
+def test_it_reads_back_with_the_same_steps(tmp_path: Path) -> None:
+    """The steps of the trace are the times between two firings of the barrier, to the nanosecond."""
+    out, _ = written(tmp_path, RING, 3.0, name="run.json.gz")
+    run = follow(parse(RING, name="ring.spn"), 3.0, seed=3)
+    fired = run.times[run.fired == run.transitions.index("barrier")]
+    found = steps(read(out))
+    expected = np.diff(np.concatenate([[0], np.round(fired * 1e9)]).astype(np.int64))
+    assert found.marked_by == "marks"
+    assert found.step.tolist() == expected.tolist()
+    assert (found.bytes == 6_000_000).all()
+
+
+def test_it_has_the_firings_of_the_same_run(tmp_path: Path) -> None:
+    out, events = written(tmp_path, RING, 1.0)
+    run = follow(parse(RING, name="ring.spn"), 1.0, seed=3)
+    told = [(e["args"]["transition"], round((e["ts"] + e.get("dur", 0)) * 1000)) for e in events if e["ph"] in "Xi" and "args" in e]
+    assert told == [(run.transitions[t], round(time * 1e9)) for t, time in zip(run.fired, run.times, strict=True)]
+    sends = [e for e in events if e["name"] == "send"]
+    assert sends and all(e["args"]["bytes"] == 3_000_000 and e["dur"] == pytest.approx(4000, abs=1e-2) for e in sends)
+    assert read(out).origin.path == str(out)
+
+
+def test_transfers_come_from_their_senders(tmp_path: Path) -> None:
+    out, _ = written(tmp_path, RING, 1.0)
+    trace = read(out)
+    found = phases(trace)
+    assert {(trace.nodes[a], trace.nodes[b]) for a, b in zip(found.source, found.target, strict=True)} == {
+        ("w[1]", "link nic[1]"),
+        ("w[2]", "link nic[2]"),
+    }
+
+
+def test_the_law_that_made_it_is_fitted_from_it(tmp_path: Path) -> None:
+    """Closed loop: the operation's law, by family and parameters. The mean is within 5 standard errors (false alarm 6e-7), the cv within
+    5 of its own, and the family gamma is not refuted at 1e-3."""
+    out, _ = written(tmp_path, RING, 60.0)
+    found = fit_file(out, "backward", "gamma")
+    assert found.n > 4000
+    assert abs(found.law.mean() - 0.020) < 5 * 0.25 * 0.020 / found.n**0.5
+    assert abs(found.law.cv() - 0.25) < 5 * 0.25 / (2 * found.n) ** 0.5 * 1.2
+    assert found.p_value is None or found.p_value > 1e-3
+
+
+JOINT = """
+component worker(arrived : place, step : dist) {
+  place idle = 1, half
+  timed forward  : idle -> half    ~ step.forward
+  timed backward : half -> arrived ~ step.backward
+}
+dist step = joint(forward = [10 ms, 30 ms, 12 ms], backward = [21 ms, 64 ms, 25 ms])
+place arrived
+use worker w(arrived, step)
+immediate barrier : arrived -> w.idle
+measure rounds = throughput(barrier)
+"""
+
+
+def test_whole_steps_go_round_the_loop(tmp_path: Path) -> None:
+    """Recorded steps, simulated, written, and read again as recorded steps are the same rows, and draw the same law."""
+    out, _ = written(tmp_path, JOINT, 20.0)
+    table = read_rows(out)
+    rows = set(zip(table["forward"].tolist(), table["backward"].tolist(), strict=True))
+    assert rows == {(10_000_000, 21_000_000), (30_000_000, 64_000_000), (12_000_000, 25_000_000)}
+    text = JOINT.replace("joint(forward = [10 ms, 30 ms, 12 ms], backward = [21 ms, 64 ms, 25 ms])", 'joint("run.json")')
+    again = parse(text, base=tmp_path).net.transitions[0]
+    assert isinstance(again, Timed)
+    assert again.law.mean() == pytest.approx(table["forward"].mean() / 1e9)
+
+
+def test_several_clocks_get_several_tracks(tmp_path: Path) -> None:
+    text = """place q = 3, r
+    timed think : q -> r ~ exp(mean = 1 s) servers inf
+    timed work  : r -> q ~ exp(mean = 1 s) servers 1
+    measure m = throughput(work)"""
+    _, events = written(tmp_path, text, 200.0)
+    tracks = {e["args"]["name"] for e in events if e["name"] == "thread_name"}
+    assert {"think", "think 2", "think 3", "work"} <= tracks
+    assert "work 2" not in tracks
+
+
+def test_what_completes_a_step(tmp_path: Path) -> None:
+    _, events = written(tmp_path, RING, 1.0, step="w[1].send")
+    marks = [e for e in events if e["name"].startswith("ProfilerStep#")]
+    assert len(marks) == sum(e["args"]["transition"] == "w[1].send" for e in events if e["ph"] == "X" and "args" in e)
+    with pytest.raises(SpnError, match="nothing tells steps by the name round"):
+        written(tmp_path, RING, 1.0, step="round")
+    text = "place a = 1 timed t : a -> a ~ exp(mean = 1 s) measure e = E(#a)"
+    found = write_timeline(parse(text), tmp_path / "none.json", 10.0, seed=1)
+    assert "no steps are marked" in found.notes[0] and found.complete
+
+
+def test_a_measured_trace_is_not_written_over(tmp_path: Path) -> None:
+    out = tmp_path / "measured.json"
+    out.write_text('{"traceEvents": []}')
+    with pytest.raises(SpnError, match="not written over"):
+        write_timeline(parse(RING), out, 1.0)
+    assert out.read_text() == '{"traceEvents": []}'
+    own = tmp_path / "own.json.gz"
+    for _ in range(2):
+        assert write_timeline(parse(RING), own, 0.2, seed=1).firings > 0
+    with pytest.raises(SpnError, match="horizon"):
+        write_timeline(parse(RING), own, 0.0)
+
+
+def test_limits_end_it_and_the_file_is_whole(tmp_path: Path) -> None:
+    found = write_timeline(parse(RING), tmp_path / "short.json", 1e6, seed=1, max_firings=500)
+    assert not found.complete and found.firings >= 500
+    json.loads((tmp_path / "short.json").read_text())
+
+
+@pytest.mark.parametrize("name", sorted(file.stem for file in Path("models/sgd").glob("*.spn")))
+def test_every_mechanism_reads_back_with_the_same_steps(tmp_path: Path, name: str) -> None:
+    """The steps that our reader finds are the times between the updates in the run, to the nanosecond."""
+    model, out = load(f"models/sgd/{name}.spn"), tmp_path / "run.json"
+    assert write_timeline(model, out, 3.0, seed=1).complete
+    events = [e for e in json.loads(out.read_text())["traceEvents"] if "transition" in e.get("args", ())]
+    updates = completing(model, None)
+    ends = [round((e["ts"] + e.get("dur", 0)) * 1000) for e in events if e["args"]["transition"] in updates]
+    trace = read(out)
+    assert [p.what for p in trace.problems] == []
+    assert len(ends) > 2 and steps(trace).step.tolist() == np.diff(np.unique([0, *ends])).tolist()

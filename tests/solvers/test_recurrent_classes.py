@@ -1,0 +1,58 @@
+"""Which classes a net may end in: those that a reader could not tell apart are one."""
+
+from __future__ import annotations
+
+import pytest
+
+from spn.io.loading import parse
+from spn.solvers import solve
+
+PARKED = """units none
+place on = 1, left, right
+timed work  : on -> on ~ erlang(3, rate = 1) memory resume
+timed west  : on -> left ~ exp(rate = 1)
+timed east  : on -> right ~ exp(rate = 3)
+timed turn  : left -> left ~ {}
+measure l = E(#left)
+measure r = E(#right)
+measure x = throughput(turn)
+"""
+
+
+@pytest.mark.parametrize(("law", "method"), [("exp(rate = 2)", "ctmc"), ("det(0.5)", "mrp")])
+def test_the_phase_of_a_clock_that_never_runs_again_makes_no_class(law: str, method: str) -> None:
+    """Parked in one of three phases, on either side."""
+    found = solve(parse(PARKED.format(law)), method=method)
+    assert [found[m] for m in "lrx"] == pytest.approx([0.25, 0.75, 0.5], rel=1e-12)
+    left, right = found.classes
+    assert (left.kind, left.probability, left.marking) == ("recurrent", pytest.approx(0.25), {"left": 1})
+    assert (right.kind, right.probability, right.marking) == ("dead", pytest.approx(0.75), {"right": 1})
+    assert left.measures == pytest.approx({"l": 1, "r": 0, "x": 2})
+    assert sum("recurrent classes" in note for note in found.notes) == 1
+    assert sum("dead marking right=1" in note for note in found.notes) == 1
+
+
+@pytest.mark.parametrize("law", ["exp(rate = 2)", "det(0.5)"])
+def test_one_class_in_all_but_the_phase_is_none_to_list(law: str) -> None:
+    found = solve(parse(PARKED.format(law).replace("on -> right", "on -> left")))
+    assert found["l"] == pytest.approx(1)
+    assert found.classes == ()
+    assert not any("recurrent classes" in note for note in found.notes)
+
+
+def test_interchangeable_replicas_with_parked_clocks() -> None:
+    """Each goes round for ever with its work parked in one of two phases, or stops: classes by how many stop, lumped or not."""
+    text = """units none
+place on[i in 1..2] = 1
+place a[i in 1..2], b[i in 1..2], end[i in 1..2]
+timed work[i in 1..2] : on[i] -> on[i] ~ erlang(2, rate = 1) memory resume
+timed off[i in 1..2]  : on[i] -> a[i] ~ exp(rate = 1)
+timed stop[i in 1..2] : on[i] -> end[i] ~ exp(rate = 1)
+timed ab[i in 1..2]   : a[i] -> b[i] ~ exp(rate = 1)
+timed ba[i in 1..2]   : b[i] -> a[i] ~ exp(rate = 1)
+measure stopped = E(sum(#end[i] for i in 1..2))
+"""
+    lumped, whole = (solve(parse(text), method="ctmc", lump=x) for x in ("auto", "off"))
+    found = [sorted((c.measures["stopped"], c.probability) for c in r.classes) for r in (lumped, whole)]
+    assert found[0] == [pytest.approx(x) for x in ((0, 0.25), (1, 0.5), (2, 0.25))]
+    assert found[1] == [pytest.approx(x) for x in ((0, 0.25), (1, 0.25), (1, 0.25), (2, 0.25))]

@@ -1,0 +1,38 @@
+"""What shows in the markings met first is said before the state space is built."""
+
+from __future__ import annotations
+
+import pytest
+
+from spn.core.errors import AnalysisError
+from spn.core.net.model import timed
+from spn.io.loading import parse
+from spn.solvers.state_classes.semi_markov_space import drawn_anew
+from spn.statespace.bounded_search import MOST, early, together
+from spn.statespace.space import Limits
+
+MANY = """units none
+place a = {n}, b, c = 2, d, e
+timed x : a -> b ~ exp(rate = 1)
+timed y : b -> a ~ exp(rate = 1)
+timed z : c -> d ~ uniform(1, 2) {more}
+immediate w : d -> c
+"""
+
+
+def test_markings_are_met_once_up_to_a_number():
+    found = list(early(parse(MANY.format(n=1000, more="")).net))
+    assert found[0][0] == (1000, 0, 2, 0, 0) and not found[0][1]
+    assert len({m for m, _, _ in found}) == len(found) <= 2 * MOST
+    assert all(len(firings) == 1 for _, vanishing, firings in found if vanishing)
+
+
+def test_how_many_clocks_run_together():
+    net = parse(MANY.format(n=3, more="servers inf")).net
+    assert together(net, timed(net)) == (1, 1, 2)
+
+
+@pytest.mark.parametrize(("more", "said"), [("servers inf", "several clocks of z run"), ("", "the clock of z goes on when x fires")])
+def test_a_net_too_large_to_explore_is_refused_for_its_clocks(more, said):
+    with pytest.raises(AnalysisError, match=said):
+        drawn_anew(parse(MANY.format(n=10**6, more=more)).net, Limits(states=300))

@@ -1,0 +1,308 @@
+"""What stands beside a fit: goodness, dependence, censoring, zeros, smoothing, cross-validation, the bootstrap, and hopeless input."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import numpy as np
+import pytest
+import scipy.stats
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from spn.core.distributions.base import Floats
+from spn.core.distributions.families import Deterministic, Exponential, Gamma, Lognormal, Mixture, Weibull
+from spn.core.errors import DataError
+from spn.traces.fitting import bootstrap, fit
+from spn.traces.fitting.censored import censored_likelihood, kaplan_meier
+from spn.traces.fitting.cross_validation import cross_validated
+from spn.traces.fitting.estimate import exponential
+from spn.traces.fitting.families import ESTIMATED
+from spn.traces.fitting.goodness_of_fit import assess, grid_of, rounded, statistics, steps_of
+from spn.traces.fitting.independence import independence
+from spn.traces.fitting.smooth import smooth
+
+RNG = np.random.default_rng
+
+# Remission times in weeks under 6-mercaptopurine: Freireich et al., Blood 21 (1963) 699, as in Kalbfleisch and Prentice (2002), p. 2
+WEEKS = np.array([6, 6, 6, 7, 10, 13, 16, 22, 23, 6, 9, 10, 11, 17, 19, 20, 25, 32, 32, 34, 35], dtype=float)
+CUT = np.array([False] * 9 + [True] * 12)
+
+
+# --- goodness ---------------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.filterwarnings("ignore::FutureWarning")
+def test_the_anderson_darling_statistic_is_scipys() -> None:
+    x = RNG(1).gamma(1.5, 1, 80)
+    law = exponential(x)
+    ks, ad = statistics(law, steps_of(x))
+    assert ad == pytest.approx(scipy.stats.anderson(x, "expon").statistic, rel=1e-10)
+    assert ks == pytest.approx(scipy.stats.kstest(x, law.cdf).statistic, rel=1e-10)
+
+
+def test_the_p_value_of_anderson_darling_is_stephens_for_the_exponential_law() -> None:
+    """Stephens' (1974) points for an exponential law of estimated mean, A^2 (1 + 0.6/n): 1.321 at 5 %, 1.591 at 2.5 %. Of 2,000 samples
+    of 60 the share above each stays within 4 standard errors."""
+    rng = RNG(2)
+    found = []
+    for _ in range(2000):
+        x = rng.exponential(3, 60)
+        found.append(statistics(exponential(x), steps_of(x))[1] * (1 + 0.6 / 60))
+    for point, share in ((1.321, 0.05), (1.591, 0.025)):
+        assert np.mean(np.array(found) > point) == pytest.approx(share, abs=4 * math.sqrt(share / 2000))
+
+
+def test_rounded_durations_are_compared_with_rounded_samples() -> None:
+    """Exponential durations rounded to a third of their mean: as steps they lie far from any density, and yet nothing is wrong."""
+    x = rounded(RNG(3).exponential(3e-6, 2000), 1e-6)
+    assert grid_of(x) == 1e-6
+    law = exponential(x)
+    assert assess(law, x, exponential, RNG(4), 100).ks_p == pytest.approx(1 / 101)
+    honest = assess(law, x, exponential, RNG(4), 100, grid_of(x))
+    assert honest.ks_p is not None
+    assert honest.ks_p > 0.05
+    wrong = rounded(RNG(3).gamma(4, 1e-6, 2000), 1e-6)
+    assert assess(exponential(wrong), wrong, exponential, RNG(4), 100, grid_of(wrong)).ks_p == pytest.approx(1 / 101)
+
+
+def test_the_grid_of_durations() -> None:
+    assert grid_of(0.003 * np.array([1, 3, 4, 5, 7, 8, 9, 12])) == pytest.approx(0.003)
+    assert grid_of(np.array([0.01, 0.01001] * 50)) == 0.0
+    assert grid_of(RNG(1).exponential(1, 50)) == 0.0
+    assert grid_of(np.array([1e-12, 1.0])) == 0.0
+    assert grid_of(np.array([1e9, 2e9])) == 0.0  # beyond 2^53 nanoseconds a float tells no nanosecond
+
+
+# --- dependence -------------------------------------------------------------------------------------------------------------------
+
+
+def _autoregression(n: int, rho: float, seed: int) -> Floats:
+    e, x = RNG(seed).normal(0, 1, n), np.zeros(n)
+    for i in range(1, n):
+        x[i] = rho * x[i - 1] + e[i]
+    return np.exp(0.3 * x)
+
+
+def test_dependence_is_told_with_its_effect() -> None:
+    """An autoregression of coefficient 0.7: effective share (1 - 0.7) / (1 + 0.7) = 0.176; ten lags hold 97 % of the sum."""
+    x = _autoregression(4000, 0.7, 5)
+    found = independence(x)
+    assert found is not None
+    assert found.correlations[0] == pytest.approx(0.69, abs=0.05)
+    assert found.effective / 4000 == pytest.approx(0.176, rel=0.2)
+    assert found.p_value < 1e-10
+    warning = next(w for w in fit(x, "lognormal", samples=0).warnings if "correlated" in w)
+    assert "standard errors are 2." in warning
+    assert "independent ones" in warning
+
+
+def test_the_test_of_independence_has_its_size() -> None:
+    """Of 400 independent samples those with p below 0.05 are 20 on average; more than 42 or fewer than 4 with probability below 1e-5."""
+    rng = RNG(6)
+    small = 0
+    for _ in range(400):
+        found = independence(rng.exponential(1, 200))
+        assert found is not None
+        small += found.p_value < 0.05
+    assert 4 <= small <= 42
+    assert independence(np.ones(50)) is None
+    assert independence(np.arange(5.0)) is None
+
+
+def test_a_period_is_found_at_its_lag() -> None:
+    x = np.tile([1.0, 2.0, 5.0, 4.0], 100) + RNG(7).random(400)
+    assert "at lag " in next(w for w in fit(x, "gamma", samples=0).warnings if "correlated" in w)
+
+
+# --- censored durations, zeros ----------------------------------------------------------------------------------------------------
+
+
+def test_censored_exponential_and_product_limit_are_the_published_ones() -> None:
+    found = fit(WEEKS, "exp", censored=CUT)
+    assert found.law == Exponential(rate=9 / 359)
+    assert (found.censored, found.n, found.p_value) == (12, 21, None)
+    values, after = kaplan_meier(WEEKS, CUT)
+    assert values.tolist() == [6, 7, 10, 13, 16, 22, 23]
+    assert (1 - after).tolist() == pytest.approx([0.857, 0.807, 0.753, 0.690, 0.627, 0.538, 0.448], abs=5e-4)
+
+
+@pytest.mark.parametrize("name", ["weibull", "gamma", "lognormal"])
+def test_censored_fits_agree_with_scipy(name: str) -> None:
+    law = fit(WEEKS, name, censored=CUT).law
+    data = scipy.stats.CensoredData.right_censored(WEEKS, CUT)
+    other = {"weibull": scipy.stats.weibull_min, "gamma": scipy.stats.gamma, "lognormal": scipy.stats.lognorm}[name]
+    shape, _, scale = other.fit(data, floc=0)
+    own = {
+        Weibull: lambda: (law.shape, law.scale),  # type: ignore[attr-defined]
+        Gamma: lambda: (law.shape, law.scale),  # type: ignore[attr-defined]
+        Lognormal: lambda: (law.sigma, math.exp(law.mu)),  # type: ignore[attr-defined]
+    }[type(law)]()
+    assert own == (pytest.approx(shape, rel=2e-3), pytest.approx(scale, rel=2e-3))
+
+
+def test_no_censoring_is_the_plain_likelihood() -> None:
+    x = RNG(8).gamma(2.5, 1, 300)
+    cut = np.zeros(300, dtype=bool)
+    cut[0] = True
+    almost, plain = fit(x, "gamma", censored=cut).law, fit(x, "gamma", samples=0).law
+    assert almost.mean() == pytest.approx(plain.mean(), rel=0.02)
+    assert fit(x, "gamma", censored=np.zeros(300, dtype=bool), samples=0).law == plain
+    assert censored_likelihood(almost, x, cut) >= censored_likelihood(plain, x, cut)
+
+
+def test_censoring_does_not_bias() -> None:
+    """Weibull durations cut at independent times, four in ten of them: 4 standard errors of a shape from 1,200 complete ones are 9 %."""
+    x, c = 2 * RNG(9).weibull(1.5, 2000), RNG(10).exponential(3, 2000)
+    found = fit(np.minimum(x, c), "weibull", censored=c < x)
+    assert isinstance(found.law, Weibull)
+    assert found.law.shape == pytest.approx(1.5, rel=0.09)
+    assert found.law.scale == pytest.approx(2, rel=0.09)
+    assert any("were cut short" in w for w in found.warnings)
+
+
+def test_zeros_are_a_mass_or_refused_or_dropped() -> None:
+    x = np.concatenate((np.zeros(25), RNG(11).gamma(4, 0.1, 75)))
+    found = fit(x, "gamma", samples=0)
+    assert isinstance(found.law, Mixture)
+    assert [type(part) for _, part in found.law.parts] == [Deterministic, Gamma]
+    assert found.law.parts[0][0] == pytest.approx(0.25)
+    assert (found.zeros, found.n) == (25, 100)
+    assert found.mean == pytest.approx(x.mean())
+    assert found.cv == pytest.approx(x.std() / x.mean())
+    assert found.law.mean() == pytest.approx(x.mean(), rel=1e-9)
+    assert found.law == fit(RNG(1).permutation(x), "gamma", samples=0).law
+    assert isinstance(fit(x, "gamma", zeros="drop", samples=0).law, Gamma)
+    with pytest.raises(DataError, match="25 of 100 durations are 0"):
+        fit(x, "gamma", zeros="refuse")
+
+
+def test_outliers_are_called_by_their_number() -> None:
+    x = np.concatenate(([0.0], RNG(12).gamma(100, 0.001, 60)))
+    x[17] = 7.0
+    assert any("number 18: 7 s" in w for w in fit(x, "lognormal", samples=0).warnings)
+
+
+# --- smoothing, cross-validation, bootstrap ---------------------------------------------------------------------------------------
+
+
+@settings(max_examples=50, deadline=None)
+@given(st.lists(st.floats(1e-6, 1e3), min_size=2, max_size=60), st.integers(1, 12))
+def test_smoothing_keeps_mean_and_variance(values: list[float], cells: int) -> None:
+    x = np.array(values)
+    law = smooth(x, cells)
+    assert law.mean() == pytest.approx(x.mean(), rel=1e-9)
+    assert law.variance() == pytest.approx(x.var(), rel=1e-6, abs=1e-9 * x.mean() ** 2)
+    assert float(law.quantile(0.0)) >= 0
+
+
+def test_smoothing_follows_the_durations() -> None:
+    x = RNG(13).gamma(3, 1, 2500)
+    found = fit(x, "smooth")
+    assert found.ks < 0.02
+    assert len(found.law.parts) == 50  # type: ignore[attr-defined]
+
+
+def test_cross_validation_prefers_the_law_and_sees_an_end_of_the_support() -> None:
+    x = RNG(14).gamma(3, 1, 1000)
+    score = {
+        name: cross_validated(lambda part, n=name: ESTIMATED[n].estimate(part, "aicc"), x, RNG(1)) for name in ("gamma", "exp", "uniform")
+    }
+    assert score["gamma"] > score["exp"] + 0.05
+    assert score["uniform"] == -math.inf
+    entropy = float(scipy.stats.gamma(3).entropy())
+    assert score["gamma"] == pytest.approx(-entropy, abs=4 / math.sqrt(1000))
+
+
+def test_the_bootstrap_has_the_asymptotic_spread() -> None:
+    """Of the gamma law: var(mean) = cv^2 mean^2 / n, var(ln shape) = (trigamma(k) - 1/k)^-1 / (n k^2); 300 replicates tell them to 4 %,
+    so 20 % is more than 4 of its standard errors."""
+    x = RNG(15).gamma(4, 0.25, 800)
+    found = fit(x, "gamma", samples=0)
+    drawn = bootstrap(found, x, 300, seed=1)
+    assert isinstance(found.law, Gamma)
+    k = found.law.shape
+    values = drawn.values()
+    assert values["mean"].std() == pytest.approx(x.std() / math.sqrt(800), rel=0.2)
+    assert np.log(values["shape"]).std() == pytest.approx(1 / math.sqrt(800 * k * k * (scipy.special.polygamma(1, k) - 1 / k)), rel=0.2)
+    low, high = drawn.intervals()["shape"]
+    assert low < k < high
+    assert drawn.laws == bootstrap(found, x, 300, seed=1).laws
+    assert drawn.laws != bootstrap(found, x, 300, seed=2).laws
+
+
+@pytest.mark.parametrize("name", ["coxian", "hyper_erlang", "mix_lognormal", "shifted_exp", "smooth", "empirical"])
+def test_every_kind_of_law_is_drawn_again(name: str) -> None:
+    x = 0.1 + RNG(16).gamma(2, 0.5, 200)
+    drawn = bootstrap(fit(x, name, samples=0), x, 20)
+    assert len(drawn) == 20
+    assert len({law.mean() for law in drawn.laws}) > 10
+    assert all(type(law) is type(drawn.fitted.law) for law in drawn.laws)
+
+
+def test_dependent_durations_are_drawn_in_blocks() -> None:
+    x = _autoregression(1000, 0.7, 17)
+    found = fit(x, "lognormal", samples=0)
+    drawn, single = bootstrap(found, x, 100), bootstrap(found, x, 100, block=1)
+    assert drawn.block > 5
+    assert drawn.values()["mu"].std() > 1.5 * single.values()["mu"].std()
+
+
+def test_what_the_bootstrap_refuses() -> None:
+    x = RNG(18).gamma(4, 0.25, 50)
+    found = fit(x, "gamma", samples=0)
+    for change, text in (({"replicates": 3}, "too few"), ({"block": 0}, "a block holds")):
+        with pytest.raises(DataError, match=text):
+            bootstrap(found, x, **change)
+    with pytest.raises(DataError, match="50 durations, not to these 49"):
+        bootstrap(found, x[1:])
+    with pytest.raises(DataError, match="confidence"):
+        bootstrap(found, x, 20).intervals(95)
+    with pytest.raises(DataError, match="cut short"):
+        bootstrap(fit(WEEKS, "exp", censored=CUT), WEEKS)
+
+
+def test_zeros_are_drawn_again_too() -> None:
+    x = np.concatenate((np.zeros(30), RNG(19).gamma(4, 0.25, 70)))
+    drawn = bootstrap(fit(x, "gamma", samples=0), x, 40)
+    assert drawn.values()["parts[0][0]"].std() == pytest.approx(math.sqrt(0.3 * 0.7 / 100), rel=0.5)
+
+
+# --- hopeless input ---------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("durations", "options", "code", "text"),
+    [
+        ([1e300, 2e300], {}, "E0813", "check the unit"),
+        ([1e-300, 1.0], {}, "E0813", "1 of 2 durations lie beyond"),
+        ([1.0, math.inf], {}, "E0813", "number 2"),
+        ([0.0, 1.0], {"zeros": "ignore"}, "E0811", "no treatment of zeros"),
+        ([1.0, 2.0], {"censored": [True]}, "E0813", "each of the 2"),
+        ([1.0, 2.0], {"censored": [True, True]}, "E0810", "all 2 durations were cut short"),
+        ([1.0, 2.0], {"censored": [True, False], "family": "pareto"}, "E0812", "cut short"),
+        ([1.0, 2.0, 4.0], {"method": "moments"}, "E0811", "choose no family"),
+        ([1.0, 2.0, 4.0], {"method": "moments", "family": "coxian"}, "E0812", "no fit of coxian by moments"),
+        ([1.0, 2.0, 4.0], {"method": "least squares"}, "E0811", "likelihood or moments"),
+        ([1.0] * 9, {"family": "mix_lognormal"}, "E0812", "at least 20"),
+        ([1.0], {"family": "coxian"}, "E0812", "cv 0"),
+    ],
+)
+def test_refusals(durations: Any, options: dict[str, Any], code: str, text: str) -> None:
+    with pytest.raises(DataError, match=text) as error:
+        fit(durations, **options)
+    assert error.value.diagnostics[0].code == code
+
+
+@pytest.mark.parametrize("name", [*ESTIMATED, "det", "empirical", "smooth"])
+@pytest.mark.parametrize("values", [[1.0], [2.0, 2.0, 2.0], [1e-90, 1.0, 1e90], [1.0, 1.0 + 1e-15], [1e-9] * 30 + [1.0]], ids=str)
+def test_every_family_answers_or_says_why(name: str, values: list[float]) -> None:
+    """A law with finite figures of fit, or a refusal that names the family: nothing else, whatever the durations."""
+    try:
+        found = fit(values, name, samples=0)
+    except DataError as error:
+        assert error.diagnostics[0].code in ("E0810", "E0812")
+        return
+    assert found.law.mean() > 0
+    assert found.n == len(values)

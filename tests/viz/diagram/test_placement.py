@@ -1,0 +1,53 @@
+"""Texts of drawings can be read: over all shipped models none lies on another, on a node, on a frame's edge or under an arc."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+import spn
+from spn.viz.diagram.layout import Box
+from spn.viz.diagram.placement import clashes, settled
+from spn.viz.diagram.scene import Circle, Group, Rectangle, Scene, Shape, Spline, Text
+
+MODELS = sorted((Path(__file__).resolve().parents[3] / "models").glob("*/*.spn"))
+
+
+@pytest.mark.parametrize("path", MODELS, ids=lambda p: f"{p.parent.name}/{p.stem}")
+def test_no_text_is_struck_out(path: Path) -> None:
+    assert clashes(spn.draw(spn.load(path)).scene) == []
+
+
+def drawing(*items: Shape | Group) -> Scene:
+    return Scene(200, 100, "", "", (Group("nodes", tuple(items)),))
+
+
+def test_the_measure_sees_what_it_should() -> None:
+    """Each kind of clash, and the same text beside it."""
+    text = Group("place", (Text(50, 50, "label", 10, css="label"),), title="own")
+    others = {
+        "text": Group("place", (Text(60, 52, "other", 10, css="label"),), title="t"),
+        "node": Group("place", (Circle(70, 48, 12, css="shape"),), title="c"),
+        "edge": Group("frame link", (Rectangle(40, 0, 100, 90, css="shape"),), title="f"),
+        "arc": Group("arc input", (Spline(((50, 0), (50, 30), (50, 60), (50, 99))),), title="a"),
+    }
+    for kind, other in others.items():
+        assert {c.kind for c in clashes(drawing(text, other))} == {kind}
+    far = Group("arc input", (Spline(((5, 60), (30, 60), (120, 99), (150, 99))),), title="a")
+    assert clashes(drawing(text, far)) == []
+
+
+def test_a_struck_out_name_moves_the_least() -> None:
+    node = Group("place", (Circle(100, 60, 18, css="shape"), Text(100, 38, "name", 10, css="label")), title="name")
+    arc = Group("arc output", (Spline(((100, 0), (100, 10), (100, 30), (100, 42))),), title="arc")
+    before = drawing(node, arc)
+    after = settled(before)
+    assert len(clashes(before)) == 1 and clashes(after) == []
+    moved = next(s for g in after.layers[0].items if isinstance(g, Group) for s in g.items if isinstance(s, Text))
+    assert moved.y == 38 and 0 < abs(moved.x - 100) < 20
+
+
+def test_boxes_are_what_they_say() -> None:
+    box = Box(1, 2, 4, 8)
+    assert (box.width, box.height) == (3, 6)

@@ -1,0 +1,155 @@
+"""Cells that hold models, results that show themselves, and the game as a widget."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from threading import Thread
+
+import pytest
+
+import spn
+from spn.core.errors import ModelError
+from spn.viz.notebook.magic import read_line
+from spn.viz.notebook.play import Played, play
+from spn.viz.tokengame.games import Games
+from spn.viz.tokengame.page import asset
+from spn.viz.tokengame.server import GameServer
+from tests.browser import Browser
+
+IPython = pytest.importorskip("IPython")
+
+CELL = "param load : 1/s = 0.8/s\nplace free = 2\nplace queue\ntimed arrive : free -> queue ~ exp(rate = load) servers 1\n"
+CELL += "timed serve : queue -> free ~ exp(mean = 1 s) servers 1\nmeasure rate = throughput(serve)\n"
+
+
+@pytest.fixture
+def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[object]:
+    monkeypatch.setenv("IPYTHONDIR", str(tmp_path))
+    from IPython.core.interactiveshell import InteractiveShell
+
+    made = InteractiveShell.instance()
+    made.run_line_magic("load_ext", "spn")
+    yield made
+    InteractiveShell.clear_instance()
+
+
+def test_a_cell_is_a_model(shell: object) -> None:
+    made = shell.run_cell_magic("spn", "small load=0.5/s", CELL)  # type: ignore[attr-defined]
+    assert made is shell.user_ns["small"] and made.name == "small"  # type: ignore[attr-defined]
+    assert float(made.parameters[0].value) == 0.5
+    unnamed = shell.run_cell_magic("spn", "", CELL)  # type: ignore[attr-defined]
+    assert shell.user_ns["model"] is unnamed  # type: ignore[attr-defined]
+
+
+def test_a_wrong_cell_shows_the_place_and_no_traceback(shell: object, capsys: pytest.CaptureFixture[str]) -> None:
+    done = shell.run_cell("%%spn\nplace free = 2\ntimed go : fre -> free ~ det(1 s)\n")  # type: ignore[attr-defined]
+    assert isinstance(done.error_in_exec, ModelError)
+    shown = capsys.readouterr()
+    text = shown.out + shown.err
+    assert "did you mean free?" in text and "^^^" in text and "Traceback" not in text and ".py" not in text
+
+
+@pytest.mark.parametrize(
+    ("line", "name", "given"),
+    [
+        ("", "model", {}),
+        ("q", "q", {}),
+        ("q load=0.5/s 'nic=25 Gbit/s'", "q", {"load": "0.5/s", "nic": "25 Gbit/s"}),
+        ("load=1/s", "model", {"load": "1/s"}),
+    ],
+)
+def test_the_first_line(line: str, name: str, given: dict[str, str]) -> None:
+    assert read_line(line) == (name, given)
+
+
+@pytest.mark.parametrize("line", ["2x", "q load", "q load=", "q 'load=1"])
+def test_a_first_line_that_cannot_be_read(line: str) -> None:
+    with pytest.raises(ModelError) as error:
+        read_line(line)
+    assert error.value.diagnostics[0].code == "E0934"
+
+
+def test_models_and_results_show_themselves() -> None:
+    model = spn.parse(CELL + "property kept : invariant #free + #queue == 2\nsweep load in [0.5/s, 1/s]\n")
+    html = model._repr_html_()
+    assert html is not None and "<svg" in html and "load = 0.8/s" in html
+    (table,) = spn.sweep(model)
+    assert "<svg" in str(table._repr_html_())
+    answer = spn.solve(model)._repr_html_()
+    assert answer is not None and "<table>" in answer and "0.590164" in answer and "holds" in answer  # (0.8 + 0.64) / 2.44
+    assert "<svg" in str(spn.sensitivity(model)._repr_html_())
+    compared = spn.compare(["basics/machine_repairman.spn"], ("machines", [2, 4]), measure="repairs")
+    assert "<svg" in str(compared._repr_html_()) and "<table>" in str(compared._repr_html_())
+    found = spn.states(model)
+    assert ": 3 markings, 4 timed firings" in repr(found)
+    shown = str(found._repr_html_())
+    assert "<svg" in shown and ">queue<" in shown and "Live: every transition can always fire again." in shown
+    fitted = spn.fit([0.1, 0.2, 0.15, 0.3, 0.12, 0.2, 0.4, 0.22])
+    assert fitted.family in str(fitted._repr_html_())
+
+
+def test_text_of_others_is_no_markup() -> None:
+    net = spn.NetBuilder()
+    net.place("<script>alert(1)</script>", 1)
+    html = spn.Model(name="x", net=net.build())._repr_html_()
+    assert html is not None and "<script>" not in html
+
+
+def test_what_draws_is_loaded_only_when_asked() -> None:
+    script = "import spn, sys; spn.solve(spn.load('basics/ring.spn'));"
+    script += "print([m for m in sys.modules if m.startswith(('matplotlib', 'spn.viz', 'spn.viz.notebook', 'IPython'))])"
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
+    assert done.stdout.strip() == "[]"
+
+
+# --- the game -------------------------------------------------------------------------------------------------------------------------
+
+
+def test_without_anywidget_the_game_is_a_page_in_the_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "anywidget", None)
+    shown = play(spn.parse(CELL), seed=1)
+    assert isinstance(shown, Played)
+    assert shown._repr_html_().startswith("<iframe srcdoc=") and "<script" not in shown._repr_html_()
+
+
+# What Jupyter does for a widget: it gives the script a model to talk through; here there is the server behind it.
+PAGE = """<!doctype html><meta charset=utf-8><link rel=icon href="data:,"><style>STYLE</style><div id=cell></div>
+<script type=application/json id=data>DATA</script><script type=application/json id=script>SCRIPT</script>
+<script type=module>
+const read = id => JSON.parse(document.getElementById(id).textContent);
+const { default: widget } = await import(URL.createObjectURL(new Blob([read("script")], { type: "text/javascript" })));
+let told;
+const answered = async request => (await fetch("play", { method: "POST", body: JSON.stringify(request) })).json();
+const model = { get: () => read("data"), on: (_, f) => { told = f; }, send: async ({ id, request }) => told({ id, answer: await answered(request) }) };
+widget.render({ model, el: document.getElementById("cell") });
+</script>"""  # a script
+
+
+def embedded(data: object) -> str:
+    return json.dumps(data).replace("<", "\\u003c")
+
+
+def test_the_widget_asks_the_kernel(browser: Browser) -> None:
+    """The widget's script in a page, with a model of a widget as Jupyter gives it, behind which there is the real one."""
+    pytest.importorskip("anywidget")
+    model = spn.parse(CELL)
+    widget = play(model, seed=3)
+    assert "run this cell" in repr(widget)
+    sent: list[dict[str, object]] = []
+    widget.send = sent.append
+    widget._handle_custom_msg({"id": 1, "request": {"begin": 3}}, [])
+    assert sent[0]["id"] == 1 and sent[0]["answer"]["seed"] == 3  # type: ignore[index]
+    page = PAGE.replace("STYLE", asset("game.css")).replace("DATA", embedded(widget.data))
+    page = page.replace("SCRIPT", embedded(asset("game.js") + asset("widget.js")))
+    with GameServer(Games(model), page) as server:
+        Thread(target=server.serve_forever, daemon=True).start()
+        opened = browser.open(server.address)
+        opened.wait("document.querySelector('.spn-game .time')?.textContent.endsWith('firing 0')")
+        opened.click(".controls button:nth-child(4)")
+        opened.wait("document.querySelector('.time').textContent.endsWith('firing 1')")
+        assert opened.evaluate("document.querySelector('.spn-game').classList.contains('embedded')") and opened.problems == []
+        server.shutdown()

@@ -1,0 +1,54 @@
+"""TikZ and Mermaid: all that is drawn is in them, and strange names break neither."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import spn
+from spn.core.net.builder import NetBuilder
+from spn.core.net.model import Net
+
+
+def strange() -> Net:
+    net = NetBuilder("100 % & more")
+    net.place('50 % "of" #1_a', 3)
+    net.place("b\\{x}^~<|>", 12)
+    net.timed("größe", '50 % "of" #1_a', "b\\{x}^~<|>", rate=1)
+    net.immediate("end", "b\\{x}^~<|>", tests='50 % "of" #1_a', flushes=['50 % "of" #1_a'])
+    net.immediate("stop", (), "b\\{x}^~<|>", inhibitors={"b\\{x}^~<|>": 13})
+    return net.build()
+
+
+def test_mermaid_has_every_node_and_arc() -> None:
+    text = spn.draw(strange()).render("mermaid").decode()
+    assert text.startswith("flowchart LR\n")
+    assert '(("50 % #quot;of#quot; #35;1_a<br/>●●●"))' in text
+    arrows = re.findall(r"^  n\d+ (\S+?)(?:\|.*\|)? n\d+$", text, re.MULTILINE)
+    assert sorted(arrows) == sorted(["-->", "-->", "-->", "-.->", "==>", "-->", "--o"])
+
+
+def test_frames_nest_in_mermaid() -> None:
+    text = spn.draw(spn.load("models/sgd/stale_sync.spn")).render("mermaid").decode()
+    assert text.count("subgraph ") == len(re.findall(r"^ +end$", text, re.MULTILINE)) == 6
+
+
+def test_tikz_balances_its_braces_and_escapes_texts() -> None:
+    text = spn.draw(strange()).render("tikz").decode()
+    bare = re.sub(r"\\[\\{}%]|%.*", "", text)
+    assert bare.count("{") == bare.count("}")
+    assert r"{50 \% \textquotedbl{}of\textquotedbl{} \#1\_a}" in text
+
+
+@pytest.mark.skipif(not shutil.which("pdflatex"), reason="there is no LaTeX")
+def test_latex_takes_the_picture(tmp_path: Path) -> None:
+    spn.draw(strange(), tmp_path / "net.tex")
+    preamble = r"\documentclass{article}\usepackage[T1]{fontenc}\usepackage{tikz}"
+    (tmp_path / "paper.tex").write_text(preamble + r"\begin{document}\input{net}\end{document}")
+    command = ["pdflatex", "-interaction=nonstopmode", "-halt-on-error", "paper.tex"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, check=False, timeout=120)
+    assert done.returncode == 0, done.stdout.decode(errors="replace")[-2000:]

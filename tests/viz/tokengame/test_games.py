@@ -1,0 +1,156 @@
+"""The protocol, and what a page gets when it has no server: recordings and the table of markings."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+import spn
+from spn.core.errors import AnalysisError, DataError, ModelError
+from spn.core.net import semantics
+from spn.io.loading import load, parse
+from spn.simulation.history_reader import read_path
+from spn.viz.tokengame.frames import View
+from spn.viz.tokengame.games import MOST_GAMES, Games
+from spn.viz.tokengame.recordings import counterexample, trajectory
+from spn.viz.tokengame.table import table
+
+
+def test_one_request_one_answer() -> None:
+    games = Games(load("basics/polling.spn"))
+    begun = games.answer({"begin": 4})
+    assert (begun["seed"], len(begun["frames"])) == (4, 1)
+    more = games.answer({"game": begun["game"], "at": 0, "fire": None, "count": 20})["frames"]
+    assert len(more) == 20 and json.loads(json.dumps(more, allow_nan=False))
+    other = games.answer({"begin": None, "marking": more[9]["marking"], "time": more[9]["time"]})
+    (first,) = other["frames"]
+    assert (first["marking"], first["time"], first["able"]) == (more[9]["marking"], more[9]["time"], more[9]["able"])
+    again = games.answer({"game": begun["game"], "at": 10, "fire": None, "count": 10})["frames"]
+    assert again == more[10:]
+
+
+@pytest.mark.parametrize(
+    ("request_", "said"),
+    [
+        ({}, "no request"),
+        ({"begin": "x"}, "invalid literal"),
+        ({"begin": 1, "marking": [1]}, "no marking"),
+        ({"begin": 1, "marking": [-1] * 13}, "no marking"),
+        ({"game": 99, "at": 0}, "given up"),
+        ({"game": 1, "at": 5}, "begin it anew"),
+        ({"game": 1, "at": 0, "fire": 10**6}, "cannot fire now"),
+    ],
+)
+def test_a_wrong_request_gets_a_text(request_: dict[str, object], said: str) -> None:
+    games = Games(load("basics/polling.spn"))
+    games.answer({"begin": 1})
+    assert said in games.answer(request_)["error"]
+
+
+def test_old_games_make_room() -> None:
+    games = Games(load("basics/ring.spn"))
+    for _ in range(MOST_GAMES + 1):
+        games.answer({"begin": 1})
+    assert "given up" in games.answer({"game": 1, "at": 0})["error"]
+    assert "frames" in games.answer({"game": 2, "at": 0})
+
+
+def test_a_marking_that_means_nothing_is_told_and_can_be_undone() -> None:
+    games = Games(parse("place a = 1\nplace b = 2\ntimed go : b -> ~ exp(rate = (#b - 1) * 1/s)\ntimed other : a -> b ~ exp(rate = 1/s)\n"))
+    game = games.answer({"begin": 1})["game"]
+    answer = games.answer({"game": game, "at": 0, "fire": 0, "count": 1})
+    assert answer["frames"][0]["marking"] == [1, 1]
+    wrong = games.answer({"game": game, "at": 0, "fire": 0, "count": 1})
+    assert wrong == answer
+    net = "place b = 2\ntimed go : b -> ~ exp(rate = (#b - 1.5) * 1/s)\n"
+    games = Games(parse(net))
+    game = games.answer({"begin": 1})["game"]
+    assert "is -0.5 in marking b=1" in games.answer({"game": game, "at": 0, "count": 3})["error"]
+    assert "is -0.5 in marking b=1" in games.answer({"game": game, "at": 0, "count": 3})["error"]
+
+
+# --- recordings -----------------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("suffix", [".csv", ".parquet"])
+def test_a_written_trajectory_is_followed(tmp_path: Path, suffix: str) -> None:
+    model = load("sgd/async_ps.spn")
+    file = tmp_path / f"run{suffix}"
+    if suffix == ".parquet":
+        pytest.importorskip("pyarrow")
+    spn.write_path(model, file, 20, seed=2)
+    known, read = spn.path(model, 20, seed=2), read_path(model, file)
+    assert read.initial == known.initial and read.fired.tolist() == known.fired.tolist()
+    assert read.times.tolist() == known.times.tolist() and read.markings.tolist() == known.markings.tolist()
+    frames = trajectory(View(model), read).frames
+    assert [f["fired"] for f in frames[1:]] == known.fired.tolist()
+    live = Games(model)
+    played = live.answer({"game": live.answer({"begin": 2})["game"], "at": 0, "count": len(known.fired)})["frames"]
+    shown = View(model).measures
+    links = {i for i, m in enumerate(shown) if m.name in ("uplink", "downlink")}  # their use cannot be told of a recording
+    for recorded, frame in zip(frames[1:], played, strict=True):
+        assert all(recorded["measures"][i] is None for i in links)
+        both = enumerate(zip(recorded["measures"], frame["measures"], strict=True))
+        others = [(a or 0.0, b or 0.0) for i, (a, b) in both if i not in links]
+        assert [a for a, _ in others] == pytest.approx([b for _, b in others], rel=1e-5)
+        assert (recorded["marking"], recorded["able"], recorded["counts"]) == (frame["marking"], frame["able"], frame["counts"])
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("", "its columns are not"),
+        ("time,transition,idle\n", "its columns are not"),
+        ("time,transition,idle,fetched,computed,recieved\n", "no place recieved, only received"),
+        ("time,transition,idle,fetched,computed,received\n", "it has no rows"),
+        ("time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,pul,3,1,0,0\n", "row 3 is no firing"),
+        ("time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,pull,3,1,0\n", "row 3 has 3 places"),
+        ("time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,train,3,1,0,0\n", "train cannot fire in marking idle=4"),
+        ("time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,pull,2,2,0,0\n", "leads to another marking"),
+    ],
+)
+def test_a_file_that_is_no_trajectory_of_the_model(tmp_path: Path, text: str, said: str) -> None:
+    model = load("sgd/async_ps.spn")
+    (tmp_path / "run.csv").write_text(text)
+    with pytest.raises(DataError, match=said) as error:
+        trajectory(View(model), read_path(model, tmp_path / "run.csv"))
+    assert error.value.diagnostics[0].code == "E0930"
+
+
+def test_the_way_to_a_counterexample_is_followed() -> None:
+    view = View(load("basics/philosophers_deadlock.spn"))
+    found = counterexample(view, "deadlock_free")
+    assert len(found.frames) == 5  # all four take their left fork
+    assert found.frames[-1]["end"] == "dead" and not any(f["end"] for f in found.frames[:-1])
+    assert "no transition is enabled" in found.ending
+
+
+def test_no_counterexample() -> None:
+    view = View(load("sgd/stale_sync.spn"))
+    with pytest.raises(AnalysisError, match="alive holds, so there is no counterexample"):
+        counterexample(view, "alive")
+    with pytest.raises(ModelError, match="did you mean stale"):
+        counterexample(view, "stael")
+
+
+# --- the table ------------------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "name", ["sgd/async_ps.spn", "basics/polling.spn", "basics/initial_choice.spn", "basics/philosophers_deadlock.spn"]
+)
+def test_the_table_is_the_semantics(name: str) -> None:
+    view = View(load(name))
+    found = table(view)
+    assert found is not None
+    for i, (marking, arcs) in enumerate(zip(found["markings"], found["arcs"], strict=True)):
+        assert [arc[0] for arc in arcs] == semantics.may_fire(view.rules, marking)
+        assert all(found["markings"][arc[1]] == semantics.fire(view.rules, arc[0], marking) and arc[2] > 0 for arc in arcs)
+        assert (i in found["ends"]) == (not arcs)
+
+
+def test_no_table_of_large_nets() -> None:
+    assert table(View(load("basics/polling.spn")), most=5) is None
+    assert table(View(parse("place a\ntimed go : -> a ~ exp(rate = 1/s)\n"))) is None

@@ -1,0 +1,106 @@
+"""The server answers its own page only, and the command ends cleanly."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from http.client import HTTPConnection
+from pathlib import Path
+from threading import Thread
+
+import pytest
+
+from spn.core.errors import AnalysisError
+from spn.io.loading import load
+from spn.viz.tokengame.games import Games
+from spn.viz.tokengame.server import GameServer
+from tests.cli.conftest import Run, spn
+
+__all__ = ["spn"]
+
+
+@pytest.fixture
+def server() -> Iterator[GameServer]:
+    with GameServer(Games(load("basics/ring.spn")), "the page") as made:
+        Thread(target=made.serve_forever, daemon=True).start()
+        yield made
+        made.shutdown()
+
+
+def asked(server: GameServer, method: str, path: str, body: str | None = None, host: str | None = None) -> tuple[int, str]:
+    connection = HTTPConnection("127.0.0.1", server.server_port, timeout=10)
+    connection.request(method, path, body, {} if host is None else {"Host": host})
+    answer = connection.getresponse()
+    return answer.status, answer.read().decode()
+
+
+def test_the_page_and_a_game(server: GameServer) -> None:
+    base = f"/{server.secret}/"
+    assert asked(server, "GET", base) == (200, "the page")
+    status, text = asked(server, "POST", f"{base}play", json.dumps({"begin": 1}))
+    assert status == 200 and json.loads(text)["seed"] == 1
+    status, text = asked(server, "POST", f"{base}play", "no JSON")
+    assert status == 200 and "error" in json.loads(text)
+
+
+def test_others_get_nothing(server: GameServer) -> None:
+    base = f"/{server.secret}/"
+    assert asked(server, "GET", "/")[0] == 404
+    assert asked(server, "GET", "/x/")[0] == 404
+    assert asked(server, "POST", "/x/play", '{"begin": 1}')[0] == 404
+    assert asked(server, "GET", base, host=f"evil.example:{server.server_port}")[0] == 404  # a name that was made to lead here
+    assert asked(server, "POST", f"{base}play", "")[0] == 400
+
+
+def test_a_port_that_is_taken(server: GameServer) -> None:
+    with pytest.raises(AnalysisError, match=f"port {server.server_port}") as error:
+        GameServer(server.games, "", server.server_port)
+    assert error.value.diagnostics[0].code == "E0933"
+
+
+def test_the_command_serves_until_it_is_interrupted(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "spn.cli", "play", "basics/ring.spn", "--no-browser", "--seed", "1"]
+    process = subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    assert process.stdout is not None
+    address = re.search(r"http://127\.0\.0\.1:(\d+)(/\S+/)", process.stdout.readline())
+    assert address is not None
+    connection = HTTPConnection("127.0.0.1", int(address[1]), timeout=10)
+    connection.request("GET", address[2])
+    assert b"<title>ring: token game</title>" in connection.getresponse().read()
+    process.send_signal(signal.SIGINT)
+    _, errors = process.communicate(timeout=20)
+    assert process.returncode == 0 and "Traceback" not in errors and "rror" not in errors
+
+
+def test_a_page_is_written(spn: Run) -> None:
+    done = spn("play", "mm1k.spn", "--seed", 1, "-o", "game.html", "--firings", 20)
+    assert (done.code, done.out) == (0, "wrote game.html\n")
+    text = Path("game.html").read_text(encoding="utf-8")
+    data = json.loads(re.search(r'<script type="application/json" id="data">(.*?)</script>', text, re.DOTALL)[1])  # type: ignore[index]
+    assert len(data["recording"]["frames"]) == 21 and len(data["table"]["markings"]) == 3
+
+
+def test_a_trajectory_is_followed(spn: Run) -> None:
+    assert spn("simulate", "mm1k.spn", "--seed", 1, "--horizon", 20, "--path", "run.csv").code == 0
+    assert spn("play", "mm1k.spn", "--path", "run.csv", "-o", "game.html").code == 0
+    done = spn("play", "basics/ring.spn", "--path", "run.csv", "-o", "game.html")
+    assert done.code == 2 and "E0930" in done.err
+
+
+@pytest.mark.parametrize(
+    ("more", "said"),
+    [
+        (["-o", "x.html", "--port", "8000"], "--port is no option"),
+        (["--firings", "10", "--no-browser"], "--firings is no option"),
+        (["--property", "x", "-o", "x.html"], "no property x"),
+        (["--property", "bounded", "-o", "x.html"], "bounded holds"),
+        (["--path", "none.csv", "-o", "x.html"], "there is no file none.csv"),
+    ],
+)
+def test_what_does_not_go_together(spn: Run, more: list[str], said: str) -> None:
+    done = spn("play", "mm1k.spn", *more)
+    assert done.code in (2, 3) and said in done.err

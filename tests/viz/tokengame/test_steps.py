@@ -1,0 +1,112 @@
+"""Played step by step, a net does what the reference trajectory does, and every step is one of the semantics."""
+
+from __future__ import annotations
+
+import math
+from itertools import pairwise
+
+import pytest
+
+from spn.core.expr.nodes import Tokens
+from spn.core.measure import TimeAverage
+from spn.core.net import semantics
+from spn.io.loading import load, parse
+from spn.simulation.engines.reference import Trajectory
+from spn.simulation.engines.setup import prepare
+from spn.simulation.streams import generator
+from spn.viz.tokengame.frames import View
+from spn.viz.tokengame.games import EVERY, Game
+from spn.viz.tokengame.steps import Steps
+
+# immediates with weights, links with latency, the three memories, constant delays that meet, resets, many servers
+MODELS = [
+    "sgd/async_ps.spn", "sgd/async_shards.spn", "sgd/backup_workers.spn", "sgd/ring_rounds.spn", "basics/preempted_resume.spn",
+    "basics/preempted_repeat.spn", "basics/preempted_restart.spn", "basics/ties.spn", "basics/initial_choice.spn", "basics/polling.spn",
+]  # fmt: skip
+FIRINGS = 300
+
+
+@pytest.mark.parametrize("name", MODELS)
+def test_steps_are_those_of_the_reference(name: str) -> None:
+    net = load(name).net
+    asked = tuple(TimeAverage(Tokens(p.name)) for p in net.places)
+    compiled = prepare(net, asked)
+    told: list[tuple[int, tuple[int, ...], float]] = []
+    reference = Trajectory(compiled, asked, generator(7, 0))
+    reference.on_firing = lambda t, marking, time: told.append((t, marking, time))
+    reference.run(FIRINGS, math.inf)
+    steps = Steps(compiled, asked, generator(7, 0))
+    while steps.reset is not None:  # the immediates that resolve a vanishing initial marking are no firings of the reference
+        assert steps.time == 0 and steps.step()
+    for t, marking, time in told:
+        before = steps.marking
+        assert t in steps.may_fire() and semantics.fire(steps.rules, t, before) == marking
+        soonest = min((some[0][0] for _, some in steps.clocks().values()), default=0.0)
+        entering = any(part == 1.0 for _, some in steps.clocks().values() for _, part in some)
+        assert entering or steps.time + soonest == pytest.approx(time, rel=1e-9, abs=1e-9)
+        assert steps.step()
+        assert (steps.last, steps.marking, steps.time) == (t, marking, time)
+    assert steps.firings == reference.firings
+    assert steps.totals().tolist() == reference.totals().tolist()
+
+
+@pytest.mark.parametrize("name", MODELS)
+def test_what_a_firing_moves_makes_the_next_marking(name: str) -> None:
+    game = Game(View(load(name)), seed=3)
+    frames = [game.now(), *game.go_on(0, None, 200)]
+    for before, after in pairwise(frames):
+        marking = list(before["marking"])
+        for p, n in after["taken"]:
+            marking[p] -= n
+        assert min(marking) >= 0
+        for p, n in after["brought"]:
+            marking[p] += n
+        assert marking == after["marking"]
+        assert after["fired"] in before["able"]
+
+
+def test_any_transition_that_may_fire_can_be_chosen() -> None:
+    game = Game(View(load("sgd/backup_workers.spn")), seed=1)
+    r = game.view.rules
+    for k in range(400):  # the last of those that may fire, each time
+        before, able = game.steps.marking, game.steps.may_fire()
+        time = game.steps.time
+        (frame,) = game.go_on(k, able[-1], 1)
+        assert (frame["fired"], frame["chosen"]) == (able[-1], True)
+        assert tuple(frame["marking"]) == semantics.fire(r, able[-1], before)
+        assert game.steps.time == time
+
+
+def test_a_game_goes_on_as_it_did_from_every_point() -> None:
+    game = Game(View(load("sgd/async_shards.spn")), seed=5)
+    first = game.go_on(0, None, 3 * EVERY + 7)
+    (chosen,) = game.go_on(EVERY + 3, first[EVERY + 2]["able"][-1], 1)
+    assert chosen["chosen"] and chosen != first[EVERY + 3]
+    assert game.go_on(EVERY + 3, None, 2 * EVERY + 4) == first[EVERY + 3 :]
+    with pytest.raises(IndexError):
+        game.go_on(10_000, None, 1)
+
+
+def test_estimates_are_those_of_the_course_so_far() -> None:
+    """Two seconds there and one second back, by hand."""
+    text = "place a = 1\nplace b\ntimed go : a -> b ~ det(2 s)\ntimed back : b -> a ~ det(1 s)\n"
+    game = Game(
+        View(parse(text + "measure there = P(#b > 0)\nmeasure rate = throughput(go)\nmeasure soon = E(time until #b > 0)\n")), seed=1
+    )
+    frames = game.go_on(0, None, 4)
+    assert [f["time"] for f in frames] == [2, 3, 5, 6]
+    assert [f["tokens"] for f in frames][1] == [0.666667, 0.333333]
+    assert frames[-1]["measures"] == [0.333333, 0.333333]  # a first passage is no estimate of one course
+    assert frames[-1]["counts"] == [2, 2]
+    assert frames[0]["clocks"] == [(1, 1, [(1.0, 1.0)])]
+
+
+def test_an_end_is_told() -> None:
+    game = Game(View(parse("place a = 1\ntimed go : a -> ~ det(2 s)\n")), seed=1)
+    (frame,) = game.go_on(0, None, 5)
+    assert (frame["able"], frame["end"], frame["time"]) == ([], "dead", 2)
+    stuck = Game(
+        View(parse("units none\nplace a = 1\nplace b = 1\ntimed go : a -> a ~ exp(rate = #b)\ntimed take : b -> ~ exp(rate = 1)\n")), seed=1
+    )
+    (frame,) = stuck.go_on(0, 1, 5)
+    assert (frame["able"], frame["end"], frame["clocks"]) == ([], "stuck", [(0, 1, [(None, frame["clocks"][0][2][0][1])])])
