@@ -258,9 +258,9 @@ def _run_of(sort: Sort) -> type[_Run]:
     if isinstance(sort, str):
         return _Times if sort == TIMES else _Run
     if isinstance(sort, Quantile):
-        from spn.simulation.estimators.steady_quantiles import Distribution
+        from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 
-        return Distribution
+        return SteadyStateQuantiles
     if isinstance(sort, Delay):
         from spn.simulation.estimators.delays import Delays
 

@@ -54,7 +54,7 @@ def _share(body: Average, net: Net, wanted: Sequence[Primitive]) -> Function:
     return lambda known: float(known[top] / known[bottom]) if known[bottom] else math.nan
 
 
-class Distribution(_Run):
+class SteadyStateQuantiles(_Run):
     """Measures that are quantiles of one expression, over time or over the firings of one transition."""
 
     def _crew(self, engine: Choice) -> Crew:
