@@ -60,7 +60,7 @@ nav:
   - How to:
       - how-to.md
       - Traces: traces.md
-      - Fitting laws: fitting.md
+      - Fitting distributions: fitting.md
       - From a trace to a model: from-trace-to-model.md
       - Mechanisms of training: mechanisms.md
       - Plots and reports: reports.md

@@ -9,7 +9,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from spn.core.distributions.factory import law
+    from spn.core.distributions.factory import distribution
     from spn.core.distributions.joint import joint
     from spn.core.errors import AnalysisError, DataError, ModelError, SemanticsError, SpnError
     from spn.core.expr.nodes import call, conditional, equal, tokens
@@ -104,7 +104,7 @@ _WHERE = {
     "histogram": "spn.simulation.estimators.histogram",
     "input_uncertainty": "spn.sgd.uncertainty",
     "joint": "spn.core.distributions.joint",
-    "law": "spn.core.distributions.factory",
+    "distribution": "spn.core.distributions.factory",
     "load": "spn.io.loading",
     "methods": "spn.solvers.survey",
     "load_ipython_extension": "spn.viz.notebook.magic",
@@ -183,7 +183,7 @@ __all__ = [
     "histogram",
     "input_uncertainty",
     "joint",
-    "law",
+    "distribution",
     "load",
     "methods",
     "parse",

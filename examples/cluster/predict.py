@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import spn
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 
 MODELS = Path(__file__).resolve().parents[2] / "models" / "sgd"
 MODEL: Mapping[str, str] = {"async-ps": "async_ps_tcp", "sync-ps": "sync_ps_tcp", "ssp": "stale_sync_tcp", "allreduce": "ring_rounds"}
@@ -49,7 +49,7 @@ class Row:
         return max(rates) / min(rates) - 1
 
 
-def calibrated(traces: Path, mechanism: str) -> dict[str, Law | int | float]:
+def calibrated(traces: Path, mechanism: str) -> dict[str, Distribution | int | float]:
     """The parameters that the trace of one worker tells. A ring of one worker sends nothing: its link is that of the other traces. Messages
     of one size give the least capacity, without a start-up: what full-sized frames leave of the link."""
     found = dict(spn.calibrate(traces / f"{mechanism}-n1.json").settings())

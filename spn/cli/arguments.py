@@ -30,7 +30,7 @@ METHODS: Final = (  # the keys of spn.solvers.methods.METHODS, which is not load
     "simulate",
 )
 
-_DESCRIPTION: Final = "Stochastic Petri nets: check, solve, simulate and draw models; fit laws to traces; compare mechanisms."
+_DESCRIPTION: Final = "Stochastic Petri nets: check, solve, simulate and draw models; fit distributions to traces; compare mechanisms."
 _EPILOGUE: Final = """\
 exit codes:
   0    done, and the answer is good
@@ -219,7 +219,7 @@ def _solve(commands: Any) -> None:
     p.add_argument(
         "--phases",
         choices=("converging", "moments2", "moments3"),
-        help="of phase-type: how laws become phases (default: converging, mixtures of Erlangs extrapolated to the limit)",
+        help="of phase-type: how distributions become phases (default: converging, mixtures of Erlangs extrapolated to the limit)",
     )
     p.add_argument("--order", type=_whole(1), metavar="K", help="of phase-type: stages a mean (default: raised until stable)")
     p.add_argument("--accuracy", type=_typed(share), metavar="R", help="of phase-type: relative error to reach (default: 1e-6)")
@@ -358,10 +358,10 @@ def _records(commands: Any) -> None:
 
 def _fit(commands: Any) -> None:
     examples = "  spn fit trace.json.gz            # lists the operations\n  spn fit trace.json.gz --name compute --plot fit.svg"
-    p = _command(commands, "fit", "Fit a law to the durations in a trace or a CSV file.", examples)
+    p = _command(commands, "fit", "Fit a distribution to the durations in a trace or a CSV file.", examples)
     p.add_argument("file", metavar="FILE", help="a Chrome (Kineto) trace or a CSV file of durations, also gzipped")
     p.add_argument("--name", metavar="OP", help="the operation or column; without it or any option of a fit, those found are listed")
-    p.add_argument("--family", default="auto", help="the family of laws (default: auto, the best by the criterion)")
+    p.add_argument("--family", default="auto", help="the family of distributions (default: auto, the best by the criterion)")
     p.add_argument("--criterion", choices=("aicc", "bic"), default="aicc", help="how families are ranked (default: aicc)")
     p.add_argument("--method", choices=("likelihood", "moments"), default="likelihood", help="how a named family is fitted")
     p.add_argument(
@@ -372,7 +372,7 @@ def _fit(commands: Any) -> None:
     p.add_argument("--bootstrap", metavar="N", type=int, help="refit to N samples drawn again, and print intervals of the parameters")
     p.add_argument("--column", metavar="COLUMN", help="of a CSV file: the column of durations")
     p.add_argument("--unit", metavar="UNIT", help="of a CSV file: the unit of the durations")
-    p.add_argument("--plot", metavar="OUT", help="write how the law follows the data, as SVG, PNG or PDF")
+    p.add_argument("--plot", metavar="OUT", help="write how the distribution follows the data, as SVG, PNG or PDF")
     _json(p)
 
 
@@ -384,7 +384,7 @@ def _calibrate(commands: Any) -> None:
     )
     p = _command(commands, "calibrate", "Write the parameters of the training models that profiling traces tell.", examples)
     p.add_argument("files", metavar="TRACE", nargs="+", help="traces of any format that `spn trace` reads: ranks, repeated runs, messages")
-    p.add_argument("--phase", action="append", default=[], metavar="LAW=NAME", help="fit a law to this operation or phase: step=local")
+    p.add_argument("--phase", action="append", default=[], metavar="DISTRIBUTION=NAME", help="fit a distribution to this operation or phase: step=local")
     p.add_argument("--mark", metavar="OP", help="the operation that begins every training step, where the trace marks none")
     p.add_argument("--warmup", type=_whole(0), metavar="N", help="leave out the first N steps of every run (default: the slow ones)")
     known = p.add_mutually_exclusive_group()
@@ -456,7 +456,7 @@ def _sgd_build(actions: Any) -> None:
         "--threshold", type=_typed(part), default=0.002, metavar="R", help="share of a step below which operations merge (0.2%%)"
     )
     p.add_argument(
-        "--laws",
+        "--distributions",
         default="auto",
         metavar="L",
         help="of times: auto (default: gamma if it matches the tail, else empirical), gamma, fit, empirical, det",
@@ -590,7 +590,7 @@ def _format(commands: Any) -> None:
     p.add_argument("files", nargs="+", metavar="FILE", help="model files, or folders of them; - reads stdin and writes stdout")
     p.add_argument("--check", action="store_true", help="write nothing; show what would change, and exit with 1 if anything would")
     p.add_argument("--stdout", action="store_true", help="print the text instead of writing the file")
-    p.add_argument("--freeze", action="store_true", help="replace every fit(…) by the law it gives, with a comment on the fit")
+    p.add_argument("--freeze", action="store_true", help="replace every fit(…) by the distribution it gives, with a comment on the fit")
     p.add_argument("--unroll", action="store_true", help="print the flat net: components, loops and parameters written out")
     _parameters(p)
 

@@ -74,13 +74,13 @@ def _calibrated(*traces: Path) -> Calibration:
 
 
 def with_fits(document: Document, arguments: argparse.Namespace) -> Document:
-    """A report with how the laws found in the trace follow its durations, where there was a trace."""
+    """A report with how the distributions found in the trace follow its durations, where there was a trace."""
     if getattr(arguments, "trace", None) is None:
         return document
     from spn.viz.sections import Sample, fitted
 
     found = _calibrated(*map(existing_file, arguments.trace))
-    samples = (Sample(name, fit.describe(), fit.law, found.observed.laws[name].values.tolist()) for name, fit in found.laws.items())
+    samples = (Sample(name, fit.describe(), fit.distribution, found.observed.distributions[name].values.tolist()) for name, fit in found.distributions.items())
     return fitted(document, tuple(samples))
 
 

@@ -1,4 +1,4 @@
-"""``spn fit``: a law from the durations in a trace, or what a trace holds."""
+"""``spn fit``: a distribution from the durations in a trace, or what a trace holds."""
 
 from __future__ import annotations
 
@@ -184,7 +184,7 @@ def _special(found: Fit) -> str:
 
 
 def _usable(found: Fit, path: Path, arguments: argparse.Namespace) -> str:
-    """The law as a model may hold it: written out, or where that is long (the data themselves) as a reference to the file."""
+    """The distribution as a model may hold it: written out, or where that is long (the data themselves) as a reference to the file."""
     literal = found.literal()
     if len(literal) <= _LITERAL:
         return literal
@@ -201,7 +201,7 @@ def _quality(found: Fit) -> str:
 
 
 def _alternatives(found: Fit) -> Grid:
-    """The ranking; p-values stand beside their statistics, and a family that cannot be fitted tells why in place of its law."""
+    """The ranking; p-values stand beside their statistics, and a family that cannot be fitted tells why in place of its distribution."""
     name = "BIC" if found.criterion == "bic" else "AICc"
     p = Column("p", Align.POINT, 1)
     columns = (
@@ -213,14 +213,14 @@ def _alternatives(found: Fit) -> Grid:
         Column("AD", Align.POINT),
         p,
         Column("cv", Align.POINT),
-        Column("law"),
+        Column("distribution"),
     )
     title = f"families, the lowest {name} first (log-lik: cross-validated, per duration; p: KS and AD by parametric bootstrap):"
     return Grid(columns, tuple(_alternative(a, found.criterion) for a in found.alternatives), title)
 
 
 def _alternative(a: Alternative, criterion: str) -> tuple[str, ...]:
-    if a.law is None:
+    if a.distribution is None:
         return a.family, "", "", "", "", "", "", "", f"({a.note})"
     return (
         a.family,
@@ -231,7 +231,7 @@ def _alternative(a: Alternative, criterion: str) -> tuple[str, ...]:
         "" if math.isnan(a.ad) else _statistic(a.ad),
         _p(a.ad_p_value),
         "" if math.isnan(a.cv) else number(a.cv, 3),
-        _cut(a.law.spelling(_STYLE)),
+        _cut(a.distribution.spelling(_STYLE)),
     )
 
 
@@ -255,7 +255,7 @@ def _bootstrap(found: Fit, path: Path, options: dict[str, Any], arguments: argpa
 
 
 def _show_bootstrap(drawn: Bootstrap) -> None:
-    """The figures of the law with their intervals, in base units."""
+    """The figures of the distribution with their intervals, in base units."""
     own, intervals = drawn.figures(), drawn.intervals()
     rows = tuple((name, number(own[name]), *(number(end) for end in ends)) for name, ends in intervals.items())
     blocks = "" if drawn.block == 1 else f", in blocks of {drawn.block} since they depend on each other"
@@ -270,17 +270,17 @@ def _plain(drawn: Bootstrap) -> dict[str, Any]:
         "seed": drawn.seed,
         "block": drawn.block,
         "intervals": {name: list(ends) for name, ends in drawn.intervals().items()},
-        "laws": [law.literal("s") for law in drawn.laws],
+        "distributions": [distribution.literal("s") for distribution in drawn.distributions],
     }
 
 
 def _plot(found: Fit, path: Path, options: dict[str, Any], arguments: argparse.Namespace) -> None:
     import numpy as np
 
-    from spn.viz.diagram.labels import law_text
+    from spn.viz.diagram.labels import distribution_text
     from spn.viz.plot import plot_fit
 
     values, label = durations(read(path, **options), arguments.name, arguments.mark)
     values = np.append(values, np.zeros(found.zeros))
-    plot_fit(values.tolist(), found.law.cdf, found.law.quantile, arguments.plot, title=f"{label}: {law_text(found.law)}")
+    plot_fit(values.tolist(), found.distribution.cdf, found.distribution.quantile, arguments.plot, title=f"{label}: {distribution_text(found.distribution)}")
     note(f"wrote {arguments.plot}")

@@ -60,7 +60,7 @@ def _texts(path: Path, arguments: argparse.Namespace) -> tuple[str, str]:
 
 
 def _from_stdin(arguments: argparse.Namespace) -> int:
-    """Format what comes in; laws and imports are looked for in the current folder."""
+    """Format what comes in; distributions and imports are looked for in the current folder."""
     from spn.io.loading import formatted, source, unrolled
 
     data = sys.stdin.buffer.read()

@@ -46,7 +46,7 @@ def _options(arguments: argparse.Namespace) -> dict[str, Any]:
         "shards",
         "order",
         "threshold",
-        "laws",
+        "distributions",
         "bandwidth",
         "bandwidth_up",
         "delay",

@@ -63,7 +63,7 @@ class SemanticsError(SpnError):
 
 
 class AnalysisError(SpnError):
-    """A method refuses or fails: unbounded net, law it cannot take, limit reached, no convergence."""
+    """A method refuses or fails: unbounded net, distribution it cannot take, limit reached, no convergence."""
 
 
 class DataError(SpnError):

@@ -60,7 +60,7 @@ class Sweep:
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Model(Rich):
     """What a file means once parameters have values. ``unitless`` marks a ``units none`` file: results carry no units.
-    ``warnings`` are the findings of the checks that do not make the model wrong; ``fits`` describes every fitted law used.
+    ``warnings`` are the findings of the checks that do not make the model wrong; ``fits`` describes every fitted distribution used.
     ``extrapolation`` is the one among them, if any, that also qualifies results (W0403).
     ``variant`` makes the same model with other values of parameters, in base units; ``reader`` reads the text of a question about it,
     such as ``E(#q)``; a net built by hand has neither."""

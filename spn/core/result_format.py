@@ -188,7 +188,7 @@ def _way(firings: Sequence[str], limit: int = 24) -> str:
 
 
 def headline(result: Result) -> str:
-    """The model and how it was answered: ``async_ps, simulated: the law of train is not phase-type``."""
+    """The model and how it was answered: ``async_ps, simulated: the distribution of train is not phase-type``."""
     name = result.provenance.model if result.provenance else ""
     how = f"{name}, {result.method}" if name else result.method
     return f"{how}: {result.reason}" if result.reason else how

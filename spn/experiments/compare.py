@@ -45,7 +45,7 @@ PATIENCE = 1.0  # seconds for what still runs to end after an interruption
 SATURATED = 0.25  # of the first marginal gain
 MACHINES = ("compute", "spread", "slowest", "slow_every", "slow_for", "slow_factor", "update", "batch", "step", "apply")
 LINKS = ("size", "message", "bandwidth", "connection", "delay", "startup")
-CLUSTER = frozenset((*MACHINES, *LINKS))  # parameters and laws that say what a cluster is, not how it trains
+CLUSTER = frozenset((*MACHINES, *LINKS))  # parameters and distributions that say what a cluster is, not how it trains
 NAMED = 6  # values at which a mechanism failed for one reason that are told one by one
 
 

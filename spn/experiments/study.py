@@ -395,7 +395,7 @@ def _bottlenecks(jobs: Sequence[Job], points: Sequence[Point], asked: _Asked) ->
 
 
 def _most_sensitive(job: Job, stop: Event | None, *, asked: _Asked) -> tuple[int, Bottleneck | None]:
-    """The parameters whose improvement helps most; None where parameters do not explain the rate (a law was given in place of one)."""
+    """The parameters whose improvement helps most; None where parameters do not explain the rate (a distribution was given in place of one)."""
     assert isinstance(job, _End)
     gains = {}
     if job.model.variant is not None and job.value.value > 0:

@@ -1,6 +1,6 @@
 """The Markov chain of a model, state by state: MatrixMarket, the explicit files of PRISM, and Storm's DRN.
 
-The chain is that on the tangible markings, vanishing ones eliminated and laws of phase type expanded into phases (whose places come last
+The chain is that on the tangible markings, vanishing ones eliminated and distributions of phase type expanded into phases (whose places come last
 in the list of states). Measures that are averages of markings (``E``, ``P``) or throughputs become state rewards, whose long-run average is
 the measure; a model without measures gets the tokens of its places. Rates are printed in full (17 digits where needed), so that what is
 read back is the same number. Sources: the PRISM manual, "Explicit Model Files" and "Explicit Model Import"; N. I. S. T. Matrix Market
@@ -44,13 +44,13 @@ class Chain:
 
 
 def chain_of(model: Model, to: str) -> Chain:
-    """The chain of a model. E0851 where a law is not phase-type, where work goes over links, and where it begins in several markings at
+    """The chain of a model. E0851 where a distribution is not phase-type, where work goes over links, and where it begins in several markings at
     random, which none of the formats can say."""
     no_links(model.net, to)
     for t in model.net.transitions:
-        if isinstance(t, Timed) and (t.law.phase_type() is None or t.memory is Memory.REPEAT):
+        if isinstance(t, Timed) and (t.distribution.phase_type() is None or t.memory is Memory.REPEAT):
             raise cannot(
-                to, f"the law of {t.name}, {t.law.describe()}, under memory {t.memory}", t.law_span or t.span, "it is no Markov chain"
+                to, f"the distribution of {t.name}, {t.distribution.describe()}, under memory {t.memory}", t.distribution_span or t.span, "it is no Markov chain"
             )
     try:
         expansion = expand(model.net)

@@ -3,7 +3,7 @@
 A project holds several nets, constants (``<constant>``) and parameters without a value (``<template>``); both become parameters of the
 model, which ``-p name=value`` sets. Semantics as in GreatSPN: ``delay`` of an exponential transition is its rate, ``nservers`` that is
 missing means infinitely many servers, immediate transitions have priorities (higher first) and weights. General transitions (GEN) have
-one server and a law in brackets: ``I[d]`` (constant), ``Uniform[a, b]``, ``Triangular[a, b]`` (symmetric), ``Erlang[rate, stages]``; the
+one server and a distribution in brackets: ``I[d]`` (constant), ``Uniform[a, b]``, ``Triangular[a, b]`` (symmetric), ``Erlang[rate, stages]``; the
 other densities that the editor takes are refused. Meaning of the names: header of alphaFactory, the tool that GreatSPN solves them with
 (E. G. Amparore, https://github.com/amparore/alphaFactory). Coloured and fluid nets are refused; what is drawn only is passed over.
 """
@@ -16,7 +16,7 @@ from fractions import Fraction
 from functools import partial
 from xml.sax.saxutils import quoteattr
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
@@ -225,7 +225,7 @@ class _Reader:
             servers = self._servers(_label(e, "nservers") or "1", name, e)
             return Timed(
                 name=name,
-                law=law(_label(e, "delay") or "I[1]", self.names, f"the law of {name}", e.span),
+                distribution=distribution(_label(e, "delay") or "I[1]", self.names, f"the distribution of {name}", e.span),
                 arcs=arcs,
                 servers=servers,
                 span=e.span,
@@ -239,11 +239,11 @@ class _Reader:
         value, written = constant(rate), _label(e, "nservers")
         if value is not None:
             servers = self._servers(written or "Infinite", name, e)
-            return Timed(name=name, law=Exponential(rate=float(value)), servers=servers, arcs=arcs, span=e.span)
+            return Timed(name=name, distribution=Exponential(rate=float(value)), servers=servers, arcs=arcs, span=e.span)
         if not written:
             self._warn(f"the rate of {name} depends on the marking: taken as its whole rate, with a single server", e, "set nservers")
         return Timed(
-            name=name, law=Exponential(rate=1.0), speed=rate, servers=self._servers(written or "1", name, e), arcs=arcs, span=e.span
+            name=name, distribution=Exponential(rate=1.0), speed=rate, servers=self._servers(written or "1", name, e), arcs=arcs, span=e.span
         )
 
     def _positive(self, text: str, what: str, e: Element, *, zero: bool = False) -> Node:
@@ -279,16 +279,16 @@ class _Reader:
         return transition, Arc(kind=KINDS[kind], place=place, multiplicity=weight, span=e.span)
 
 
-def law(text: str, names: Names, what: str, span: Span | None) -> Law:
-    """The law that a text of the editor means: ``I[d]``, ``Uniform[a, b]`` and so on. ModelError E0832 for others,
+def distribution(text: str, names: Names, what: str, span: Span | None) -> Distribution:
+    """The distribution that a text of the editor means: ``I[d]``, ``Uniform[a, b]`` and so on. ModelError E0832 for others,
     E0831 for bad numbers."""
     found = called(text, "[", "]") or called(text, "(", ")")
-    if found is None or found[0] not in _LAWS or len(found[1]) != _LAWS[found[0]][0]:
-        help = "read are I[d], Uniform[a, b], Triangular[a, b] and Erlang[rate, stages]; write the law in the model language"
+    if found is None or found[0] not in _DISTRIBUTIONS or len(found[1]) != _DISTRIBUTIONS[found[0]][0]:
+        help = "read are I[d], Uniform[a, b], Triangular[a, b] and Erlang[rate, stages]; write the distribution in the model language"
         raise refuse(ModelError, "E0832", f"{what} is {text!r}, which is not read", span=span, help=help)
     values = [number(a, names, what, span) for a in found[1]]
     try:
-        return _LAWS[found[0]][1](values)
+        return _DISTRIBUTIONS[found[0]][1](values)
     except (ValueError, OverflowError) as error:
         raise refuse(ModelError, "E0831", f"{what}, {text}: {error}", span=span) from None
 
@@ -303,7 +303,7 @@ def _erlang(rate: Exact, stages: Exact) -> Erlang:
     return Erlang(k=int(stages), rate=float(rate))
 
 
-_LAWS: Mapping[str, tuple[int, Callable[[list[Exact]], Law]]] = {
+_DISTRIBUTIONS: Mapping[str, tuple[int, Callable[[list[Exact]], Distribution]]] = {
     "I": (1, lambda v: Deterministic(value=v[0])),
     "DiracDelta": (1, lambda v: Deterministic(value=v[0])),
     "Uniform": (2, lambda v: Uniform(low=float(v[0]), high=float(v[1]))),
@@ -328,7 +328,7 @@ COLUMNS = 10  # nodes beside each other in the drawing
 
 def write(model: Model) -> Written:
     """A model as a project of one net. Refused (E0851) are guards, flush arcs, multiplicities that depend on the marking, transfers, memory
-    other than restart of laws that are not exponential, and laws that the format has no name for."""
+    other than restart of distributions that are not exponential, and distributions that the format has no name for."""
     net = model.net
     no_links(net, NAME)
     places, most = {p.name for p in net.places}, capacities(net)
@@ -376,13 +376,13 @@ def _attributes(t: Transition, names: Mapping[str, str]) -> dict[str, str]:
     if isinstance(t, Immediate):
         return {"type": "IMM", "priority": str(t.priority), "weight": _text(t.weight, names)}
     servers = "Infinite" if t.servers == INFINITE else str(t.servers)
-    if isinstance(t.law, Exponential):
-        rate = Number(rational(t.law.rate) / scale_of(t, NAME))
+    if isinstance(t.distribution, Exponential):
+        rate = Number(rational(t.distribution.rate) / scale_of(t, NAME))
         whole = rate if t.speed == ONE else t.speed if rate == ONE else Binary(BinaryOp.MUL, rate, t.speed)
         return {"type": "EXP", "nservers": servers, "delay": _text(whole, names)}
     if t.memory is not Memory.RESTART or t.resets or t.speed != ONE or t.scale != ONE:
         raise cannot(NAME, f"the memory, resets, speed or scale of {t.name}", t.span, "only exponential clocks can be written so")
-    return {"type": "GEN", "nservers": servers, "delay": _law_text(t)}
+    return {"type": "GEN", "nservers": servers, "delay": _distribution_text(t)}
 
 
 def _text(node: Node, names: Mapping[str, str]) -> str:
@@ -393,8 +393,8 @@ def _text(node: Node, names: Mapping[str, str]) -> str:
     return to_text(mapped(node, lambda n: Tokens(names[n.place]))).replace(" ", "")
 
 
-def _law_text(t: Timed) -> str:
-    match t.law:
+def _distribution_text(t: Timed) -> str:
+    match t.distribution:
         case Deterministic(value=value):
             return f"I[{decimal(value)}]"
         case Uniform(low=low, high=high):
@@ -403,4 +403,4 @@ def _law_text(t: Timed) -> str:
             return f"Erlang[{decimal(rate)},{k}]"
         case Triangular(low=low, mode=mode, high=high) if mode == (low + high) / 2:
             return f"Triangular[{decimal(low)},{decimal(high)}]"
-    raise cannot(NAME, f"the law of {t.name}, {t.law.describe()}", t.law_span or t.span, "export the chain, where it is phase-type")
+    raise cannot(NAME, f"the distribution of {t.name}, {t.distribution.describe()}", t.distribution_span or t.span, "export the chain, where it is phase-type")

@@ -25,7 +25,7 @@ from spn.core.net.check import check
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Net, Place, Timed, Transition
 from spn.core.source import Source, Span
 from spn.io.arithmetic import Names, number, parse
-from spn.io.greatspn import law
+from spn.io.greatspn import distribution
 
 MOST = 2**63 - 1
 COUNTED = 100_000  # nodes or arcs of one kind: no net drawn by hand has as many
@@ -210,7 +210,7 @@ class _Reader:
         arcs = tuple(self._arcs(name, inputs))
         if written == ELSEWHERE and group == DETERMINISTIC:
             text = self._elsewhere(i, name, span)
-            return Timed(name=name, law=law(text, Names(values=self.values, places={}), f"the law of {name}", span), arcs=arcs, span=span)
+            return Timed(name=name, distribution=distribution(text, Names(values=self.values, places={}), f"the distribution of {name}", span), arcs=arcs, span=span)
         if written == ELSEWHERE:
             places = {p.name: p.name for p in self.places}
             rate = parse(self._elsewhere(i, name, span), Names(values=self.values, places=places), f"the rate of {name}", span)
@@ -226,15 +226,15 @@ class _Reader:
         if group == DETERMINISTIC:
             if value is None:
                 raise refuse(ModelError, "E0832", f"the delay of {name} depends on the marking", span=span)
-            return Timed(name=name, law=Deterministic(value=value), arcs=arcs, span=span)
+            return Timed(name=name, distribution=Deterministic(value=value), arcs=arcs, span=span)
         if group:
             if group > len(priorities):
                 raise refuse(DataError, "E0822", f"{name} is in group {group}, but there are {len(priorities)}", span=span)
             return Immediate(name=name, arcs=arcs, weight=rate, priority=priorities[group - 1], span=span)
         many = INFINITE if servers == 0 else servers
         if value is None:
-            return Timed(name=name, law=Exponential(rate=1.0), speed=rate, servers=many, arcs=arcs, span=span)
-        return Timed(name=name, law=Exponential(rate=float(value) or 1.0), servers=many, arcs=arcs, span=span)
+            return Timed(name=name, distribution=Exponential(rate=1.0), speed=rate, servers=many, arcs=arcs, span=span)
+        return Timed(name=name, distribution=Exponential(rate=float(value) or 1.0), servers=many, arcs=arcs, span=span)
 
     def _arcs(self, name: str, count: int) -> Iterator[Arc]:
         """Arcs from places, to places, and inhibitor arcs, each kind with its number before it (the first stands with the transition)."""

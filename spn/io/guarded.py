@@ -1,6 +1,6 @@
 """A net as guarded commands: variables with bounds, and for each transition when it fires, at which rate, and what follows.
 
-Only nets with exponential laws are of this kind, and without immediate transitions where the format has none; the bounds of the variables
+Only nets with exponential distributions are of this kind, and without immediate transitions where the format has none; the bounds of the variables
 are those of the reachable markings, so that the net is explored first.
 """
 
@@ -65,7 +65,7 @@ class Guarded:
 
 
 def guarded(model: Model, to: str, reserved: frozenset[str], *, immediates: bool = False) -> Guarded:
-    """The model as commands. E0851 for immediates (unless the format takes them), laws that are not exponential, and transfers; the errors
+    """The model as commands. E0851 for immediates (unless the format takes them), distributions that are not exponential, and transfers; the errors
     of exploration for a net that is unbounded."""
     net = model.net
     no_links(net, to)
@@ -76,8 +76,8 @@ def guarded(model: Model, to: str, reserved: frozenset[str], *, immediates: bool
             raise cannot(
                 to, f"immediate transitions, such as {t.name}", t.span, "export the chain (--to tra, --to drn), which is without them"
             )
-        if not isinstance(t.law, Exponential):
-            raise cannot(to, f"the law of {t.name}, {t.law.describe()}", t.law_span or t.span, "export the chain, where it is phase-type")
+        if not isinstance(t.distribution, Exponential):
+            raise cannot(to, f"the distribution of {t.name}, {t.distribution.describe()}", t.distribution_span or t.span, "export the chain, where it is phase-type")
     places = identifiers((p.name for p in net.places), reserved)
     names = identifiers((t.name for t in net.transitions), reserved | set(places.values()))
     most = explore_graph(net, Limits()).markings.most().tolist()
@@ -106,8 +106,8 @@ def guarded(model: Model, to: str, reserved: frozenset[str], *, immediates: bool
 def _command(t: Transition, name: str, net: Net, to: str) -> Command:
     if isinstance(t, Immediate):
         return Command(name=name, priority=t.priority, guard=fold(enabled(t, net)), rate=t.weight, updates=_updates(t))
-    assert isinstance(t.law, Exponential)
-    rate = _times(Number(rational(t.law.rate) / scale_of(t, to)), t.speed)
+    assert isinstance(t.distribution, Exponential)
+    rate = _times(Number(rational(t.distribution.rate) / scale_of(t, to)), t.speed)
     clocks = ONE if t.servers == 1 or not any(a.kind is ArcKind.INPUT for a in t.arcs) else _clocks(t, net)
     return Command(name=name, guard=fold(enabled(t, net)), rate=_times(rate, clocks), updates=_updates(t))
 

@@ -54,7 +54,7 @@ _E = 2.718281828459045
 
 
 def write(model: Model) -> Written:
-    """A model as a CTMC in JANI, with immediate transitions a Markov automaton. E0851 for laws that are not exponential and for transfers;
+    """A model as a CTMC in JANI, with immediate transitions a Markov automaton. E0851 for distributions that are not exponential and for transfers;
     see :mod:`spn.io.guarded`."""
     net = guarded(model, NAME, frozenset({TIME, "net", "here"}), immediates=True)
     named = [] if net.immediates else [c.name for c in net.commands]

@@ -307,10 +307,10 @@ class _Reader:
         rate = fold(_product([chance, *(e.rate for e in group if e.rate is not None)]))
         value = constant(rate)
         if value is None:
-            return Timed(name=name, law=Exponential(rate=1.0), speed=rate, arcs=tuple(arcs), guard=when)
+            return Timed(name=name, distribution=Exponential(rate=1.0), speed=rate, arcs=tuple(arcs), guard=when)
         if not 0 <= value < math.inf:
             raise refuse(ModelError, "E0825", f"the rate of {name} is {float(value):g}; it is a positive number")
-        return Timed(name=name, law=Exponential(rate=float(value)), arcs=tuple(arcs), guard=when) if value else None
+        return Timed(name=name, distribution=Exponential(rate=float(value)), arcs=tuple(arcs), guard=when) if value else None
 
     def _assigned(self, ref: str, value: Any, name: str) -> Iterator[Arc]:
         """An assignment as arcs: a constant change, or all tokens taken and the new number given."""

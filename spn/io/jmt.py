@@ -1,8 +1,8 @@
 """Petri nets of JMT, the Java Modelling Tools (``.jsimg``, ``.jsim``): places and transitions of its simulator.
 
-A transition has modes, each with what it takes, what inhibits it, its servers, its law or none (immediate), a priority (higher first) and
+A transition has modes, each with what it takes, what inhibits it, its servers, its distribution or none (immediate), a priority (higher first) and
 a weight; every mode becomes a transition of its own. Classes of customers are colours: with several, every place becomes one for each
-class, ``place.class``. Sources whose arrivals go straight to a place are read too, and sinks; queues and other stations are refused. Laws
+class, ``place.class``. Sources whose arrivals go straight to a place are read too, and sinks; queues and other stations are refused. Distributions
 and their parameters as in JMT's user manual (https://jmt.sourceforge.net).
 """
 
@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import reduce
 
-from spn.core.distributions.base import Law
-from spn.core.distributions.factory import law
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.factory import distribution
 from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, refuse
 from spn.core.expr.nodes import Node, Number, Tokens
 from spn.core.measure import Average, Measure, Throughput
@@ -119,7 +119,7 @@ class _Reader:
             raise _unread(f"{name} has {servers} servers", strategy)
         return Timed(
             name=name,
-            law=_law(strategy, name),
+            distribution=_distribution(strategy, name),
             arcs=arcs,
             servers=INFINITE if servers == -1 else servers,
             weight=chance,
@@ -148,7 +148,7 @@ class _Reader:
             if len(targets) != 1 or self._coloured(targets[0], c) not in places:
                 raise _unread(f"the source {name} sends customers to {', '.join(targets) or 'nowhere'}; one place is read", e)
             arc = Arc(kind=ArcKind.OUTPUT, place=self._coloured(targets[0], c), span=e.span)
-            yield Timed(name=self._coloured(name, c), law=_law(strategy, name), arcs=(arc,), span=e.span)
+            yield Timed(name=self._coloured(name, c), distribution=_distribution(strategy, name), arcs=(arc,), span=e.span)
 
     # --- measures
 
@@ -243,29 +243,29 @@ def _class(e: Element) -> str:
     return e.attributes.get("classPath", "").rpartition(".")[2]
 
 
-# --- laws -----------------------------------------------------------------------------------------------------------------------------
+# --- distributions -----------------------------------------------------------------------------------------------------------------------------
 
-_LAWS: Mapping[str, Callable[[Mapping[str, float]], Law]] = {
-    "Exponential": lambda v: law("exp", rate=v["lambda"]),
-    "DeterministicDistr": lambda v: law("det", v["t"]),
-    "Uniform": lambda v: law("uniform", v["min"], v["max"]),
-    "Erlang": lambda v: law("erlang", int(v["r"]), rate=v["alpha"]),
-    "HyperExp": lambda v: law("hyperexp", probs=[v["p"], 1 - v["p"]], rates=[v["lambda1"], v["lambda2"]]),
-    "CoxianDistr": lambda v: law("coxian", rates=[v["lambda0"], v["lambda1"]], completion=[v["phi0"], 1.0]),
+_DISTRIBUTIONS: Mapping[str, Callable[[Mapping[str, float]], Distribution]] = {
+    "Exponential": lambda v: distribution("exp", rate=v["lambda"]),
+    "DeterministicDistr": lambda v: distribution("det", v["t"]),
+    "Uniform": lambda v: distribution("uniform", v["min"], v["max"]),
+    "Erlang": lambda v: distribution("erlang", int(v["r"]), rate=v["alpha"]),
+    "HyperExp": lambda v: distribution("hyperexp", probs=[v["p"], 1 - v["p"]], rates=[v["lambda1"], v["lambda2"]]),
+    "CoxianDistr": lambda v: distribution("coxian", rates=[v["lambda0"], v["lambda1"]], completion=[v["phi0"], 1.0]),
 }
 
 
-def _law(strategy: Element, name: str) -> Law:
-    """The law of a strategy: its class, and the parameters in the entry after it."""
+def _distribution(strategy: Element, name: str) -> Distribution:
+    """The distribution of a strategy: its class, and the parameters in the entry after it."""
     parts = _items(strategy)
     family = _class(parts[0]) if parts else ""
-    if family not in _LAWS:
-        raise _unread(f"the times of {name} are {family or _class(strategy) or 'missing'}; read are {', '.join(_LAWS)}", strategy)
+    if family not in _DISTRIBUTIONS:
+        raise _unread(f"the times of {name} are {family or _class(strategy) or 'missing'}; read are {', '.join(_DISTRIBUTIONS)}", strategy)
     given = {p.attributes.get("name", ""): _number(_text(p), p) for p in _items(parts[-1]) if _text(p)}
     try:
-        return _LAWS[family](given)
+        return _DISTRIBUTIONS[family](given)
     except KeyError as missing:
-        raise _unread(f"the law of {name}, {family}, has no parameter {missing.args[0]}", strategy) from None
+        raise _unread(f"the distribution of {name}, {family}, has no parameter {missing.args[0]}", strategy) from None
 
 
 def _unread(message: str, e: Element) -> SpnError:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from spn.core import resources
-from spn.core.distributions.base import SAMPLES_PER_MEMBER, Law, largest_supported_group
+from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.joint import Column
 from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, nearest, refuse
@@ -56,9 +56,9 @@ __all__ = [
 def load(path: str | os.PathLike[str], /, *, params: Mapping[str, Setting] | None = None, **more: Setting) -> Model:
     """The model in a file, with parameter values as given: ``load("ps.spn", workers=8, nic="25 Gbit/s")``.
 
-    Numbers are in base units (seconds, bytes), texts are read as in a model. A ``dist`` takes a law, as text or as a
-    :class:`spn.core.distributions.base.Law`: ``step="exp(mean = 3 ms)"``. ``params`` takes the same as a mapping, for names that are no Python names.
-    Files that laws read (``fit``, ``empirical``) are looked for beside the model, then in the current folder. A path that does not exist is
+    Numbers are in base units (seconds, bytes), texts are read as in a model. A ``dist`` takes a distribution, as text or as a
+    :class:`spn.core.distributions.base.Distribution`: ``step="exp(mean = 3 ms)"``. ``params`` takes the same as a mapping, for names that are no Python names.
+    Files that distributions read (``fit``, ``empirical``) are looked for beside the model, then in the current folder. A path that does not exist is
     looked for among the models that come with the package. Nets in other formats (PNML, GreatSPN, ORIS, JMT, JANI) are recognised by their
     content; of a file that holds several, ``FILE#NAME`` means one.
     DataError where the file cannot be read, ModelError with all that is wrong where it is no model.
@@ -103,7 +103,7 @@ def _foreign(format: Format, data: bytes, name: str, title: str, choice: Choice)
 
 
 def settable(path: str | os.PathLike[str] | Source, /) -> tuple[str, ...]:
-    """The names that :func:`load` takes values for: the parameters and the laws (``dist``) of a file, or of a text."""
+    """The names that :func:`load` takes values for: the parameters and the distributions (``dist``) of a file, or of a text."""
     if isinstance(path, Source):
         return names(parse_text(path))
     file, net = parted(path)
@@ -119,7 +119,7 @@ def source(data: bytes, name: str) -> Source:
 
 
 def formatted(what: str | os.PathLike[str] | Source, /, *, freeze: bool = False) -> tuple[Source, str]:
-    """A model file (or text) as it is, and its canonical text; ``freeze``: with every ``fit(…)`` replaced by the law it gives."""
+    """A model file (or text) as it is, and its canonical text; ``freeze``: with every ``fit(…)`` replaced by the distribution it gives."""
     from spn.lang.format import formatted as canonical
     from spn.lang.freeze import frozen
 
@@ -179,10 +179,10 @@ def _count_measured_clocks(model: Model) -> int:
     """How many clocks with a measured distribution run at once in the first markings."""
     from spn.statespace.bounded_search import together
 
-    def is_measured(law: Law) -> bool:
-        return law.sample_size > 0 or isinstance(law, Empirical | Column) or any(is_measured(part) for *_, part in law.components() or ())
+    def is_measured(distribution: Distribution) -> bool:
+        return distribution.sample_size > 0 or isinstance(distribution, Empirical | Column) or any(is_measured(part) for *_, part in distribution.components() or ())
 
-    return sum(together(model.net, [t for t in timed(model.net) if is_measured(t.law)]))
+    return sum(together(model.net, [t for t in timed(model.net) if is_measured(t.distribution)]))
 
 
 def _question(file: File, name: str, base: Path, given: Mapping[str, Setting], text: str) -> Node:
@@ -341,7 +341,7 @@ def _source(name: str, text: str) -> Source:
     return Source(name, unicodedata.normalize("NFC", text))
 
 
-# --- files that laws read ---------------------------------------------------------------------------------------------------------
+# --- files that distributions read ---------------------------------------------------------------------------------------------------------
 
 
 class Files(Resolver, Reader):
@@ -375,7 +375,7 @@ class Files(Resolver, Reader):
         given: dict[str, Any] = dict(options)
         found = fit_file(self._find(file), **given)
         self.sample_sizes.append(found.n)
-        return Fitted(law=found.law, description=found.describe(), warnings=found.warnings)
+        return Fitted(distribution=found.distribution, description=found.describe(), warnings=found.warnings)
 
     def rows(self, file: str, options: Mapping[str, str]) -> dict[str, tuple[Exact, ...]]:
         from spn.traces import read_rows

@@ -1,9 +1,9 @@
 """Nets of the ORIS tool (``.xpn``), stochastic time Petri nets, in.
 
 Places and transitions have ids, which arcs name, and names, which expressions use; arcs may run through joints, which only bend them. A
-transition has a law (uniform, constant, exponential or Erlang) and one server, its clock begins anew whenever it is enabled anew, and it
+transition has a distribution (uniform, constant, exponential or Erlang) and one server, its clock begins anew whenever it is enabled anew, and it
 may have an enabling function over the marking and a set of transitions that its firing resets. Immediate ones have priorities (higher
-first) and weights. Expolynomial laws, marking updates, and transitions of time Petri nets or with resources are refused. The meaning is
+first) and weights. Expolynomial distributions, marking updates, and transitions of time Petri nets or with resources are refused. The meaning is
 that of Sirio, the library of ORIS (M. Paolieri, M. Biagi, L. Carnevali, E. Vicario, The ORIS Tool: Quantitative Evaluation of Non-Markovian
 Systems, IEEE Trans. Softw. Eng. 47, 2021, https://doi.org/10.1109/TSE.2019.2917202).
 """
@@ -15,8 +15,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from fractions import Fraction
 
-from spn.core.distributions.base import Law
-from spn.core.distributions.factory import law
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.factory import distribution
 from spn.core.errors import DataError, ModelError, SpnError, refuse
 from spn.core.expr.nodes import ONE, Exact, Node, Number
 from spn.core.model import Model
@@ -26,11 +26,11 @@ from spn.io.arithmetic import Names, number, parse
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml
 
-_LAWS: Mapping[str, Callable[[Callable[[str], Exact]], Law]] = {
-    "uniform": lambda v: law("uniform", v("eft"), v("lft")),
-    "deterministic": lambda v: law("det", v("value")),
-    "exponential": lambda v: law("exp", rate=v("lambda")),
-    "erlang": lambda v: law("erlang", int(v("k")), rate=v("lambda")),
+_DISTRIBUTIONS: Mapping[str, Callable[[Callable[[str], Exact]], Distribution]] = {
+    "uniform": lambda v: distribution("uniform", v("eft"), v("lft")),
+    "deterministic": lambda v: distribution("det", v("value")),
+    "exponential": lambda v: distribution("exp", rate=v("lambda")),
+    "erlang": lambda v: distribution("erlang", int(v("k")), rate=v("lambda")),
 }
 
 
@@ -85,9 +85,9 @@ class _Reader:
         )
         times = next((p for p in _properties(e) if p.attributes.get("id") == "transition.stochastic"), None)
         kind = "" if times is None else times.attributes.get("property-data-type", "").rpartition(".")[2]
-        if times is None or kind not in ("immediate", *_LAWS):
+        if times is None or kind not in ("immediate", *_DISTRIBUTIONS):
             raise _unread(
-                f"{name} has {f'the law {kind}' if kind else 'no law of its times'}", e, f"read are immediate, {', '.join(_LAWS)}"
+                f"{name} has {f'the distribution {kind}' if kind else 'no distribution of its times'}", e, f"read are immediate, {', '.join(_DISTRIBUTIONS)}"
             )
 
         def value(key: str) -> Exact:
@@ -97,7 +97,7 @@ class _Reader:
         if kind == "immediate" or (kind == "deterministic" and value("value") == 0):
             priority = _whole(self._number(times.attributes.get("priority") or "0", f"the priority of {name}", e), e, least=0) + 1
             return Immediate(name=name, arcs=arcs, guard=guard, resets=resets, weight=weight, priority=priority, span=e.span)
-        return Timed(name=name, law=_LAWS[kind](value), arcs=arcs, guard=guard, resets=resets, weight=weight, span=e.span)
+        return Timed(name=name, distribution=_DISTRIBUTIONS[kind](value), arcs=arcs, guard=guard, resets=resets, weight=weight, span=e.span)
 
     def _known(self, name: str, e: Element) -> str:
         if name not in {_name(t) for t in self.entities.all("transition")}:

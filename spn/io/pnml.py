@@ -139,7 +139,7 @@ class _Net:
             priority = _number(e, "priority", f"the priority of {name}", 1)
             return Immediate(name=name, arcs=arcs, weight=Number(rate), priority=max(1, priority), doc=doc, span=e.span)
         servers: Servers = INFINITE if _flag(e, "infiniteServer") else 1
-        return Timed(name=name, law=Exponential(rate=float(rate)), servers=servers, arcs=arcs, doc=doc, span=e.span)
+        return Timed(name=name, distribution=Exponential(rate=float(rate)), servers=servers, arcs=arcs, doc=doc, span=e.span)
 
     def _doc(self, identity: str) -> str:
         return "" if self.names[identity] == identity else f"id {identity}"

@@ -1,6 +1,6 @@
 """Place/transition nets as PNML (ISO/IEC 15909-2), with the labels by which PIPE says times.
 
-The standard has no times and no kinds of arcs. Exponential laws of constant rate and immediates get PIPE's labels (``timed``, ``rate``,
+The standard has no times and no kinds of arcs. Exponential distributions of constant rate and immediates get PIPE's labels (``timed``, ``rate``,
 ``infiniteServer``, ``priority``), which :mod:`spn.io.pnml` reads again and other tools pass over; other times are left out, and a
 warning says so. Inhibitor arcs carry ``type``, as PIPE and TAPAAL write them; test arcs become pairs of arcs, capacities inhibitor arcs.
 """
@@ -70,9 +70,9 @@ def _rate(t: Transition) -> Exact | None:
     """The rate or the weight that PIPE's labels can say; None where they cannot."""
     if isinstance(t, Immediate):
         return constant(t.weight)
-    if not isinstance(t.law, Exponential) or t.servers not in (1, INFINITE) or t.speed != ONE:
+    if not isinstance(t.distribution, Exponential) or t.servers not in (1, INFINITE) or t.speed != ONE:
         return None
-    return exact(t.law.rate) / scale_of(t, NAME)
+    return exact(t.distribution.rate) / scale_of(t, NAME)
 
 
 def _labels(t: Transition) -> str:

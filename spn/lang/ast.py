@@ -221,7 +221,7 @@ class Param(Statement):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dist(Statement):
     name: Name
-    law: Expr
+    distribution: Expr
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -269,12 +269,12 @@ class Clause:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transition(Statement):
-    """``law`` is None for an immediate transition; ``over`` lists the links of a transfer."""
+    """``distribution`` is None for an immediate transition; ``over`` lists the links of a transfer."""
 
     name: Name
     index: Index = ()
     arcs: tuple[ArcItem, ...]
-    law: Expr | None
+    distribution: Expr | None
     over: tuple[Name, ...]
     clauses: tuple[Clause, ...]
 
@@ -437,14 +437,14 @@ def expressions(statement: Statement) -> Iterator[Expr]:
     match statement:
         case Param(type=kind, default=default, low=low, high=high):
             found = [kind, default, low, high]
-        case Dist(law=law):
-            found = [law]
+        case Dist(distribution=distribution):
+            found = [distribution]
         case Link(index=index, arguments=arguments):
             found = [*_index(index), *(a.value for a in arguments)]
         case Places(items=items):
             found = [e for item in items for e in (item.initial, item.capacity, *_index(item.index))]
-        case Transition(index=index, arcs=arcs, law=law, over=over, clauses=clauses):
-            found = [*_index(index), *_of_arcs(arcs), law, *_paths(over), *_of_clauses(clauses)]
+        case Transition(index=index, arcs=arcs, distribution=distribution, over=over, clauses=clauses):
+            found = [*_index(index), *_of_arcs(arcs), distribution, *_paths(over), *_of_clauses(clauses)]
         case Join(transition=transition, arcs=arcs, clauses=clauses):
             found = [*_paths((transition,)), *_of_arcs(arcs), *_of_clauses(clauses)]
         case Component(formals=formals):

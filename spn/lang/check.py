@@ -13,7 +13,7 @@ from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
 from spn.core.expr.nodes import BinaryOp
 from spn.core.net.model import Memory
 from spn.lang import ast, joint
-from spn.lang.distributions import check_law
+from spn.lang.distributions import check_distribution
 from spn.lang.infer import CONDITION, Context, Type, as_number, spell
 from spn.lang.keywords import TRANSFER_ONLY, quoted
 from spn.lang.queries import Questions
@@ -70,8 +70,8 @@ class Checker(Questions):
         match statement:
             case ast.Param():
                 self._param(statement)
-            case ast.Dist(name=name, law=law):
-                self.check_dist(name.text, law, Context(f"the law {quoted(name.text)}"))
+            case ast.Dist(name=name, distribution=distribution):
+                self.check_dist(name.text, distribution, Context(f"the distribution {quoted(name.text)}"))
             case ast.Link():
                 with self.indexed(statement.index):
                     self._link(statement)
@@ -92,12 +92,12 @@ class Checker(Questions):
                 self.check_sweep(statement)
         return len(self.report.errors) == before
 
-    def check_dist(self, name: str, law: ast.Expr, where: Context) -> None:
-        """Check a law, or a table of laws, that gets a name."""
-        if joint.is_table(self, law):
-            joint.declare(self, name, law)
+    def check_dist(self, name: str, distribution: ast.Expr, where: Context) -> None:
+        """Check a distribution, or a table of distributions, that gets a name."""
+        if joint.is_table(self, distribution):
+            joint.declare(self, name, distribution)
         else:
-            self.works.setdefault(name, check_law(self, law, None, where))
+            self.works.setdefault(name, check_distribution(self, distribution, None, where))
 
     def _param(self, p: ast.Param) -> None:
         kind = kind_of(p.type)
@@ -195,9 +195,9 @@ class Checker(Questions):
                 self.quantity(factor, NUMBER, Context(f"a multiplicity of {name}", markings=True))
         for link in t.over:
             self.scope.use(Kind.LINK, link, self.report, stars=True)
-        if t.law is not None:
+        if t.distribution is not None:
             due = self.dimension(DATA if t.over else TIME)
-            check_law(self, t.law, due, Context(f"the law of {name}", transfer=bool(t.over)), rates=True)
+            check_distribution(self, t.distribution, due, Context(f"the distribution of {name}", transfer=bool(t.over)), rates=True)
         self._clauses(t)
 
     def _clauses(self, t: ast.Transition) -> None:

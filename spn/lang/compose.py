@@ -9,18 +9,18 @@ from spn.core.expr.dimensions import Dimension
 from spn.core.source import position
 from spn.lang import ast, joint
 from spn.lang.check import Checker, kind_of
-from spn.lang.distributions import check_law
+from spn.lang.distributions import check_distribution
 from spn.lang.infer import Context, spell
 from spn.lang.keywords import quoted
 from spn.lang.scope import FORMALS, IN_BRANCH, IN_COMPONENT, IN_LOOP, Component, Home, Kind, Report
 
 MAX_INSTANCES = 40  # inside one another
 JOINABLE = ("when", "resets")
-ARTICLES = {Kind.DIST: "a law", Kind.PLACE: "a place", Kind.LINK: "a link", Kind.TRANSITION: "a transition"}
+ARTICLES = {Kind.DIST: "a distribution", Kind.PLACE: "a place", Kind.LINK: "a link", Kind.TRANSITION: "a transition"}
 
 
 def kind_of_formal(formal: ast.Formal) -> Kind:
-    """Is a parameter of a component a law, a place, a link, a transition, or a value (then PARAM)?"""
+    """Is a parameter of a component a distribution, a place, a link, a transition, or a value (then PARAM)?"""
     return FORMALS.get(formal.type.text, Kind.PARAM) if isinstance(formal.type, ast.Name) else Kind.PARAM
 
 
@@ -58,7 +58,7 @@ class Composition(Checker):
                 self.statement(inner)
 
     def _in_branch(self, statement: ast.Dist | ast.Measure, name: ast.Name) -> None:
-        """A law or measure that both branches of an ``if`` may declare: it has one dimension."""
+        """A distribution or measure that both branches of an ``if`` may declare: it has one dimension."""
         one = self._dimension_of(statement, name)
         self.works.pop(name.text, None)
         self.types.pop(name.text, None)
@@ -143,7 +143,7 @@ class Composition(Checker):
             if columns:
                 joint.given(self, value, columns, where)
             else:
-                check_law(self, value, component.works.get(formal.name.text), where)
+                check_distribution(self, value, component.works.get(formal.name.text), where)
         elif kind is not Kind.PARAM:
             self._node(kind, value, where)
         else:
@@ -181,7 +181,7 @@ class Composition(Checker):
                 help = "write it in the transition itself"
                 message = f"`{c.word}` cannot be added to a transition: `join` has arcs, `when` and `resets`"
                 self.report.error("E0236", message, c.span, help=help)
-        self._transition(ast.Transition(name=name, arcs=join.arcs, law=None, over=(), clauses=clauses, span=join.span))
+        self._transition(ast.Transition(name=name, arcs=join.arcs, distribution=None, over=(), clauses=clauses, span=join.span))
 
 
 def arguments_of(use: ast.Use, component: Component, report: Report) -> list[tuple[ast.Formal, ast.Argument | None]]:

@@ -1,4 +1,4 @@
-"""What laws of all kinds share while they are checked: their files, and the dimension of their work."""
+"""What distributions of all kinds share while they are checked: their files, and the dimension of their work."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ FILE_OPTIONS = {
 def agreed(inference: Inference, work: Dimension | None, due: Dimension | None, node: ast.Expr, where: Context) -> Dimension | None:
     if work is None or due is None or work == due:
         return work or due
-    help = "over a link the law is of a size, elsewhere of a time"
-    message = f"{where.what}: a law of {spell(due)} is due, this is one of {spell(work)}"
+    help = "over a link the distribution is of a size, elsewhere of a time"
+    message = f"{where.what}: a distribution of {spell(due)} is due, this is one of {spell(work)}"
     inference.report.error("E0303", message, node.span, help=help)
     return None
 
 
 def check_file(inference: Inference, node: ast.Call) -> None:
-    """The arguments of a law that is read from a file: the file, then options."""
+    """The arguments of a distribution that is read from a file: the file, then options."""
     name, report = node.function.text, inference.report
     options = FILE_OPTIONS[name]
     first, *rest = node.arguments or (None,)

@@ -1,7 +1,7 @@
-"""Laws: checking what stands after ``~`` and in ``dist``, and building it, by the table of families.
+"""Distributions: checking what stands after ``~`` and in ``dist``, and building it, by the table of families.
 
-Nothing here knows a family: names, parameters, dimensions and constructors come from :data:`spn.core.distributions.families.FAMILIES`. Only the laws
-made of other laws (mix, shift, scale) and those read from files (fit, empirical) have a form of their own.
+Nothing here knows a family: names, parameters, dimensions and constructors come from :data:`spn.core.distributions.families.FAMILIES`. Only the distributions
+made of other distributions (mix, shift, scale) and those read from files (fit, empirical) have a form of their own.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
-from spn.core.distributions.base import ZERO, Law
+from spn.core.distributions.base import ZERO, Distribution
 from spn.core.distributions.families import FAMILIES, Deterministic, Exponential, Mixture, Scaled, Shifted
 from spn.core.distributions.family import Argument, Family, Form, Parameter, Role, Shape
 from spn.core.distributions.joint import Column
-from spn.core.distributions.joint import joint as joint_laws
+from spn.core.distributions.joint import joint as joint_distributions
 from spn.core.errors import Diagnostic, Severity, SpnError, nearest
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
@@ -28,27 +28,27 @@ from spn.lang.units import proposed
 
 T = TypeVar("T")
 
-LAWS = (*FAMILIES, *COMBINATORS)
+DISTRIBUTIONS = (*FAMILIES, *COMBINATORS)
 MAX_PARTS = 10_000  # of a mixture, the mixtures inside it written out
-MAX_NESTING = 40  # of laws made of laws
+MAX_NESTING = 40  # of distributions made of distributions
 
-NO_MARKINGS = "a law holds numbers; what depends on the marking is exp(rate = …), `speed` or `scaled`"
+NO_MARKINGS = "a distribution holds numbers; what depends on the marking is exp(rate = …), `speed` or `scaled`"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fitted:
-    """A law fitted to a file, a line that describes the fit, and what to know before trusting it."""
+    """A distribution fitted to a file, a line that describes the fit, and what to know before trusting it."""
 
-    law: Law
+    distribution: Distribution
     description: str
     warnings: tuple[str, ...] = ()
 
 
 class Resolver(Protocol):
-    """What reads files for laws. Paths and options are as written in the model; errors are SpnErrors."""
+    """What reads files for distributions. Paths and options are as written in the model; errors are SpnErrors."""
 
     def fit(self, file: str, options: Mapping[str, str]) -> Fitted:
-        """A law fitted to durations in a file, in seconds."""
+        """A distribution fitted to durations in a file, in seconds."""
 
     def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:
         """The durations in a file, in seconds."""
@@ -60,48 +60,48 @@ class Resolver(Protocol):
 # --- before values --------------------------------------------------------------------------------------------------------------
 
 
-def is_law(node: ast.Expr, inference: Inference) -> bool:
-    """Does an expression stand for a law, rather than for a bare quantity?"""
+def is_distribution(node: ast.Expr, inference: Inference) -> bool:
+    """Does an expression stand for a distribution, rather than for a bare quantity?"""
     if isinstance(node, ast.Call):
-        return node.function.text in LAWS or node.function.text not in ("abs", "floor", "ceil", "min", "max", "sqrt", "ln")
+        return node.function.text in DISTRIBUTIONS or node.function.text not in ("abs", "floor", "ceil", "min", "max", "sqrt", "ln")
     symbol = inference.scope.values.get(node.path[0].text if node.path else node.text) if isinstance(node, ast.Name) else None
     return symbol is not None and symbol.kind is Kind.DIST
 
 
-def check_law(inference: Inference, node: ast.Expr, due: Dimension | None, where: Context, *, rates: bool = False) -> Dimension | None:
-    """The dimension of the work (time or bytes) of a law; None where it is unknown or wrong, which is then reported.
+def check_distribution(inference: Inference, node: ast.Expr, due: Dimension | None, where: Context, *, rates: bool = False) -> Dimension | None:
+    """The dimension of the work (time or bytes) of a distribution; None where it is unknown or wrong, which is then reported.
 
     ``due``: the dimension it must have, None for any. ``rates``: may the rate of an exponential read the marking?
     """
-    if isinstance(node, ast.Name) and node.path and is_law(node, inference):
+    if isinstance(node, ast.Name) and node.path and is_distribution(node, inference):
         return joint.column(inference, node, due, where)
-    if isinstance(node, ast.Name) and is_law(node, inference):
-        return _named_law(inference, node, due, where)
-    if not isinstance(node, ast.Call) or not is_law(node, inference):
+    if isinstance(node, ast.Name) and is_distribution(node, inference):
+        return _named_distribution(inference, node, due, where)
+    if not isinstance(node, ast.Call) or not is_distribution(node, inference):
         return _bare(inference, node, due, where)
     name = node.function.text
     if name == joint.TABLE:
         joint.misplaced(inference, node)
         return None
     if name in ("mix", "shift", "scale"):
-        return _made_of_laws(inference, node, due, where)
+        return _made_of_distributions(inference, node, due, where)
     if name == "fit" or (name == "empirical" and node.arguments and isinstance(node.arguments[0].value, ast.Text)):
         return _from_file(inference, node, due, where)
     family = FAMILIES.get(name)
     if family is None:
-        near = _OTHER_NAMES.get(name.casefold()) or nearest(name, LAWS)
-        known = f"laws are {', '.join(LAWS)}"
+        near = _OTHER_NAMES.get(name.casefold()) or nearest(name, DISTRIBUTIONS)
+        known = f"distributions are {', '.join(DISTRIBUTIONS)}"
         inference.report.error(
-            "E0201", f"there is no law {quoted(name)}", node.function.span, help=f"did you mean {near}?" if near else known
+            "E0201", f"there is no distribution {quoted(name)}", node.function.span, help=f"did you mean {near}?" if near else known
         )
         return None
     return _family(inference, node, family, due, where, rates)
 
 
-_OTHER_NAMES = {f.law.__name__.casefold(): f.name for f in FAMILIES.values()} | {"constant": "det", "const": "det", "gaussian": "normal"}
+_OTHER_NAMES = {f.distribution.__name__.casefold(): f.name for f in FAMILIES.values()} | {"constant": "det", "const": "det", "gaussian": "normal"}
 
 
-def _named_law(inference: Inference, name: ast.Name, due: Dimension | None, where: Context) -> Dimension | None:
+def _named_distribution(inference: Inference, name: ast.Name, due: Dimension | None, where: Context) -> Dimension | None:
     if inference.scope.value(name, inference.report) is None:
         return None
     if joint.is_table(inference, name):
@@ -109,12 +109,12 @@ def _named_law(inference: Inference, name: ast.Name, due: Dimension | None, wher
         return None
     work = agreed(inference, inference.works.get(name.text), due, name, where)
     if work is not None:
-        inference.works.setdefault(name.text, work)  # a law that a component is given is what its first use asks for
+        inference.works.setdefault(name.text, work)  # a distribution that a component is given is what its first use asks for
     return work
 
 
 def _bare(inference: Inference, node: ast.Expr, due: Dimension | None, where: Context) -> Dimension | None:
-    """A quantity where a law is due: over a link the size of every transfer, elsewhere an error that proposes det."""
+    """A quantity where a distribution is due: over a link the size of every transfer, elsewhere an error that proposes det."""
     if due == DATA or (inference.scope.unitless and where.transfer):
         inside = Context(where.what, hint=NO_MARKINGS)
         return due if inference.quantity(node, inference.dimension(DATA), inside) else None
@@ -123,27 +123,27 @@ def _bare(inference: Inference, node: ast.Expr, due: Dimension | None, where: Co
     if len(inference.report.errors) == before:
         bare = isinstance(node, ast.Number) and due is not None and not inference.scope.unitless
         text = proposed(due, node.span.text) if bare and due is not None else node.span.text
-        inference.report.error("E0210", f"{where.what}: a law is due", node.span, help=f"a constant is det({text})")
+        inference.report.error("E0210", f"{where.what}: a distribution is due", node.span, help=f"a constant is det({text})")
     return None
 
 
-def _made_of_laws(inference: Inference, node: ast.Call, due: Dimension | None, where: Context) -> Dimension | None:
+def _made_of_distributions(inference: Inference, node: ast.Call, due: Dimension | None, where: Context) -> Dimension | None:
     name, report = node.function.text, inference.report
     if name == "mix":
         if not node.arguments or not all(a.weight is not None for a in node.arguments):
-            report.error("E0207", "mix(…) takes probabilities and laws: mix(0.9: d1, 0.1: d2)", node.span)
+            report.error("E0207", "mix(…) takes probabilities and distributions: mix(0.9: d1, 0.1: d2)", node.span)
             return None
         for a in node.arguments:
             if a.weight is not None:
                 inference.quantity(a.weight, NUMBER, Context("a probability of mix"))
-            due = check_law(inference, a.value, due, Context("a part of mix")) or due
+            due = check_distribution(inference, a.value, due, Context("a part of mix")) or due
         return due
     if len(node.arguments) != 2 or any(a.weight or a.given for a in node.arguments):
-        what = "shift(law, by)" if name == "shift" else "scale(law, factor)"
-        report.error("E0207", f"{name}(…) takes a law and a value: {what}", node.span)
+        what = "shift(distribution, by)" if name == "shift" else "scale(distribution, factor)"
+        report.error("E0207", f"{name}(…) takes a distribution and a value: {what}", node.span)
         return None
-    law, by = (a.value for a in node.arguments)
-    due = check_law(inference, law, due, Context(f"the law in {name}(…)")) or due
+    distribution, by = (a.value for a in node.arguments)
+    due = check_distribution(inference, distribution, due, Context(f"the distribution in {name}(…)")) or due
     if name == "scale":
         inference.quantity(by, NUMBER, Context("the factor of scale(…)"))
         return due
@@ -161,7 +161,7 @@ def _family(inference: Inference, node: ast.Call, family: Family, due: Dimension
         return None
     for parameter, argument in given:
         place = f"{parameter.name} of {family.name}(…)"
-        reads = rates and parameter.role is Role.RATE and family.law is Exponential
+        reads = rates and parameter.role is Role.RATE and family.distribution is Exponential
         inside = Context(place, markings=reads, hint=NO_MARKINGS)
         for value in _elements(argument.value, parameter, inference.report):
             due = _parameter(inference, value, parameter, due, inside)
@@ -269,39 +269,39 @@ def _work(inference: Inference, node: ast.Expr, due: Dimension | None, where: Co
 
 
 @dataclass(slots=True)
-class Laws:
-    """Builds checked laws; ``known`` are those of ``dist``, ``fits`` describes what was fitted."""
+class Distributions:
+    """Builds checked distributions; ``known`` are those of ``dist``, ``fits`` describes what was fitted."""
 
     values: Values
     report: Report
     resolver: Resolver
-    known: dict[str, Law] = field(default_factory=dict)
+    known: dict[str, Distribution] = field(default_factory=dict)
     sizes: dict[str, tuple[int, int]] = field(default_factory=dict)
     fits: list[str] = field(default_factory=list)
     warnings: list[Diagnostic] = field(default_factory=list)
     tables: dict[str, Mapping[str, Column]] = field(default_factory=dict)  # of the rows declared so far, by their names
     _read_tables: dict[int, tuple[ast.Call, Mapping[str, Column]]] = field(default_factory=dict)
 
-    def build(self, node: ast.Expr, what: str) -> Law:
-        """The law of an expression; :class:`Missing` where it has none, which is then reported."""
+    def build(self, node: ast.Expr, what: str) -> Distribution:
+        """The distribution of an expression; :class:`Missing` where it has none, which is then reported."""
         parts, nesting = self.size(node)
         if parts > MAX_PARTS or nesting > MAX_NESTING:
-            self.report.error("E0409", f"{what}: too many laws inside laws", node.span)
+            self.report.error("E0409", f"{what}: too many distributions inside distributions", node.span)
             raise Missing
         if isinstance(node, ast.Name) and node.path:
             return self._column(node, what)
         if isinstance(node, ast.Name) and node.text in self.known:
             return self.known[node.text]
-        if not isinstance(node, ast.Call) or node.function.text not in LAWS:
+        if not isinstance(node, ast.Call) or node.function.text not in DISTRIBUTIONS:
             return self._checked(node, lambda: FAMILIES["det"].build({"value": constant(node, self.values, self.report, what)}))
         return self._call(node, what)
 
-    def declare(self, name: str, node: ast.Expr, given: Law | None) -> None:
-        """The law, or the row of a table, that ``dist`` declares; ``given``: the law that the caller gives instead."""
+    def declare(self, name: str, node: ast.Expr, given: Distribution | None) -> None:
+        """The distribution, or the row of a table, that ``dist`` declares; ``given``: the distribution that the caller gives instead."""
         if given is None and isinstance(node, ast.Call) and node.function.text == joint.TABLE:
-            self.tables[name] = {c: law.of(name) for c, law in self._table(node).items()}
+            self.tables[name] = {c: distribution.of(name) for c, distribution in self._table(node).items()}
         elif given is None and isinstance(node, ast.Name) and node.text in self.tables:
-            self.tables[name] = {c: law.of(name) for c, law in self.tables[node.text].items()}
+            self.tables[name] = {c: distribution.of(name) for c, distribution in self.tables[node.text].items()}
         else:
             self.sizes[name] = self.size(node)
             self.known[name] = given or self.build(node, quoted(name))
@@ -314,16 +314,16 @@ class Laws:
                 columns = self._read(node, lambda: self.resolver.rows(file, options))
             else:
                 columns = {a.name.text: self._listed(a.value) for a in node.arguments if a.name is not None}
-            self._read_tables[id(node)] = node, self._checked(node, lambda: joint_laws("", columns))
+            self._read_tables[id(node)] = node, self._checked(node, lambda: joint_distributions("", columns))
         return self._read_tables[id(node)][1]
 
     def _listed(self, node: ast.Expr) -> tuple[Exact, ...]:
         return tuple(self._number(v, "a recorded value") for v in node.items) if isinstance(node, ast.ListOf) else ()
 
-    def _column(self, node: ast.Name, what: str) -> Law:
+    def _column(self, node: ast.Name, what: str) -> Distribution:
         table, name = (step.text for step in node.path)
         if table in self.known:
-            self.report.error("E0416", f"{what}: {quoted(table)} is one law, it has no columns", node.span)
+            self.report.error("E0416", f"{what}: {quoted(table)} is one distribution, it has no columns", node.span)
         if table not in self.tables:
             raise Missing
         if name not in self.tables[table]:
@@ -342,7 +342,7 @@ class Laws:
         return None if isinstance(tree, Number) else tree
 
     def size(self, node: ast.Expr) -> tuple[int, int]:
-        """How many laws a law consists of, and how deep they are nested."""
+        """How many distributions a distribution consists of, and how deep they are nested."""
         if isinstance(node, ast.Name):
             return self.sizes.get(node.text, (1, 1))
         if not isinstance(node, ast.Call) or node.function.text not in ("mix", "shift", "scale"):
@@ -350,41 +350,41 @@ class Laws:
         inner = [self.size(a.value) for a in node.arguments]
         return sum(n for n, _ in inner), 1 + max(depth for _, depth in inner)
 
-    def _call(self, node: ast.Call, what: str) -> Law:
+    def _call(self, node: ast.Call, what: str) -> Distribution:
         name, arguments = node.function.text, node.arguments
         match name:
             case "mix":
                 parts = tuple((float(self._number(a.weight, "a probability")), self.build(a.value, what)) for a in arguments if a.weight)
                 return self._checked(node, lambda: Mixture(parts=parts))
             case "shift":
-                law, by = self.build(arguments[0].value, what), self._number(arguments[1].value, "the shift")
-                return self._checked(node, lambda: Shifted(law=law, by=by))
+                distribution, by = self.build(arguments[0].value, what), self._number(arguments[1].value, "the shift")
+                return self._checked(node, lambda: Shifted(distribution=distribution, by=by))
             case "scale":
-                law, by = self.build(arguments[0].value, what), self._number(arguments[1].value, "the factor")
-                # Nothing is left of any law: no time, or no bytes (an all-reduce of one worker).
-                return self._checked(node, lambda: Deterministic(value=ZERO) if by == 0 else Scaled(law=law, by=by))
+                distribution, by = self.build(arguments[0].value, what), self._number(arguments[1].value, "the factor")
+                # Nothing is left of any distribution: no time, or no bytes (an all-reduce of one worker).
+                return self._checked(node, lambda: Deterministic(value=ZERO) if by == 0 else Scaled(distribution=distribution, by=by))
             case "fit":
                 return self._fitted(node)
             case "empirical" if isinstance(arguments[0].value, ast.Text):
                 return self._sampled(node)
         return self._of_family(node, FAMILIES[name], what)
 
-    def _of_family(self, node: ast.Call, family: Family, what: str) -> Law:
+    def _of_family(self, node: ast.Call, family: Family, what: str) -> Distribution:
         given = _matched(family, node, self.report)
         if given is None:
             raise Missing
         arguments = {p.name: self._argument(a.value, p, f"{p.name} of {what}") for p, a in given}
-        law = self._checked(node, lambda: family.build(arguments))
-        self._note_mean(node, law, arguments.get("mean"))
-        return law
+        distribution = self._checked(node, lambda: family.build(arguments))
+        self._note_mean(node, distribution, arguments.get("mean"))
+        return distribution
 
-    def _note_mean(self, node: ast.Call, law: Law, asked: Argument | None) -> None:
-        """Warn where the mean of the law is not the parameter of that name (a normal is cut at 0)."""
+    def _note_mean(self, node: ast.Call, distribution: Distribution, asked: Argument | None) -> None:
+        """Warn where the mean of the distribution is not the parameter of that name (a normal is cut at 0)."""
         if asked is None or isinstance(asked, tuple):
             return
-        mean = law.mean()
+        mean = distribution.mean()
         if abs(mean - float(asked)) > 1e-6 * abs(mean):
-            message = f"the mean of this law is {mean:.6g}, not {float(asked):.6g} (in base units): it is cut at 0"
+            message = f"the mean of this distribution is {mean:.6g}, not {float(asked):.6g} (in base units): it is cut at 0"
             self.warnings.append(Diagnostic(code="W0401", message=message, span=node.span, severity=Severity.WARNING))
 
     def _argument(self, node: ast.Expr, parameter: Parameter, what: str) -> Argument:
@@ -408,14 +408,14 @@ class Laws:
             self.report.error("E0410", str(e), node.span)
             raise Missing from None
 
-    def _fitted(self, node: ast.Call) -> Law:
+    def _fitted(self, node: ast.Call) -> Distribution:
         file, options = file_arguments(node)
         found = self._read(node, lambda: self.resolver.fit(file, options))
         self.fits.append(found.description)
         self.warnings += [Diagnostic(code="W0402", message=w, span=node.span, severity=Severity.WARNING) for w in found.warnings]
-        return found.law
+        return found.distribution
 
-    def _sampled(self, node: ast.Call) -> Law:
+    def _sampled(self, node: ast.Call) -> Distribution:
         file, options = file_arguments(node)
         numbers = self._read(node, lambda: self.resolver.samples(file, options))
         return self._checked(node, lambda: FAMILIES["empirical"].build({"values": numbers}))

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from fractions import Fraction
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Exponential
 from spn.core.errors import Diagnostic, ModelError, Severity
 from spn.core.expr.dimensions import NUMBER, base_unit
@@ -24,7 +24,7 @@ from spn.core.source import Span
 from spn.lang import ast, parameters
 from spn.lang.check import Checker, kind_of, shown_unit
 from spn.lang.compose import Composition, inner_first, kind_of_formal
-from spn.lang.distributions import Laws, Resolver
+from spn.lang.distributions import Distributions, Resolver
 from spn.lang.expand import Expansion, TooLarge
 from spn.lang.infer import Type
 from spn.lang.keywords import TRANSFER_ONLY, quoted
@@ -42,7 +42,7 @@ MAX_DEPTH = 150
 
 
 def elaborate(file: ast.File, *, name: str, given: Mapping[str, Setting], resolver: Resolver, reader: Reader | None = None) -> Model:
-    """The model that a file means with these values of parameters and laws; one ModelError holds all that is wrong.
+    """The model that a file means with these values of parameters and distributions; one ModelError holds all that is wrong.
     ``reader`` reads the files of imports."""
     work = _Elaboration(apply(file, given), resolver, reader)
     work.run()
@@ -86,13 +86,13 @@ class _Elaboration:
     """The state of one run: what was computed so far, in base units."""
 
     def __init__(self, settings: Settings, resolver: Resolver, reader: Reader | None) -> None:
-        self.file, self.given, self.given_laws, self.report = settings.file, settings.numbers, settings.laws, Report()
+        self.file, self.given, self.given_distributions, self.report = settings.file, settings.numbers, settings.distributions, Report()
         self.home = Libraries(reader, self.report).home(self.file)
         self.scope: Scope = self.home.scope
         self.checker = Composition(self.scope, self.report)
         self.values = Values()
         self.expansion = Expansion(self.values, self.report)
-        self.laws = Laws(self.values, self.report, resolver)
+        self.distributions = Distributions(self.values, self.report, resolver)
         self.parameters: list[Parameter] = []
         self.places: list[Place] = []
         self.links: list[Link] = []
@@ -157,14 +157,14 @@ class _Elaboration:
             match statement:
                 case ast.Param():
                     self.param(statement)
-                case ast.Dist(name=name, law=law):
-                    self.laws.declare(name.text, law, self.given_laws.get(name.text))
+                case ast.Dist(name=name, distribution=distribution):
+                    self.distributions.declare(name.text, distribution, self.given_distributions.get(name.text))
                 case ast.Link():
                     self.link(statement)
                 case ast.Places(items=items, doc=doc):
                     for item in items:
                         self.place(item, doc)
-                case ast.Transition(law=None):
+                case ast.Transition(distribution=None):
                     self.immediate(statement)
                 case ast.Transition():
                     self.timed(statement)
@@ -333,13 +333,13 @@ class _Elaboration:
         )
 
     def timed(self, t: ast.Transition) -> None:
-        assert t.law is not None
+        assert t.distribution is not None
         clauses = {c.word: c for c in t.clauses}
-        law, speed = self.law(t.law, t, self.factor(t, clauses, "speed"))
+        distribution, speed = self.distribution(t.distribution, t, self.factor(t, clauses, "speed"))
         self.transitions.append(
             Timed(
                 name=t.name.text,
-                law=law,
+                distribution=distribution,
                 arcs=self.arcs(t),
                 guard=self.guard(t, clauses),
                 servers=self.servers(t, clauses),
@@ -352,16 +352,16 @@ class _Elaboration:
                 resets=_resets(clauses),
                 doc=t.doc,
                 span=t.span,
-                law_span=t.law.span,
+                distribution_span=t.distribution.span,
             )
         )
 
-    def law(self, node: ast.Expr, t: ast.Transition, speed: Node) -> tuple[Law, Node]:
-        """The law and the speed: a rate that depends on the marking is Exp(1) at that speed, times any `speed` given."""
+    def distribution(self, node: ast.Expr, t: ast.Transition, speed: Node) -> tuple[Distribution, Node]:
+        """The distribution and the speed: a rate that depends on the marking is Exp(1) at that speed, times any `speed` given."""
         what = quoted(t.name.text)
-        rate = self.laws.rate(node, what)
+        rate = self.distributions.rate(node, what)
         if rate is None:
-            return self.laws.build(node, f"the law of {what}"), speed
+            return self.distributions.build(node, f"the distribution of {what}"), speed
         return Exponential(rate=1.0), rate if speed == ONE else Binary(BinaryOp.MUL, rate, speed, span=node.span)
 
     def arcs(self, t: ast.Transition) -> tuple[Arc, ...]:
@@ -429,11 +429,11 @@ class _Elaboration:
             sweeps=tuple(self.sweeps),
             unitless=self.scope.unitless,
             doc=self.file.doc,
-            fits=tuple(dict.fromkeys(self.laws.fits)),
+            fits=tuple(dict.fromkeys(self.distributions.fits)),
             warnings=(
                 *once(warnings(self.file, self.scope, net)),
                 *once(advise(net, Said(servers=self.said, varying=self.varying))),
-                *once(self.laws.warnings),
+                *once(self.distributions.warnings),
             ),
             source=self.file.source,
         )
@@ -517,8 +517,8 @@ def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:
     for place in net.places:
         if place.name not in touched:
             yield _warning("W0201", f"no arc touches place {quoted(place.name)}", place.span)
-    # A law that the caller replaced may have been the only one to use a parameter: no fault of the file's.
-    replaced = any(isinstance(s, ast.Dist) and s.law.span.source is not s.span.source for s in file.statements)
+    # A distribution that the caller replaced may have been the only one to use a parameter: no fault of the file's.
+    replaced = any(isinstance(s, ast.Dist) and s.distribution.span.source is not s.span.source for s in file.statements)
     values = () if replaced else ((Kind.PARAM, scope.values), (Kind.DIST, scope.values))
     for kind, space in (*values, (Kind.LINK, scope.links)):
         for symbol in space.values():

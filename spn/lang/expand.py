@@ -90,7 +90,7 @@ class Expansion:
     used: list[tuple[str, str, tuple[int, int, int], tuple[int, int, int]]] = field(default_factory=list)  # instances of the file itself
     joins: dict[str, list[Later]] = field(default_factory=dict)
     asked: dict[tuple[Kind, Span, bool], tuple[str, str]] = field(default_factory=dict)
-    laws: dict[int, tuple[ast.Expr, str]] = field(default_factory=dict)
+    distributions: dict[int, tuple[ast.Expr, str]] = field(default_factory=dict)
     least: dict[int, int] = field(default_factory=dict)
 
     # --- the whole
@@ -158,9 +158,9 @@ class Expansion:
             case ast.Dist():
                 name = self._own(s.name, frame)
                 self._new(Kind.DIST, name, frame)
-                self._put(replace(s, name=name, law=self.expr(s.law, frame)), frame)
+                self._put(replace(s, name=name, distribution=self.expr(s.distribution, frame)), frame)
             case ast.Transition():
-                for name, inner in self._elements(Kind.TRANSITION, s.name, s.index, s, frame, immediate=s.law is None):
+                for name, inner in self._elements(Kind.TRANSITION, s.name, s.index, s, frame, immediate=s.distribution is None):
                     self._put(Later(s, inner, name), inner)
             case ast.Use():
                 self._use(s, frame)
@@ -296,7 +296,7 @@ class Expansion:
                 inner.numbers[key] = self._value_for(formal, node, where, inner)
             elif kind is Kind.DIST:
                 table = any(joint.asked(component.works, key))
-                inner.given[kind, key] = (self._row if table else self._law)(node, where, f"{name}.{key}", formal)
+                inner.given[kind, key] = (self._row if table else self._distribution)(node, where, f"{name}.{key}", formal)
             else:
                 assert isinstance(node, ast.Name)
                 inner.given[kind, key] = self._refs(kind, node, where)[0].text
@@ -313,22 +313,22 @@ class Expansion:
             raise Missing
         return value, type_.dimension if type_ is not None and not inner.scope.unitless else NUMBER
 
-    def _law(self, node: ast.Expr, where: Frame, name: str, formal: ast.Formal) -> str:
-        """The flat name of a law that a component is given; a law without name gets one, shared by the replicas that it is the same for."""
-        law = self.expr(node, where)
-        if isinstance(law, ast.Name) and law.text not in UNITS:
-            return law.text
-        known = self.laws.get(id(law))
+    def _distribution(self, node: ast.Expr, where: Frame, name: str, formal: ast.Formal) -> str:
+        """The flat name of a distribution that a component is given; a distribution without name gets one, shared by the replicas that it is the same for."""
+        distribution = self.expr(node, where)
+        if isinstance(distribution, ast.Name) and distribution.text not in UNITS:
+            return distribution.text
+        known = self.distributions.get(id(distribution))
         if known is None:
-            known = self.laws[id(law)] = (law, name)  # the law is kept, so that no other gets its id
-            self._put(ast.Dist(name=ast.Name(name, formal.name.span), law=law, span=law.span), where)
+            known = self.distributions[id(distribution)] = (distribution, name)  # the distribution is kept, so that no other gets its id
+            self._put(ast.Dist(name=ast.Name(name, formal.name.span), distribution=distribution, span=distribution.span), where)
         return known[1]
 
     def _row(self, node: ast.Expr, where: Frame, name: str, formal: ast.Formal) -> str:
         """The flat name of a table that a component is given: every instance has a row of its own."""
-        law = self.expr(node, where)
+        distribution = self.expr(node, where)
         self._charge(1, node.span)
-        self._put(ast.Dist(name=ast.Name(name, formal.name.span), law=law, span=law.span), where)
+        self._put(ast.Dist(name=ast.Name(name, formal.name.span), distribution=distribution, span=distribution.span), where)
         return name
 
     # --- bounds
@@ -601,9 +601,9 @@ class Expansion:
             self.report.instance = note
         if name.text in self.joins:
             arcs.sort(key=lambda a: a.kind is ArcKind.OUTPUT)  # inputs first, as they are written
-        law = None if s.law is None else self.expr(s.law, frame)
+        distribution = None if s.distribution is None else self.expr(s.distribution, frame)
         over = tuple(n for link in s.over for n in self._refs(Kind.LINK, link, frame))
-        return replace(s, name=name, index=(), arcs=tuple(arcs), law=law, over=over, clauses=tuple(clauses))
+        return replace(s, name=name, index=(), arcs=tuple(arcs), distribution=distribution, over=over, clauses=tuple(clauses))
 
     def _arcs(self, arcs: Iterable[ast.ArcItem], frame: Frame) -> list[ast.ArcItem]:
         flat: list[ast.ArcItem] = []

@@ -159,7 +159,7 @@ def _line_up(run: Sequence[_Row], indent: str) -> None:
 
 
 def _columns(rows: Sequence[Sequence[tuple[int, str]]], columns: int) -> list[str]:
-    """The rows as text with the first columns lined up. Clauses are lined up after all laws, other columns after what precedes them."""
+    """The rows as text with the first columns lined up. Clauses are lined up after all distributions, other columns after what precedes them."""
     lines = [cells[0][1] for cells in rows]
     by_column = [dict(cells) for cells in rows]
     for column in range(1, 5):

@@ -1,4 +1,4 @@
-"""Laws that are read from files, as text that needs no file."""
+"""Distributions that are read from files, as text that needs no file."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from spn.lang.parse import parse
 
 
 def frozen(source: Source, resolver: Resolver) -> str:
-    """The canonical text of a model with every ``fit("file", …)`` replaced by the law it gives, to the last digit, and a comment above the
+    """The canonical text of a model with every ``fit("file", …)`` replaced by the distribution it gives, to the last digit, and a comment above the
     statement that says what it was fitted to. DataError where a file cannot be read, ModelError for syntax errors."""
     file = parse(source)
     unit = "" if any(isinstance(s, ast.UnitsNone) for s in file.statements) else "s"
@@ -26,7 +26,7 @@ def frozen(source: Source, resolver: Resolver) -> str:
         for call in sorted(calls, key=lambda c: c.span.start, reverse=True):
             found = resolver.fit(*file_arguments(call))
             notes.insert(0, f"{' '.join(call.span.text.split())}: {found.description}")
-            text = text[: call.span.start] + found.law.literal(unit) + text[call.span.end :]
+            text = text[: call.span.start] + found.distribution.literal(unit) + text[call.span.end :]
         if notes:
             at = _above(text, statement.span.start)
             text = text[:at] + _comment(notes, at > 0 and text[at - 1] != "\n") + text[at:]

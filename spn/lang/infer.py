@@ -52,7 +52,7 @@ def spell(dimension: Dimension) -> str:
 class Inference:
     """Infers the types of expressions against a scope.
 
-    ``types`` are those of the parameters and measures checked so far, ``works`` the dimensions of the work of laws.
+    ``types`` are those of the parameters and measures checked so far, ``works`` the dimensions of the work of distributions.
     """
 
     scope: Scope
@@ -168,7 +168,7 @@ class Inference:
         if symbol is None:
             return None
         if symbol.kind is Kind.DIST:
-            self.report.error("E0204", f"{quoted(name.text)} is a law, but {where.what} is a value", name.span)
+            self.report.error("E0204", f"{quoted(name.text)} is a distribution, but {where.what} is a value", name.span)
             return None
         if symbol.kind is Kind.MEASURE and not where.measures:
             self.report.error("E0204", f"{quoted(name.text)} is a measure, a result; {where.what} cannot depend on it", name.span)
@@ -297,7 +297,7 @@ class Inference:
             self._unknown_function(node, where)
             return None
         if any(a.name or a.weight or a.given for a in node.arguments):
-            what = "the law exp(rate = …) stands after `~` and in `dist`; scale(law, factor) multiplies it" if name == "exp" else ""
+            what = "the distribution exp(rate = …) stands after `~` and in `dist`; scale(distribution, factor) multiplies it" if name == "exp" else ""
             self.report.error("E0207", f"{name}(…) takes plain values here", node.span, help=what)
             return None
         found = [self.infer(a.value, where) for a in node.arguments]
@@ -327,8 +327,8 @@ class Inference:
     def _unknown_function(self, node: ast.Call, where: Context) -> None:
         name = node.function.text
         if name in FAMILIES or name in COMBINATORS:
-            help = "laws stand after `~` and in `dist`; scale(law, factor) multiplies one"
-            self.report.error("E0204", f"{name}(…) is a law, but {where.what} is a value", node.span, help=help)
+            help = "distributions stand after `~` and in `dist`; scale(distribution, factor) multiplies one"
+            self.report.error("E0204", f"{name}(…) is a distribution, but {where.what} is a value", node.span, help=help)
             return
         near = nearest(name, [*FUNCTIONS, *MEASURES])
         help = f"did you mean {near}?" if near else f"functions are {', '.join(FUNCTIONS)}; measures are {', '.join(MEASURES)}"

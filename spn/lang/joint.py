@@ -1,4 +1,4 @@
-"""Joint laws in the language: ``dist step = joint("steps.csv")``, then ``~ step.forward``.
+"""Joint distributions in the language: ``dist step = joint("steps.csv")``, then ``~ step.forward``.
 
 A name declared so is a row of its own (see :mod:`spn.core.distributions.joint`), and so is another name for the same table: ``dist other = step``, or the
 parameter of a component, which every instance has its own of. In the checker's table of works, ``"step."`` stands for the columns of a
@@ -21,7 +21,7 @@ TABLE = "joint"
 
 
 def is_table(inference: Inference, node: ast.Expr) -> bool:
-    """Does an expression stand for a table, not for a law?"""
+    """Does an expression stand for a table, not for a distribution?"""
     if isinstance(node, ast.Call):
         return node.function.text == TABLE
     return isinstance(node, ast.Name) and not node.path and f"{node.text}." in inference.works
@@ -122,27 +122,27 @@ def given(inference: Inference, node: ast.Expr, needed: Mapping[str, Dimension |
 def _is_given(inference: Inference, name: ast.Name) -> bool:
     """Is a name that of a parameter of the component around, of which nothing is known but what is drawn from it?"""
     symbol = inference.scope.values.get(name.text)
-    known_law = name.text in inference.works or f"{name.text}." in inference.works
-    return symbol is not None and symbol.kind is Kind.DIST and not name.path and not known_law
+    known_distribution = name.text in inference.works or f"{name.text}." in inference.works
+    return symbol is not None and symbol.kind is Kind.DIST and not name.path and not known_distribution
 
 
 def misplaced(inference: Inference, node: ast.Call) -> None:
-    """The error for a table where a law is due."""
+    """The error for a table where a distribution is due."""
     columns(inference, node)
     help = f'write dist step = {TABLE}("steps.csv"), then ~ step.forward'
-    inference.report.error("E0416", f"{TABLE}(…) is a table of several laws, here one is due", node.span, help=help)
+    inference.report.error("E0416", f"{TABLE}(…) is a table of several distributions, here one is due", node.span, help=help)
 
 
 def whole(inference: Inference, name: ast.Name) -> None:
-    """The error for the name of a table where a law is due."""
+    """The error for the name of a table where a distribution is due."""
     found = next((c for c in known(inference.works, name.text) if c), "COLUMN")
     help = f"name the column: {quoted(name.text)}.{quoted(found)}"
-    inference.report.error("E0416", f"{quoted(name.text)} is a table of several laws, here one is due", name.span, help=help)
+    inference.report.error("E0416", f"{quoted(name.text)} is a table of several distributions, here one is due", name.span, help=help)
 
 
 def _no_table(inference: Inference, name: ast.Name) -> None:
     help = f'a table is declared by dist {quoted(name.text)} = {TABLE}("steps.csv")'
-    inference.report.error("E0416", f"{quoted(name.text)} is one law, it has no columns", name.span, help=help)
+    inference.report.error("E0416", f"{quoted(name.text)} is one distribution, it has no columns", name.span, help=help)
 
 
 def _no_column(inference: Inference, name: str, has: list[str], table: str, node: ast.Expr) -> None:

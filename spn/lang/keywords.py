@@ -47,7 +47,7 @@ MEASURES = ("P", "E", "throughput", "utilisation", "sojourn", "quantile")
 PLAIN_CLAIMS = ("live", "bounded", "deadlock_free", "reversible")
 CLAIMS = ("always", "invariant", *PLAIN_CLAIMS, "home", "leads")
 REDUCTIONS = ("sum", "min", "max", "all", "any")  # over an index
-COMBINATORS = ("mix", "shift", "scale", "fit", "joint")  # laws with a grammar of their own
+COMBINATORS = ("mix", "shift", "scale", "fit", "joint")  # distributions with a grammar of their own
 
 
 _PATH = re.compile(r"[^\W\d]\w*(?:\[[^\]`\n]*\])?(?:\.[^\W\d]\w*(?:\[[^\]`\n]*\])?)*\Z")  # w[2].idle

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import singledispatch
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Empirical, Gamma, Lognormal, Mixture, Scaled, Shifted
 from spn.core.expr import nodes
 from spn.core.expr.dimensions import NUMBER
@@ -41,9 +41,9 @@ def _value(value: Exact) -> ast.Expr:
 
 
 def _table(row: Row) -> ast.Dist:
-    """The table of a joint law, of its columns in use."""
+    """The table of a joint distribution, of its columns in use."""
     listed = (ast.Argument(ast.ListOf(tuple(map(_value, c.values)), _SPAN), _SPAN, name=_name(c.column)) for c in row.columns)
-    return ast.Dist(name=_name(row.name), law=ast.Call(_name(TABLE), tuple(listed), _SPAN), span=_SPAN)
+    return ast.Dist(name=_name(row.name), distribution=ast.Call(_name(TABLE), tuple(listed), _SPAN), span=_SPAN)
 
 
 def _link(link: Link) -> ast.Link:
@@ -62,11 +62,11 @@ def _place(place: Place) -> ast.Places:
 
 
 def _transition(t: Transition) -> ast.Transition:
-    law = parse_constant(Source("law", law_text(t.law))) if isinstance(t, Timed) else None
+    distribution = parse_constant(Source("distribution", distribution_text(t.distribution))) if isinstance(t, Timed) else None
     over = tuple(_name(x) for x in t.transfer.links) if isinstance(t, Timed) and t.transfer else ()
     clauses = [*_common(t), *(_of_timed(t) if isinstance(t, Timed) else [])]
     arcs = tuple(_arc(a) for a in t.arcs)
-    return ast.Transition(name=_name(t.name), arcs=arcs, law=law, over=over, clauses=tuple(clauses), span=_SPAN, doc=t.doc)
+    return ast.Transition(name=_name(t.name), arcs=arcs, distribution=distribution, over=over, clauses=tuple(clauses), span=_SPAN, doc=t.doc)
 
 
 def _arc(arc: Arc) -> ast.ArcItem:
@@ -146,47 +146,47 @@ def _condition(node: nodes.Node) -> ast.Expr:
     return ast.Binary(nodes.BinaryOp.NE, found, _value(nodes.exact(0)), _SPAN)
 
 
-# --- laws -----------------------------------------------------------------------------------------------------------------------
+# --- distributions -----------------------------------------------------------------------------------------------------------------------
 
 
 @singledispatch
-def law_text(law: Law) -> str:
-    """A law without units, as text that reads back to the very same law."""
-    return law.literal()
+def distribution_text(distribution: Distribution) -> str:
+    """A distribution without units, as text that reads back to the very same distribution."""
+    return distribution.literal()
 
 
-@law_text.register
-def _(law: Gamma) -> str:
-    return f"gamma(shape = {decimal(law.shape)}, scale = {decimal(law.scale)})"
+@distribution_text.register
+def _(distribution: Gamma) -> str:
+    return f"gamma(shape = {decimal(distribution.shape)}, scale = {decimal(distribution.scale)})"
 
 
-@law_text.register
-def _(law: Lognormal) -> str:
-    return f"lognormal(mu = {decimal(law.mu)}, sigma = {decimal(law.sigma)})"
+@distribution_text.register
+def _(distribution: Lognormal) -> str:
+    return f"lognormal(mu = {decimal(distribution.mu)}, sigma = {decimal(distribution.sigma)})"
 
 
-@law_text.register
-def _(law: Deterministic) -> str:
-    return f"det({decimal(law.value)})"
+@distribution_text.register
+def _(distribution: Deterministic) -> str:
+    return f"det({decimal(distribution.value)})"
 
 
-@law_text.register
-def _(law: Empirical) -> str:
-    same = len(set(law.weights)) == 1
-    weights = "" if same else f", weights = [{', '.join(decimal(w) for w in law.weights)}]"
-    return f"empirical([{', '.join(decimal(v) for v in law.values)}]{weights})"
+@distribution_text.register
+def _(distribution: Empirical) -> str:
+    same = len(set(distribution.weights)) == 1
+    weights = "" if same else f", weights = [{', '.join(decimal(w) for w in distribution.weights)}]"
+    return f"empirical([{', '.join(decimal(v) for v in distribution.values)}]{weights})"
 
 
-@law_text.register
-def _(law: Mixture) -> str:
-    return f"mix({', '.join(f'{decimal(p)}: {law_text(part)}' for p, part in law.parts)})"
+@distribution_text.register
+def _(distribution: Mixture) -> str:
+    return f"mix({', '.join(f'{decimal(p)}: {distribution_text(part)}' for p, part in distribution.parts)})"
 
 
-@law_text.register
-def _(law: Scaled) -> str:
-    return f"scale({law_text(law.law)}, {decimal(law.by)})"
+@distribution_text.register
+def _(distribution: Scaled) -> str:
+    return f"scale({distribution_text(distribution.distribution)}, {decimal(distribution.by)})"
 
 
-@law_text.register
-def _(law: Shifted) -> str:
-    return f"shift({law_text(law.law)}, {decimal(law.by)})"
+@distribution_text.register
+def _(distribution: Shifted) -> str:
+    return f"shift({distribution_text(distribution.distribution)}, {decimal(distribution.by)})"

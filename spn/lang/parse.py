@@ -286,7 +286,7 @@ class _Builder(lark.Transformer[Token, Any]):
         return "bounds", (parts[1], parts[2])
 
     def dist(self, parts: list[Part]) -> ast.Dist:
-        return ast.Dist(name=self._name(parts[1]), law=parts[2], span=self._span(parts), doc=self._doc(parts[0]))
+        return ast.Dist(name=self._name(parts[1]), distribution=parts[2], span=self._span(parts), doc=self._doc(parts[0]))
 
     def link(self, parts: list[Part]) -> ast.Link:
         name, index = self._declared(parts[1])
@@ -464,8 +464,8 @@ class _Builder(lark.Transformer[Token, Any]):
     # --- transitions
 
     def timed(self, parts: list[Part]) -> ast.Transition:
-        keyword, name, inputs, outputs, (law, over), *clauses = parts
-        return self._transition(keyword, name, inputs + outputs, law, over, clauses)
+        keyword, name, inputs, outputs, (distribution, over), *clauses = parts
+        return self._transition(keyword, name, inputs + outputs, distribution, over, clauses)
 
     def join(self, parts: list[Part]) -> ast.Join:
         keyword, name, inputs, outputs, *clauses = parts
@@ -483,18 +483,18 @@ class _Builder(lark.Transformer[Token, Any]):
         keyword: Token,
         declared: Part,
         arcs: tuple[ast.ArcItem, ...],
-        law: ast.Expr | None,
+        distribution: ast.Expr | None,
         over: tuple[ast.Name, ...],
         clauses: list[ast.Clause],
     ) -> ast.Transition:
         name, index = self._declared(declared)
-        last = max([self._end(p) for p in (declared, *arcs, law, *over, *clauses) if p is not None])
+        last = max([self._end(p) for p in (declared, *arcs, distribution, *over, *clauses) if p is not None])
         assert keyword.start_pos is not None
         return ast.Transition(
             name=name,
             index=index,
             arcs=arcs,
-            law=law,
+            distribution=distribution,
             over=over,
             clauses=tuple(clauses),
             span=Span(self.source, keyword.start_pos, last),
@@ -537,7 +537,7 @@ class _Builder(lark.Transformer[Token, Any]):
             start = at if self.source.text[at] == "(" else start
         return start
 
-    def law(self, parts: list[Part]) -> tuple[ast.Expr, tuple[ast.Name, ...]]:
+    def distribution(self, parts: list[Part]) -> tuple[ast.Expr, tuple[ast.Name, ...]]:
         return parts[0], parts[1] if len(parts) > 1 else ()
 
     def over(self, parts: list[Part]) -> tuple[ast.Name, ...]:

@@ -1,7 +1,7 @@
 """Names: what a file declares, the name spaces, and looking a name up.
 
-There are four name spaces: parameters, laws and measures share one (they stand in the same expressions); places, transitions and
-links have one each. So a place and a transition may have the same name, and either may be called as a unit word is; a parameter, law or
+There are four name spaces: parameters, distributions and measures share one (they stand in the same expressions); places, transitions and
+links have one each. So a place and a transition may have the same name, and either may be called as a unit word is; a parameter, distribution or
 measure may not. A link and a transition must differ, since both stand in ``utilisation(…)``.
 """
 
@@ -22,7 +22,7 @@ from spn.lang.units import UNITS, is_unit
 
 class Kind(StrEnum):
     PARAM = "parameter"
-    DIST = "law"
+    DIST = "distribution"
     MEASURE = "measure"
     PLACE = "place"
     TRANSITION = "transition"
@@ -78,7 +78,7 @@ class Component:
     statement: ast.Component
     scope: Scope
     home: Home
-    works: dict[str, Dimension | None] = field(default_factory=dict)  # of the laws it is given, as far as its body tells
+    works: dict[str, Dimension | None] = field(default_factory=dict)  # of the distributions it is given, as far as its body tells
     broken: bool = False
     depth: int = 0  # of the instances nested in it
 
@@ -173,13 +173,13 @@ class Scope:
         return steps[-1].text in scope.space(kind)
 
     def value(self, name: ast.Name, report: Report) -> Symbol | None:
-        """The parameter, law or measure of that name, which must be declared before the place of use."""
+        """The parameter, distribution or measure of that name, which must be declared before the place of use."""
         symbol = self.values.get(name.text)
         if symbol is None:
             _unknown_value(name, self, report)
             return None
         self.used.add((symbol.kind, name.text))
-        # A law that the caller gives has a text of its own and stands where its statement stands.
+        # A distribution that the caller gives has a text of its own and stands where its statement stands.
         inside = self.statement is None or name.span.source is self.statement.source
         at = name.span.start if inside or self.statement is None else self.statement.start
         if symbol.position >= at:
@@ -337,7 +337,7 @@ def _declare_all(statements: Iterable[ast.Statement], scope: Scope, block: Block
 
 
 def _declare_one(statement: ast.Statement, scope: Scope, block: Block, report: Report) -> None:
-    immediate = isinstance(statement, ast.Transition) and statement.law is None
+    immediate = isinstance(statement, ast.Transition) and statement.distribution is None
     used = statement if isinstance(statement, ast.Use) else None
     for kind, name, index in _declared(statement):
         missing = [i for i in block.indices if not any(isinstance(n, ast.Expr) and _reads(n, i) for n in index)]

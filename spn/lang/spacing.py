@@ -17,7 +17,7 @@ CLAUSES = AFTER_ARCS - {"over"}
 COLUMNS = {"param": (":", "="), "dist": ("=",), "measure": ("=",), "place": ("=",), "property": (":",)}  # lined up, by statement
 
 # Where a line breaks first: the smaller, the sooner. Inside brackets DEEPER is added for each of them.
-_CLAUSE, _LAW, _OUTPUTS, _COMMA, _OR, _AND, _COMPARE, _SUM, _PRODUCT, _EQUALS = range(10, 110, 10)
+_CLAUSE, _DISTRIBUTION, _OUTPUTS, _COMMA, _OR, _AND, _COMPARE, _SUM, _PRODUCT, _EQUALS = range(10, 110, 10)
 _DEEPER = 1000
 _RANKS = {
     **dict.fromkeys(("within", "where", "in", "for", "at", "over", "total", "as", "|"), _CLAUSE),
@@ -195,7 +195,7 @@ class _Spacing:
         if operator and self.depth == 0:
             column = self._column(text)
             if self.keyword in TRANSITIONS:
-                rank = {"->": _OUTPUTS, "~": _LAW, ":": None}.get(text, rank)
+                rank = {"->": _OUTPUTS, "~": _DISTRIBUTION, ":": None}.get(text, rank)
                 if keyword and text in CLAUSES:
                     rank, space = _CLAUSE, "  "
         return Word(text, space, None if rank is None else rank + _DEEPER * self.depth, column=column)

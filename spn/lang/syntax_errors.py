@@ -18,8 +18,8 @@ from spn.lang.keywords import AFTER_ARCS, CLAIMS, COMBINATORS, CONTINUED, RESERV
 from spn.lang.scan import Tok, begins_statement, depth_after, next_statement, open_braces, tokens
 
 DECLARE_ONE = frozenset({"param", "dist", "link", "place", "timed", "immediate", "measure", "property"})
-LAWS = frozenset({*FAMILIES, *COMBINATORS})
-LAW_WORDS = frozenset({"delay", "rate", "mean", "after", "takes", "law", "time", "duration", "with", "every", "distribution"}) | LAWS
+DISTRIBUTIONS = frozenset({*FAMILIES, *COMBINATORS})
+DISTRIBUTION_WORDS = frozenset({"delay", "rate", "mean", "after", "takes", "law", "time", "duration", "with", "every", "distribution"}) | DISTRIBUTIONS
 
 
 @dataclass(frozen=True, slots=True)
@@ -399,7 +399,7 @@ def _comma(m: Mistake) -> Diagnostic | None:
         return _comma_of_places(m)
     follows = m.after[0].text if m.after else ""
     names = m.found.kind in ("word", "name") and m.last.kind in ("word", "name")
-    if names and _in_arcs(m) and m.found.text not in LAW_WORDS | RESERVED and (m.has("->") or follows in (",", "->", "*")):
+    if names and _in_arcs(m) and m.found.text not in DISTRIBUTION_WORDS | RESERVED and (m.has("->") or follows in (",", "->", "*")):
         return m.error("E0109", f"a comma is missing before {m.found.text}", f"arcs are listed as {m.last.text}, {m.found.text}")
     return None
 
@@ -431,7 +431,7 @@ def _star(m: Mistake) -> Diagnostic | None:
 
 def _call(m: Mistake) -> Diagnostic | None:
     """``det 3`` and ``0.5 exp(…)``."""
-    if m.found.kind == "number" and m.last.text in LAWS:
+    if m.found.kind == "number" and m.last.text in DISTRIBUTIONS:
         example = _EXAMPLES.get(m.last.text, f"{m.last.text}(…)")
         return m.error("E0119", f"the parameters of {m.last.text} stand in parentheses", f"for instance {example}")
     if m.found.text == "(" and m.last.kind == "word" and len(m.before) > 1 and m.before[-2].kind == "number":
@@ -490,16 +490,16 @@ def _timeless(m: Mistake) -> Diagnostic | None:
     """What only a timed transition can say, said of an immediate one."""
     if m.keyword != "immediate" or not m.has("->"):
         return None
-    if m.found.text == "~" or (m.found.text in LAW_WORDS and m.found.kind == "word"):
-        return m.error("E0113", "an immediate transition takes no time, so it has no law", "make it `timed`, or remove the law")
+    if m.found.text == "~" or (m.found.text in DISTRIBUTION_WORDS and m.found.kind == "word"):
+        return m.error("E0113", "an immediate transition takes no time, so it has no distribution", "make it `timed`, or remove the distribution")
     if m.found.kind == "word" and m.found.text in TIMED_ONLY | TRANSFER_ONLY | {"over"}:
-        help = "make it `timed`, with a law after `~`"
+        help = "make it `timed`, with a distribution after `~`"
         return m.error("E0113", f"an immediate transition takes no time, so it has no `{m.found.text}`", help)
     return None
 
 
 def _condition(m: Mistake) -> Diagnostic | None:
-    """``if`` for ``when``, after the arcs or the law of a transition: on one line with them, and no block follows."""
+    """``if`` for ``when``, after the arcs or the distribution of a transition: on one line with them, and no block follows."""
     if m.keyword == "if" and not m.before[0].first and "{" not in (m.found.text, *(t.text for t in m.before)):
         start = m.before[0].start
         line = m.source.text[m.source.text.rfind("\n", 0, start) + 1 : start]
@@ -509,14 +509,14 @@ def _condition(m: Mistake) -> Diagnostic | None:
 
 
 def _clause(m: Mistake) -> Diagnostic | None:
-    """A clause before the law, or one that is misspelt."""
+    """A clause before the distribution, or one that is misspelt."""
     if m.keyword not in ("timed", "immediate") or not m.has("->") or m.found.kind != "word" or m.found.first:
         return None
     word = m.found.text
     if m.keyword == "timed" and word in AFTER_ARCS and not m.has("~") and any(t.text == "~" for t in m.after):
-        return m.error("E0113", f"the law comes right after the arcs, before `{word}`", f"write ~ LAW {word} …")
+        return m.error("E0113", f"the distribution comes right after the arcs, before `{word}`", f"write ~ DISTRIBUTION {word} …")
     near = _CLAUSE_WORDS.get(word.casefold()) or nearest(word, AFTER_ARCS)
-    if near and word not in RESERVED | AFTER_ARCS | LAW_WORDS and m.last.text not in (",", *_BEFORE_NAMES):
+    if near and word not in RESERVED | AFTER_ARCS | DISTRIBUTION_WORDS and m.last.text not in (",", *_BEFORE_NAMES):
         return m.error("E0101", f"`{word}` begins no clause of a transition", f"did you mean {near}?")
     return None
 
@@ -524,18 +524,18 @@ def _clause(m: Mistake) -> Diagnostic | None:
 _CLAUSE_WORDS = {"prob": "weight", "probability": "weight", "guard": "when", "policy": "memory", "prio": "priority", "on": "over"}
 
 
-def _law(m: Mistake) -> Diagnostic | None:
+def _distribution(m: Mistake) -> Diagnostic | None:
     if m.keyword != "timed" or not m.has("->"):
         return None
     if m.has("~"):
-        return m.error("E0113", "a law is due after `~`", "for instance ~ exp(rate = 2/s) or ~ det(3 s)") if m.last.text == "~" else None
+        return m.error("E0113", "a distribution is due after `~`", "for instance ~ exp(rate = 2/s) or ~ det(3 s)") if m.last.text == "~" else None
     if m.found.text in ("=", ":", "@") and m.found.kind == "mark":
-        return m.error("E0113", f"the law of a transition follows `~`, not `{m.found.text}`", "for instance ~ exp(rate = 2/s)")
-    if m.found.text in LAW_WORDS:
-        return m.error("E0113", "the law of a timed transition follows `~`", "for instance ~ det(3 s) or ~ exp(rate = 2/s)")
+        return m.error("E0113", f"the distribution of a transition follows `~`, not `{m.found.text}`", "for instance ~ exp(rate = 2/s)")
+    if m.found.text in DISTRIBUTION_WORDS:
+        return m.error("E0113", "the distribution of a timed transition follows `~`", "for instance ~ det(3 s) or ~ exp(rate = 2/s)")
     if m.over:
         return m.error(
-            "E0113", "a timed transition needs a law, after `~`", "for instance ~ exp(rate = 2/s); without one it is `immediate`"
+            "E0113", "a timed transition needs a distribution, after `~`", "for instance ~ exp(rate = 2/s); without one it is `immediate`"
         )
     return None
 
@@ -639,7 +639,7 @@ RULES: tuple[Callable[[Mistake], Diagnostic | None], ...] = (
     _star,
     _arrow,
     _output,
-    _law,
+    _distribution,
     _equals,
     _expectation,
     _chain,

@@ -44,7 +44,7 @@ def unrolled(file: ast.File, *, name: str, given: Mapping[str, Setting], resolve
 
 
 def _section(s: ast.Statement) -> int:
-    """Laws, links, places and transitions come first, each kind in its order; questions keep theirs."""
+    """Distributions, links, places and transitions come first, each kind in its order; questions keep theirs."""
     order = (ast.UnitsNone, ast.Dist, ast.Link, ast.Places, ast.Transition)
     return order.index(type(s)) if type(s) in order else len(order)
 

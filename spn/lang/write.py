@@ -260,15 +260,15 @@ def _clause(c: ast.Clause) -> str:
 
 
 def _transition(t: ast.Transition) -> str:
-    law = "" if t.law is None else f" ~ {_law(t.law, t.over)}"
+    distribution = "" if t.distribution is None else f" ~ {_distribution(t.distribution, t.over)}"
     clauses = "".join(f" {write(c)}" for c in t.clauses)
-    keyword = "immediate" if t.law is None else "timed"
-    return f"{keyword} {write(t.name)}{_index(t.index)} : {_arcs(t.arcs)}{law}{clauses}"
+    keyword = "immediate" if t.distribution is None else "timed"
+    return f"{keyword} {write(t.name)}{_index(t.index)} : {_arcs(t.arcs)}{distribution}{clauses}"
 
 
-def _law(law: ast.Expr, over: tuple[ast.Name, ...]) -> str:
-    """The law with the links it is over; a measure in it would take the `over` for its own."""
-    text = write(law)
+def _distribution(distribution: ast.Expr, over: tuple[ast.Name, ...]) -> str:
+    """The distribution with the links it is over; a measure in it would take the `over` for its own."""
+    text = write(distribution)
     if not over:
         return text
     return f"({text}) over {_list(over)}" if re.search(r"\b(P|E|throughput)\(", text) else f"{text} over {_list(over)}"
@@ -355,7 +355,7 @@ RULES: dict[type, Rule] = {
     ast.FromTo: _from_to,
     ast.UnitsNone: lambda s: "units none",
     ast.Param: _param,
-    ast.Dist: lambda s: f"dist {write(s.name)} = {write(s.law)}",
+    ast.Dist: lambda s: f"dist {write(s.name)} = {write(s.distribution)}",
     ast.Link: lambda s: f"link {write(s.name)}{_index(s.index)}({_list(s.arguments)})",
     ast.Place: _place,
     ast.Places: lambda s: f"place {_list(s.items)}",

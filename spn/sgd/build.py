@@ -19,7 +19,7 @@ from spn.sgd.nettext import written
 from spn.sgd.observed import rounds_of_rings
 from spn.sgd.opextract import step_graph, worker_node
 from spn.sgd.opgraph import Course, Floats, Operation, StepGraph, contract, course, least
-from spn.sgd.plan import APART, COLLECTIVES, DETAILS, INSIDE, LAWS, MECHANISMS, PER_NODE, SEGMENTED, SERVED, Plan
+from spn.sgd.plan import APART, COLLECTIVES, DETAILS, INSIDE, DISTRIBUTIONS, MECHANISMS, PER_NODE, SEGMENTED, SERVED, Plan
 from spn.sgd.transmission import ORDERS, bucketed, one_of, ordered, placed
 from spn.traces import Trace, phases, read, steps
 from spn.traces.fitting.link import fit_link
@@ -74,7 +74,7 @@ def build_model(
     order: str = "auto",
     placement: str | Mapping[str, int] = "round-robin",
     threshold: float = THRESHOLD,
-    laws: str = "auto",
+    distributions: str = "auto",
     bandwidth: Given | None = None,
     bandwidth_up: Given | None = None,
     delay: Given | None = None,
@@ -95,7 +95,7 @@ def build_model(
 
     ``order`` of the downloads: recorded, random, layer or tic (:func:`spn.sgd.transmission.ordered`), or auto: recorded where it was the
     same in all steps, else random. ``placement`` of tensors on ``shards`` servers: round-robin, balanced, or the server (from 0) of every
-    tensor. Operations below ``threshold`` of a step are merged; ``laws`` is auto, gamma, fit, empirical, det (:func:`spn.sgd.plan.law`).
+    tensor. Operations below ``threshold`` of a step are merged; ``distributions`` is auto, gamma, fit, empirical, det (:func:`spn.sgd.plan.distribution`).
     ``bandwidth``, ``bandwidth_up`` in bytes/s and ``delay`` in seconds are fitted to the transfers unless given. ``sizes``: bytes of
     tensors by name, where the trace does not tell them; ``free``: operations of a recorded graph need not keep the order in which they
     ran. ``bucket``: bytes of gradients that a collective takes together (:func:`spn.sgd.transmission.bucketed`); ``slow_periods``: workers
@@ -104,7 +104,7 @@ def build_model(
 
     DataError E0840 to E0843, and those of :func:`spn.traces.read` and :func:`spn.traces.steps`; ValueError for numbers out of range.
     """
-    for name, value, known in (("mechanism", mechanism, MECHANISMS), ("detail", detail, DETAILS), ("laws", laws, LAWS)):
+    for name, value, known in (("mechanism", mechanism, MECHANISMS), ("detail", detail, DETAILS), ("distributions", distributions, DISTRIBUTIONS)):
         one_of(name, value, known)
     if workers < 1 or shards < 1 or (bound or 0) < 0 or not 0 <= threshold <= 1:
         raise ValueError("workers and shards are at least 1, bound at least 0, threshold a share")
@@ -130,7 +130,7 @@ def build_model(
         order=order,
         placement=placement,
         threshold=threshold,
-        laws=laws,
+        distributions=distributions,
         bandwidth=down,
         bandwidth_up=up,
         delay=latency,

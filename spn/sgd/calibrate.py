@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, refuse
 from spn.core.result import plain_value
 from spn.sgd.observed import Direction, Messages, Observed, Sample, observe
@@ -21,13 +21,13 @@ from spn.traces.fitting.select import LEAST
 from spn.traces.readers.registry import sound
 from spn.traces.records import Problem, Trace
 
-# What the models in models/sgd call what a trace tells of: laws by the part of a step that they are fitted to, and the mean and the
-# coefficient of variation of these laws, for models that are built on them alone.
+# What the models in models/sgd call what a trace tells of: distributions by the part of a step that they are fitted to, and the mean and the
+# coefficient of variation of these distributions, for models that are built on them alone.
 COMPUTE, UPDATE, SIZE, BANDWIDTH, DELAY = "step", "apply", "size", "bandwidth", "delay"
 PARTS: Mapping[str, str] = {COMPUTE: "compute", UPDATE: "update"}
 MEANS: Mapping[str, str] = {COMPUTE: "compute", UPDATE: "update"}
 SPREADS: Mapping[str, str] = {COMPUTE: "spread"}
-STEADY = 1e-6  # the least spread that is written: a law of mean and cv has some
+STEADY = 1e-6  # the least spread that is written: a distribution of mean and cv has some
 FEW_STEPS = "gamma"  # the family where the durations are too few to choose one, as with the three steps of a usual profile
 
 
@@ -45,14 +45,14 @@ class TraceFile:
 class Calibration:
     """What traces say of a training step.
 
-    ``laws``: the fits by the names of the models' laws (``step``: computation, ``apply``: update where the traces tell of one, and
+    ``distributions``: the fits by the names of the models' distributions (``step``: computation, ``apply``: update where the traces tell of one, and
     whatever else was asked for). ``size``: the bytes that a step sends in one direction, the larger of the ``directions``; None where the
     traces tell no sizes. ``link``: of the transfers between nodes, None without any; ``link_label`` what it was fitted to. ``steps`` were
     used, told by ``marked_by`` ("" where nothing tells steps); ``left_out`` and ``problems`` (of the readers) say what was not;
     ``notes`` are what to know before trusting the figures. ``observed`` is what everything was fitted to.
     """
 
-    laws: Mapping[str, Fit]
+    distributions: Mapping[str, Fit]
     size: int | None
     directions: tuple[Direction, ...]
     link: LinkFit | None
@@ -66,20 +66,20 @@ class Calibration:
     seed: int
     observed: Observed = field(compare=False)
 
-    def settings(self) -> dict[str, Law | int | float]:
+    def settings(self) -> dict[str, Distribution | int | float]:
         """The values for :func:`spn.load`, under the names that the mechanism models use: ``step``, ``compute``, ``spread``, ``apply``,
         ``update``, ``size``, ``bandwidth``, ``delay``. A spread that a single duration cannot tell is not among them."""
-        values = values_of({name: found.law for name, found in self.laws.items()}, self.size, self.link)
-        unknown = {SPREADS[name] for name, found in self.laws.items() if name in SPREADS and found.n == 1}
+        values = values_of({name: found.distribution for name, found in self.distributions.items()}, self.size, self.link)
+        unknown = {SPREADS[name] for name, found in self.distributions.items() if name in SPREADS and found.n == 1}
         return {name: value for name, value in values.items() if name not in unknown}
 
     def lines(self) -> tuple[str, ...]:
         """One line for each thing found, for people."""
         stays = "not in the trace; the model's default stays"
-        laws = [f"{name}: {self.laws[name].describe() if name in self.laws else stays}" for name in dict.fromkeys((*PARTS, *self.laws))]
+        distributions = [f"{name}: {self.distributions[name].describe() if name in self.distributions else stays}" for name in dict.fromkeys((*PARTS, *self.distributions))]
         size = f"{self.size} bytes a step" if self.size is not None else stays
         link = f"{self.link.capacity:.6g} B/s" if self.link is not None else stays
-        return (*laws, f"{SIZE}: {size}", f"{BANDWIDTH}: {link}")
+        return (*distributions, f"{SIZE}: {size}", f"{BANDWIDTH}: {link}")
 
     def __repr__(self) -> str:
         return "\n".join((f"Calibration from {', '.join(s.path for s in self.sources)}, {self.steps} steps", *self.lines()))
@@ -92,7 +92,7 @@ class Calibration:
         return {
             "sources": [asdict(s) for s in self.sources],
             "steps": {"used": self.steps, "marked_by": self.marked_by, "left_out": [asdict(p) for p in self.left_out]},
-            "laws": {name: found.to_dict() for name, found in self.laws.items()},
+            "distributions": {name: found.to_dict() for name, found in self.distributions.items()},
             "size": self.size,
             "directions": [asdict(d) for d in self.directions],
             "link": link,
@@ -117,8 +117,8 @@ def calibrate(
     """Fit the computation and the update of a step and the links, and find the bytes sent, in one or several profiling traces.
 
     Several traces are the ranks of a job, repeated runs, or a trace of the computation beside one of the messages: durations of all are
-    pooled. ``phases`` says which operation or phase of a step (:func:`spn.traces.steps`) a law is fitted to, by the name of the
-    law: ``{"step": "local", "fw0": "fw0"}``; those of :data:`PARTS` are fitted in any case. ``mark`` names the operation that begins a step
+    pooled. ``phases`` says which operation or phase of a step (:func:`spn.traces.steps`) a distribution is fitted to, by the name of the
+    distribution: ``{"step": "local", "fw0": "fw0"}``; those of :data:`PARTS` are fitted in any case. ``mark`` names the operation that begins a step
     where the profiler left no marks, ``warmup`` how many steps at the beginning to leave out. Without any marks and structure the traces
     must name their operations ``compute`` and, where there is one, ``update``. A known ``bandwidth`` (bytes/s) of the link lets messages of
     one size tell the latency, a known ``delay`` (seconds) the capacity (:func:`spn.traces.fitting.link.fit_link`). ``strict`` refuses traces
@@ -138,7 +138,7 @@ def calibrate(
     title = Path(sources[0].path).name if len(sources) == 1 else f"{len(sources)} traces"
     link = link_of(seen.messages, bandwidth, delay) if seen.messages is not None else _given(bandwidth, delay)
     return Calibration(
-        laws={name: _fitted(sample, seed, f"{sample.label} in {title}") for name, sample in seen.laws.items()},
+        distributions={name: _fitted(sample, seed, f"{sample.label} in {title}") for name, sample in seen.distributions.items()},
         size=max((d.bytes for d in seen.directions), default=None),
         directions=seen.directions,
         link=link,
@@ -154,15 +154,15 @@ def calibrate(
     )
 
 
-def values_of(laws: Mapping[str, Law], size: int | None, link: LinkFit | None) -> dict[str, Law | int | float]:
-    """All that the models may ask for, of laws, the bytes of a step and the link. The spread of a constant is :data:`STEADY`."""
-    found: dict[str, Law | int | float] = {}
-    for name, law in laws.items():
-        found[name] = law
+def values_of(distributions: Mapping[str, Distribution], size: int | None, link: LinkFit | None) -> dict[str, Distribution | int | float]:
+    """All that the models may ask for, of distributions, the bytes of a step and the link. The spread of a constant is :data:`STEADY`."""
+    found: dict[str, Distribution | int | float] = {}
+    for name, distribution in distributions.items():
+        found[name] = distribution
         if name in MEANS:
-            found[MEANS[name]] = float(law.mean())
+            found[MEANS[name]] = float(distribution.mean())
         if name in SPREADS:
-            found[SPREADS[name]] = max(float(law.cv()), STEADY)
+            found[SPREADS[name]] = max(float(distribution.cv()), STEADY)
     if size is not None:
         found[SIZE] = size
     if link is not None:

@@ -1,7 +1,7 @@
 """Closed forms of distributed training: what barriers, servers and collective operations cost where a formula says it exactly.
 
 Instant answers, and oracles for the models in ``models/sgd``. Times are in seconds, sizes in bytes, bandwidths in bytes per second, rates
-per second, throughputs in steps of single workers per second; laws are those of :func:`spn.law`. Transfers are fluid: a link moves its
+per second, throughputs in steps of single workers per second; distributions are those of :func:`spn.distribution`. Transfers are fluid: a link moves its
 bandwidth whenever something is to be sent, and ``startup`` is a fixed time for every message, which takes no capacity. Everything outside
 its domain (no workers, a bandwidth of 0, more shards waited for than there are) is refused with an AnalysisError E0696.
 """
@@ -16,7 +16,7 @@ from typing import Literal
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.order_statistics import breakpoints, integrate, mean_of_largest
 from spn.core.errors import AnalysisError, SpnError, refuse
 
@@ -36,18 +36,18 @@ def harmonic(n: int) -> float:
     return math.log(n) + float(np.euler_gamma) + 1 / (2 * n) - 1 / (12 * n**2) + 1 / (120 * n**4) - 1 / (252 * n**6)
 
 
-def barrier(laws: Sequence[Law]) -> float:
-    """Mean of the largest of independent times, one of each law: how long a synchronous step takes until the last worker is ready.
+def barrier(distributions: Sequence[Distribution]) -> float:
+    """Mean of the largest of independent times, one of each distribution: how long a synchronous step takes until the last worker is ready.
 
-    By quadrature, with a relative error below 1e-9; inf where the mean of a law is. For n workers of one law, see
+    By quadrature, with a relative error below 1e-9; inf where the mean of a distribution is. For n workers of one distribution, see
     :func:`order_statistic`."""
-    if not laws:
-        raise _refused("a barrier of no worker", "give the laws of the workers' times, at least one")
-    return mean_of_largest([(law, laws.count(law)) for law in dict.fromkeys(laws)])[0]
+    if not distributions:
+        raise _refused("a barrier of no worker", "give the distributions of the workers' times, at least one")
+    return mean_of_largest([(distribution, distributions.count(distribution)) for distribution in dict.fromkeys(distributions)])[0]
 
 
-def order_statistic(law: Law, k: int, n: int) -> float:
-    """Mean of the k-th smallest of n independent times of one law: how long synchronous SGD with n - k backup workers waits (K-of-N).
+def order_statistic(distribution: Distribution, k: int, n: int) -> float:
+    """Mean of the k-th smallest of n independent times of one distribution: how long synchronous SGD with n - k backup workers waits (K-of-N).
 
     Of exponentials of mean m it is (H_n - H_(n-k)) m (Rényi 1953). By quadrature of P(fewer than k are over at t), with a relative error
     below 1e-9 for n up to 10,000; k = n is the barrier."""
@@ -56,14 +56,14 @@ def order_statistic(law: Law, k: int, n: int) -> float:
     if k > n:
         raise _refused(f"the first {k} of {n}", "k is at most n")
     if k == n:
-        return mean_of_largest([(law, n)])[0]
+        return mean_of_largest([(distribution, n)])[0]
     from scipy.special import bdtr
 
     def fewer(t: Floats) -> Floats:
-        return np.asarray(bdtr(k - 1, n, law.cdf(t)))[None, :]
+        return np.asarray(bdtr(k - 1, n, distribution.cdf(t)))[None, :]
 
-    points = breakpoints([law])
-    if law.atoms() is not None:  # a discrete law: the chance is constant between two values
+    points = breakpoints([distribution])
+    if distribution.atoms() is not None:  # a discrete distribution: the chance is constant between two values
         return float(np.diff(points) @ fewer(points[:-1])[0])
     return float(integrate(fewer, points)[0][0])
 
@@ -83,11 +83,11 @@ class Repairman:
 
 
 def machine_repairman(workers: int, think: float, service: float, servers: int = 1) -> Repairman:
-    """Asynchronous SGD in its simplest form: ``workers`` compute for a mean of ``think`` seconds, any law, and queue at ``servers`` that
+    """Asynchronous SGD in its simplest form: ``workers`` compute for a mean of ``think`` seconds, any distribution, and queue at ``servers`` that
     take an exponential time of mean ``service`` each.
 
     The number at the servers is a birth and death chain: p(n) = p(n-1) (workers - n + 1) service / (think min(n, servers)) (Palm 1947;
-    insensitive to the law of the computation, Bunday and Scraton 1980). Logarithms are summed, so that large numbers do no harm."""
+    insensitive to the distribution of the computation, Bunday and Scraton 1980). Logarithms are summed, so that large numbers do no harm."""
     _whole("workers", workers, 1)
     _whole("servers", servers, 1)
     _positive(think=think, service=service)
@@ -106,7 +106,7 @@ def machine_repairman(workers: int, think: float, service: float, servers: int =
 def mean_value_analysis(workers: int, think: float, demands: Sequence[float]) -> float:
     """Throughput of a closed network: a delay of ``think`` seconds in all, and single servers or shared links with mean ``demands`` of a
     token each time round (Reiser and Lavenberg 1980, doi:10.1145/322186.322195). For asynchronous SGD with one server the demands are
-    size/bandwidth for either direction and the time of an update; exact where updates are exponential, whatever the laws of
+    size/bandwidth for either direction and the time of an update; exact where updates are exponential, whatever the distributions of
     computations and messages."""
     _whole("workers", workers, 1)
     if think < 0 or min(demands, default=0) < 0 or not think + sum(demands) > 0:
@@ -134,7 +134,7 @@ def staleness(workers: int, needed: int = 1) -> float:
     """Mean number of updates between the start of a worker's pull and the update with its gradient: workers/needed - 1 where updates take
     ``needed`` gradients and every worker always has one under way. With 1, asynchronous, it is workers - 1; with all, synchronous, 0.
 
-    Every update passes by workers - needed gradients and takes ``needed``: the mean over gradients is their ratio, whatever the laws."""
+    Every update passes by workers - needed gradients and takes ``needed``: the mean over gradients is their ratio, whatever the distributions."""
     _whole("workers", workers, 1)
     _whole("needed", needed, 1)
     if needed > workers:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from spn.sgd.opnet import Worker, arcs, arrived, quoted
-from spn.sgd.plan import INSIDE, PER_NODE, law
+from spn.sgd.plan import INSIDE, PER_NODE, distribution
 
 Lines = list[str]
 
@@ -82,7 +82,7 @@ def _updates(w: Worker, times: str = "") -> Lines:
     """The updates, each in the queue of its server; tensors come one by one, and with ``times`` everybody's, else a gradient as a whole."""
     return [
         f"use O.job update_{n + 1}(free_{s + 1}, {arrived(n)}, applied, {f'{len(job.uploads)}{times}' if times else 1}, "
-        f"{law(job.samples, w.plan.laws)})"
+        f"{distribution(job.samples, w.plan.distributions)})"
         for n, (s, job) in enumerate(w.jobs)
     ]
 

@@ -9,7 +9,7 @@ from spn.sgd.joinnet import dropped, joined, parameters, race_begins
 from spn.sgd.opgraph import Course, StepGraph
 from spn.sgd.opnet import Worker, arcs, arrived, worker
 from spn.sgd.phasenet import phases_of
-from spn.sgd.plan import Plan, duration, law
+from spn.sgd.plan import Plan, duration, distribution
 from spn.sgd.transmission import placed
 
 TITLES = {
@@ -234,5 +234,5 @@ def _own_jobs(plan: Plan, w: Worker) -> list[str]:
     lines = ["// updates, in a queue at the server" if not plan.collective else "// updates, one at a time"] if w.jobs else []
     for n, (s, job) in enumerate(w.jobs):
         free = "free" if plan.collective else f"free_{s + 1}"
-        lines.append(f"use O.job update_{n + 1}({free}, {arrived(n)}, {w.end()}, {len(job.uploads)}, {law(job.samples, plan.laws)})")
+        lines.append(f"use O.job update_{n + 1}({free}, {arrived(n)}, {w.end()}, {len(job.uploads)}, {distribution(job.samples, plan.distributions)})")
     return lines

@@ -1,4 +1,4 @@
-"""What traces tell of the parts of a step, value by value, each with the step that it belongs to: what laws and links are fitted to, and
+"""What traces tell of the parts of a step, value by value, each with the step that it belongs to: what distributions and links are fitted to, and
 what a bootstrap draws again."""
 
 from __future__ import annotations
@@ -64,10 +64,10 @@ class Direction:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Observed:
-    """What the traces tell: the durations of every law by its name, the bytes a step sends in each direction, the messages of links (None
+    """What the traces tell: the durations of every distribution by its name, the bytes a step sends in each direction, the messages of links (None
     where there are none), the number of ``steps`` and how they were told, and what was left out."""
 
-    laws: Mapping[str, Sample]
+    distributions: Mapping[str, Sample]
     directions: tuple[Direction, ...]
     messages: Messages | None
     steps: int
@@ -79,27 +79,27 @@ class Observed:
 def observe(
     trace: Trace, wanted: Mapping[str, str], *, optional: Sequence[str] = (), mark: str | None = None, warmup: int | None = None
 ) -> Observed:
-    """The durations of ``wanted``, operations or phases of a step (:data:`spn.traces.steps.PHASES`) by the name of the law, and
+    """The durations of ``wanted``, operations or phases of a step (:data:`spn.traces.steps.PHASES`) by the name of the distribution, and
     the transfers, of the complete steps of a trace; of files without steps (messages only, say) everything.
 
-    An operation comes before a phase of the same name. ``optional`` names laws that may be missing. ``mark`` and ``warmup`` as in
+    An operation comes before a phase of the same name. ``optional`` names distributions that may be missing. ``mark`` and ``warmup`` as in
     :func:`spn.traces.steps.steps`. DataError E0805 where nothing tells the steps and an operation of a name wanted is not there either,
     E0804 where there is no such operation or phase.
     """
     found, why = _steps(trace, mark, warmup)
     step = np.full(len(trace), -1, dtype=np.int64) if found is None else members(trace, found, mark)
     used = (step >= 0) | ~_with_steps(trace, found)[trace.part]
-    laws, notes = {}, []
-    for law, name in wanted.items():
+    distributions, notes = {}, []
+    for distribution, name in wanted.items():
         sample = _sample(trace, found, step, used, name)
         if sample is not None:
-            laws[law] = sample
-            notes += _repeats(sample, law)
-        elif law not in optional:
+            distributions[distribution] = sample
+            notes += _repeats(sample, distribution)
+        elif distribution not in optional:
             raise _missing(trace, name, why)
     moved = _phases(trace, step, used)
     return Observed(
-        laws=laws,
+        distributions=distributions,
         directions=_directions(trace, found, moved),
         messages=_messages(trace, moved, used) or rounds_of_rings(trace, found),
         steps=0 if found is None else len(found),
@@ -149,11 +149,11 @@ def _sample(trace: Trace, found: Steps | None, step: Ints, used: Flags, name: st
     return Sample(values=found.phase(name) / NANOSECONDS, step=np.arange(len(found)), label=label)
 
 
-def _repeats(sample: Sample, law: str) -> list[str]:
-    """A word where an operation occurs several times in a step, of which its law then is only a part."""
+def _repeats(sample: Sample, distribution: str) -> list[str]:
+    """A word where an operation occurs several times in a step, of which its distribution then is only a part."""
     counts = np.bincount(sample.step[sample.step >= 0])
     usual = int(np.median(counts[counts > 0])) if (counts > 0).any() else 1
-    return [f"{law}: {usual} records of {sample.label} in a step; the law is that of one of them"] if usual > 1 else []
+    return [f"{distribution}: {usual} records of {sample.label} in a step; the distribution is that of one of them"] if usual > 1 else []
 
 
 def _missing(trace: Trace, name: str, why: SpnError | None) -> SpnError:

@@ -10,7 +10,7 @@ from functools import cache
 
 from spn.lang.keywords import RESERVED
 from spn.sgd.opgraph import Floats, Job, Message, StepGraph, ancestors, merged_jobs
-from spn.sgd.plan import Plan, law
+from spn.sgd.plan import Plan, distribution
 
 _PLAIN = re.compile(r"[A-Za-z][A-Za-z0-9_]*\Z")
 _AROUND = re.compile(
@@ -81,8 +81,8 @@ class Worker:
         return found
 
     def work(self, samples: Floats) -> str:
-        """The law of something that the worker computes, with its pace."""
-        return f"scale({law(samples, self.plan.laws)}, slow)  servers 1{SLOWED if self.plan.slow_periods else ''}"
+        """The distribution of something that the worker computes, with its pace."""
+        return f"scale({distribution(samples, self.plan.distributions)}, slow)  servers 1{SLOWED if self.plan.slow_periods else ''}"
 
     def end(self) -> str:
         """The place for what nothing in the step waits for but its end."""

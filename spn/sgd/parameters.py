@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from spn import __version__
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, refuse
 from spn.core.model import RECORDED_STEPS
 from spn.core.source import Source
@@ -29,11 +29,11 @@ KINDS: Mapping[str, tuple[str, str]] = {  # of the parameters that a calibration
 def written(found: Calibration) -> str:
     """The parameter file: one ``param`` or ``dist`` for each thing found, with where it is from and how well it fits as comments."""
     lines = list(_head(found))
-    for name in dict.fromkeys((*PARTS, *found.laws)):
-        lines += _law(name, found) if name in found.laws else ["", f"// {name}: not in the trace; the model's default stays"]
+    for name in dict.fromkeys((*PARTS, *found.distributions)):
+        lines += _distribution(name, found) if name in found.distributions else ["", f"// {name}: not in the trace; the model's default stays"]
     lines += [
         "",
-        f"param {RECORDED_STEPS} : count = {min(fit.n for fit in found.laws.values())}  // for the warning about extrapolated tails",
+        f"param {RECORDED_STEPS} : count = {min(fit.n for fit in found.distributions.values())}  // for the warning about extrapolated tails",
     ]
     lines += _size(found)
     lines += _link(found)
@@ -45,9 +45,9 @@ def untold(found: Calibration) -> tuple[str, ...]:
     return tuple(name for name in (*MEANS.values(), SIZE, BANDWIDTH) if name not in found.settings())
 
 
-def texts_of(values: Mapping[str, Law | int | float]) -> dict[str, str]:
-    """Values as the model language writes them: laws to the last digit, since probabilities add up to 1, other figures to nine."""
-    return {name: value.literal("s") if isinstance(value, Law) else _figure(name, value) for name, value in values.items()}
+def texts_of(values: Mapping[str, Distribution | int | float]) -> dict[str, str]:
+    """Values as the model language writes them: distributions to the last digit, since probabilities add up to 1, other figures to nine."""
+    return {name: value.literal("s") if isinstance(value, Distribution) else _figure(name, value) for name, value in values.items()}
 
 
 def _figure(name: str, value: float) -> str:
@@ -82,8 +82,8 @@ def _head(found: Calibration) -> Iterator[str]:
         yield f"// note: {note}"
 
 
-def _law(name: str, found: Calibration) -> Iterator[str]:
-    fit, values = found.laws[name], found.settings()
+def _distribution(name: str, found: Calibration) -> Iterator[str]:
+    fit, values = found.distributions[name], found.settings()
     yield ""
     yield f"// {fit.describe()}"
     yield f"//   {fit.reason}{_anderson_darling(fit)}"
@@ -96,7 +96,7 @@ def _law(name: str, found: Calibration) -> Iterator[str]:
         if spread is None:
             yield f"// {SPREADS[name]}: one duration tells none; the model's default stays"
         else:
-            yield _param(SPREADS[name], spread, "// all alike; a cv of 0 is no law" if spread == STEADY else f"// cv of {name}")
+            yield _param(SPREADS[name], spread, "// all alike; a cv of 0 is no distribution" if spread == STEADY else f"// cv of {name}")
 
 
 def _anderson_darling(fit: Fit) -> str:
@@ -143,7 +143,7 @@ def _known(link: LinkFit, what: str, interval: Interval | None, unit: str) -> st
     return "" if interval is None else f"// {LEVEL * 100:g} % interval from {interval[0]:.6g} to {interval[1]:.6g} {unit}"
 
 
-def _param(name: str, value: Law | float, comment: str) -> str:
+def _param(name: str, value: Distribution | float, comment: str) -> str:
     return f"param {name} : {KINDS[name][0]} = {texts_of({name: value})[name]}  {comment}".rstrip()
 
 
@@ -163,8 +163,8 @@ def settings(path: str | Path) -> dict[str, str]:
     values: dict[str, str] = {}
     for s in parse(Source(str(path), text)).statements:
         match s:
-            case ast.Dist(name=name, law=law):
-                given = law.span.text
+            case ast.Dist(name=name, distribution=distribution):
+                given = distribution.span.text
             case ast.Param(name=name, default=value) if value is not None:
                 given = value.span.text
             case _:

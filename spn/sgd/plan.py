@@ -1,4 +1,4 @@
-"""What net is to be built from the operation graph of a trace: the mechanism, its size, and how laws are written."""
+"""What net is to be built from the operation graph of a trace: the mechanism, its size, and how distributions are written."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ COLLECTIVES = ("all-reduce", "tree", "halving-doubling", "hierarchical")
 APART = ("local-sgd", "gossip")  # a step exchanges nothing
 MECHANISMS = (*SERVED, *COLLECTIVES, *APART)
 DETAILS = ("fine", "coarse")
-LAWS = ("auto", "gamma", "fit", "empirical", "det")
+DISTRIBUTIONS = ("auto", "gamma", "fit", "empirical", "det")
 PER_NODE, INSIDE = 4, 8  # of a hierarchical all-reduce: workers of a node, and the rate of its bus over that of the network
 LEAST = 10  # samples for a fit
 STEADY = 1e-3  # cv below which a time is a constant
@@ -38,7 +38,7 @@ class Plan:
     order: str
     placement: str | Mapping[str, int]
     threshold: float
-    laws: str
+    distributions: str
     bandwidth: float
     bandwidth_up: float
     delay: float
@@ -72,17 +72,17 @@ class Plan:
         return self.barrier or self.mechanism in APART
 
 
-def law(samples: Floats, laws: str) -> str:
-    """A law for the samples of a time, as text. ``gamma``: by mean and cv, so that means are preserved; ``fit``: the best family if there
+def distribution(samples: Floats, distributions: str) -> str:
+    """A distribution for the samples of a time, as text. ``gamma``: by mean and cv, so that means are preserved; ``fit``: the best family if there
     are enough samples, all positive; ``empirical``: the samples; ``det``: their mean. A time that hardly varies is a constant in all.
     ``auto``, and ``fit`` otherwise: gamma if that reproduces the expected maxima, else the samples."""
     mean = float(samples.mean())
     spread = float(samples.std(ddof=1)) / mean if len(samples) > 1 and mean > 0 else 0.0
-    if spread < STEADY or laws == "det":
+    if spread < STEADY or distributions == "det":
         return f"det({duration(mean)})"
-    if laws == "fit" and len(samples) >= LEAST and np.all(samples > 0):
+    if distributions == "fit" and len(samples) >= LEAST and np.all(samples > 0):
         return fit(samples, samples=0).literal()
-    if laws == "empirical" or (laws != "gamma" and find_mismatch(Gamma(shape=spread**-2, scale=mean * spread**2), samples)):
+    if distributions == "empirical" or (distributions != "gamma" and find_mismatch(Gamma(shape=spread**-2, scale=mean * spread**2), samples)):
         return f"empirical([{', '.join(duration(float(x)) for x in samples)}])"
     return f"gamma(mean = {duration(mean)}, cv = {spread:.4g})"
 

@@ -1,6 +1,6 @@
 """The uncertainty of calibrated parameters by a bootstrap of steps, and the file of replicate parameter sets beside a parameter file.
 
-A replicate draws as many steps as there are, with replacement, and fits everything again to what these steps hold: laws (their families
+A replicate draws as many steps as there are, with replacement, and fits everything again to what these steps hold: distributions (their families
 stay), links, bytes. What belongs to one step is drawn together, so that replicates keep the dependence between parameters.
 """
 
@@ -16,7 +16,7 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.errors import DataError, SpnError, refuse
 from spn.sgd.calibrate import Calibration, link_of, values_of
 from spn.sgd.observed import Messages, Sample
@@ -52,10 +52,10 @@ class Replicates:
 def bootstrap(found: Calibration, replicates: int = 200, *, seed: int = 0) -> Replicates:
     """Replicates of all that a calibration found.
 
-    Steps are the units drawn, in blocks of consecutive ones where the durations of any law are autocorrelated (circular block bootstrap,
+    Steps are the units drawn, in blocks of consecutive ones where the durations of any distribution are autocorrelated (circular block bootstrap,
     Politis and Romano 1992; length of the blocks by Politis and White, Econometric Reviews 23 (2004) 53-70, for an autoregression of
-    order one). What belongs to no step is drawn by itself, in such blocks too. The families of the laws are those of the calibration; an
-    empirical law is that of the durations drawn, a constant their mean. A replicate that cannot be fitted (all its durations equal,
+    order one). What belongs to no step is drawn by itself, in such blocks too. The families of the distributions are those of the calibration; an
+    empirical distribution is that of the durations drawn, a constant their mean. A replicate that cannot be fitted (all its durations equal,
     say) is drawn again.
 
     DataError E0813 for fewer than :data:`LEAST` replicates, or where more than a tenth of the draws cannot be fitted.
@@ -85,9 +85,9 @@ def bootstrap(found: Calibration, replicates: int = 200, *, seed: int = 0) -> Re
 
 
 def block_length(found: Calibration) -> int:
-    """Steps (or durations without a step) to be drawn together: the most that the autocorrelation of any law's durations asks for, 1
+    """Steps (or durations without a step) to be drawn together: the most that the autocorrelation of any distribution's durations asks for, 1
     where none is told."""
-    samples = found.observed.laws.values()
+    samples = found.observed.distributions.values()
     return max((max(_block(_by_step(s, found.steps)), _block(s.values[s.step < 0])) for s in samples), default=1)
 
 
@@ -107,10 +107,10 @@ def _block(series: Floats) -> int:
     return length_of_blocks(rho, n) if rho > CORRELATED / math.sqrt(n) else 1
 
 
-def _drawn(found: Calibration, block: int, generator: np.random.Generator) -> dict[str, Law | int | float]:
+def _drawn(found: Calibration, block: int, generator: np.random.Generator) -> dict[str, Distribution | int | float]:
     steps = in_blocks(found.steps, block, generator)
-    laws = {name: _again(found.laws[name], sample, steps, block, generator) for name, sample in found.observed.laws.items()}
-    return values_of(laws, found.size, _link_again(found, steps, block, generator))
+    distributions = {name: _again(found.distributions[name], sample, steps, block, generator) for name, sample in found.observed.distributions.items()}
+    return values_of(distributions, found.size, _link_again(found, steps, block, generator))
 
 
 def _indices(step: Ints, drawn: Ints, block: int, generator: np.random.Generator) -> Ints:
@@ -125,7 +125,7 @@ def _indices(step: Ints, drawn: Ints, block: int, generator: np.random.Generator
     return np.concatenate([order[at], own])
 
 
-def _again(original: Fit, sample: Sample, steps: Ints, block: int, generator: np.random.Generator) -> Law:
+def _again(original: Fit, sample: Sample, steps: Ints, block: int, generator: np.random.Generator) -> Distribution:
     values = sample.values[_indices(sample.step, steps, block, generator)]
     if not len(values):
         raise refuse(DataError, "E0810", f"no {sample.label} in a bootstrap sample")

@@ -1,8 +1,8 @@
 """Replications that several models, or several runs of one, share their random numbers in.
 
 Every transition has streams of uniform numbers of its own, by its name, and draws each work by inversion: one number a draw, whatever the
-law, and the work the larger the larger the number. So the same activities of different models stay in step and go up and down together
-(common random numbers: Law, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2).
+distribution, and the work the larger the larger the number. So the same activities of different models stay in step and go up and down together
+(common random numbers: Distribution, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2).
 
 Plain Python and the kernel (:mod:`spn.simulation.recorded`) make the same runs; short ones do not wait for the kernel to be loaded.
 """
@@ -107,11 +107,11 @@ class Synchronised(Trajectory):
             u = self._parts[s.index].random()
             which = next(k for k, row in enumerate(rows) if u < row.upto)
         row = rows[which]
-        if (s.index, which) not in self._works and not isinstance(row.leaf.law, Column):
+        if (s.index, which) not in self._works and not isinstance(row.leaf.distribution, Column):
             own = work_name(f"{name} {which}" if which else name)
-            self._works[s.index, which] = Works(self._key, own, row.leaf.law.quantile)
-        if isinstance(row.leaf.law, Column):
-            drawn = self._draw_column(row.leaf, row.leaf.law)
+            self._works[s.index, which] = Works(self._key, own, row.leaf.distribution.quantile)
+        if isinstance(row.leaf.distribution, Column):
+            drawn = self._draw_column(row.leaf, row.leaf.distribution)
         else:
             drawn = float(row.leaf.shift) + float(row.leaf.scale) * self._works[s.index, which].next()
         return self._to_ticks(s, drawn, discrete=row.discrete)
@@ -142,7 +142,7 @@ class Runs:
     def __init__(self, model: Model, measures: Sequence[Measure], wanted: Sequence[Primitive], span: Span, control: Control) -> None:
         self.span = span
         self.crew = Crew(model.net, wanted, span.seed, control)
-        self.crew.kernels = KERNELS  # works are recorded for clocks, whatever the laws
+        self.crew.kernels = KERNELS  # works are recorded for clocks, whatever the distributions
         self.wanted = tuple(wanted)
         self.functions: tuple[Function, ...] = tuple(measure_function(m.body, model.net, self.wanted) for m in measures)
         self.firings = 0

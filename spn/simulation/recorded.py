@@ -1,6 +1,6 @@
 """The kernel's trajectory with works that were drawn before it begins: the runs of :mod:`spn.simulation.common_random_numbers`, compiled.
 
-Each transition gets a list of works in place of its law, made by inversion in one go. How many it takes is not known before; a run that ran
+Each transition gets a list of works in place of its distribution, made by inversion in one go. How many it takes is not known before; a run that ran
 out of them is made anew with longer lists, and the next runs get as many as the runs before took, and some more.
 """
 
@@ -36,7 +36,7 @@ class RanOut(Exception):
 
 
 def recordable(net: Net, compiled: CompiledNet) -> bool:
-    """Whether every law is one part, so that a list of works can stand for it."""
+    """Whether every distribution is one part, so that a list of works can stand for it."""
     return all(len(compiled.clockwork.rows[i]) == 1 for i, t in enumerate(net.transitions) if isinstance(t, Timed))
 
 
@@ -46,19 +46,19 @@ class Recorder:
     def __init__(self, compiled: CompiledNet, primitives: Sequence[Primitive]) -> None:
         self.net = compiled.net
         self.primitives = tuple(primitives)
-        self.laws = {
+        self.distributions = {
             i: compiled.clockwork.rows[i][0].leaf
             for i, t in enumerate(self.net.transitions)
-            if isinstance(t, Timed) and not isinstance(compiled.clockwork.rows[i][0].leaf.law, Deterministic | Column)
+            if isinstance(t, Timed) and not isinstance(compiled.clockwork.rows[i][0].leaf.distribution, Deterministic | Column)
         }
-        self.compiled = replace(compiled, image=_patched(compiled, self.laws))
+        self.compiled = replace(compiled, image=_patched(compiled, self.distributions))
         self.start: Start = beginning(self.compiled, self.primitives)
-        self.counts = dict.fromkeys(self.laws, FIRST)
+        self.counts = dict.fromkeys(self.distributions, FIRST)
 
     def trajectory(self, uniforms: Callable[[str], Uniforms], choices: Callable[[str], Words], rows: Callable[[str], Words]) -> Recorded:
-        """A run with the streams of these names; choices of name "" are those among clocks, ``rows`` those of joint laws."""
+        """A run with the streams of these names; choices of name "" are those among clocks, ``rows`` those of joint distributions."""
         names = [t.name for t in self.net.transitions]
-        works = {i: np.ascontiguousarray(leaf.law.quantile(uniforms(names[i])(self.counts[i]))) for i, leaf in self.laws.items()}
+        works = {i: np.ascontiguousarray(leaf.distribution.quantile(uniforms(names[i])(self.counts[i]))) for i, leaf in self.distributions.items()}
         joint = [rows(name) for name in self.compiled.clockwork.joint]
         return Recorded(self, works, [choices(name) for name in names], choices(""), joint)
 
@@ -78,7 +78,7 @@ class Recorder:
 def _patched(compiled: CompiledNet, which: Iterable[int]) -> Integers:
     image = compiled.image.copy()
     for i in which:
-        image[image[image[at.H_RECORDS] + i * at.F_SIZE + at.F_LAW] + at.L_KIND] = kinds.RECORDED
+        image[image[image[at.H_RECORDS] + i * at.F_SIZE + at.F_DISTRIBUTION] + at.L_KIND] = kinds.RECORDED
     return image
 
 

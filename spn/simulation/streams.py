@@ -71,7 +71,7 @@ class Crew:
         self.engine = engine
         hindered = obstacle(net) or slower(net)
         self.plan = None if hindered else plan(self.compiled)
-        self.method = f"event queue ({hindered})" if hindered else "direct method (all laws are exponential)"
+        self.method = f"event queue ({hindered})" if hindered else "direct method (all distributions are exponential)"
         self.kernels = KERNELS if hindered else DIRECT_KERNELS
         self.clocks = _clocks(net) if hindered else 0
         transfers = sum(t.transfer is not None for t in timed(net))  # their rates are found anew at every firing

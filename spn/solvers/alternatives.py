@@ -22,7 +22,7 @@ from spn.solvers.state_classes import semi_markov
 from spn.solvers.state_classes import solver as stateclasses
 from spn.statespace.bounded_search import together
 
-STAGES = (128, 32, 16)  # a law, of one, two, and more clocks at once
+STAGES = (128, 32, 16)  # a distribution, of one, two, and more clocks at once
 FIRINGS = 50_000.0  # of each timed transition, for 1 %
 SPEED = 1e7  # firings a second
 START = 0.2  # seconds until a simulation is under way

@@ -170,4 +170,4 @@ def _read(atom: Atom) -> Iterator[tuple[str, str]]:
 
 def _may_stop_time(part: Net) -> bool:
     """Whether infinitely many firings might take no time: a fault of the whole net, which must not be overlooked."""
-    return not all(isinstance(t, Timed) and t.law.mean() > 0 and (constant(t.scale) or 0) > 0 for t in part.transitions)
+    return not all(isinstance(t, Timed) and t.distribution.mean() > 0 and (constant(t.scale) or 0) > 0 for t in part.transitions)

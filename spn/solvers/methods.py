@@ -112,9 +112,9 @@ NONE: Final[frozenset[str]] = frozenset()
 METHODS: Final[Mapping[str, Method]] = {
     m.name: m if m.name == simulation.NAME else _of_independent_works(m)
     for m in (
-        _optional(ctmc, ctmc.Options, "Markov chain of the markings: exponential and phase-type laws", look=ctmc.look),
+        _optional(ctmc, ctmc.Options, "Markov chain of the markings: exponential and phase-type distributions", look=ctmc.look),
         _plain(productform, "closed networks of delays, shared links and exponential servers, of any size"),
-        _plain(forkjoin, "rounds with a barrier, any laws and any number of workers"),
+        _plain(forkjoin, "rounds with a barrier, any distributions and any number of workers"),
         _plain(max_plus, "throughputs of event graphs with constant delays, in fractions"),
         Method(
             name=components.NAME,
@@ -133,7 +133,7 @@ METHODS: Final[Mapping[str, Method]] = {
             look=stateclasses.look,
         ),
         _optional(schedule, schedule.Options, "delays of finitely many values, whose schedule repeats itself, in fractions"),
-        _optional(phasetype, phasetype.Options, "general laws replaced by phases, with an estimate of the error", exact=False),
+        _optional(phasetype, phasetype.Options, "general distributions replaced by phases, with an estimate of the error", exact=False),
         Method(
             name=meanfield.NAME,
             title="fluid limit of large populations, with its 1/N correction",

@@ -18,7 +18,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet, compile_net
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Mixture, Uniform
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import AnalysisError
@@ -50,7 +50,7 @@ def check_properties(net: Net, properties: Sequence[Property], limits: Limits) -
 
 def _check_schedule(net: Net, properties: dict[int, Property], limits: Limits, _: GraphChecker | None) -> Iterator[tuple[int, Verdict]]:
     """Decide properties on the graph of markings and remaining delays."""
-    if any(t.law.atoms() is None for t in timed(net)) or any(True for _ in correlated(net)):
+    if any(t.distribution.atoms() is None for t in timed(net)) or any(True for _ in correlated(net)):
         return
     steps = Steps(net)
     states, graph, complete = _explore_schedule(steps, limits)
@@ -123,7 +123,7 @@ def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, check
     monitors = {i: monitor for i, p in properties.items() if (monitor := Monitor(rules, p, checker)).refutable}
     if not monitors:
         return
-    extreme = tuple(replace(t, law=_favour_extremes(t.law)) if isinstance(t, Timed) else t for t in net.transitions)
+    extreme = tuple(replace(t, distribution=_favour_extremes(t.distribution)) if isinstance(t, Timed) else t for t in net.transitions)
     variants = compile_net(replace(net, transitions=extreme)), compile_net(net)
     size = max(1, len(net.transitions))
     short = SHORTEST_RUN * size
@@ -149,16 +149,16 @@ def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, check
             return
 
 
-def _favour_extremes(distribution: Law) -> Law:
+def _favour_extremes(distribution: Distribution) -> Distribution:
     """Return a distribution with the same support in which rare branches and extreme values are likely."""
     parts = [distribution]
     for leaf in leaves(distribution):
-        if leaf.law.atoms() is None:
-            ends = float(leaf.shift) + float(leaf.scale) * leaf.law.quantile(np.array([1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9]))
+        if leaf.distribution.atoms() is None:
+            ends = float(leaf.shift) + float(leaf.scale) * leaf.distribution.quantile(np.array([1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9]))
             # A narrower range would round to a few values, which could tie.
             parts += [Uniform(low=low, high=high) for low, high in ends.reshape(2, 2).tolist() if low * (1 + 1e-11) < high < math.inf]
-        elif isinstance(leaf.law, Deterministic) and leaf.prob < 1:
-            parts.append(leaf.law)
+        elif isinstance(leaf.distribution, Deterministic) and leaf.prob < 1:
+            parts.append(leaf.distribution)
     return Mixture(parts=tuple((1 / len(parts), part) for part in parts)) if len(parts) > 1 else distribution
 
 

@@ -68,7 +68,7 @@ def solve(model: Model, method: str = AUTO, *, max_seconds: float | None = None,
       (:mod:`spn.solvers.state_classes.semi_markov`); ``"state-classes"``: general clocks at once, of which at most one age is unknown at a time
       (:mod:`spn.solvers.state_classes.solver`); ``"max-plus"`` and ``"schedule"``: delays that are constant, or have finitely many values, in
       fractions. All exact;
-    - ``"phase-type"``: every general law replaced by phases, with an estimate of the error (:mod:`spn.solvers.phase_type.solver`); ``"meanfield"``:
+    - ``"phase-type"``: every general distribution replaced by phases, with an estimate of the error (:mod:`spn.solvers.phase_type.solver`); ``"meanfield"``:
       the fluid limit of large populations with its 1/N correction (:mod:`spn.solvers.mean_field.solver`);
       ``"simulate"`` takes every model.
 
@@ -256,7 +256,7 @@ def _rounds(model: Model) -> Iterator[tuple[str, dict[str, Any]]]:
 
 def _with_phases(net: Net) -> float:
     """In how many states of their phases the clocks may be that run at once."""
-    chains = [(t, t.law.phase_type()) for t in timed(net)]
+    chains = [(t, t.distribution.phase_type()) for t in timed(net)]
     clocks = [(t, len(chain.alpha)) for t, chain in chains if chain is not None and len(chain.alpha) > 1]
     most = together(net, [t for t, _ in clocks]) if clocks else []
     return math.prod(math.comb(k + phases - 1, k) for k, (_, phases) in zip(most, clocks, strict=True))

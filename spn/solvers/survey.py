@@ -180,7 +180,7 @@ def verify(model: Model, result: Result, *, seed: int | None = None, max_seconds
     (1e-7), the error estimated for phases, the half-width of a simulation (at 99.99 %).
 
     Another exact method where one applies that shares nothing with the first but the reading of the model, else phases in place of general
-    laws, else a simulation. Methods that explore the markings alike check each other's figures to the last digits, not the markings: where
+    distributions, else a simulation. Methods that explore the markings alike check each other's figures to the last digits, not the markings: where
     one of them agrees, the simulation is asked as well. A simulated result is checked by another simulation with other random numbers if
     there is nothing else. ``max_seconds`` bounds phases (half of it) and simulation; where phases do not settle within it, the simulation
     checks, and ``passed_over`` says why."""

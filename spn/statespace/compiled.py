@@ -54,8 +54,8 @@ class Explored:
 class Bench:
     """The registers of the kernels with the arrays they point to: what any kernel of this package works on."""
 
-    def __init__(self, rules: Rules, net: CompiledNet, law: Floats, found: Fields, *, chain: bool) -> None:
-        self.rules, self.net, self.law = rules, net, law
+    def __init__(self, rules: Rules, net: CompiledNet, distribution: Floats, found: Fields, *, chain: bool) -> None:
+        self.rules, self.net, self.distribution = rules, net, distribution
         self.registers: Ints = np.zeros(at.R_SIZE, dtype=np.int64)
         self.registers[at.R_CHAIN] = int(chain)
         self.held: dict[int, NDArray[np.generic]] = {}
@@ -80,7 +80,7 @@ class Bench:
         ):
             self.hold(register, np.zeros(max(1, size), dtype=np.int64))
         self.hold(at.R_NET, net.image)
-        self.hold(at.R_LAW, law)
+        self.hold(at.R_DISTRIBUTION, distribution)
         self.hold(at.R_INITIAL, net.initial)
         self.set(at.R_PLACES, places)
         self.lay_out(found)
@@ -103,7 +103,7 @@ class Bench:
         self.hold(at.R_DELTAS, self._deltas())
         if found.guarded:
             self.hold(at.R_GUARDS, guards(found))
-            self.hold(at.R_PLAIN, plain_records(self.rules, self.net, self.law, found, chain=self.get(at.R_CHAIN) != 0))
+            self.hold(at.R_PLAIN, plain_records(self.rules, self.net, self.distribution, found, chain=self.get(at.R_CHAIN) != 0))
         else:
             self.set(at.R_GUARDS, 0)
 
@@ -122,13 +122,13 @@ class Bench:
 
 
 class Search:
-    """One exploration. ``law``: rate of each transition's exponential law per unit of its clock's rate; ``most``: the bounds known of
+    """One exploration. ``distribution``: rate of each transition's exponential distribution per unit of its clock's rate; ``most``: the bounds known of
     places, a guess where they are not. Work that goes over links is not for the kernel."""
 
-    def __init__(self, rules: Rules, net: CompiledNet, law: Floats, watch: Watch, most: Sequence[int], *, chain: bool) -> None:
+    def __init__(self, rules: Rules, net: CompiledNet, distribution: Floats, watch: Watch, most: Sequence[int], *, chain: bool) -> None:
         self.rules, self.watch, self.chain = rules, watch, chain
         self.places = len(rules.net.places)
-        self.bench = Bench(rules, net, law, fields([min(k, 2**WIDEST - 1) for k in most]), chain=chain)
+        self.bench = Bench(rules, net, distribution, fields([min(k, 2**WIDEST - 1) for k in most]), chain=chain)
         self.bench.set(at.R_HEAD, -1)
         self.starts, self.chances = np.zeros(0, dtype=np.int64), np.zeros(0)
         self._reserve_entries(at.BLOCK * (len(rules.transitions) + 2))

@@ -1,4 +1,4 @@
-"""From a net with exponential laws to the Markov chain on its tangible markings, with reward rates."""
+"""From a net with exponential distributions to the Markov chain on its tangible markings, with reward rates."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def explore(
     compiled: int | None = None,
     canonical: Canonical | None = None,
 ) -> StateSpace:
-    """The state space of a net all of whose laws are exponential, vanishing markings eliminated exactly.
+    """The state space of a net all of whose distributions are exponential, vanishing markings eliminated exactly.
 
     ``rewards`` are the primitives whose mean per second in each state is wanted. ``narrow`` (states) is the width of a search level up to
     which markings are expanded one by one, ``compiled`` the number of states from which a kernel passes over vanishing markings as it meets

@@ -47,14 +47,14 @@ class Expansion(NamedTuple):
     vanishing: Bools
 
 
-def law_rates(net: Net) -> dict[int, float]:
-    """Rate of the exponential law of each timed transition per unit of its clock's rate, constant scale included.
+def distribution_rates(net: Net) -> dict[int, float]:
+    """Rate of the exponential distribution of each timed transition per unit of its clock's rate, constant scale included.
 
-    Raises ValueError for a law that is not exponential: :mod:`spn.core.net.phase_expansion` comes first."""
+    Raises ValueError for a distribution that is not exponential: :mod:`spn.core.net.phase_expansion` comes first."""
     rates = {}
     for i, t in enumerate(net.transitions):
         if isinstance(t, Timed):
-            phases = t.law.phase_type()
+            phases = t.distribution.phase_type()
             scale = getattr(t.scale, "value", None)
             if phases is None or len(phases.alpha) != 1 or scale is None or not scale > 0:
                 raise ValueError(f"{t.name} is not exponential")
@@ -72,7 +72,7 @@ class Covered(Exception):
 def explore_graph(
     net: Net, limits: Limits, *, narrow: int = NARROW, compiled: int | None = None, canonical: Canonical | None = None
 ) -> Graph:
-    """The reachability graph of a net with exponential laws. With ``canonical`` every marking reached (a row) is replaced by one that
+    """The reachability graph of a net with exponential distributions. With ``canonical`` every marking reached (a row) is replaced by one that
     stands for it and its like, and an unbounded net raises :class:`Covered`.
 
     Levels of at most ``narrow`` states are expanded marking by marking; a net with more than ``compiled`` states is left to a kernel (not
@@ -101,7 +101,7 @@ def large_graph(net: Net, limits: Limits) -> Graph:
     from spn.statespace.large import search
 
     r = semantics.rules(net)
-    found = search(r, law_array(net), limits, chain=False).run()
+    found = search(r, distribution_array(net), limits, chain=False).run()
     assert found is not None
     arcs = np.diff(found.indptr)
     immediate = np.zeros(len(net.transitions), dtype=bool)
@@ -122,9 +122,9 @@ def large_graph(net: Net, limits: Limits) -> Graph:
     )
 
 
-def law_array(net: Net) -> Floats:
-    """The same as :func:`law_rates`, one number a transition, 0 for immediate ones."""
-    rates = law_rates(net)
+def distribution_array(net: Net) -> Floats:
+    """The same as :func:`distribution_rates`, one number a transition, 0 for immediate ones."""
+    rates = distribution_rates(net)
     return np.array([rates.get(t, 0.0) for t in range(len(net.transitions))])
 
 
@@ -202,8 +202,8 @@ class _Search:
         self.net, self.limits, self.narrow, self.compiled, self.canonical = net, limits, narrow, compiled, canonical
         self.rules: Rules = semantics.rules(net)
         self.batch = many.batch(self.rules)
-        self.law = law_rates(net)
-        self.per_timed = np.array([self.law[t] for t in self.rules.timed])
+        self.distribution = distribution_rates(net)
+        self.per_timed = np.array([self.distribution[t] for t in self.rules.timed])
         self.table = _Table(initial_marking(net))
         self.parent, self.via = [np.array([-1])], [np.array([-1])]
         nothing = np.zeros(0, dtype=np.int64)
@@ -313,7 +313,7 @@ class _Search:
 
     def _timed(self, m: Marking) -> list[tuple[int, float]]:
         rates = semantics.clock_rates(self.rules, m)
-        total = [(t, self.law[t] * x * semantics.running_clocks(self.rules, t, m)) for t, x in rates.items() if x > 0]
+        total = [(t, self.distribution[t] * x * semantics.running_clocks(self.rules, t, m)) for t, x in rates.items() if x > 0]
         return [(t, _finite(self.net, t, w)) for t, w in total]
 
     def _array(self, markings: list[Marking]) -> Ints:

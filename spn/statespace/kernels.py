@@ -59,7 +59,7 @@ from spn.statespace.layout import (
     R_HEAD,
     R_INITIAL,
     R_KNOWN,
-    R_LAW,
+    R_DISTRIBUTION,
     R_LENGTHS,
     R_LOOKUP,
     R_MARKING,
@@ -392,7 +392,7 @@ def rate_of(r: int, t: int, marking: int) -> float:
     n = clocks(net, t, marking, stack)
     if n <= 0:
         return float(n)
-    rate = getf(geti(r, R_LAW), t) * quantity(net, record(net, t) + F_SPEED, marking, stack) * n
+    rate = getf(geti(r, R_DISTRIBUTION), t) * quantity(net, record(net, t) + F_SPEED, marking, stack) * n
     return rate if 0.0 <= rate < LARGEST else -1.0
 
 

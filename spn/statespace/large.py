@@ -12,27 +12,27 @@ from spn.core.measure import Primitive
 from spn.core.net.semantics import Rules
 from spn.statespace import batch as many
 from spn.statespace.compiled import Explored, Search
-from spn.statespace.graph import law_array
+from spn.statespace.graph import distribution_array
 from spn.statespace.limits import Watch
 from spn.statespace.rewards import Rewards
 from spn.statespace.space import Floats, Ints, Limits, Rates, StateSpace
 from spn.structural.bounds import bounds
 
 
-def search(r: Rules, law: Floats, limits: Limits, *, chain: bool, expressions: Sequence[Node] = ()) -> Search:
-    """An exploration of a net with exponential laws, prepared: places packed by the bounds that the net's structure gives."""
+def search(r: Rules, distribution: Floats, limits: Limits, *, chain: bool, expressions: Sequence[Node] = ()) -> Search:
+    """An exploration of a net with exponential distributions, prepared: places packed by the bounds that the net's structure gives."""
     known = bounds(r.net).most
     most = [known.get(p.name, max(1, p.initial)) for p in r.net.places]
     watch = Watch(r, limits, known)
-    return Search(r, compile_net(r.net, expressions), law, watch, most, chain=chain)
+    return Search(r, compile_net(r.net, expressions), distribution, watch, most, chain=chain)
 
 
 def chain(r: Rules, rewards: Sequence[Primitive], limits: Limits) -> StateSpace | None:
     """The state space with vanishing markings passed over as they are met: they are not stored.
 
     None where that is not possible: immediates lead round in circles, or one firing leads through very many vanishing markings."""
-    law = law_array(r.net)
-    found = search(r, law, limits, chain=True).run()
+    distribution = distribution_array(r.net)
+    found = search(r, distribution, limits, chain=True).run()
     if found is None:
         return None
     dead, stuck = absorbing(r, found)
@@ -43,7 +43,7 @@ def chain(r: Rules, rewards: Sequence[Primitive], limits: Limits) -> StateSpace 
         markings=found.markings,
         initial=initial,
         rates=Rates(indptr=found.indptr, columns=found.columns, values=found.values),
-        rewards=Rewards(r, found.markings, rewards, law),
+        rewards=Rewards(r, found.markings, rewards, distribution),
         dead=dead,
         stuck=stuck,
         arcs=found.firings,

@@ -25,13 +25,13 @@ from spn.statespace.space import Floats
 LARGEST = 1e300  # of a rate, so that it stays finite when counted
 
 
-def plain_records(r: Rules, net: CompiledNet, law: Floats, found: Fields, *, chain: bool) -> Ints:
+def plain_records(r: Rules, net: CompiledNet, distribution: Floats, found: Fields, *, chain: bool) -> Ints:
     """The records (:mod:`spn.statespace.layout`) of all transitions, flat. Plain are timed transitions of constant speed without guard, flush or
     multiplicities that depend on the marking, with one server, or clocks as many as the tokens of their one input place."""
     size = at.P_SIZE + 2 * found.width
     records = np.zeros((max(1, len(r.transitions)), size), dtype=np.int64)
     for t in r.timed:
-        record = _record(r, r.transitions[t], float(law[t]), found)
+        record = _record(r, r.transitions[t], float(distribution[t]), found)
         if record is not None:
             wakes = chain and any(_may_enable(r, t, u) for u in net.dependencies.immediates[t])
             stays = not wakes and _is_seen(r.transitions[t], found)
@@ -70,7 +70,7 @@ def signed(words: Sequence[int]) -> Ints:
     return np.array([w % 2**64 for w in words], dtype=np.uint64).view(np.int64)
 
 
-def _record(r: Rules, tr: TransitionRules, law: float, found: Fields) -> list[int] | None:
+def _record(r: Rules, tr: TransitionRules, distribution: float, found: Fields) -> list[int] | None:
     """A record without the word P_FIRES, or None for a transition that is not plain."""
     t = tr.transition
     assert isinstance(t, Timed)
@@ -78,7 +78,7 @@ def _record(r: Rules, tr: TransitionRules, law: float, found: Fields) -> list[in
     speed = constant(fold(t.speed))
     if t.guard is not None or tr.flushes or t.transfer is not None or speed is None or any(g.constant is None for g in groups):
         return None
-    rate = law * float(speed)
+    rate = distribution * float(speed)
     present = [g for g in tr.inputs if g.constant]
     counted = t.servers != 1 and bool(present)
     if not 0 < rate < LARGEST or (counted and (len(present) > 1 or present[0].constant != 1)):

@@ -18,7 +18,7 @@ from fractions import Fraction
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import AnalysisError, Diagnostic, SpnError
@@ -134,14 +134,14 @@ def untimed(net: Net) -> Net:
             return t
         share = None if t.transfer is None else constant(fold(t.transfer.share))
         transfer = None if share is not None and 0 < share < math.inf else t.transfer
-        return replace(t, law=Exponential(rate=1.0), scale=as_node(1), memory=Memory.RESTART, resets=(), transfer=transfer)
+        return replace(t, distribution=Exponential(rate=1.0), scale=as_node(1), memory=Memory.RESTART, resets=(), transfer=transfer)
 
     return replace(net, transitions=tuple(exponential(t) for t in net.transitions))
 
 
-def takes_any_time(law: Law) -> bool:
-    """Whether the law may be as short and as long as you like."""
-    return any(x.law.family in ENDLESS and x.shift == 0 and x.scale > 0 for x in leaves(law))
+def takes_any_time(distribution: Distribution) -> bool:
+    """Whether the distribution may be as short and as long as you like."""
+    return any(x.distribution.family in ENDLESS and x.shift == 0 and x.scale > 0 for x in leaves(distribution))
 
 
 def time_limited(net: Net, r: Rules, graph: Graph) -> str:
@@ -163,7 +163,7 @@ def time_limited(net: Net, r: Rules, graph: Graph) -> str:
         for i, t in bounded.items():
             if _may_be_instant(t):
                 active = rows[many.running(b, i, rows) > 0]
-                zero = t.law.cdf(0.0) > 0 or not np.all(expression_values(r, t.scale, active) > 0)
+                zero = t.distribution.cdf(0.0) > 0 or not np.all(expression_values(r, t.scale, active) > 0)
                 if zero and _has_competitor(b, i, graph):
                     return t.name
     return ""
@@ -177,7 +177,7 @@ def _heavy_tailed(net: Net, p: Property) -> str:
     """
     if p.claim != "leads":
         return ""
-    heavy = [t for t in timed(net) if math.isinf(t.law.mean()) or (t.memory is Memory.REPEAT and np.isinf(t.law.quantile(1.0)))]
+    heavy = [t for t in timed(net) if math.isinf(t.distribution.mean()) or (t.memory is Memory.REPEAT and np.isinf(t.distribution.quantile(1.0)))]
     return _list_names(heavy) if sum(1 if t.servers == 1 else 2 for t in heavy) > 1 else ""
 
 
@@ -193,7 +193,7 @@ def _list_names(transitions: Sequence[Transition]) -> str:
 
 
 def _may_be_instant(t: Timed) -> bool:
-    return not isinstance(t.scale, Number) or not t.scale.value > 0 or bool(t.law.cdf(0.0) > 0)
+    return not isinstance(t.scale, Number) or not t.scale.value > 0 or bool(t.distribution.cdf(0.0) > 0)
 
 
 # --- without the graph ------------------------------------------------------------------------------------------------------------
@@ -611,4 +611,4 @@ def is_bounded(t: Timed) -> bool:
     """
     scaled = not isinstance(t.scale, Number) or not t.scale.value > 0
     delayed = t.transfer is not None and t.transfer.latency > 0
-    return scaled or delayed or t.memory is Memory.REPEAT or not takes_any_time(t.law)
+    return scaled or delayed or t.memory is Memory.REPEAT or not takes_any_time(t.distribution)

@@ -16,15 +16,15 @@ from spn.statespace.space import Floats
 
 
 class Rewards(Mapping[Primitive, Floats]):
-    """The mean per second of each primitive in each state (n). ``law``: rate of each transition's exponential law per unit of its clock's
+    """The mean per second of each primitive in each state (n). ``distribution``: rate of each transition's exponential distribution per unit of its clock's
     rate, which firing rates need. Those of immediates are found together, and kept: every firing has to be followed for them. A link's rate
     is none of these: TypeError."""
 
-    def __init__(self, r: Rules, markings: Markings, wanted: Sequence[Primitive], law: Floats | None = None) -> None:
-        self.rules, self.markings, self.law = r, markings, law
+    def __init__(self, r: Rules, markings: Markings, wanted: Sequence[Primitive], distribution: Floats | None = None) -> None:
+        self.rules, self.markings, self.distribution = r, markings, distribution
         self.wanted = tuple(dict.fromkeys(wanted))
         self.index = transition_index(r.net)
-        if any(isinstance(p, LinkRate) or (isinstance(p, FiringRate) and law is None) for p in self.wanted):
+        if any(isinstance(p, LinkRate) or (isinstance(p, FiringRate) and distribution is None) for p in self.wanted):
             raise TypeError("not a state reward")
         self._immediate: dict[FiringRate, Floats] = {}
         nodes = list(dict.fromkeys(v for p in self.wanted if (v := _expression(p)) is not None))
@@ -75,8 +75,8 @@ class Rewards(Mapping[Primitive, Floats]):
         from spn.statespace import layout as at
         from spn.statespace.compiled import Bench
 
-        law = self.law if self.law is not None else np.zeros(max(1, len(self.rules.transitions)))
-        self._held = Bench(self.rules, self._compiled, law, self.markings.fields, chain=True)
+        distribution = self.distribution if self.distribution is not None else np.zeros(max(1, len(self.rules.transitions)))
+        self._held = Bench(self.rules, self._compiled, distribution, self.markings.fields, chain=True)
         self._held.hold(at.R_WORDS, self.markings.words)
         self._held.set(at.R_COUNT, len(self.markings))
         return self._held.registers

@@ -87,7 +87,7 @@ class Graph:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateSpace:
-    """The Markov chain on the tangible markings of a net with exponential laws.
+    """The Markov chain on the tangible markings of a net with exponential distributions.
 
     ``markings`` (n, places), packed, in breadth-first order; ``initial`` (n) the distribution over them at time 0; ``rates`` the generator
     without self-loops; ``rewards`` maps each primitive asked for to its mean per second in each state (n), in a large space found anew

@@ -115,7 +115,7 @@ class States(Rich):
 
 @strict_keywords
 def states(model: Model | Net, *, max_states: int | None = None, max_memory: float | None = None) -> States:
-    """All reachable markings of a model or a net, whatever the laws of its clocks: every clock that runs may expire next.
+    """All reachable markings of a model or a net, whatever the distributions of its clocks: every clock that runs may expire next.
 
     At most ``max_states`` markings (20 million) in ``max_memory`` bytes (most of what is free). Raises AnalysisError where there are more,
     with what was found, or where the net is unbounded, with firings that can be repeated for ever; SemanticsError for a marking that means

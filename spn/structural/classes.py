@@ -102,7 +102,7 @@ def _restrictions(net: Net) -> Iterator[str]:
     if any(isinstance(t, Immediate) for t in net.transitions):
         yield "immediate transitions, which come before timed ones"
     clocks = [t for t in net.transitions if isinstance(t, Timed)]
-    if any(t.law.family != "exp" or t.transfer is not None or t.resets for t in clocks):
+    if any(t.distribution.family != "exp" or t.transfer is not None or t.resets for t in clocks):
         yield "times that are not exponential"
     if any(not isinstance(t.speed, Number) for t in clocks):
         yield "speeds that depend on the marking"

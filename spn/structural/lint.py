@@ -233,7 +233,7 @@ def _twins(net: Net, said: Said) -> Iterator[Diagnostic]:
         if t.name in said.servers or t.transfer is not None or not _inputs(t):
             continue
         arcs = frozenset((a.kind, a.place, a.multiplicity) for a in t.arcs)
-        first = seen.setdefault((arcs, t.guard, t.law, t.speed, t.scale, t.servers, t.resets), t)
+        first = seen.setdefault((arcs, t.guard, t.distribution, t.speed, t.scale, t.servers, t.resets), t)
         if first is not t:
             returned = all(_returns(t, place) for place in _inputs(t))
             effect = "each returns it, so both keep running and both fire" if returned else "the first to end takes it"
@@ -343,14 +343,14 @@ def _ties(net: Net) -> Iterator[Diagnostic]:
     """Constants of equal length that race for one token: every time a tie, settled by weights that nobody gave."""
     racing: dict[str, list[Timed]] = {}
     for t in timed(net):
-        if isinstance(t.law, Deterministic) and t.transfer is None and t.speed == ONE and t.scale == ONE:
+        if isinstance(t.distribution, Deterministic) and t.transfer is None and t.speed == ONE and t.scale == ONE:
             for place in sorted(_places(t, (ArcKind.INPUT,))):
                 racing.setdefault(place, []).append(t)
     told: set[frozenset[str]] = set()
     for place, rivals in racing.items():
         first: dict[object, Timed] = {}
         for t in rivals:
-            other = first.setdefault((t.law, t.priority, t.weight), t)
+            other = first.setdefault((t.distribution, t.priority, t.weight), t)
             pair = frozenset((other.name, t.name))
             if other is not t and t.weight == ONE and pair not in told and not (_returns(t, place) and _returns(other, place)):
                 told.add(pair)

@@ -118,7 +118,7 @@ def _refusal(net: Net, bounds: Sequence[int | None]) -> str:
         steady = (
             isinstance(t.speed, Number) and isinstance(t.scale, Number) and 0 < t.speed.value < math.inf and 0 < t.scale.value < math.inf
         )
-        if not isinstance(t.law, Exponential) or t.transfer is not None or t.memory is Memory.REPEAT or not steady:
+        if not isinstance(t.distribution, Exponential) or t.transfer is not None or t.memory is Memory.REPEAT or not steady:
             return f"{t.name} is not exponential at a constant rate"
     return _servers_refusal(net, bounds)
 
@@ -158,8 +158,8 @@ def _bag(t: Transition, kind: ArcKind, index: Mapping[str, int]) -> Bag:
 
 def _rate(t: Transition) -> Fraction:
     assert isinstance(t, Timed) and isinstance(t.speed, Number) and isinstance(t.scale, Number)
-    assert isinstance(t.law, Exponential)
-    return Fraction(t.speed.value) * Fraction(repr(t.law.rate)) / Fraction(t.scale.value)
+    assert isinstance(t.distribution, Exponential)
+    return Fraction(t.speed.value) * Fraction(repr(t.distribution.rate)) / Fraction(t.scale.value)
 
 
 def _change(i: Bag, o: Bag) -> dict[int, int]:

@@ -3,7 +3,7 @@
 A *phase* begins with a marking in which no clock runs. Every token goes through transitions that move it alone,
 to a place where it waits; when all have come, the one transition that takes all of them (the *gate*) ends the phase, at once or after a
 time of its own, and its tokens begin the next. Phases are followed until one begins as an earlier did: what lies between is the cycle. All
-times in it are drawn anew, so that long-run values are ratios of means over one cycle, whatever the laws are.
+times in it are drawn anew, so that long-run values are ratios of means over one cycle, whatever the distributions are.
 
 Within a phase tokens may *join* and fork on the way, each join firing once, with all tokens that ever come to the places it takes from. The
 whole has to be series-parallel: tokens that one join puts meet one another, in any order, before they meet others, so that what meets is
@@ -240,7 +240,7 @@ class _Paths:
 
 
 def _plain(t: Transition) -> None:
-    """_Wrong where a transition is more than constant arcs and a law at constant speed."""
+    """_Wrong where a transition is more than constant arcs and a distribution at constant speed."""
     if t.guard is not None or t.resets or any(a.kind not in (ArcKind.INPUT, ArcKind.OUTPUT) or multiplicity(a) is None for a in t.arcs):
         raise _Wrong(f"{t.name} has a condition, resets clocks, or other arcs than constant inputs and outputs", t.span)
     if not inputs(t):
@@ -253,8 +253,8 @@ def _plain(t: Transition) -> None:
         raise _Wrong(f"the time of {t.name} depends on the marking", t.span)
     if t.transfer is not None and constant(t.transfer.share) is None:
         raise _Wrong(f"the share of {t.name} depends on the marking", t.span)
-    if not 0 <= t.law.mean() < math.inf:
-        raise _Wrong(f"the mean of {t.name} is {t.law.mean():g}", t.law_span or t.span)
+    if not 0 <= t.distribution.mean() < math.inf:
+        raise _Wrong(f"the mean of {t.name} is {t.distribution.mean():g}", t.distribution_span or t.span)
 
 
 def inputs(t: Transition) -> dict[str, int]:

@@ -3,16 +3,16 @@
 Each timed transition takes one token from one place and puts one into another; immediates with constant weights route it. The places that
 tokens may reach from one another for ever are a *chain*, with a constant number of tokens. What a place's clocks do makes it a *station*:
 
-- a *delay*: infinite servers at constant speed, any law;
+- a *delay*: infinite servers at constant speed, any distribution;
 - *processor sharing*: infinite servers at a speed that depends on the tokens of the place, or transfers over one link with equal shares and
-  caps, any law;
+  caps, any distribution;
 - *first come, first served* and the like: k servers, exponential, at a speed that may depend on the tokens of the place; transitions that
   race for the tokens of one place are one such station.
 
-The steady state of such a network is a product over stations and depends on the laws through their means alone (Baskett, Chandy, Muntz and
+The steady state of such a network is a product over stations and depends on the distributions through their means alone (Baskett, Chandy, Muntz and
 Palacios 1975, J. ACM 22, 248, doi:10.1145/321879.321887; Kelly 1979, Reversibility and Stochastic Networks, chapter 3). With clocks that
 are all bounded or discrete a network may repeat itself for ever and keep a memory of how it began, so every chain must pass at least one
-law that has a density and no upper bound (a condition for regeneration in Kaspi and Mandelbaum 1992, Ann. Appl. Probab. 2, 356).
+distribution that has a density and no upper bound (a condition for regeneration in Kaspi and Mandelbaum 1992, Ann. Appl. Probab. 2, 356).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic
 from spn.core.expr.evaluate import Undefined, evaluate
@@ -118,9 +118,9 @@ def _refusals(t: Transition) -> Iterator[Diagnostic]:
 
 
 def _clock_refusals(t: Timed) -> Iterator[Diagnostic]:
-    mean = t.law.mean()
+    mean = t.distribution.mean()
     if not 0 < mean < math.inf:
-        yield _no(f"the mean of {t.name} is {mean:g}", t.law_span or t.span)
+        yield _no(f"the mean of {t.name} is {mean:g}", t.distribution_span or t.span)
     if constant(t.scale) is None:
         yield _no(f"the scale of {t.name} depends on the marking", t.span)
     if t.transfer is not None:
@@ -141,7 +141,7 @@ def _target(t: Transition) -> str:
 
 
 def _memoryless(t: Timed) -> bool:
-    return isinstance(t.law, Exponential)
+    return isinstance(t.distribution, Exponential)
 
 
 def _enough(servers: Servers, tokens: int) -> bool:
@@ -267,7 +267,7 @@ def _hops(place: str, found: Sequence[Transition]) -> Iterator[Hop]:
 
 def _work(t: Timed) -> float:
     """Mean work at speed 1, or at the speed that is constant."""
-    return t.law.mean() * float(constant(t.scale) or 0) / float(constant(t.speed) or 1)
+    return t.distribution.mean() * float(constant(t.scale) or 0) / float(constant(t.speed) or 1)
 
 
 @dataclass(slots=True)
@@ -286,11 +286,11 @@ class _Build:
             for place, found in timed.items():
                 if found:
                     self._place(c, place, found)
-            laws = [t.law for found in timed.values() for t in found]
-            if not any(_mixes(law) for law in laws):
+            distributions = [t.distribution for found in timed.values() for t in found]
+            if not any(_mixes(distribution) for distribution in distributions):
                 clocks = [t for found in timed.values() for t in found]
                 names = ", ".join(t.name for t in clocks)
-                message = f"every law of {names} is bounded or discrete, so that the net may repeat itself for ever"
+                message = f"every distribution of {names} is bounded or discrete, so that the net may repeat itself for ever"
                 self.wrong.append(_no(message, clocks[0].span if clocks else self.net.span))
         if self.wrong:
             return tuple(self.wrong)
@@ -309,7 +309,7 @@ class _Build:
             return
         if not (_memoryless(first) or _enough(first.servers, tokens)):
             message = f"{first.name} has {first.servers} servers for {tokens} tokens, and is not exponential"
-            self.wrong.append(_no(message, first.law_span or first.span))
+            self.wrong.append(_no(message, first.distribution_span or first.span))
             return
         pace = self._pace(first, place, tokens)
         if pace is not None:
@@ -345,9 +345,9 @@ class _Build:
         return tuple(capacity if cap is None else min(capacity, n * float(cap)) for n in range(1, most + 1))
 
 
-def _mixes(law: Law) -> bool:
-    """Whether a law has a density on an unbounded range."""
-    return law.atoms() is None and float(law.quantile(1.0)) == math.inf
+def _mixes(distribution: Distribution) -> bool:
+    """Whether a distribution has a density on an unbounded range."""
+    return distribution.atoms() is None and float(distribution.quantile(1.0)) == math.inf
 
 
 def _at(speed: Node, place: str, n: int) -> float:

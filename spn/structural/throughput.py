@@ -269,15 +269,15 @@ def _little(program: _Program, net: Net, k: int, t: Timed) -> None:
 def keeps_work(net: Net, t: Timed) -> bool:
     """Whether the mean number of running clocks is throughput times mean time (Little): no work that was drawn is lost, or it is
     exponential. Never said of a transfer, whose speed the link decides."""
-    memoryless = t.law.family == "exp" and t.memory is not Memory.REPEAT
+    memoryless = t.distribution.family == "exp" and t.memory is not Memory.REPEAT
     resumes = t.memory is Memory.RESUME and t.servers != INFINITE and not _is_reset(net, t)
     return t.transfer is None and (memoryless or resumes or not _interrupted(net, t))
 
 
 def _never_short(net: Net, t: Timed) -> bool:
     """Whether every completed firing takes its mean time at least, on average."""
-    exponential = t.law.family == "exp" and t.memory is not Memory.REPEAT and (t.transfer is None or t.transfer.latency == 0)
-    return t.law.family == "det" or exponential or not _interrupted(net, t)
+    exponential = t.distribution.family == "exp" and t.memory is not Memory.REPEAT and (t.transfer is None or t.transfer.latency == 0)
+    return t.distribution.family == "det" or exponential or not _interrupted(net, t)
 
 
 def _vanishing(program: _Program, net: Net, t: Immediate, bounds: tuple[int | None, ...]) -> None:
@@ -362,7 +362,7 @@ def _is_reset(net: Net, t: Timed) -> bool:
 def _size(t: Timed) -> float | None:
     """The mean work of a clock; None where its scale varies, and where which clocks start may depend on the works of others drawn with it
     (:mod:`spn.core.distributions.joint`)."""
-    return t.law.mean() * float(t.scale.value) if isinstance(t.scale, Number) and not columns_of(t.law) else None
+    return t.distribution.mean() * float(t.scale.value) if isinstance(t.scale, Number) and not columns_of(t.distribution) else None
 
 
 def mean_time(t: Timed) -> float | None:

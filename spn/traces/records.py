@@ -158,7 +158,7 @@ class Trace:
         return np.asarray(self.operation == self.operations.index(operation))
 
     def select(self, operation: str) -> Flags:
-        """As :meth:`named`, of these only the ones with a positive duration: what a law can be fitted to."""
+        """As :meth:`named`, of these only the ones with a positive duration: what a distribution can be fitted to."""
         return np.asarray(self.named(operation) & (self.duration_ns > 0))
 
     def counts(self) -> dict[str, int]:

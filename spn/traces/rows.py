@@ -1,4 +1,4 @@
-"""Recorded steps as a table: a row a step, a column an operation; what joint laws draw whole rows from (:mod:`spn.core.distributions.joint`)."""
+"""Recorded steps as a table: a row a step, a column an operation; what joint distributions draw whole rows from (:mod:`spn.core.distributions.joint`)."""
 
 from __future__ import annotations
 

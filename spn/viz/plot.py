@@ -424,17 +424,17 @@ def plot_fit(
     unit: str = "s",
     form: str | None = None,
 ) -> None:
-    """Write how a fitted law follows its data (:func:`fit`), as svg, png or pdf."""
+    """Write how a fitted distribution follows its data (:func:`fit`), as svg, png or pdf."""
     Plot(fit(durations, cdf, quantile, unit), title).save(path, form)
 
 
 def fit(durations: Sequence[float], cdf: Callable[[Any], Any], quantile: Callable[[Any], Any], unit: str = "s") -> tuple[Chart, Chart]:
-    """How a fitted law follows its data: the distribution functions, and quantiles against quantiles.
+    """How a fitted distribution follows its data: the distribution functions, and quantiles against quantiles.
 
-    The band round the diagonal holds each quantile of a sample from the law with probability 95 % (order statistics of a uniform sample
-    have beta laws). Axes of durations are logarithmic where the largest is more than :data:`WIDE` times the least above 0. Of more than a
+    The band round the diagonal holds each quantile of a sample from the distribution with probability 95 % (order statistics of a uniform sample
+    have beta distributions). Axes of durations are logarithmic where the largest is more than :data:`WIDE` times the least above 0. Of more than a
     thousand durations the quantile panel shows a thousand, the least and the largest ones all. ``durations`` in base units, at least one;
-    ``cdf`` and ``quantile`` those of the law, elementwise.
+    ``cdf`` and ``quantile`` those of the distribution, elementwise.
     """
     import numpy as np
 
@@ -455,9 +455,9 @@ def _distribution(data: Any, cdf: Callable[[Any], Any], unit: str, factor: float
     grid = grid[grid >= 0]
     shown = np.array(thinned(len(data), 2 * SHOWN))
     steps = Series(name=f"data, n = {number(len(data))}", kind="step", x=_tuple(data[shown] / factor), y=_tuple((shown + 1) / len(data)))
-    law = Series(name="fitted", kind="curve", x=_tuple(grid / factor), y=_tuple(cdf(grid)))
+    distribution = Series(name="fitted", kind="curve", x=_tuple(grid / factor), y=_tuple(cdf(grid)))
     axis = Axis(title=f"duration [{unit}]", log=log)
-    return Chart(title="distribution", x=axis, y=Axis(title="P(X ≤ x)", low=0.0, high=1.02), series=(steps, law))
+    return Chart(title="distribution", x=axis, y=Axis(title="P(X ≤ x)", low=0.0, high=1.02), series=(steps, distribution))
 
 
 def _quantiles(data: Any, quantile: Callable[[Any], Any], unit: str, factor: float, log: bool) -> Chart:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import count, duration, number, quantity, with_unit
 from spn.core.model import Model, Parameter
@@ -298,22 +298,22 @@ def _span(axis: Axis) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """Durations in seconds, the law that was fitted to them under a ``name``, and what there is to say of the fit."""
+    """Durations in seconds, the distribution that was fitted to them under a ``name``, and what there is to say of the fit."""
 
     name: str
     description: str
-    law: Law
+    distribution: Distribution
     durations: Sequence[float]
 
 
 def fitted(document: Document, samples: Sequence[Sample]) -> Document:
-    """A report with how laws follow the durations that they were fitted to, before its last section."""
+    """A report with how distributions follow the durations that they were fitted to, before its last section."""
     blocks: list[Block] = []
     for s in samples:
         blocks.append(Prose(f"`{s.name}`: {s.description}."))
         if len(set(s.durations)) > 1:
-            blocks += (replace(c, title=f"{s.name}: {c.title}") for c in fit(s.durations, s.law.cdf, s.law.quantile))
-    section = Section("How the laws fit the trace", tuple(blocks))
+            blocks += (replace(c, title=f"{s.name}: {c.title}") for c in fit(s.durations, s.distribution.cdf, s.distribution.quantile))
+    section = Section("How the distributions fit the trace", tuple(blocks))
     return replace(document, sections=(*document.sections[:-1], section, *document.sections[-1:])) if blocks else document
 
 

@@ -1,4 +1,4 @@
-"""CPU seconds of the methods for laws that are not exponential: ``python -m tests.bench.bench_general``."""
+"""CPU seconds of the methods for distributions that are not exponential: ``python -m tests.bench.bench_general``."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from fractions import Fraction as F
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Lognormal, Uniform
 from spn.core.model import Model
 from spn.core.net.builder import NetBuilder
@@ -25,16 +25,16 @@ def reduce_ring(workers: int, steps: int) -> Model:
     for k in range(workers):
         for s in range(steps):
             after = [f"ready{k}_{(s + 1) % steps}", f"got{(k + 1) % workers}_{(s + 1) % steps}"]
-            b.timed(f"send{k}_{s}", [f"ready{k}_{s}", f"got{k}_{s}"], after, law=F(1000 + (k * 37 + s * 11) % 23, 1000))
+            b.timed(f"send{k}_{s}", [f"ready{k}_{s}", f"got{k}_{s}"], after, distribution=F(1000 + (k * 37 + s * 11) % 23, 1000))
     return model(b, x=X("send0_0"))
 
 
-def queue(law: Law, room: int, rate: float) -> Model:
+def queue(distribution: Distribution, room: int, rate: float) -> Model:
     b = NetBuilder("queue")
     b.place("free", room)
     b.place("q")
     b.timed("arrive", "free", "q", rate=rate)
-    b.timed("serve", "q", "free", law=law)
+    b.timed("serve", "q", "free", distribution=distribution)
     return model(b, mean=E("q"))
 
 
@@ -42,7 +42,7 @@ def repeated() -> Model:
     b = NetBuilder("repeated")
     for name, k in (("job", 1), ("up", 1), ("down", 0)):
         b.place(name, k)
-    b.timed("work", "job", "job", tests="up", law=Uniform(low=0.2, high=1.2), memory="repeat")
+    b.timed("work", "job", "job", tests="up", distribution=Uniform(low=0.2, high=1.2), memory="repeat")
     b.timed("fail", "up", "down", rate=1)
     b.timed("mend", "down", "up", rate=2)
     return model(b, x=X("work"))
@@ -62,8 +62,8 @@ def main() -> None:
     net = reduce_ring(8, 14)
     measured("schedule, reduce ring of 8 x 14 transitions", lambda: solve(net, method="schedule"))
     measured("phase-type, M/D/1/10 at 0.8 to 1e-6", lambda: solve(queue(Deterministic(value=F(1)), 10, 0.8), method="phase-type"))
-    law = Lognormal(mu=-0.08, sigma=0.4)
-    measured("phase-type, M/lognormal(cv 0.42)/1/20 at 0.3 to 1e-6", lambda: solve(queue(law, 20, 0.3), method="phase-type"))
+    distribution = Lognormal(mu=-0.08, sigma=0.4)
+    measured("phase-type, M/lognormal(cv 0.42)/1/20 at 0.3 to 1e-6", lambda: solve(queue(distribution, 20, 0.3), method="phase-type"))
     measured("mrp, a repeated uniform work", lambda: solve(repeated(), method="mrp"))
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Coxian, Erlang, Exponential, HyperExponential, Lognormal
 from spn.core.distributions.order_statistics import mean_of_largest
 from spn.core.expr.nodes import equal, tokens
@@ -21,12 +21,12 @@ from spn.statespace import Limits
 from tests.solvers.nets import P, X, model
 
 
-def queue(law: Law, room: int) -> Model:
+def queue(distribution: Distribution, room: int) -> Model:
     b = NetBuilder("queue")
     b.place("free", room)
     b.place("q")
     b.timed("arrive", "free", "q", rate=0.8)
-    b.timed("serve", "q", "free", law=law)
+    b.timed("serve", "q", "free", distribution=distribution)
     return model(b, **{f"p{k}": P(equal(tokens("q"), k)) for k in range(min(room, 3) + 1)})
 
 
@@ -41,36 +41,36 @@ def building() -> None:
         print(f"erlang({stages}) x {room}: {n:,} states, {spent:.2f} s, {n / spent / 1e6:.2f} M/s")
 
 
-def ring(law: Law, tokens_: int, servers: int | str, stations: int = 3) -> Model:
-    """Stations of one law in a closed ring."""
+def ring(distribution: Distribution, tokens_: int, servers: int | str, stations: int = 3) -> Model:
+    """Stations of one distribution in a closed ring."""
     b = NetBuilder("ring")
     for k in range(stations):
         b.place(f"q{k}", tokens_ if k == 0 else 0)
     for k in range(stations):
-        b.timed(f"t{k}", f"q{k}", f"q{(k + 1) % stations}", law=law, servers=servers)
+        b.timed(f"t{k}", f"q{k}", f"q{(k + 1) % stations}", distribution=distribution, servers=servers)
     return model(b, x=X("t0"))
 
 
 def several() -> None:
     """Stations with several servers, whose clocks are counted by phase."""
-    for law, tokens_, servers in (
+    for distribution, tokens_, servers in (
         (Erlang(k=4, rate=4.0), 12, "inf"),
         (Erlang(k=4, rate=4.0), 12, 6),
         (Coxian(rates=(3.0, 2.0), completion=(0.3, 1.0)), 24, 8),
         (HyperExponential(probs=(0.3, 0.7), rates=(0.5, 2.0)), 24, "inf"),
     ):
-        state_space(ring(law, 3, servers).net, [], Limits())
-        net = ring(law, tokens_, servers).net
+        state_space(ring(distribution, 3, servers).net, [], Limits())
+        net = ring(distribution, tokens_, servers).net
         began = time.process_time()
         space = state_space(net, [], Limits()).space
         spent = time.process_time() - began
         print(
-            f"{law.describe()}, {servers} servers: {space.n:,} states, {space.arcs:,} arcs, {spent:.2f} s, {space.n / spent / 1e6:.2f} M/s"
+            f"{distribution.describe()}, {servers} servers: {space.n:,} states, {space.arcs:,} arcs, {spent:.2f} s, {space.n / spent / 1e6:.2f} M/s"
         )
 
 
 def long_tandem() -> None:
-    """Two single servers with Erlang-100 laws and 99 tokens."""
+    """Two single servers with Erlang-100 distributions and 99 tokens."""
     net = ring(Erlang(k=100, rate=100.0), 99, 1, stations=2)
     began = time.process_time()
     found = solve(net, method="ctmc")
@@ -79,11 +79,11 @@ def long_tandem() -> None:
 
 def barriers() -> None:
     """Means of the largest of many."""
-    for law in (Lognormal(mu=0.0, sigma=0.08), Exponential(rate=1.0), Lognormal(mu=0.0, sigma=1.5)):
+    for distribution in (Lognormal(mu=0.0, sigma=0.08), Exponential(rate=1.0), Lognormal(mu=0.0, sigma=1.5)):
         for n in (64, 10**6):
             began = time.process_time()
-            value, error = mean_of_largest([(law, n)])
-            print(f"largest of {n} {law.describe()}: {value:.12g}, stated {error:.1e}, {1e3 * (time.process_time() - began):.1f} ms")
+            value, error = mean_of_largest([(distribution, n)])
+            print(f"largest of {n} {distribution.describe()}: {value:.12g}, stated {error:.1e}, {1e3 * (time.process_time() - began):.1f} ms")
 
 
 if __name__ == "__main__":

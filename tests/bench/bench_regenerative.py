@@ -27,7 +27,7 @@ def tandem(size: int) -> Model:
     for p in ("first", "second"):
         b.place(p, 0, capacity=size)
     b.timed("arrive", (), "first", rate=0.9)
-    b.timed("move", "first", "second", law=ONE)
+    b.timed("move", "first", "second", distribution=ONE)
     b.timed("leave", "second", (), rate=1.05)
     asked = {"x": Throughput("leave"), "l1": Average(tokens("first")), "l2": Average(tokens("second"))}
     return Model(name=f"tandem{size}", net=b.build(), measures=tuple(Measure(name=n, body=q) for n, q in asked.items()), unitless=True)
@@ -37,7 +37,7 @@ def queue(size: int) -> Model:
     b = NetBuilder(f"md1_{size}")
     b.place("q", 0, capacity=size)
     b.timed("arrive", (), "q", rate=0.8)
-    b.timed("serve", "q", (), law=ONE)
+    b.timed("serve", "q", (), distribution=ONE)
     return Model(name=f"md1_{size}", net=b.build(), measures=(Measure(name="l", body=Average(tokens("q"))),), unitless=True)
 
 

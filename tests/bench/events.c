@@ -1,12 +1,12 @@
 /* The event queue in plain C, for comparison: the same generator, ziggurats and gamma draws, indexed heap with keys beside the ids, virtual
-   time of links, lists of those that a crowded place alone may disable, and gates, as spn/simulation/engines/kernels.py. For nets of single clocks with one law
+   time of links, lists of those that a crowded place alone may disable, and gates, as spn/simulation/engines/kernels.py. For nets of single clocks with one distribution
    out of four, restart, constant arcs, links shared equally, one at a time, and immediates of one priority. Measured: one place, one
    transition.
 
    stdin: the two ziggurats (tail, 256 widths, accepts, heights each); places, transitions, links, crowds, watched place, watched
    transition, firings; initial marking; capacity of each link; each crowd (number of members, members; its place or -1 where it has no
    gate, tokens that open it); then per transition: kind (0
-   immediate, else the law: 1 exponential, 2 lognormal, 3 gamma, 4 constant), two parameters, link or -1, and six counted lists: inputs
+   immediate, else the distribution: 1 exponential, 2 lognormal, 3 gamma, 4 constant), two parameters, link or -1, and six counted lists: inputs
    (place, tokens), bounds (place, most), changes (place, by), timed and immediate transitions to look at, crowds met; and its inputs at
    places that are not crowded, counted, if it is in a crowd.
    Prints the mean of the place, firings per second of the transition, and firings per CPU second. */

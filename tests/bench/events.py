@@ -1,4 +1,4 @@
-"""Firings per CPU second of the event queue on large nets of general laws, beside the same algorithm in plain C.
+"""Firings per CPU second of the event queue on large nets of general distributions, beside the same algorithm in plain C.
 
 Run ``python -m tests.bench.events`` from the top of the checkout (C where there is a compiler). All take turns, and the best of many
 short turns counts, since the load of a shared machine only ever slows a turn down. C and Python also have to agree on a mean and a rate.
@@ -12,7 +12,7 @@ import time
 
 import numpy as np
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.gamma import Gamma
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.expr.nodes import tokens
@@ -41,7 +41,7 @@ def gamma(mean: float, cv: float) -> Gamma:
 
 def cluster(workers: int) -> Net:
     """Workers that pull, load, go forward and backward, compress, and push. All pulls share one link, all pushes another."""
-    stages: tuple[tuple[str, Law, str], ...] = (
+    stages: tuple[tuple[str, Distribution, str], ...] = (
         ("pull", gamma(1.0, 0.3), "down"),
         ("load", lognormal(20.0, 0.5), ""),
         ("forward", gamma(30.0, 0.2), ""),
@@ -56,12 +56,12 @@ def cluster(workers: int) -> Net:
         transitions=tuple(
             Timed(
                 name=f"{stage}{w}",
-                law=law,
+                distribution=distribution,
                 arcs=(takes(f"at_{stage}{w}"), gives(f"at_{following[f'{stage}{w}']}")),
                 transfer=Transfer(links=(link,)) if link else None,
             )
             for w in range(workers)
-            for stage, law, link in stages
+            for stage, distribution, link in stages
         ),
         links=(Link(name="down", capacity=1), Link(name="up", capacity=1)),
     )
@@ -79,12 +79,12 @@ def layers(workers: int, depth: int) -> Net:
             layer = here.split("_")[1]
             forward = here.startswith("f")
             other = takes(f"p{w}_{layer}") if forward else gives(f"g_{layer}")
-            law: Law = lognormal(1.0, 0.2) if forward else gamma(2.0, 0.3)
-            transitions.append(Timed(name=here, law=law, arcs=(takes(f"at_{here}"), other, gives(f"at_{after}"))))
+            distribution: Distribution = lognormal(1.0, 0.2) if forward else gamma(2.0, 0.3)
+            transitions.append(Timed(name=here, distribution=distribution, arcs=(takes(f"at_{here}"), other, gives(f"at_{after}"))))
     for k in range(depth):
         places.append(Place(name=f"g_{k}"))
         arcs = (takes(f"g_{k}", workers), *(gives(f"p{w}_{k}") for w in range(workers)))
-        transitions.append(Timed(name=f"update_{k}", law=gamma(0.5, 0.5), arcs=arcs))
+        transitions.append(Timed(name=f"update_{k}", distribution=gamma(0.5, 0.5), arcs=arcs))
     return Net(places=tuple(places), transitions=tuple(transitions))
 
 
@@ -95,9 +95,9 @@ def locked(workers: int, load: float) -> Net:
     for w in range(workers):
         places += [Place(name=f"idle{w}", initial=1), Place(name=f"ready{w}"), Place(name=f"holding{w}")]
         transitions += [
-            Timed(name=f"compute{w}", law=lognormal(1.0, 0.4), arcs=(takes(f"idle{w}"), gives(f"ready{w}"))),
+            Timed(name=f"compute{w}", distribution=lognormal(1.0, 0.4), arcs=(takes(f"idle{w}"), gives(f"ready{w}"))),
             Immediate(name=f"acquire{w}", arcs=(takes(f"ready{w}"), takes("lock"), gives(f"holding{w}"))),
-            Timed(name=f"update{w}", law=gamma(hold, 0.5), arcs=(takes(f"holding{w}"), gives(f"idle{w}"), gives("lock"))),
+            Timed(name=f"update{w}", distribution=gamma(hold, 0.5), arcs=(takes(f"holding{w}"), gives(f"idle{w}"), gives("lock"))),
         ]
     return Net(places=tuple(places), transitions=tuple(transitions))
 

@@ -1,4 +1,4 @@
-"""The event queue in plain C (events.c), where there is a C compiler: what a net of general laws costs there."""
+"""The event queue in plain C (events.c), where there is a C compiler: what a net of general distributions costs there."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from spn.core.compiled import compile_net
 from spn.core.compiled import layout as at
 from spn.core.compiled.dependency import Dependencies
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.gamma import Gamma
@@ -22,8 +22,8 @@ from tests.bench.in_c import build, run
 SOURCE = Path(__file__).with_name("events.c")
 
 
-def coded(law: Law) -> tuple[float, float, float]:
-    match law:
+def coded(distribution: Distribution) -> tuple[float, float, float]:
+    match distribution:
         case Exponential(rate=rate):
             return 1, rate, 0
         case Lognormal(mu=mu, sigma=sigma):
@@ -32,7 +32,7 @@ def coded(law: Law) -> tuple[float, float, float]:
             return 3, shape, scale
         case Deterministic(value=value):
             return 4, float(value), 0
-    raise ValueError(f"the C program has no {law.family}")
+    raise ValueError(f"the C program has no {distribution.family}")
 
 
 def whole(arc: object) -> int:
@@ -63,7 +63,7 @@ def numbers(net: Net, place: str, transition: str, firings: int) -> Iterable[flo
 def transition_numbers(net: Net, places: dict[str, int], reach: Dependencies, i: int, t: Transition) -> Iterable[float]:
     assert all(a.kind in (ArcKind.INPUT, ArcKind.OUTPUT) for a in t.arcs)
     links = [link.name for link in net.links]
-    yield from coded(t.law) if isinstance(t, Timed) else (0, 0, 0)
+    yield from coded(t.distribution) if isinstance(t, Timed) else (0, 0, 0)
     yield links.index(t.transfer.links[0]) if isinstance(t, Timed) and t.transfer is not None else -1
     inputs = [(places[a.place], whole(a)) for a in t.arcs if a.kind is ArcKind.INPUT]
     outputs = [(places[a.place], whole(a)) for a in t.arcs if a.kind is ArcKind.OUTPUT]

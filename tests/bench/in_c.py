@@ -40,12 +40,12 @@ def numbers(net: Net, place: str, transition: str, firings: int) -> Iterable[flo
         yield from table
     yield from (p.initial for p in net.places)
     for t, affected in zip(net.transitions, reach, strict=True):
-        assert isinstance(t, Timed) and isinstance(t.law, Exponential) and all(constant(a.multiplicity) == 1 for a in t.arcs)
+        assert isinstance(t, Timed) and isinstance(t.distribution, Exponential) and all(constant(a.multiplicity) == 1 for a in t.arcs)
         inputs = [places[a.place] for a in t.arcs if a.kind is ArcKind.INPUT]
         outputs = [places[a.place] for a in t.arcs if a.kind is ArcKind.OUTPUT]
         bounds = [(p, k - 1) for p in outputs if (k := net.places[p].capacity) is not None]
         changes = [(p, by) for p in {*inputs, *outputs} if (by := outputs.count(p) - inputs.count(p))]
-        yield from (t.law.rate, 0 if t.servers == INFINITE else t.servers, len(inputs), len(bounds), len(changes), len(affected))
+        yield from (t.distribution.rate, 0 if t.servers == INFINITE else t.servers, len(inputs), len(bounds), len(changes), len(affected))
         for items in (inputs, *bounds, *changes, affected):
             yield from items
 

@@ -1,7 +1,7 @@
 """A generator of one-worker traces like those of TensorFlow 1 with a parameter server: StepStats in JSON, a file a step.
 
 The network is like ResNet-50: 161 parameter tensors of 25.6 million numbers in 53 convolutions, their normalisations, and one dense layer.
-Every layer has an operation of the forward and one of the backward pass, with times in proportion to its work, spread by a gamma law;
+Every layer has an operation of the forward and one of the backward pass, with times in proportion to its work, spread by a gamma distribution;
 parameters are received one after another, gradients are sent as they are made.
 """
 

@@ -79,8 +79,8 @@ def mm1k() -> Net:
     return Net(
         places=(Place(name="q", capacity=ROOM),),
         transitions=(
-            Timed(name="arrive", law=exp(ARRIVAL), arcs=(gives("q"),)),
-            Timed(name="serve", law=exp(SERVICE), arcs=(takes("q"),)),
+            Timed(name="arrive", distribution=exp(ARRIVAL), arcs=(gives("q"),)),
+            Timed(name="serve", distribution=exp(SERVICE), arcs=(takes("q"),)),
         ),
     )
 
@@ -92,7 +92,7 @@ def asgd(workers: int) -> Net:
     return Net(
         places=tuple(Place(name=name, initial=workers if name == "Down" else 0) for name, _ in stages),
         transitions=tuple(
-            Timed(name=f"t{n}", law=exp(rate), arcs=(takes(n), gives(following[n])), servers=INFINITE if n == "Comp" else 1)
+            Timed(name=f"t{n}", distribution=exp(rate), arcs=(takes(n), gives(following[n])), servers=INFINITE if n == "Comp" else 1)
             for n, rate in stages
         ),
     )

@@ -18,7 +18,7 @@ from spn.core.net.builder import NetBuilder
 from spn.core.net.model import ArcKind, Net, Timed
 from spn.core.net.semantics import rules
 from spn.statespace import Limits, StateSpace, explore
-from spn.statespace.graph import law_rates
+from spn.statespace.graph import distribution_rates
 from tests.bench.bench_kanban import kanban
 
 LIMITS = Limits(states=20_000_000, memory=1.6e10)
@@ -68,7 +68,7 @@ def bytes_of(space: StateSpace) -> tuple[float, float]:
 
 def prism(net: Net) -> str:
     """A net of constant multiplicities in PRISM's language; ``net`` has no immediates."""
-    law = law_rates(net)
+    distribution = distribution_rates(net)
     names = {p.name: f"v{i}" for i, p in enumerate(net.places)}
     total = sum(p.initial for p in net.places)
     lines = ["ctmc", "module net", *(f"{names[p.name]} : [0..{total}] init {p.initial};" for p in net.places)]
@@ -80,7 +80,7 @@ def prism(net: Net) -> str:
             change[arc.place] = change.get(arc.place, 0) + sign * int(arc.multiplicity.value)
         guard = " & ".join(f"{names[net.places[g.place].name]} >= {g.constant}" for g in rule.inputs)
         speed = transition.speed.value
-        rate = f"{law[t] * float(speed)!r}"
+        rate = f"{distribution[t] * float(speed)!r}"
         if transition.servers != 1:
             rate += f" * {names[net.places[rule.inputs[0].place].name]}"
         moves = " & ".join(f"({names[p]}' = {names[p]} {'+' if k > 0 else '-'} {abs(k)})" for p, k in change.items() if k)

@@ -195,8 +195,8 @@ def horovod(folder: Path) -> Iterator[Series]:
 
 def barrier(mean: float, cv: float, workers: int, slow: float = 1.0) -> float:
     """Mean of the longest of lognormal times, the last of them ``slow`` times as long."""
-    laws = [spn.law("lognormal", mean=mean * s, cv=cv) for s in (*[1.0] * (workers - 1), slow)]
-    return form.barrier(laws)
+    distributions = [spn.distribution("lognormal", mean=mean * s, cv=cv) for s in (*[1.0] * (workers - 1), slow)]
+    return form.barrier(distributions)
 
 
 def slowed(run: Mapping[int, float], varies: Mapping[int, float], slow: float, measured: float) -> Point:

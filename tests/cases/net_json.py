@@ -8,7 +8,7 @@ from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Beta, Erlang, Gamma, HyperExponential, Lognormal, Pareto, Triangular, Uniform, Weibull
 from spn.core.expr.nodes import Binary, BinaryOp, Function, Node, Number, Operand, as_node, call, tokens
 from spn.core.net.builder import NetBuilder
@@ -84,7 +84,7 @@ def _transition(b: NetBuilder, t: dict[str, Any], arcs: list[dict[str, Any]]) ->
     if t["timing"] == "exponential":
         b.timed(name, **common, rate=expression(t["rate"]))
     else:
-        b.timed(name, **common, law=Fraction(t["delay"]) if t["timing"] == "deterministic" else law(t["distribution"]))
+        b.timed(name, **common, distribution=Fraction(t["delay"]) if t["timing"] == "deterministic" else distribution(t["distribution"]))
 
 
 def _merged(arcs: Any) -> dict[str, Operand]:
@@ -94,7 +94,7 @@ def _merged(arcs: Any) -> dict[str, Operand]:
     return found
 
 
-def law(d: dict[str, Any]) -> Law:
+def distribution(d: dict[str, Any]) -> Distribution:
     match d["family"]:
         case "uniform":
             return Uniform(low=d["a"], high=d["b"])

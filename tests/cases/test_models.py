@@ -1,8 +1,8 @@
 """Every model file of the project: its own expectations by the exact solver or by simulation, and the two engines against each other.
 
 Exact values must meet the file's tolerance. The interval of a simulated difference of both sides must hold 0, at the level of 4 standard
-errors of the normal law, Student's t taken into account (false-alarm probability 6.4e-5 a value; seeds are fixed). Models with general
-laws are also turned into an exponential twin (same means, no latency) that both engines can take.
+errors of the normal distribution, Student's t taken into account (false-alarm probability 6.4e-5 a value; seeds are fixed). Models with general
+distributions are also turned into an exponential twin (same means, no latency) that both engines can take.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ def test_every_model_expects_something(path: Path) -> None:
 def test_expectations_hold_exactly(path: Path) -> None:
     models = [m for m in settings(path) if not may_solve(m)]
     if not models:
-        pytest.skip("holds a law that is not phase-type")
+        pytest.skip("holds a distribution that is not phase-type")
     for model in models:
         result = solve(sides(model), method="ctmc")
         assert result.converged
@@ -100,11 +100,11 @@ def test_expectations_hold_in_simulation(path: Path) -> None:
 
 
 def exponential(t: Transition) -> Transition:
-    """The same with an exponential law of the same mean; constants of 0, which start-up costs are unless set, become 10 ms."""
-    if not isinstance(t, Timed) or t.law.phase_type() is not None or not t.law.mean() < math.inf:
+    """The same with an exponential distribution of the same mean; constants of 0, which start-up costs are unless set, become 10 ms."""
+    if not isinstance(t, Timed) or t.distribution.phase_type() is not None or not t.distribution.mean() < math.inf:
         return replace(t, memory=Memory.RESTART) if isinstance(t, Timed) else t
     transfer = None if t.transfer is None else replace(t.transfer, latency=Fraction(0))
-    return replace(t, law=Exponential(rate=1 / (t.law.mean() or 0.01)), transfer=transfer, memory=Memory.RESTART)
+    return replace(t, distribution=Exponential(rate=1 / (t.distribution.mean() or 0.01)), transfer=transfer, memory=Memory.RESTART)
 
 
 def twin(net: Net) -> Net:

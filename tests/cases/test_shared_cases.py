@@ -1,7 +1,7 @@
 """The shared cases with known right answers: exponential and phase-type nets by the exact solver, all of them by the simulator.
 
 The exact values must agree to 1e-8, and so must the number of tangible markings where no phases multiply it. A simulated value must lie
-in its own interval at the level of 4 standard errors of the normal law, Student's t taken into account: a false alarm has probability
+in its own interval at the level of 4 standard errors of the normal distribution, Student's t taken into account: a false alarm has probability
 6.4e-5 a value, and the seeds are fixed.
 """
 
@@ -69,7 +69,7 @@ def test_by_other_exact_methods() -> None:
 @needs_cases
 @pytest.mark.parametrize("name", ["md1k-4", "md1k10", "fork-join-det-exp", "rejuvenation-det-clock", "preempt-repeat-det"])
 def test_by_phases(name: str) -> None:
-    """One general law at a time: 1e-6, and within the error stated."""
+    """One general distribution at a time: 1e-6, and within the error stated."""
     from spn.solvers import solve
 
     m, right, _ = model(next(f for f in CASES if f.name == name))
@@ -87,14 +87,14 @@ def test_exact(folder: Path) -> None:
 
     m, right, expected = model(folder)
     if may_solve(m):
-        pytest.skip("holds a law that is not phase-type")
+        pytest.skip("holds a distribution that is not phase-type")
     if folder.name in LARGE:
         pytest.skip("large: see tests/verify")
     result = solve(m, method="ctmc")
     assert result.converged
     for name, value in right.items():
         assert result[name] == pytest.approx(value, rel=1e-8, abs=1e-12), name
-    if "tangible_states" in expected and all(isinstance(t.law, Exponential) for t in timed(m.net)):
+    if "tangible_states" in expected and all(isinstance(t.distribution, Exponential) for t in timed(m.net)):
         assert result.details["states"] == expected["tangible_states"]
 
 
@@ -132,8 +132,8 @@ EXACTLY = {
 
 @needs_cases
 @pytest.mark.parametrize("name", EXACTLY)
-def test_no_law_is_left_to_the_simulator(name: str) -> None:
-    """What `auto` takes is exact: every case with laws that are not phase-type, to rounding."""
+def test_no_distribution_is_left_to_the_simulator(name: str) -> None:
+    """What `auto` takes is exact: every case with distributions that are not phase-type, to rounding."""
     from spn.solvers import solve
 
     m, right, _ = model(next(f for f in CASES if f.name == name))

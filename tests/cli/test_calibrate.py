@@ -74,8 +74,8 @@ def test_phases_warm_up_and_strictness(spn: Run) -> None:
     name = trace("a.json", 1)
     done = spn("calibrate", name, "--phase", "step=step", "--phase", "fetch=pull", "--warmup", "5", "--json")
     found = json.loads(done.out)
-    assert found["steps"]["used"] == 15 and found["laws"]["fetch"]["n"] == 15 and "apply" not in found["laws"]
-    assert found["laws"]["step"]["mean"] > 0.003
+    assert found["steps"]["used"] == 15 and found["distributions"]["fetch"]["n"] == 15 and "apply" not in found["distributions"]
+    assert found["distributions"]["step"]["mean"] > 0.003
     unknown = spn("calibrate", name, "--mark", "pulls")
     assert unknown.code == 2 and "did you mean pull" in unknown.err
     wrong = spn("calibrate", name, "--bandwidth", "3 ms")

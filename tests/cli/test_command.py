@@ -237,7 +237,7 @@ def test_solve_prints_a_table(spn: Run) -> None:
     done = spn("solve", "mm1k.spn")
     assert (done.code, done.err) == (0, "")
     lines = done.out.splitlines()
-    assert lines[0] == "mm1k, ctmc: all laws are exponential or phase-type"
+    assert lines[0] == "mm1k, ctmc: all distributions are exponential or phase-type"
     assert lines[1] == "rho = 0.5, room = 2"
     assert lines[3:8] == [
         "measure        value  unit",

@@ -14,15 +14,15 @@ units none
 param room : count = 3
 place free = room, queue
 timed arrive : free -> queue ~ exp(rate = 0.8) servers 1
-timed serve : queue -> free ~ {law} servers 1
+timed serve : queue -> free ~ {distribution} servers 1
 measure rate = throughput(serve)
 """
 
 
 @pytest.fixture
 def files(tmp_path: Path) -> list[str]:
-    for name, law in (("steady", "det(1)"), ("random", "exp(mean = 1)")):
-        (tmp_path / f"{name}.spn").write_text(QUEUE.format(law=law))
+    for name, distribution in (("steady", "det(1)"), ("random", "exp(mean = 1)")):
+        (tmp_path / f"{name}.spn").write_text(QUEUE.format(distribution=distribution))
     return [str(tmp_path / "steady.spn"), str(tmp_path / "random.spn")]
 
 

@@ -1,4 +1,4 @@
-"""Laws from files on the command line."""
+"""Distributions from files on the command line."""
 
 from __future__ import annotations
 
@@ -64,16 +64,16 @@ def test_a_fit_is_told_as_model_text_with_its_rivals(spn: Run, durations: list[f
     assert lines[0].startswith("duration in steps.csv: 300 durations, mean ")
     assert lines[2].startswith("  gamma(")
     assert "Kolmogorov-Smirnov distance" in done.out
-    mean = json.loads(spn("fit", "steps.csv", "--name", "duration", "--family", "gamma", "--json").out)["law_mean"]
+    mean = json.loads(spn("fit", "steps.csv", "--name", "duration", "--family", "gamma", "--json").out)["distribution_mean"]
     assert mean == pytest.approx(np.mean(durations) / 1000, rel=1e-3)
 
 
 @pytest.mark.usefixtures("durations")
-def test_the_law_told_can_be_put_into_a_model(spn: Run) -> None:
+def test_the_distribution_told_can_be_put_into_a_model(spn: Run) -> None:
     from spn.io.loading import parse
 
-    law = spn("fit", "steps.csv", "--name", "duration").out.splitlines()[2].strip()
-    model = parse(f"place a = 1\ntimed t : a -> a ~ {law}\n")
+    distribution = spn("fit", "steps.csv", "--name", "duration").out.splitlines()[2].strip()
+    model = parse(f"place a = 1\ntimed t : a -> a ~ {distribution}\n")
     assert model.net.transitions
 
 
@@ -124,11 +124,11 @@ measure steps = throughput(absorb)
 """
 
 
-def test_a_trace_gives_the_laws_of_a_model_unless_they_are_set(spn: Run) -> None:
+def test_a_trace_gives_the_distributions_of_a_model_unless_they_are_set(spn: Run) -> None:
     """One worker alone: the throughput is the reciprocal of the mean computation (that of the trace) and update (1 s, or as set)."""
     Path("train.spn").write_text(CALIBRATED)
     _trace(Path("trace.json.gz"))
-    compute = json.loads(spn("fit", "trace.json.gz", "--name", "compute", "--json").out)["law_mean"]
+    compute = json.loads(spn("fit", "trace.json.gz", "--name", "compute", "--json").out)["distribution_mean"]
     done = spn("simulate", "train.spn", "--trace", "trace.json.gz", "-p", "apply=det(1 ms)", "--seed", "1", "--precision", "1%", "--json")
     assert done.code == 0
     assert "calibrated: step: " in done.err

@@ -33,7 +33,7 @@ MODES = {
     "trace": ["times.csv"],
     "fit": ["times.csv --family gamma"],
     "calibrate": ["times.csv"],
-    "sgd build": [f"{shlex.quote(str(TRACE))} --bandwidth '1 Gbit/s' --detail coarse --laws det"],
+    "sgd build": [f"{shlex.quote(str(TRACE))} --bandwidth '1 Gbit/s' --detail coarse --distributions det"],
     "sgd trace": ["mm1k.spn --horizon 5 -o run.json"],
     "compare": [
         f"{COMPARE} --over room=1,2",
@@ -131,4 +131,4 @@ def test_a_file_without_expectations_does_not_pass(spn):
 
 def test_the_only_column_is_fitted(spn):
     Path("one.csv").write_text("duration_ms\n10\n12\n17\n")
-    assert json.loads(spn("fit", "one.csv", "--family", "gamma", "--json").out)["law_mean"] == pytest.approx(0.013)
+    assert json.loads(spn("fit", "one.csv", "--family", "gamma", "--json").out)["distribution_mean"] == pytest.approx(0.013)

@@ -25,7 +25,7 @@ from spn.viz.plot import plot_comparison, plot_fit
 
 RESULT = Result(
     method="simulate",
-    reason="the law of train is not phase-type",
+    reason="the distribution of train is not phase-type",
     measures={
         "steps": Value(value=8.26994, half_width=0.0123, confidence=0.95, unit="1/s"),
         "latency": Value(value=0.18123, half_width=0.00042, confidence=0.95, unit="ms", unit_factor=0.001, note="from 4 runs"),
@@ -129,7 +129,7 @@ def test_a_measure_that_there_is_not_is_answered_with_those_that_there_are() -> 
     assert RESULT["busy"] == 0.97
     with pytest.raises(KeyError, match="no measure 'bsy'; there are steps, latency, busy"):
         RESULT["bsy"]
-    assert result_text(RESULT).startswith("async_ps, simulate: the law of train is not phase-type\n")
+    assert result_text(RESULT).startswith("async_ps, simulate: the distribution of train is not phase-type\n")
 
 
 # --- comparisons ------------------------------------------------------------------------------------------------------------------
@@ -246,7 +246,7 @@ def test_a_plot_shows_every_mechanism_and_the_axes_with_units(tmp_path: Path, mo
 def test_a_fit_is_plotted_against_its_data(tmp_path: Path) -> None:
     from spn.core.distributions.families import Exponential
 
-    law = Exponential(rate=10.0)
+    distribution = Exponential(rate=10.0)
     for data in ([0.1, 0.2, 0.05, 0.3], [0.1], [0.1, 0.1]):
-        plot_fit(data, law.cdf, law.quantile, tmp_path / "fit.svg", title="a law")
+        plot_fit(data, distribution.cdf, distribution.quantile, tmp_path / "fit.svg", title="a distribution")
         assert (tmp_path / "fit.svg").stat().st_size > 1000

@@ -18,7 +18,7 @@ units none
 param load : number = 0.5
 place free = {room}, q
 timed arrive : free -> q ~ exp(rate = load) servers 1
-timed serve : q -> free ~ {law} servers {servers}
+timed serve : q -> free ~ {distribution} servers {servers}
 measure n = E(#q)
 measure served = throughput(serve)
 measure wait = sojourn(q)
@@ -27,8 +27,8 @@ measure late = E(time until #q == 2)
 """
 
 
-def queue(servers: int, law: str, room: int = 60) -> Model:
-    return spn.parse(QUEUE.format(servers=servers, law=law, room=room), name=f"{servers} of {law}")
+def queue(servers: int, distribution: str, room: int = 60) -> Model:
+    return spn.parse(QUEUE.format(servers=servers, distribution=distribution, room=room), name=f"{servers} of {distribution}")
 
 
 FAST, TWO = queue(1, "exp(rate = 1.6)"), queue(2, "exp(rate = 1)")
@@ -69,7 +69,7 @@ def test_whole_numbers_exactly() -> None:
     text = QUEUE.replace("param load : number = 0.5", "param load : number = 1.7\nparam room : count = 3 in 1..40").replace(
         "{room}", "room"
     )
-    one, two = (spn.parse(text.format(servers=s, law=law), name=f"{s}") for s, law in ((1, "exp(rate = 1.6)"), (2, "exp(rate = 1)")))
+    one, two = (spn.parse(text.format(servers=s, distribution=distribution), name=f"{s}") for s, distribution in ((1, "exp(rate = 1.6)"), (2, "exp(rate = 1)")))
 
     def rate(c: int, services: list[float]) -> float:
         weights = [1.0]
@@ -120,8 +120,8 @@ def test_no_exact_answer_takes_a_horizon() -> None:
 def test_differences_without_a_spread_are_named() -> None:
     """Two clocks tick differently often, the same in every replication."""
     clocks = [
-        spn.parse(f"units none\nparam x : number = 1\nplace p = 1\ntimed t : p -> p ~ det({law})\nmeasure r = throughput(t)", name=law)
-        for law in ("x", "2")
+        spn.parse(f"units none\nparam x : number = 1\nplace p = 1\ntimed t : p -> p ~ det({distribution})\nmeasure r = throughput(t)", name=distribution)
+        for distribution in ("x", "2")
     ]
     found = spn.crossing(clocks[0], clocks[1], "x", 1, 3.5, "r", horizon=40.0, method="simulate", seed=1, replications=3)
     assert found.crossings and "one and the same difference" in found.notes[-1]

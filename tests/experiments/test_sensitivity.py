@@ -74,7 +74,7 @@ def test_a_queue_against_its_closed_form() -> None:
 
 
 def test_every_way_a_parameter_enters_against_differences_of_solutions() -> None:
-    """Through a function, a phase-type law, weights of immediates, a size sent over a link, and the measure itself."""
+    """Through a function, a phase-type distribution, weights of immediates, a size sent over a link, and the measure itself."""
     model = spn.parse(MIXED)
     found = spn.sensitivity(model)
     h = 1e-3

@@ -142,7 +142,7 @@ def test_the_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None
     assert "W0504" in capsys.readouterr().err
     assert main(["export", source, "-o", str(tmp_path / "net.doc")]) == Code.USAGE and "E0850" in capsys.readouterr().err
     assert main(["export", source, "--to", "prsm", "-o", "-"]) == Code.USAGE and "formats" in capsys.readouterr().err
-    assert main(["export", source, "--to", "prism", "-o", "-"]) == Code.USAGE  # an Erlang law
+    assert main(["export", source, "--to", "prism", "-o", "-"]) == Code.USAGE  # an Erlang distribution
     assert main(["export", source, "--to", "tra", "-o", "-"]) == 0
     out = capsys.readouterr()
     assert re.match(r"\d+ \d+\n0 ", out.out) and ".sta" in out.err

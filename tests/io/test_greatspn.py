@@ -49,7 +49,7 @@ def test_a_net() -> None:
     model = parse(project(), mu=0.5)
     assert model.name == "g" and model.unitless and {p.name: float(p.value) for p in model.parameters} == {"N": 3, "mu": 0.5}
     t, u = model.net.transitions
-    assert isinstance(t, Timed) and t.law == Exponential(rate=1.0) and t.servers == "inf"  # nservers missing
+    assert isinstance(t, Timed) and t.distribution == Exponential(rate=1.0) and t.servers == "inf"  # nservers missing
     assert isinstance(u, Timed) and u.servers == 1
     assert [p.initial for p in model.net.places] == [3, 0]
 
@@ -65,7 +65,7 @@ def test_machines_and_a_repairman() -> None:
 
 
 @pytest.mark.parametrize(
-    ("delay", "law"),
+    ("delay", "distribution"),
     [
         ("I[mu]", Deterministic(value=2)),
         ("Uniform[1, mu+2]", Uniform(low=1, high=4)),
@@ -73,10 +73,10 @@ def test_machines_and_a_repairman() -> None:
         ("Erlang[mu, N]", Erlang(k=3, rate=2)),
     ],
 )
-def test_general_laws(delay: str, law: object) -> None:
+def test_general_distributions(delay: str, distribution: object) -> None:
     model = parse(project(f'type="GEN" delay="{delay}"'), mu=2)
     u = model.net.transitions[1]
-    assert isinstance(u, Timed) and u.law == law and u.servers == 1
+    assert isinstance(u, Timed) and u.distribution == distribution and u.servers == 1
 
 
 def test_marking_dependent_rate_is_the_whole_rate() -> None:
@@ -163,8 +163,8 @@ def test_round_trip() -> None:
     assert [w.code for w in written.warnings] == ["W0504"] and "c d as c_d" in written.warnings[0].message
     again = parse(written.files[""])
     go, _, _, once, skip = again.net.transitions
-    assert isinstance(go, Timed) and go.law == Exponential(rate=1 / 3) and go.servers == "inf"
-    assert isinstance(once, Timed) and once.law == Deterministic(value=1.5)
+    assert isinstance(go, Timed) and go.distribution == Exponential(rate=1 / 3) and go.servers == "inf"
+    assert isinstance(once, Timed) and once.distribution == Deterministic(value=1.5)
     assert isinstance(skip, Immediate) and skip.priority == 3
     assert write(again).files == written.files  # nothing more is lost
     exact = parse(TEXT.replace("det(1.5)", "exp(rate = 1.5)"))

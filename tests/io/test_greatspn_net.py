@@ -48,14 +48,14 @@ def test_every_field() -> None:
     model = parse(net(RING, 1, 3, 1, 4, 1))
     assert {p.name: p.initial for p in model.net.places} == {"p": 3, "q": 0, "r": 0}
     a, i, b, d = model.net.transitions
-    assert isinstance(a, Timed) and a.law == Exponential(rate=2.5) and a.servers == INFINITE
+    assert isinstance(a, Timed) and a.distribution == Exponential(rate=2.5) and a.servers == INFINITE
     assert isinstance(i, Immediate) and i.priority == 2 and float(i.weight.value) == 3  # type: ignore[union-attr]
     assert [(x.kind, x.place, float(x.multiplicity.value)) for x in i.arcs] == [  # type: ignore[union-attr]
         ("input", "q", 1),
         ("output", "r", 1),
         ("inhibitor", "r", 3),
     ]
-    assert isinstance(b, Timed) and b.servers == 2 and isinstance(d, Timed) and isinstance(d.law, Deterministic)
+    assert isinstance(b, Timed) and b.servers == 2 and isinstance(d, Timed) and isinstance(d.distribution, Deterministic)
 
 
 def test_parameters_and_the_def(tmp_path: Path) -> None:
@@ -73,12 +73,12 @@ def test_parameters_and_the_def(tmp_path: Path) -> None:
     assert solve(asked(model))["E(#p)"] == pytest.approx(5 * 2 / 5, rel=1e-12)
 
 
-def test_a_law_in_the_def(tmp_path: Path) -> None:
+def test_a_distribution_in_the_def(tmp_path: Path) -> None:
     file = tmp_path / "x.net"
     file.write_text(net(P("p", 1) + t("g", "-5.100000e+02", 0, 127, "1;1;"), 0, 1, 0, 1))
     (tmp_path / "x.def").write_text("|1 \nUniform[0.5,1.5]\n|256\n%\n|\n")
     found = load(file).net.transitions[0]
-    assert isinstance(found, Timed) and found.law == Uniform(low=0.5, high=1.5)
+    assert isinstance(found, Timed) and found.distribution == Uniform(low=0.5, high=1.5)
 
 
 @pytest.mark.parametrize(

@@ -31,8 +31,8 @@ def vectors(*arcs: tuple[str, dict[str, int]]) -> str:
 def times(family: str, **parameters: float) -> str:
     given = "".join(f'<subParameter name="{k}"><value>{v}</value></subParameter>' for k, v in parameters.items())
     kind = f'<subParameter classPath="jmt.engine.random.{family}" name="{family}"/>'
-    law = f'{kind}<subParameter classPath="jmt.engine.random.{family}Par" name="distrPar">{given}</subParameter>'
-    return f'<subParameter classPath="jmt.engine.NetStrategies.ServiceStrategies.ServiceTimeStrategy" name="s">{law}</subParameter>'
+    distribution = f'{kind}<subParameter classPath="jmt.engine.random.{family}Par" name="distrPar">{given}</subParameter>'
+    return f'<subParameter classPath="jmt.engine.NetStrategies.ServiceStrategies.ServiceTimeStrategy" name="s">{distribution}</subParameter>'
 
 
 ZERO = '<subParameter classPath="jmt.engine.NetStrategies.ServiceStrategies.ZeroServiceTimeStrategy" name="s"/>'
@@ -45,12 +45,12 @@ def place(name: str, capacity: int = -1) -> str:
 
 def transition(name: str, *modes: tuple[str, str, str, str, int, int]) -> str:
     """Modes: what is taken, what inhibits, what is given, times, servers, priority."""
-    taken, inhibiting, given, laws, servers, priorities = zip(*modes, strict=True)
+    taken, inhibiting, given, distributions, servers, priorities = zip(*modes, strict=True)
     enabling = array("enablingConditions", *taken) + array("inhibitingConditions", *inhibiting)
     timing = (
         array("modeNames", *(f"M{i + 1}" for i in range(len(modes))))
         + array("numbersOfServers", *map(str, servers))
-        + array("timingStrategies", *laws)
+        + array("timingStrategies", *distributions)
         + array("firingPriorities", *map(str, priorities))
         + array("firingWeights", *("1.0" for _ in modes))
     )
@@ -125,8 +125,8 @@ def test_modes_classes_and_kinds() -> None:
         ("inhibitor", "Q.A", 3),
         ("output", "Q.A", 1),
     ]
-    assert isinstance(second, Timed) and second.law == Erlang(k=3, rate=6.0) and second.servers == 2
-    assert isinstance(third, Timed) and isinstance(third.law, Deterministic) and third.servers == INFINITE
+    assert isinstance(second, Timed) and second.distribution == Erlang(k=3, rate=6.0) and second.servers == 2
+    assert isinstance(third, Timed) and isinstance(third.distribution, Deterministic) and third.servers == INFINITE
 
 
 def test_an_open_net() -> None:

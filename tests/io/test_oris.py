@@ -66,14 +66,14 @@ def test_what_transitions_may_have() -> None:
     )
     found = {t.name: t for t in parse(text, name="x.xpn").net.transitions}
     u, d, e, i = (found[n] for n in "udei")
-    assert isinstance(u, Timed) and u.law == Uniform(low=1, high=2.5) and u.servers == 1
+    assert isinstance(u, Timed) and u.distribution == Uniform(low=1, high=2.5) and u.servers == 1
     assert [(a.kind, a.place, str(getattr(a.multiplicity, "value", ""))) for a in u.arcs] == [
         (ArcKind.INPUT, "on", "2"),
         (ArcKind.OUTPUT, "off", "1"),
     ]
-    assert isinstance(d, Timed) and d.law == Deterministic(value=4) and d.guard is not None
+    assert isinstance(d, Timed) and d.distribution == Deterministic(value=4) and d.guard is not None
     assert [a.kind for a in d.arcs] == [ArcKind.INPUT, ArcKind.INHIBITOR]
-    assert isinstance(e, Timed) and e.law == Erlang(k=5, rate=0.5) and e.resets == ("u", "d")
+    assert isinstance(e, Timed) and e.distribution == Erlang(k=5, rate=0.5) and e.resets == ("u", "d")
     assert isinstance(i, Immediate) and i.priority == 3
 
 

@@ -87,7 +87,7 @@ def test_rates_weights_and_servers_as_pipe_writes_them() -> None:
     model = parse(document(text))
     t, u, v = model.net.transitions
     assert isinstance(t, Timed) and isinstance(u, Immediate) and isinstance(v, Timed)
-    assert (t.law.mean(), t.servers, v.servers, u.weight, u.priority) == (0.4, "inf", 1, Number(Fraction(3)), 2)
+    assert (t.distribution.mean(), t.servers, v.servers, u.weight, u.priority) == (0.4, "inf", 1, Number(Fraction(3)), 2)
     assert model.warnings == ()
     with pytest.raises(ModelError, match=r"E0825.*rate of t"):
         parse(document(text.replace("2.5", "nan")))

@@ -41,11 +41,11 @@ PAIRS = {
         "place `x.p` = 3 timed `x.t` : `x.p` -> ~ det(1 s)",
     ),
     "parameters of every kind": (
-        """component c(k : count, x : number, f : bool, w : probability, delay : time, data : bytes, r : 1/s, v : bytes/s, law : dist,
+        """component c(k : count, x : number, f : bool, w : probability, delay : time, data : bytes, r : 1/s, v : bytes/s, distribution : dist,
            from : place, l : link, go : transition) {
           place p = k
           timed t : from -> k*p ~ data over l share x cap v latency delay
-          timed u : p -> from ~ law speed if(f, r * delay, 1)
+          timed u : p -> from ~ distribution speed if(f, r * delay, 1)
           immediate i : 2*p -> weight w
           join go : p -> 2*p when #p > 1
         }
@@ -58,8 +58,8 @@ PAIRS = {
         immediate `y.i` : 2*`y.p` -> weight 0.25""",
     ),
     "named arguments and defaults": (
-        """component c(p : place, k : count = n + 1, m : count = 2 * k, law : dist = exp(rate = mu)) { timed t : k*p -> m*p ~ law }
-        use c x(a) use c y(a, m = 7) use c z(k = 5, p = b) use c v(a, 2, 3, law = det(1 s))""",
+        """component c(p : place, k : count = n + 1, m : count = 2 * k, distribution : dist = exp(rate = mu)) { timed t : k*p -> m*p ~ distribution }
+        use c x(a) use c y(a, m = 7) use c z(k = 5, p = b) use c v(a, 2, 3, distribution = det(1 s))""",
         """timed `x.t` : 4*a -> 8*a ~ exp(rate = mu) timed `y.t` : 4*a -> 7*a ~ exp(rate = mu)
         timed `z.t` : 5*b -> 10*b ~ exp(rate = mu) timed `v.t` : 2*a -> 3*a ~ det(1 s)""",
     ),
@@ -100,7 +100,7 @@ PAIRS = {
         "place `p[1]` timed `x[1].t` : `p[1]` -> ~ exp(rate = mu) place `p[3]` timed `x[3].t` : `p[3]` -> ~ exp(rate = mu)",
     ),
     "if": (
-        "if n > 2 { place x = 1 dist law = det(1 s) } else { place x = 2 dist law = det(2 s) } timed t : x -> ~ law",
+        "if n > 2 { place x = 1 dist distribution = det(1 s) } else { place x = 2 dist distribution = det(2 s) } timed t : x -> ~ distribution",
         "place x = 1 timed t : x -> ~ det(1 s)",
     ),
     "else": (
@@ -156,9 +156,9 @@ PAIRS = {
         timed go : a, `o.x[1].p`, `o.x[2].p` -> b ~ exp(rate = mu) when #a > 1 and #b < 5 resets other, go
         timed other : b -> ~ exp(rate = mu)""",
     ),
-    "links and laws": (
-        """component c(l : link, law : dist) { link own(capacity = 1 MB/s) dist twice = scale(law, 2)
-          timed t : -> ~ twice over l, own timed u : -> ~ mix(0.5: twice, 0.5: law) over own }
+    "links and distributions": (
+        """component c(l : link, distribution : dist) { link own(capacity = 1 MB/s) dist twice = scale(distribution, 2)
+          timed t : -> ~ twice over l, own timed u : -> ~ mix(0.5: twice, 0.5: distribution) over own }
         use c x[i in 1..2](up, det(i * size))""",
         """link `x[1].own`(capacity = 1 MB/s) link `x[2].own`(capacity = 1 MB/s)
         timed `x[1].t` : -> ~ scale(det(1 MB), 2) over up, `x[1].own`
@@ -166,7 +166,7 @@ PAIRS = {
         timed `x[2].t` : -> ~ scale(det(2 MB), 2) over up, `x[2].own`
         timed `x[2].u` : -> ~ mix(0.5: scale(det(2 MB), 2), 0.5: det(2 MB)) over `x[2].own`""",
     ),
-    "a size for a law": (
+    "a size for a distribution": (
         "component c(message : dist) { timed t : -> ~ message over l link l(capacity = 1 MB/s) } use c x(size)",
         "timed `x.t` : -> ~ size over `x.l` link `x.l`(capacity = 1 MB/s)",
     ),
@@ -258,7 +258,7 @@ def test_any_number_of_replicas(many: int, first: int, branch: bool) -> None:
 
 
 def test_given_values_reach_components() -> None:
-    text = "param n : count = 2 in 1..9 dist ruling = det(1 s) component c(law : dist) { place p = n timed t : p -> ~ law } "
+    text = "param n : count = 2 in 1..9 dist ruling = det(1 s) component c(distribution : dist) { place p = n timed t : p -> ~ distribution } "
     text += "use c w[i in 1..n](ruling)"
     model = parse(text, n=4, ruling="det(3 s)")
     assert [p.initial for p in model.net.places] == [4] * 4
@@ -278,11 +278,11 @@ def test_what_is_not_used() -> None:
     ]
 
 
-def test_a_law_given_to_all_is_fitted_once(tmp_path: Path) -> None:
+def test_a_distribution_given_to_all_is_fitted_once(tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text("duration\n" + "\n".join(str(0.5 + i % 7 / 10) for i in range(50)))
-    text = 'component c(law : dist) { place p = 1 timed t : p -> p ~ law } use c w[i in 1..3](fit("t.csv", column="duration", unit="s"))'
+    text = 'component c(distribution : dist) { place p = 1 timed t : p -> p ~ distribution } use c w[i in 1..3](fit("t.csv", column="duration", unit="s"))'
     model = parse(text, base=tmp_path)
-    assert len(model.fits) == 1 and len({t.law for t in model.net.transitions}) == 1  # type: ignore[union-attr]
+    assert len(model.fits) == 1 and len({t.distribution for t in model.net.transitions}) == 1  # type: ignore[union-attr]
 
 
 # --- imports ----------------------------------------------------------------------------------------------------------------------------

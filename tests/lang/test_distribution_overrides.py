@@ -1,4 +1,4 @@
-"""Laws of a file replaced by the caller, as text or as laws."""
+"""Distributions of a file replaced by the caller, as text or as distributions."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ measure r = throughput(t)
 """
 
 
-def law(**given):
+def distribution(**given):
     (t,) = parse(TEXT, **given).net.transitions
     assert isinstance(t, Timed)
-    return t.law
+    return t.distribution
 
 
-def test_a_law_may_be_given_as_text_that_reads_the_parameters_or_as_a_law():
-    assert law(work="exp(mean = 2 * mean)") == Exponential(rate=0.25)
-    assert law(work="exp(mean = mean)", mean="4 s") == Exponential(rate=0.25)
-    assert law(work=Deterministic(value=3)) == Deterministic(value=3)
+def test_a_distribution_may_be_given_as_text_that_reads_the_parameters_or_as_a_distribution():
+    assert distribution(work="exp(mean = 2 * mean)") == Exponential(rate=0.25)
+    assert distribution(work="exp(mean = mean)", mean="4 s") == Exponential(rate=0.25)
+    assert distribution(work=Deterministic(value=3)) == Deterministic(value=3)
 
 
-def test_a_replaced_law_leaves_no_warning_about_the_parameters_it_used():
+def test_a_replaced_distribution_leaves_no_warning_about_the_parameters_it_used():
     assert parse(TEXT, work="exp(mean = 3 s)").warnings == ()
     assert [d.code for d in parse(TEXT.replace("mean = mean", "mean = 2 s")).warnings] == ["W0202"]
 
@@ -40,20 +40,20 @@ def test_a_replaced_law_leaves_no_warning_about_the_parameters_it_used():
 @pytest.mark.parametrize(
     ("given", "message"),
     [
-        ({"work": 3}, r"work is a law, given 3"),
-        ({"work": "exp(mean = 3 MB)"}, r"a law of a time is due, this is one of a size|time.*size|bytes"),
+        ({"work": 3}, r"work is a distribution, given 3"),
+        ({"work": "exp(mean = 3 MB)"}, r"a distribution of a time is due, this is one of a size|time.*size|bytes"),
         ({"work": "exp(mean = )"}, r"<work>:1:12"),
-        ({"work": "expo(mean = 3 s)"}, r"there is no law expo"),
-        ({"mean": Exponential(rate=1.0)}, r"mean is a parameter, not a law"),
-        ({"wrk": "exp(mean = 3 s)"}, r"there is no parameter or law wrk[\s\S]*did you mean work"),
+        ({"work": "expo(mean = 3 s)"}, r"there is no distribution expo"),
+        ({"mean": Exponential(rate=1.0)}, r"mean is a parameter, not a distribution"),
+        ({"wrk": "exp(mean = 3 s)"}, r"there is no parameter or distribution wrk[\s\S]*did you mean work"),
     ],
 )
-def test_wrong_laws_are_refused(given, message):
+def test_wrong_distributions_are_refused(given, message):
     with pytest.raises(ModelError, match=message):
-        law(**given)
+        distribution(**given)
 
 
-def test_settable_names_are_parameters_and_laws(tmp_path: Path):
+def test_settable_names_are_parameters_and_distributions(tmp_path: Path):
     file = tmp_path / "m.spn"
     file.write_text(TEXT)
     assert settable(file) == ("mean", "work")

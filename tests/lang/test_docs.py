@@ -1,4 +1,4 @@
-"""Every example of docs/language.md is a model, and the page names every reserved word, unit, clause and law there is."""
+"""Every example of docs/language.md is a model, and the page names every reserved word, unit, clause and distribution there is."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_the_page_names_them_all(words: frozenset[str]) -> None:
 
 
 @pytest.mark.parametrize("name", FAMILIES)
-def test_the_page_names_the_parameters_of_every_law(name: str) -> None:
+def test_the_page_names_the_parameters_of_every_distribution(name: str) -> None:
     (line,) = [line for line in PAGE.splitlines() if re.match(rf"\| `{name}\b", line) and '"file"' not in line]
     listed = set(re.findall(r"(\w+)=", line))
     known = {p.name: p.positional for form in FAMILIES[name].forms for p in form.parameters}

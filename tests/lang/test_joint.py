@@ -1,4 +1,4 @@
-"""Joint laws in the language: tables, rows and columns, from text to net and back."""
+"""Joint distributions in the language: tables, rows and columns, from text to net and back."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ use worker own(joint(forward = [1 ms], backward = [2 ms]), slow = 2)
 
 
 def columns(text: str, base: Path | None = None) -> dict[str, Column]:
-    """The laws of the transitions that are columns, bare."""
+    """The distributions of the transitions that are columns, bare."""
     net = parse(text, base=base).net
-    return {t.name: t.law for t in timed(net) if isinstance(t.law, Column)}
+    return {t.name: t.distribution for t in timed(net) if isinstance(t.distribution, Column)}
 
 
 def test_every_instance_has_a_row_of_its_own_from_one_table() -> None:
     found = columns(LISTED)
-    assert {name: law.row for name, law in found.items()} == {
+    assert {name: distribution.row for name, distribution in found.items()} == {
         "w[1].backward": "w[1].step",
         "w[2].backward": "w[2].step",
         "own.backward": "own.step",
@@ -78,7 +78,7 @@ def test_a_csv_has_a_column_for_each_operation(tmp_path: Path) -> None:
 def test_a_unit_serves_the_columns_that_name_none(tmp_path: Path) -> None:
     (tmp_path / "steps.csv").write_text("forward,backward_s\n10,1\n12,2\n")
     text = 'dist step = joint("steps.csv", unit = ms) place a = 1 timed f : a -> a ~ step.forward timed b : a -> a ~ step.backward'
-    assert {name: law.mean() for name, law in columns(text, tmp_path).items()} == {"f": 0.011, "b": 1.5}
+    assert {name: distribution.mean() for name, distribution in columns(text, tmp_path).items()} == {"f": 0.011, "b": 1.5}
 
 
 def test_columns_of_sizes_go_over_links() -> None:
@@ -92,8 +92,8 @@ def test_columns_of_sizes_go_over_links() -> None:
     [
         ("dist x = joint(a = [1 ms]) timed t : p -> p ~ x", "E0416", "x.a"),
         ("dist x = joint(forward = [1 ms]) timed t : p -> p ~ x.forwrd", "E0416", "did you mean forward?"),
-        ("dist x = exp(mean = 1 ms) timed t : p -> p ~ x.a", "E0416", "one law"),
-        ("timed t : p -> p ~ joint(a = [1 ms])", "E0416", "several laws"),
+        ("dist x = exp(mean = 1 ms) timed t : p -> p ~ x.a", "E0416", "one distribution"),
+        ("timed t : p -> p ~ joint(a = [1 ms])", "E0416", "several distributions"),
         ("dist x = joint(a = [1 ms]) timed t : p -> p ~ mix(0.5: x, 0.5: det(1 ms))", "E0416", "x.a"),
         ("dist x = joint(a = [1 ms], b = [1 ms, 2 ms]) timed t : p -> p ~ x.a", "E0410", "differ in length"),
         ("dist x = joint(a = []) timed t : p -> p ~ x.a", "E0410", "at least one row"),
@@ -133,8 +133,8 @@ def test_the_caller_gives_another_table(tmp_path: Path) -> None:
     path.write_text("dist step = joint(a = [1 ms], b = [2 ms]) place p = 1 timed t : p -> p ~ step.a timed u : p -> p ~ step.b")
     model = load(path, step="joint(a = [3 ms, 5 ms], b = [1 ms, 1 ms])")
     t = model.net.transitions[0]
-    assert isinstance(t, Timed) and t.law.mean() == 0.004
-    with pytest.raises(ModelError, match="one law"):
+    assert isinstance(t, Timed) and t.distribution.mean() == 0.004
+    with pytest.raises(ModelError, match="one distribution"):
         load(path, step="exp(mean = 1 ms)")
 
 

@@ -80,7 +80,7 @@ def test_first_model_is_the_net_that_a_builder_makes() -> None:
     size = Deterministic(value=F(975, 10) * 2**20)
     step = loading.parse("dist step = lognormal(mean = 180 ms, cv = 0.08) place a=1 timed t : a -> a ~ step").net.transitions[0]
     b.timed("pull", "idle", "fetched", size, over="down")
-    b.timed("compute", "fetched", "computed", step.law, servers="inf")
+    b.timed("compute", "fetched", "computed", step.distribution, servers="inf")
     b.timed("push", "computed", "received", size, over="up")
     b.timed("update", "received", "idle", Erlang(k=4, rate=4 / 0.012), servers=1)
     assert loading.parse(SGD, name="sgd.spn").net == b.build()
@@ -163,7 +163,7 @@ def test_units(text: str, kind: str, expected: Fraction) -> None:
 
 
 def test_decimal_constants_are_exact() -> None:
-    assert timed("param t0 : time = 0.1 s  timed t : a -> a ~ det(t0 * 3)").law == Deterministic(value=F(3, 10))
+    assert timed("param t0 : time = 0.1 s  timed t : a -> a ~ det(t0 * 3)").distribution == Deterministic(value=F(3, 10))
 
 
 def test_later_parameters_use_earlier_ones() -> None:
@@ -268,7 +268,7 @@ def test_everything_a_timed_transition_can_say() -> None:
     ).net.transitions[0]
     assert t == Timed(
         name="t",
-        law=Exponential(rate=1.0),
+        distribution=Exponential(rate=1.0),
         arcs=(
             Arc(kind=ArcKind.INPUT, place="a", multiplicity=Number(F(2))),
             Arc(kind=ArcKind.INPUT, place="b"),
@@ -345,16 +345,16 @@ def test_transfers() -> None:
         AROUND + "param size : bytes = 1 MB link up(capacity = 1 GB/s) link nic(capacity = 2 GB/s) ",
     )
     assert t.transfer == Transfer(links=("up", "nic"), share=Number(F(2)), cap=F(10**9, 8), latency=F(1, 1000))
-    assert t.law == Deterministic(value=F(10**6))
+    assert t.distribution == Deterministic(value=F(10**6))
     assert t.transfer.span is not None and t.transfer.span.text == "up, nic  share 2  cap 1 Gbit/s  latency 1 ms"
 
 
-def test_a_law_of_sizes_over_a_link() -> None:
+def test_a_distribution_of_sizes_over_a_link() -> None:
     t = timed("dist message = exp(mean = 2 MB) link up(capacity = 1 MB/s) timed t : a -> b ~ message over up")
-    assert t.law == Exponential(rate=1 / 2e6)
+    assert t.distribution == Exponential(rate=1 / 2e6)
 
 
-# --- laws ----------------------------------------------------------------------------------------------------------------------------
+# --- distributions ----------------------------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -370,13 +370,13 @@ def test_a_law_of_sizes_over_a_link() -> None:
         ("erlang(k = 4, rate = 2/s)", Erlang(k=4, rate=2.0)),
         ("lognormal(mu = 0, sigma = 1)", Lognormal(mu=0.0, sigma=1.0)),
         ("mix(0.9: det(1 s), 10 %: exp(rate = 2/s))", Mixture(parts=((0.9, Deterministic(value=F(1))), (0.1, Exponential(rate=2.0))))),
-        ("shift(exp(rate = 2/s), 3 ms)", Shifted(law=Exponential(rate=2.0), by=F(3, 1000))),
-        ("scale(exp(rate = 2/s), 1.5)", Scaled(law=Exponential(rate=2.0), by=F(3, 2))),
+        ("shift(exp(rate = 2/s), 3 ms)", Shifted(distribution=Exponential(rate=2.0), by=F(3, 1000))),
+        ("scale(exp(rate = 2/s), 1.5)", Scaled(distribution=Exponential(rate=2.0), by=F(3, 2))),
     ],
 )
-def test_laws(text: str, expected: object) -> None:
-    assert timed(f"timed t : a -> b ~ {text}").law == expected
-    assert timed(f"dist work = {text} timed t : a -> b ~ work").law == expected
+def test_distributions(text: str, expected: object) -> None:
+    assert timed(f"timed t : a -> b ~ {text}").distribution == expected
+    assert timed(f"dist work = {text} timed t : a -> b ~ work").distribution == expected
 
 
 @pytest.mark.parametrize(
@@ -399,23 +399,23 @@ def test_laws(text: str, expected: object) -> None:
     ],
 )
 def test_every_family_has_a_spelling(text: str) -> None:
-    law = timed(f"timed t : a -> b ~ {text}").law
-    assert law.family == text.partition("(")[0]
-    assert 0 < law.mean() < 5
+    distribution = timed(f"timed t : a -> b ~ {text}").distribution
+    assert distribution.family == text.partition("(")[0]
+    assert 0 < distribution.mean() < 5
 
 
 def test_every_family_of_the_table_is_tried_above() -> None:
     from spn.core.distributions.families import FAMILIES
 
     texts = {test_every_family_has_a_spelling: 0}
-    marks = [m for f in texts for m in f.pytestmark] + test_laws.pytestmark  # type: ignore[attr-defined]
+    marks = [m for f in texts for m in f.pytestmark] + test_distributions.pytestmark  # type: ignore[attr-defined]
     tried = {(p if isinstance(p, str) else p[0]).partition("(")[0] for m in marks for p in m.args[1]}
     assert set(FAMILIES) <= tried
 
 
 def test_a_rate_of_the_marking_is_a_speed() -> None:
     t = timed("timed t : a -> b ~ exp(rate = #a * 2/s)")
-    assert t.law == Exponential(rate=1.0)
+    assert t.distribution == Exponential(rate=1.0)
     assert evaluate(t.speed, {"a": 3}) == 6
     both = timed("timed t : a -> b ~ exp(rate = #a * 2/s) speed 0.5")
     assert evaluate(both.speed, {"a": 3}) == 3
@@ -423,7 +423,7 @@ def test_a_rate_of_the_marking_is_a_speed() -> None:
 
 def test_a_constant_rate_and_a_speed() -> None:
     t = timed("timed t : a -> b ~ exp(rate = 2/s) speed #a")
-    assert t.law == Exponential(rate=2.0) and t.speed == Tokens("a")
+    assert t.distribution == Exponential(rate=2.0) and t.speed == Tokens("a")
 
 
 def test_a_normal_cut_at_zero_reports_its_mean() -> None:
@@ -514,7 +514,7 @@ def test_everything_points_at_its_text() -> None:
     assert isinstance(t, Timed)
     assert [p.span.text for p in net.places if p.span] == ["a = 1 capacity 3", "b"]
     assert t.span is not None and t.span.text == "timed t : 2*a -> (#a + 1)*b ~ exp(mean = 1 s) when #a > 1 servers 2"
-    assert t.law_span is not None and t.law_span.text == "exp(mean = 1 s)"
+    assert t.distribution_span is not None and t.distribution_span.text == "exp(mean = 1 s)"
     assert [a.span.text for a in t.arcs if a.span] == ["2*a", "(#a + 1)*b"]
     assert isinstance(t.guard, Binary) and t.guard.op is BinaryOp.GT and t.guard.span is not None and t.guard.span.text == "#a > 1"
     assert t.guard.left == Tokens("a") and t.guard.left.span is not None and t.guard.left.span.text == "#a"

@@ -195,7 +195,7 @@ def test_files_out_of_reach(tmp_path: Path) -> None:
         load(file)
 
 
-# --- laws from files ------------------------------------------------------------------------------------------------------------------
+# --- distributions from files ------------------------------------------------------------------------------------------------------------------
 
 
 class FakeFiles:
@@ -208,7 +208,7 @@ class FakeFiles:
         self.asked.append(("fit", file, dict(options)))
         if file == "missing.csv":
             raise refuse(DataError, "E0801", "there is no file missing.csv")
-        return Fitted(law=Exponential(rate=2.0), description="exp from 10 durations", warnings=("few durations",))
+        return Fitted(distribution=Exponential(rate=2.0), description="exp from 10 durations", warnings=("few durations",))
 
     def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:
         self.asked.append(("samples", file, dict(options)))
@@ -228,7 +228,7 @@ def test_fits_and_samples_are_asked_of_the_resolver() -> None:
     )
     t, u = model.net.transitions
     assert isinstance(t, Timed) and isinstance(u, Timed)
-    assert t.law == Exponential(rate=2.0) and u.law == Empirical(values=(Fraction(1), Fraction(2)))
+    assert t.distribution == Exponential(rate=2.0) and u.distribution == Empirical(values=(Fraction(1), Fraction(2)))
     assert files.asked == [
         ("fit", "t.json.gz", {"name": "aten::mm", "family": "auto", "criterion": "bic"}),
         ("samples", "d.csv", {"column": "took", "unit": "ms"}),
@@ -252,9 +252,9 @@ def test_fit_reads_files_beside_the_model(tmp_path: Path) -> None:
     file.write_text('place a = 1\ntimed t : a -> a ~ fit("d.csv", family = lognormal)\ntimed u : a -> a ~ empirical("d.csv")')
     model = load(file)
     t, u = model.net.transitions
-    assert isinstance(t, Timed) and isinstance(t.law, Lognormal) and 0.010 < t.law.mean() < 0.020
-    assert isinstance(u, Timed) and isinstance(u.law, Empirical)
-    assert set(u.law.values) == {Fraction(10 + k, 1000) for k in range(11)}
+    assert isinstance(t, Timed) and isinstance(t.distribution, Lognormal) and 0.010 < t.distribution.mean() < 0.020
+    assert isinstance(u, Timed) and isinstance(u.distribution, Empirical)
+    assert set(u.distribution.values) == {Fraction(10 + k, 1000) for k in range(11)}
     assert len(model.fits) == 1 and "d.csv" in model.fits[0]
 
 

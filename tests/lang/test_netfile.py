@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.errors import ModelError
 from spn.core.expr.nodes import COMPARISONS, Binary, BinaryOp, Number, Unary, UnaryOp, call, conditional, tokens
 from spn.core.net.builder import NetBuilder
@@ -18,9 +18,9 @@ from spn.core.net.model import Memory, Net
 from spn.core.source import Source
 from spn.io.loading import load, parse
 from spn.lang.format import formatted
-from spn.lang.netfile import law_text, net_text
+from spn.lang.netfile import distribution_text, net_text
 
-from ..dist.laws import ALL, identify
+from ..dist.distributions import ALL, identify
 from .test_format import ROOT
 
 PLACES = ["a", "b", "größe", "w[2].idle", "worker 1", "in", "share", "s"]
@@ -66,7 +66,7 @@ common: dict[str, st.SearchStrategy[Any]] = {
 
 @st.composite
 def nets(draw: Any) -> Net:
-    """Nets of the builder: every kind of arc, law and clause."""
+    """Nets of the builder: every kind of arc, distribution and clause."""
     b = NetBuilder("made")
     for p in PLACES:
         b.place(p, draw(st.integers(0, 3)), capacity=draw(st.one_of(st.none(), st.integers(3, 9))))
@@ -83,7 +83,7 @@ def nets(draw: Any) -> Net:
                 "latency": Fraction(1, 8),
             }
         if draw(st.booleans()):
-            more |= {"law": draw(st.sampled_from(ALL))}
+            more |= {"distribution": draw(st.sampled_from(ALL))}
         else:
             more |= {"rate": draw(st.one_of(positive, st.builds(lambda p, x: tokens(p) * x, st.sampled_from(PLACES), positive)))}
         more |= {"speed": draw(st.sampled_from([1, 2, tokens("a")])), "resets": draw(st.sampled_from([(), ("t0",)]))}
@@ -108,10 +108,10 @@ def test_nets_survive(net: Net) -> None:
     assert formatted(Source("made.spn", text)) == text
 
 
-@pytest.mark.parametrize("law", ALL, ids=identify)
-def test_laws_survive(law: Law) -> None:
-    found = parse(f"units none place a = 1 timed t : a -> a ~ {law_text(law)}").net.transitions[0]
-    assert getattr(found, "law", None) == law
+@pytest.mark.parametrize("distribution", ALL, ids=identify)
+def test_distributions_survive(distribution: Distribution) -> None:
+    found = parse(f"units none place a = 1 timed t : a -> a ~ {distribution_text(distribution)}").net.transitions[0]
+    assert getattr(found, "distribution", None) == distribution
 
 
 @pytest.mark.parametrize("path", sorted(ROOT.glob("models/**/*.spn")), ids=lambda p: p.name)

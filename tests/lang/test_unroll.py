@@ -110,8 +110,8 @@ def test_freezing_a_fit(tmp_path: Path) -> None:
     before, after = parse(source.text, base=tmp_path), parse(text)
     for old, new in zip(before.net.transitions, after.net.transitions, strict=True):
         assert isinstance(old, Timed) and isinstance(new, Timed)
-        assert type(new.law) is type(old.law) and old.law.cv() == pytest.approx(new.law.cv(), rel=1e-12)
-        assert old.law.mean() == pytest.approx(new.law.mean(), rel=1e-12)
+        assert type(new.distribution) is type(old.distribution) and old.distribution.cv() == pytest.approx(new.distribution.cv(), rel=1e-12)
+        assert old.distribution.mean() == pytest.approx(new.distribution.mean(), rel=1e-12)
     assert not after.fits and len(before.fits) == 2
     lines = text.splitlines()
     assert lines[2].startswith('// fit("d.csv", family = lognormal): lognormal(') and "60 durations" in text

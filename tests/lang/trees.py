@@ -137,17 +137,17 @@ simple = st.one_of(
         ),
         docs, names, few, optional, optional, optional,
     ),
-    made(ast.Dist, doc=docs, name=names, law=expressions),
+    made(ast.Dist, doc=docs, name=names, distribution=expressions),
     made(
         ast.Link, doc=docs, name=names, index=indices, arguments=st.lists(made(ast.Argument, value=few, name=names), max_size=2).map(tuple)
     ),
     made(ast.Places, doc=docs, items=st.lists(places, min_size=1, max_size=3).map(tuple)),
     made(
-        ast.Transition, doc=docs, name=names, index=indices, arcs=arcs, law=expressions, over=st.one_of(st.just(()), targets),
+        ast.Transition, doc=docs, name=names, index=indices, arcs=arcs, distribution=expressions, over=st.one_of(st.just(()), targets),
         clauses=st.lists(clauses, max_size=4).map(tuple),
     ),
     made(
-        ast.Transition, doc=docs, name=names, index=indices, arcs=arcs, law=st.none(), over=st.just(()),
+        ast.Transition, doc=docs, name=names, index=indices, arcs=arcs, distribution=st.none(), over=st.just(()),
         clauses=st.lists(choices, max_size=3).map(tuple),
     ),
     made(ast.Join, doc=docs, transition=_paths(few), arcs=arcs, clauses=st.lists(clauses, max_size=2).map(tuple)),

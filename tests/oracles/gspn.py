@@ -1,6 +1,6 @@
 """A slow, independent elimination of vanishing markings: exact rational linear algebra on the markings that the semantics reaches.
 
-Only :mod:`spn.core.net.semantics` is shared with the product: it is the definition. Nets have exponential laws of constant rate.
+Only :mod:`spn.core.net.semantics` is shared with the product: it is the definition. Nets have exponential distributions of constant rate.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def steps(r: Rules, m: Marking) -> tuple[bool, list[tuple[int, Fraction, Marking
         transition = r.net.transitions[t]
         assert isinstance(transition, Timed)
         if k:
-            found.append((t, k * Fraction(transition.law.rate) * Fraction(semantics.speed(r, t, m)), semantics.fire(r, t, m)))
+            found.append((t, k * Fraction(transition.distribution.rate) * Fraction(semantics.speed(r, t, m)), semantics.fire(r, t, m)))
     return False, [step for step in found if step[1]]
 
 

@@ -1,4 +1,4 @@
-"""Queues with one general law by their textbook embedded chains, in plain Python: nothing shared with the product."""
+"""Queues with one general distribution by their textbook embedded chains, in plain Python: nothing shared with the product."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Laplace transforms of laws by closed forms and plain quadrature, and a renewal process over time: nothing shared with the product but, in
+"""Laplace transforms of distributions by closed forms and plain quadrature, and a renewal process over time: nothing shared with the product but, in
 the latter, the distribution functions."""
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from scipy.integrate import quad
 from scipy.special import hyp1f1, ndtr
 
 from spn.core.distributions import families as f
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 
 
-def transform(law: Law, s: float) -> float:
+def transform(distribution: Distribution, s: float) -> float:
     """E[exp(-s X)]."""
-    match law:
+    match distribution:
         case f.Exponential(rate=r):
             return r / (r + s)
         case f.Deterministic(value=v):
@@ -38,7 +38,7 @@ def transform(law: Law, s: float) -> float:
                 here *= r / (r + s)
                 total, here = total + q * here, (1 - q) * here
             return total
-        case f.PhaseTypeLaw(alpha=alpha, generator=rows):
+        case f.PhaseTypeDistribution(alpha=alpha, generator=rows):
             t = np.array(rows, dtype=float)
             return float(np.array(alpha) @ np.linalg.solve(s * np.eye(len(t)) - t, -t.sum(axis=1)))
         case f.Weibull(shape=k, scale=b):
@@ -62,30 +62,30 @@ def transform(law: Law, s: float) -> float:
             return math.fsum(k * math.exp(-s * v) for v, k in zip(values, w, strict=True)) / math.fsum(w)
         case f.Mixture(parts=parts):
             return math.fsum(p * transform(part, s) for p, part in parts)
-        case f.Scaled(law=inner, by=by):
+        case f.Scaled(distribution=inner, by=by):
             return transform(inner, s * float(by))
-        case f.Shifted(law=inner, by=by):
+        case f.Shifted(distribution=inner, by=by):
             return math.exp(-s * by) * transform(inner, s)
-    raise TypeError(f"no transform of {law.describe()} is known here")
+    raise TypeError(f"no transform of {distribution.describe()} is known here")
 
 
 def _mean(g: Callable[[float], float], *cuts: float) -> float:
     return math.fsum(quad(g, a, b, epsabs=1e-14, epsrel=1e-13, limit=200)[0] for a, b in pairwise(cuts))
 
 
-def resting(law: Law, end: float, steps: int) -> tuple[float, float]:
-    """Work of ``law`` and rest of exp(rate = 1) by turns, beginning with work: P(rest at ``end``), and an estimate of its error.
+def resting(distribution: Distribution, end: float, steps: int) -> tuple[float, float]:
+    """Work of ``distribution`` and rest of exp(rate = 1) by turns, beginning with work: P(rest at ``end``), and an estimate of its error.
 
     b, the flow into work, solves b = F - the integral of b(u) (1 - F(t - u)) over u from 0 to t: in trapezoids of ``steps`` cells, of half
     and of quarter the width, extrapolated (L. F. Richardson, 1911). Jumps of F lie on the coarsest grid."""
-    first, second, third = (_rest(law, end, steps * k) for k in (1, 2, 4))
+    first, second, third = (_rest(distribution, end, steps * k) for k in (1, 2, 4))
     coarse, fine = second + (second - first) / 3, third + (third - second) / 3
     return fine + (fine - coarse) / 15, abs(fine - coarse)
 
 
-def _rest(law: Law, end: float, steps: int) -> float:
+def _rest(distribution: Distribution, end: float, steps: int) -> float:
     h, grid = end / steps, np.linspace(0, end, steps + 1)
-    before, after = np.asarray(law.cdf(grid * (1 - 1e-12))), np.asarray(law.cdf(grid * (1 + 1e-12)))
+    before, after = np.asarray(distribution.cdf(grid * (1 - 1e-12))), np.asarray(distribution.cdf(grid * (1 + 1e-12)))
     alive_before, alive_after = 1 - before, 1 - after
     left, right = np.zeros(steps + 1), np.zeros(steps + 1)  # b on both sides of each point
     right[0] = after[0]

@@ -15,7 +15,7 @@ from spn.core.errors import DataError, ModelError
 from spn.sgd.build import Built, build_model
 from spn.sgd.nettext import written
 from spn.sgd.opgraph import Message, Operation, StepGraph, course, reduced
-from spn.sgd.plan import MECHANISMS, SERVED, Plan, duration, law
+from spn.sgd.plan import MECHANISMS, SERVED, Plan, duration, distribution
 from tests.bench.resnet_trace import Layer, write_trace
 from tests.oracles.clusters import Cluster
 from tests.sgd.graphs import as_step, random_graph
@@ -33,7 +33,7 @@ def plan(mechanism: str, workers: int, shards: int, **more: object) -> Plan:
         "order": "recorded",
         "placement": "round-robin",
         "threshold": 0.0,
-        "laws": "det",
+        "distributions": "det",
         "bandwidth": DOWN,
         "bandwidth_up": UP,
         "delay": 0.0,
@@ -254,21 +254,21 @@ def test_quantities_may_be_text(trace):
         build_model(trace, bandwidth=-1)
 
 
-@pytest.mark.parametrize("wrong", [{"mechanism": "asynch-ps"}, {"detail": "coarser"}, {"laws": "gama"}, {"order": "tick"}])
+@pytest.mark.parametrize("wrong", [{"mechanism": "asynch-ps"}, {"detail": "coarser"}, {"distributions": "gama"}, {"order": "tick"}])
 def test_unknown_choices_name_the_nearest(trace, wrong):
     with pytest.raises(DataError, match="did you mean") as error:
         build_model(trace, **wrong)
     assert error.value.diagnostics[0].code == "E0842"
 
 
-def test_laws_of_times():
+def test_distributions_of_times():
     samples = np.array([1.0, 2.0, 3.0, 2.0, 2.0])
-    assert law(samples, "det") == "det(2 s)"
-    assert law(samples, "gamma") == "gamma(mean = 2 s, cv = 0.3536)"
-    assert law(samples, "empirical") == "empirical([1 s, 2 s, 3 s, 2 s, 2 s])"
-    assert law(samples, "fit").partition("(")[0] in ("gamma", "erlang", "lognormal", "weibull", "exp", "hyperexp")
-    assert law(np.full(9, 0.25), "gamma") == "det(250 ms)"
-    assert law(np.zeros(3), "fit") == "det(0 us)"
+    assert distribution(samples, "det") == "det(2 s)"
+    assert distribution(samples, "gamma") == "gamma(mean = 2 s, cv = 0.3536)"
+    assert distribution(samples, "empirical") == "empirical([1 s, 2 s, 3 s, 2 s, 2 s])"
+    assert distribution(samples, "fit").partition("(")[0] in ("gamma", "erlang", "lognormal", "weibull", "exp", "hyperexp")
+    assert distribution(np.full(9, 0.25), "gamma") == "det(250 ms)"
+    assert distribution(np.zeros(3), "fit") == "det(0 us)"
     assert [duration(x) for x in (2.5, 1e-3, 2.5e-7)] == ["2.5 s", "1 ms", "0.25 us"]
 
 

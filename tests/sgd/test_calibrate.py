@@ -21,9 +21,9 @@ PARAMETERS = 1_323_018  # of the trained network, 4 bytes each
 def test_the_shipped_trace():
     found = calibrate(TRACE)
     assert found.size == 4 * PARAMETERS
-    step, apply = found.laws["step"], found.laws["apply"]
+    step, apply = found.distributions["step"], found.distributions["apply"]
     assert step.n == apply.n == found.steps == 79  # of 80: the first one, three times as long as usual, was a warm-up
-    assert step.law.mean() == pytest.approx(step.mean, rel=0.05)
+    assert step.distribution.mean() == pytest.approx(step.mean, rel=0.05)
     assert set(found.settings()) == {"step", "compute", "spread", "apply", "update", "size"}
     assert len(found.lines()) == 4
 
@@ -33,11 +33,11 @@ def test_settings_reach_the_models():
     for name in ("async_ps", "sync_ps", "ring"):
         path = ROOT / f"models/sgd/{name}.spn"
         model = load(path, params={k: v for k, v in found.settings().items() if k in settable(path)})
-        laws = {t.name: t.law for t in model.net.transitions if isinstance(t, Timed)}
-        assert laws["train"] == found.laws["step"].law
-        assert laws["absorb"] == found.laws["apply"].law
+        distributions = {t.name: t.distribution for t in model.net.transitions if isinstance(t, Timed)}
+        assert distributions["train"] == found.distributions["step"].distribution
+        assert distributions["absorb"] == found.distributions["apply"].distribution
         if name != "ring":
-            assert laws["push"] == Deterministic(value=4 * PARAMETERS)
+            assert distributions["push"] == Deterministic(value=4 * PARAMETERS)
 
 
 def events(*named: tuple[str, float, float, dict[str, int]]) -> str:
@@ -50,8 +50,8 @@ def test_a_trace_without_marks_names_its_operations(tmp_path: Path):
         events(*(e for k in range(5) for e in [("compute", 10_000.0 * k, 3000.0, {}), ("push", 10_000.0 * k + 4000, 500.0, {"bytes": 64})]))
     )
     found = calibrate(file)
-    assert found.laws["step"].law.mean() == found.laws["step"].mean == pytest.approx(0.003)
-    assert "apply" not in found.laws and found.size == 64
+    assert found.distributions["step"].distribution.mean() == found.distributions["step"].mean == pytest.approx(0.003)
+    assert "apply" not in found.distributions and found.size == 64
     assert set(found.settings()) == {"step", "compute", "spread", "size", "bandwidth"}
 
 
@@ -70,18 +70,18 @@ def profile(folder: Path, *computing: float) -> Path:
     return file
 
 
-def test_three_steps_are_enough_for_a_law(tmp_path: Path):
+def test_three_steps_are_enough_for_a_distribution(tmp_path: Path):
     """A usual profile has no more; the mean is theirs, and the model can be solved."""
     found = calibrate(profile(tmp_path, 3000, 3300, 3900))
-    law = found.laws["step"]
-    assert (law.family, law.n, law.law.mean()) == ("gamma", 3, pytest.approx(0.0034))
-    assert "too few to choose a family" in law.reason and any("only 3 durations" in w for w in law.warnings)
+    distribution = found.distributions["step"]
+    assert (distribution.family, distribution.n, distribution.distribution.mean()) == ("gamma", 3, pytest.approx(0.0034))
+    assert "too few to choose a family" in distribution.reason and any("only 3 durations" in w for w in distribution.warnings)
     path = ROOT / "models/sgd/ring.spn"
     load(path, params={k: v for k, v in found.settings().items() if k in settable(path)})
 
 
 def test_what_one_step_tells_and_what_equal_ones_do(tmp_path: Path):
-    """One tells no spread, so that the model's own stays. Of equal ones it is next to none, for a law of mean and cv needs some."""
+    """One tells no spread, so that the model's own stays. Of equal ones it is next to none, for a distribution of mean and cv needs some."""
     assert "spread" not in calibrate(profile(tmp_path, 3000)).settings()
     settings = calibrate(profile(tmp_path, 3000, 3000, 3000)).settings()
     assert settings["spread"] == 1e-6

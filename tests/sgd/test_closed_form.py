@@ -38,7 +38,7 @@ from spn.sgd.closed_form import (
     tree,
 )
 
-EXPONENTIAL = spn.law("exp", mean=1)
+EXPONENTIAL = spn.distribution("exp", mean=1)
 
 
 def test_reachable_from_the_package():
@@ -67,37 +67,37 @@ def test_harmonic_numbers_by_sum_and_series():
     ],
 )
 def test_waiting_for_the_slowest(n, exponential, shifted, lognormal):
-    late = spn.law("exp", mean=0.2)
+    late = spn.distribution("exp", mean=0.2)
     assert order_statistic(EXPONENTIAL, n, n) == pytest.approx(exponential, rel=1e-9)
     assert 0.8 + order_statistic(late, n, n) == pytest.approx(shifted, rel=1e-9)
-    assert order_statistic(spn.law("lognormal", mean=1, cv=0.3), n, n) == pytest.approx(lognormal, rel=1e-9)
+    assert order_statistic(spn.distribution("lognormal", mean=1, cv=0.3), n, n) == pytest.approx(lognormal, rel=1e-9)
 
 
 def test_unequal_workers():
-    slow = spn.law("exp", mean=2)
+    slow = spn.distribution("exp", mean=2)
     assert barrier([EXPONENTIAL] * 3 + [slow]) == pytest.approx(2.747619047619, rel=1e-12)  # T05
-    assert barrier([spn.law("det", 1)] * 7 + [spn.law("det", 2)]) == 2  # T05: 8/2 = 4 gradients per second
+    assert barrier([spn.distribution("det", 1)] * 7 + [spn.distribution("det", 2)]) == 2  # T05: 8/2 = 4 gradients per second
     assert barrier([EXPONENTIAL]) == 1
 
 
 @pytest.mark.parametrize(("k", "n"), [(1, 1), (1, 8), (7, 8), (15, 16), (32, 64), (999, 1000)])
 def test_order_statistics_of_exponential_and_uniform_times(k, n):
-    assert order_statistic(spn.law("exp", mean=3), k, n) == pytest.approx(3 * (harmonic(n) - harmonic(n - k)), rel=1e-10)
-    assert order_statistic(spn.law("uniform", 2, 5), k, n) == pytest.approx(2 + 3 * k / (n + 1), rel=1e-10)
+    assert order_statistic(spn.distribution("exp", mean=3), k, n) == pytest.approx(3 * (harmonic(n) - harmonic(n - k)), rel=1e-10)
+    assert order_statistic(spn.distribution("uniform", 2, 5), k, n) == pytest.approx(2 + 3 * k / (n + 1), rel=1e-10)
 
 
 def test_order_statistics_of_values_with_chances():
-    coin = spn.law("empirical", (1.0, 2.0))
+    coin = spn.distribution("empirical", (1.0, 2.0))
     assert order_statistic(coin, 1, 2) == pytest.approx(1.25, rel=1e-14)  # 2 with chance 1/4
     assert order_statistic(coin, 2, 3) == pytest.approx(1.5, rel=1e-14)
-    assert order_statistic(spn.law("det", 3), 2, 5) == 3
+    assert order_statistic(spn.distribution("det", 3), 2, 5) == 3
 
 
 @settings(max_examples=20, deadline=None)
 @given(st.integers(1, 12), st.floats(0.05, 2.0))
 def test_order_statistics_of_n_add_up_to_n_means(n, cv):
-    law = spn.law("lognormal", mean=1, cv=cv)
-    each = [order_statistic(law, k, n) for k in range(1, n + 1)]
+    distribution = spn.distribution("lognormal", mean=1, cv=cv)
+    each = [order_statistic(distribution, k, n) for k in range(1, n + 1)]
     assert math.fsum(each) == pytest.approx(n, rel=1e-8)
     assert each == sorted(each)
 

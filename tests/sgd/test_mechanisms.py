@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from spn.core.distributions.factory import law
+from spn.core.distributions.factory import distribution
 from spn.core.errors import SpnError
 from spn.core.model import Model
 from spn.core.result import Result
@@ -130,7 +130,7 @@ def test_two_unequal_workers_of_bounded_staleness(bound):  # T07
 @pytest.mark.parametrize(("k", "n"), [(1, 3), (2, 3), (3, 3), (3, 5)])
 def test_the_first_k_of_n(k, n):
     """Backup workers stop the others, K-async lets them go on; of exponential times, without memory, both take the order statistic."""
-    right = form.order_statistic(law("exp", mean=1), k, n)
+    right = form.order_statistic(distribution("exp", mean=1), k, n)
     fast = {"workers": n, "step": "exp(mean = 1 s)", "size": "1 B", "message": "exp(mean = 1 B)", "update": "1 us"}
     assert value("backup_workers", "round", backups=n - k, **fast) == pytest.approx(right, rel=1e-5)
     assert 1 / value("k_async", "updates", needed=k, **fast) == pytest.approx(right, rel=1e-5)

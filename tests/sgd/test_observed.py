@@ -80,7 +80,7 @@ def test_the_rate_of_the_recorded_link():
 @recorded
 def test_operations_of_the_recorded_job():
     """Traced means of the same steps are above those that were to be slept by what sleeping too long (0.09 to 0.6 ms) and dispatching
-    (0.25 to 0.47 ms) take. The law that was drawn from is gamma of shape 16: cv 0.25."""
+    (0.25 to 0.47 ms) take. The distribution that was drawn from is gamma of shape 16: cv 0.25."""
     kept = set(steps(read(TF1)).number.tolist())
     truth: dict[str, list[tuple[float, float]]] = {}
     for row in csv.DictReader((PS / "n1_200mbit_truth.csv").open()):
@@ -90,10 +90,10 @@ def test_operations_of_the_recorded_job():
     assert len(truth) == 8
     for name, pairs in truth.items():
         sampled, slept = np.mean(pairs, axis=0)
-        traced = found.laws[name].mean
+        traced = found.distributions[name].mean
         assert 0 < traced / sampled - 1 < 0.06, f"{name}: {traced} s traced, {sampled} s sampled"
         assert 80e-6 < slept - sampled < 650e-6 and 230e-6 < traced - slept < 500e-6
-    pooled = np.concatenate([found.observed.laws[name].values / found.observed.laws[name].values.mean() for name in truth])
+    pooled = np.concatenate([found.observed.distributions[name].values / found.observed.distributions[name].values.mean() for name in truth])
     assert pooled.std() == pytest.approx(0.25, rel=0.15)
     chosen = fit(pooled, samples=0)
     gamma = next(a for a in chosen.alternatives if a.family == "gamma")
@@ -142,15 +142,15 @@ def test_messages_of_several_sizes_tell_both(tmp_path: Path):
 
 def test_a_warm_up_is_left_out_as_asked(tmp_path: Path):
     file = written(tmp_path / "t.json", training([*([9000.0] * 3), *(3000.0 + 10 * (i % 7) for i in range(30))]))
-    assert calibrate(file, warmup=3).laws["step"].mean < 0.0031
-    assert calibrate(file, warmup=0).laws["step"].n == 33
+    assert calibrate(file, warmup=3).distributions["step"].mean < 0.0031
+    assert calibrate(file, warmup=0).distributions["step"].n == 33
 
 
 def test_runs_are_pooled(tmp_path: Path):
     files = [written(tmp_path / f"{i}.json", training(3000.0 + 10 * (k % 7) + i for k in range(20))) for i in range(3)]
     found = calibrate(files)
-    assert found.laws["step"].n == found.steps == 60
-    assert found.laws["step"].mean == pytest.approx(np.mean([calibrate(f).laws["step"].mean for f in files]))
+    assert found.distributions["step"].n == found.steps == 60
+    assert found.distributions["step"].mean == pytest.approx(np.mean([calibrate(f).distributions["step"].mean for f in files]))
     assert [s.path for s in found.sources] == [str(f) for f in files]
 
 
@@ -163,7 +163,7 @@ def test_sends_alone_bound_the_capacity(tmp_path: Path):
 def test_other_phases_are_fitted_as_asked(tmp_path: Path):
     file = written(tmp_path / "t.json", training([3000.0 + i for i in range(20)]))
     found = calibrate(file, phases={"step": "local", "fetch": "pull"})
-    assert found.laws["fetch"].mean == pytest.approx(0.001) and found.laws["fetch"].family == "det"
+    assert found.distributions["fetch"].mean == pytest.approx(0.001) and found.distributions["fetch"].family == "det"
     with pytest.raises(DataError, match="no operation 'puls'"):
         calibrate(file, phases={"fetch": "puls"})
 

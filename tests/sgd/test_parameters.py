@@ -16,14 +16,14 @@ ROOT = Path(__file__).resolve().parents[2]
 TF1 = ROOT.parent / "shared/traces/tf1_ps/n1_200mbit_runmetadata.tar.gz"
 
 
-def test_a_file_gives_the_model_the_very_laws(tmp_path: Path):
+def test_a_file_gives_the_model_the_very_distributions(tmp_path: Path):
     found = calibrate(ROOT / "examples/training_trace.json.gz")
     file = tmp_path / "params.spn"
     file.write_text(written(found))
     model = load(ROOT / "models/sgd/async_ps.spn", params=settings(file))
-    laws = {t.name: t.law for t in model.net.transitions if isinstance(t, Timed)}
-    assert laws["train"].mean() == pytest.approx(found.laws["step"].law.mean(), rel=1e-12)
-    assert laws["push"].mean() == found.size
+    distributions = {t.name: t.distribution for t in model.net.transitions if isinstance(t, Timed)}
+    assert distributions["train"].mean() == pytest.approx(found.distributions["step"].distribution.mean(), rel=1e-12)
+    assert distributions["push"].mean() == found.size
 
 
 @pytest.mark.skipif(not TF1.exists(), reason="the recorded job is not there")

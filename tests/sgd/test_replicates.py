@@ -43,7 +43,7 @@ def independent(tmp_path_factory: pytest.TempPathFactory) -> Calibration:
 def test_means_spread_as_the_theory_says(independent: Calibration):
     drawn = bootstrap(independent, 200, seed=1)
     means = seconds(drawn, "compute")
-    fitted = independent.laws["step"]
+    fitted = independent.distributions["step"]
     # of 200 replicates the standard deviation has a relative error of 5 %: four of these
     assert means.std() == pytest.approx(fitted.mean * fitted.cv / np.sqrt(fitted.n), rel=0.2)
     assert means.mean() == pytest.approx(fitted.mean, rel=0.005)
@@ -81,7 +81,7 @@ def test_a_rare_mode_may_vanish_from_a_replicate(tmp_path: Path):
     generator = np.random.default_rng(8)
     durations = np.concatenate([generator.lognormal(np.log(10_000), 0.05, 94), generator.lognormal(np.log(50_000), 0.05, 6)])
     found = calibrate(trace(tmp_path / "t.json", generator.permutation(durations)))
-    assert found.laws["step"].family == "mix_lognormal"
+    assert found.distributions["step"].family == "mix_lognormal"
     assert abs(seconds(bootstrap(found, 100, seed=1), "compute").std() / (durations.std() / 10 * 1e-6) - 1) < 0.25  # 3.5 standard errors
 
 
@@ -107,8 +107,8 @@ def test_the_file_gives_them_back(file: Path, independent: Calibration):
     found, notes = replicates_of(file)
     assert found == bootstrap(independent, 25, seed=5) and not notes
     model = load(ROOT / "models/sgd/async_ps.spn", params={k: v for k, v in found.sets[0].items() if k != "delay"})
-    law = next(t.law for t in model.net.transitions if isinstance(t, Timed) and t.name == "train")
-    assert law.mean() == pytest.approx(seconds(found, "compute")[0], rel=1e-8)
+    distribution = next(t.distribution for t in model.net.transitions if isinstance(t, Timed) and t.name == "train")
+    assert distribution.mean() == pytest.approx(seconds(found, "compute")[0], rel=1e-8)
 
 
 def test_a_value_that_was_edited_is_certain(file: Path):
@@ -129,8 +129,8 @@ def test_files_that_are_none_are_refused(file: Path, tmp_path: Path):
 
 def test_durations_of_one_value_stay_constant(tmp_path: Path):
     found = calibrate(trace(tmp_path / "t.json", np.full(30, 2500.0)))
-    assert found.laws["step"].family == "det"
-    assert {s["step"] for s in bootstrap(found, 20).sets} == {found.laws["step"].literal()}
+    assert found.distributions["step"].family == "det"
+    assert {s["step"] for s in bootstrap(found, 20).sets} == {found.distributions["step"].literal()}
 
 
 def test_parameters_of_one_step_are_drawn_together(tmp_path: Path):
@@ -144,6 +144,6 @@ def test_parameters_of_one_step_are_drawn_together(tmp_path: Path):
     file.write_text(json.dumps(rows))
     found = calibrate(file)
     drawn = bootstrap(found, 20)
-    same = fit(found.observed.laws["step"].values, found.laws["step"].family, samples=0).law.mean()
+    same = fit(found.observed.distributions["step"].values, found.distributions["step"].family, samples=0).distribution.mean()
     assert seconds(drawn, "update") == pytest.approx(2 * seconds(drawn, "compute"), rel=1e-3)
-    assert same == pytest.approx(found.laws["step"].law.mean())
+    assert same == pytest.approx(found.distributions["step"].distribution.mean())

@@ -6,7 +6,7 @@ from fractions import Fraction
 
 from hypothesis import strategies as st
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Empirical, Erlang, Exponential, HyperExponential, Lognormal, Mixture, Uniform
 from spn.core.distributions.joint import joint
 from spn.core.expr.nodes import ONE, Node, Number, Operand, as_node, call, conditional, tokens
@@ -48,11 +48,11 @@ PLACES = ("a", "b", "c", "d")
 LINKS = ("up", "down")
 
 decimals = st.sampled_from(["0.1", "0.2", "0.3", "0.5", "1", "1.5", "0.25"]).map(Fraction)
-discrete_laws = st.one_of(
+discrete_distributions = st.one_of(
     decimals.map(lambda v: Deterministic(value=v)),
     st.lists(decimals, min_size=1, max_size=3).map(lambda v: Empirical(values=tuple(v))),
 )
-continuous_laws = st.one_of(
+continuous_distributions = st.one_of(
     st.sampled_from([0.5, 1.0, 2.0]).map(lambda r: Exponential(rate=r)),
     st.just(Uniform(low=Fraction(0), high=Fraction(2))),
     st.just(Erlang(k=3, rate=2.0)),
@@ -64,9 +64,9 @@ tables = (
     joint("two", {"x": [0.25, 1 / 3], "y": [0.5, 1.5], "z": [0.0, 0.7]}),
 )
 columns = st.sampled_from([column for table in tables for column in table.values()])
-simple_laws: st.SearchStrategy[Law] = st.one_of(discrete_laws, continuous_laws, columns)
-mixtures = st.tuples(simple_laws, simple_laws).map(lambda p: Mixture(parts=((0.25, p[0]), (0.75, p[1]))))
-laws: st.SearchStrategy[Law] = st.one_of(simple_laws, simple_laws, mixtures)
+simple_distributions: st.SearchStrategy[Distribution] = st.one_of(discrete_distributions, continuous_distributions, columns)
+mixtures = st.tuples(simple_distributions, simple_distributions).map(lambda p: Mixture(parts=((0.25, p[0]), (0.75, p[1]))))
+distributions: st.SearchStrategy[Distribution] = st.one_of(simple_distributions, simple_distributions, mixtures)
 
 
 def _quantity(low: Operand) -> st.SearchStrategy[Node]:
@@ -130,7 +130,7 @@ def timed_transitions(draw: st.DrawFn, name: str, names: tuple[str, ...]) -> Tim
     servers: Servers = draw(st.sampled_from([1, 1, 2, 3, INFINITE]))
     return Timed(
         name=name,
-        law=draw(laws),
+        distribution=draw(distributions),
         arcs=draw(arcs(immediate=False)),
         guard=draw(_guards),
         servers=servers,

@@ -43,7 +43,7 @@ def runs(model: Model, seed: int, horizon: float = 60.0) -> Runs:
 
 
 def test_the_kernel_makes_the_same_runs() -> None:
-    """Every law, a link with latency, choices, ties, memory: rows are equal up to rounding."""
+    """Every distribution, a link with latency, choices, ties, memory: rows are equal up to rounding."""
     load_kernels()
     model = spn.parse(MANY)
     compiled, python = runs(model, 1), runs(model, 1)
@@ -55,7 +55,7 @@ def test_the_kernel_makes_the_same_runs() -> None:
 
 
 def test_what_is_not_recorded() -> None:
-    """A law of several parts goes to plain Python, even where the kernel is asked for."""
+    """A distribution of several parts goes to plain Python, even where the kernel is asked for."""
     model = spn.parse("place p = 1\ntimed t : p -> p ~ mix(0.5: det(1 s), 0.5: exp(mean = 1 s))\nmeasure r = throughput(t)")
     assert not recordable(model.net, compile_net(model.net))
     asked = runs(model, 2)
@@ -69,7 +69,7 @@ def test_streams_are_reproducible_and_differ_between_replications() -> None:
 
 
 def test_models_with_equal_names_get_equal_works() -> None:
-    """Of a law twice as long the works are twice as long: half as many of them in the same time, about."""
+    """Of a distribution twice as long the works are twice as long: half as many of them in the same time, about."""
     fast, slow = (spn.parse(f"place p = 1\ntimed t : p -> p ~ gamma(mean = {m} s, cv = 0.3)\nmeasure r = throughput(t)") for m in (1, 2))
     a, b = runs(fast, 4, horizon=500.0), runs(slow, 4, horizon=1000.0)
     assert a.row(0)[0] * 495 == pytest.approx(b.row(0)[0] * 995, abs=8)  # the same works, but for the warm-up

@@ -1,4 +1,4 @@
-"""Joint laws in simulation: the parts of a recorded step stay together, against closed forms; both engines draw the same.
+"""Joint distributions in simulation: the parts of a recorded step stay together, against closed forms; both engines draw the same.
 
 Tests that compare with a chance of failing state it; their seeds are fixed.
 """
@@ -42,11 +42,11 @@ def chain(n: int = 1) -> Net:
     """Workers that go forward and backward again and again, each with its own row."""
     places, transitions = [], []
     for i in range(n):
-        law = joint(f"w{i}", {"forward": FORWARD, "backward": BACKWARD})
+        distribution = joint(f"w{i}", {"forward": FORWARD, "backward": BACKWARD})
         places += [Place(name=f"a{i}", initial=1), Place(name=f"b{i}")]
         transitions += [
-            Timed(name=f"f{i}", law=law["forward"], arcs=(takes(f"a{i}"), gives(f"b{i}"))),
-            Timed(name=f"b{i}", law=law["backward"], arcs=(takes(f"b{i}"), gives(f"a{i}"))),
+            Timed(name=f"f{i}", distribution=distribution["forward"], arcs=(takes(f"a{i}"), gives(f"b{i}"))),
+            Timed(name=f"b{i}", distribution=distribution["backward"], arcs=(takes(f"b{i}"), gives(f"a{i}"))),
         ]
     return Net(places=tuple(places), transitions=tuple(transitions))
 
@@ -136,7 +136,7 @@ def test_the_larger_of_two_parts_of_one_step() -> None:
     assert inside(found, 1 / mean)
 
 
-def test_one_column_alone_is_an_empirical_law() -> None:
+def test_one_column_alone_is_an_empirical_distribution() -> None:
     text = STEP + " place a = 1, b timed t : a -> b ~ step.forward timed u : b -> a ~ exp(mean = 5 ms) measure rate = throughput(t)"
     alone = text.replace("step.forward", f"empirical([{', '.join(f'{a} ms' for a, _ in ROWS)}])")
     for method in ("mrp", "semi-markov", "auto"):
@@ -161,13 +161,13 @@ def test_auto_simulates_and_bounds_take_no_mean() -> None:
 
 def test_an_aborted_step_begins_a_new_row() -> None:
     """A step that is stopped half-way goes on with another recorded step, not with the rest of the first."""
-    law = joint("w", {"forward": [1, 10], "backward": [1, 10]})
+    distribution = joint("w", {"forward": [1, 10], "backward": [1, 10]})
     net = Net(
         places=(Place(name="a", initial=1), Place(name="b")),
         transitions=(
-            Timed(name="f0", law=law["forward"], arcs=(takes("a"), gives("b"))),
-            Timed(name="b0", law=law["backward"], arcs=(takes("b"), gives("a"))),
-            Timed(name="abort", law=joint("x", {"y": [5]})["y"], arcs=(takes("b"), gives("a"))),
+            Timed(name="f0", distribution=distribution["forward"], arcs=(takes("a"), gives("b"))),
+            Timed(name="b0", distribution=distribution["backward"], arcs=(takes("b"), gives("a"))),
+            Timed(name="abort", distribution=joint("x", {"y": [5]})["y"], arcs=(takes("b"), gives("a"))),
         ),
     )
     wanted = (FiringRate("f0"), TimeAverage(tokens("a")))
@@ -221,9 +221,9 @@ def test_rows_of_two_tables_under_one_name_are_an_error() -> None:
     net = Net(
         places=(Place(name="a", initial=1),),
         transitions=(
-            Timed(name="t", law=one["x"], arcs=(takes("a"), gives("a"))),
-            Timed(name="u", law=one["y"], arcs=(takes("a"), gives("a"))),
-            Timed(name="v", law=other["y"], arcs=(takes("a"), gives("a"))),
+            Timed(name="t", distribution=one["x"], arcs=(takes("a"), gives("a"))),
+            Timed(name="u", distribution=one["y"], arcs=(takes("a"), gives("a"))),
+            Timed(name="v", distribution=other["y"], arcs=(takes("a"), gives("a"))),
         ),
     )
     assert [d.code for d in check(net)] == ["E0415"]

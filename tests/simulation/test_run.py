@@ -33,14 +33,14 @@ def model(transitions: list[Transition], measures: dict[str, Node], **tokens_in:
 
 def mm1k(rate: float = 0.8) -> Model:
     ts: list[Transition] = [
-        Timed(name="in", law=exp(rate), arcs=(gives("q"), inhibits("q", 5))),
-        Timed(name="out", law=exp(1), arcs=(takes("q"),)),
+        Timed(name="in", distribution=exp(rate), arcs=(gives("q"), inhibits("q", 5))),
+        Timed(name="out", distribution=exp(1), arcs=(takes("q"),)),
     ]
     return model(ts, {"x": Throughput("out"), "n": Average(tokens("q")), "w": Sojourn("q"), "u": Utilisation("out") * 2 + 1}, q=0)
 
 
 def dying() -> Model:
-    return model([Timed(name="t", law=exp(1), arcs=(takes("P"), gives("D")))], {"n": Average(tokens("P")), "x": Throughput("t")}, P=10, D=0)
+    return model([Timed(name="t", distribution=exp(1), arcs=(takes("P"), gives("D")))], {"n": Average(tokens("P")), "x": Throughput("t")}, P=10, D=0)
 
 
 def figures(result: Any) -> dict[str, tuple[float, float]]:
@@ -111,7 +111,7 @@ def test_intervals_cover_at_their_level() -> None:
 
 def test_warm_up_of_a_far_start_is_left_out() -> None:
     """2000 tokens drain through a server at load 1/2: without a cut the mean queue would be far above 1."""
-    ts: list[Transition] = [Timed(name="in", law=exp(0.5), arcs=(gives("q"),)), Timed(name="out", law=exp(1), arcs=(takes("q"),))]
+    ts: list[Transition] = [Timed(name="in", distribution=exp(0.5), arcs=(gives("q"),)), Timed(name="out", distribution=exp(1), arcs=(takes("q"),))]
     result = simulate(model(ts, {"n": Average(tokens("q"))}, q=2000), seed=1, precision=0.02, confidence=0.9999)
     v = result.measures["n"]
     assert result.converged and v.half_width is not None
@@ -125,7 +125,7 @@ def test_given_warm_up_is_used() -> None:
 
 
 def test_a_deterministic_net_is_exact() -> None:
-    ts: list[Transition] = [Timed(name="t", law=det("0.25"), arcs=(takes("a"), gives("a")))]
+    ts: list[Transition] = [Timed(name="t", distribution=det("0.25"), arcs=(takes("a"), gives("a")))]
     v = simulate(model(ts, {"x": Throughput("t")}, a=1), seed=1).measures["x"]
     assert (v.value, v.half_width) == (pytest.approx(4.0), 0.0)
 
@@ -140,7 +140,7 @@ def test_limits_leave_it_unconverged() -> None:
 
 
 def test_an_unstable_queue_does_not_converge() -> None:
-    ts: list[Transition] = [Timed(name="in", law=exp(1.5), arcs=(gives("q"),)), Timed(name="out", law=exp(1), arcs=(takes("q"),))]
+    ts: list[Transition] = [Timed(name="in", distribution=exp(1.5), arcs=(gives("q"),)), Timed(name="out", distribution=exp(1), arcs=(takes("q"),))]
     result = simulate(model(ts, {"n": Average(tokens("q"))}, q=0), seed=1, max_firings=1e6)
     assert not result.converged
     assert any("no steady state" in note for note in result.notes)
@@ -182,7 +182,7 @@ def test_transient_average() -> None:
 
 @pytest.mark.parametrize("engine", ["python", "compiled"])
 def test_a_horizon_includes_what_happens_at_it(engine: Any) -> None:
-    ts: list[Transition] = [Timed(name="t", law=det("0.1"), arcs=(takes("a"), gives("a")))]
+    ts: list[Transition] = [Timed(name="t", distribution=det("0.1"), arcs=(takes("a"), gives("a")))]
     net = model(ts, {"x": Throughput("t")}, a=1)
     for horizon, fired in ((0.3, 3), (0.7, 7), (0.29999, 2)):
         path = trajectory(net, horizon, 1, engine=engine)
@@ -203,7 +203,7 @@ def test_classes_are_mixed_with_their_probabilities() -> None:
     ts: list[Transition] = [
         Immediate(name="left", arcs=(takes("s"), gives("a"))),
         Immediate(name="right", arcs=(takes("s"), gives("d", 8)), weight=as_node(3)),
-        Timed(name="ring", law=exp(2), arcs=(takes("a"), gives("a"))),
+        Timed(name="ring", distribution=exp(2), arcs=(takes("a"), gives("a"))),
     ]
     m = model(ts, {"x": Throughput("ring"), "d": Average(tokens("d"))}, s=1, a=0, d=0)
     result = simulate(m, seed=1, precision=0.2, confidence=0.999)
@@ -219,7 +219,7 @@ def test_classes_are_mixed_with_their_probabilities() -> None:
 
 def test_stuck_is_not_dead() -> None:
     """Speed 0 in the marking reached: enabled, but nothing will ever happen."""
-    ts: list[Transition] = [Timed(name="t", law=exp(1), arcs=(takes("a"), gives("b")), speed=as_node(tokens("a") > 1) * 1)]
+    ts: list[Transition] = [Timed(name="t", distribution=exp(1), arcs=(takes("a"), gives("b")), speed=as_node(tokens("a") > 1) * 1)]
     result = simulate(model(ts, {"a": Average(tokens("a"))}, a=3, b=0), seed=1)
     (only,) = result.classes
     assert (only.kind, only.marking) == ("stuck", {"a": 1, "b": 2})
@@ -229,9 +229,9 @@ def test_stuck_is_not_dead() -> None:
 def test_runs_that_come_to_rest_unexpectedly_are_replicated() -> None:
     """Too many markings to see beforehand (two open queues), yet every run ends: a timer stops the arrivals."""
     ts: list[Transition] = [
-        Timed(name="in", law=exp(50), arcs=(takes("on"), gives("on"), gives("q"))),
-        Timed(name="off", law=Uniform(low=0, high=2), arcs=(takes("on"),)),
-        Timed(name="out", law=exp(30), arcs=(takes("q"), gives("sum")), servers=INFINITE),
+        Timed(name="in", distribution=exp(50), arcs=(takes("on"), gives("on"), gives("q"))),
+        Timed(name="off", distribution=Uniform(low=0, high=2), arcs=(takes("on"),)),
+        Timed(name="out", distribution=exp(30), arcs=(takes("q"), gives("sum")), servers=INFINITE),
     ]
     m = model(ts, {"sum": Average(tokens("sum"))}, on=1, q=0, sum=0)
     result = simulate(m, seed=1, precision=0.05, confidence=0.999)
@@ -254,7 +254,7 @@ def test_closed_classes() -> None:
     dead = closed_classes(dying().net)
     assert dead is not None
     assert [(c.markings, c.absorbing) for c in dead] == [(frozenset({(0, 10)}), True)]
-    opened = model([Timed(name="in", law=exp(1), arcs=(gives("q"),))], {}, q=0)
+    opened = model([Timed(name="in", distribution=exp(1), arcs=(gives("q"),))], {}, q=0)
     assert closed_classes(opened.net) is None
 
 
@@ -285,8 +285,8 @@ def test_zero_time_loops_name_their_transitions(engine: Any, kind: str) -> None:
     if kind == "immediate":
         loop: list[Transition] = [Immediate(name="ping", arcs=ping), Immediate(name="pong", arcs=pong)]
     else:
-        loop = [Timed(name="ping", law=det(0), arcs=ping), Timed(name="pong", law=det(0), arcs=pong)]
-    begin = Timed(name="begin", law=exp(1), arcs=(takes("s"), gives("a")))
+        loop = [Timed(name="ping", distribution=det(0), arcs=ping), Timed(name="pong", distribution=det(0), arcs=pong)]
+    begin = Timed(name="begin", distribution=exp(1), arcs=(takes("s"), gives("a")))
     m = model([begin, *loop], {"x": Throughput("begin")}, s=1, a=0, b=0)
     with pytest.raises(SemanticsError, match="ping, pong") as caught:
         simulate(m, seed=1, engine=engine, horizon=100.0)
@@ -296,7 +296,7 @@ def test_zero_time_loops_name_their_transitions(engine: Any, kind: str) -> None:
 @pytest.mark.parametrize("engine", ["python", "compiled"])
 def test_a_zero_time_loop_is_told_in_replications_too(engine: Any) -> None:
     """Their stretches are shorter than the limit at which a loop is called one: no average over no time."""
-    loop = [Timed(name="ping", law=det(0), arcs=(takes("a"), gives("b"))), Timed(name="pong", law=det(0), arcs=(takes("b"), gives("a")))]
+    loop = [Timed(name="ping", distribution=det(0), arcs=(takes("a"), gives("b"))), Timed(name="pong", distribution=det(0), arcs=(takes("b"), gives("a")))]
     with pytest.raises(SemanticsError, match="ping, pong"):
         simulate(model(loop, {"x": Throughput("ping")}, a=1, b=0), seed=1, replications=4, engine=engine)
 
@@ -313,7 +313,7 @@ WRONG: list[tuple[str, dict[str, Any], str]] = [
 @pytest.mark.parametrize(("name", "change", "text"), WRONG, ids=[w[0] for w in WRONG])
 def test_wrong_quantities_name_transition_and_marking(make: Any, name: str, change: dict[str, Any], text: str) -> None:
     fields: dict[str, Any] = {"arcs": (takes("a"), gives("b")), **change}
-    ts: list[Transition] = [Timed(name="bad", law=exp(1), **fields)]
+    ts: list[Transition] = [Timed(name="bad", distribution=exp(1), **fields)]
     net = model(ts, {}, a=3, b=0).net
     engine: Engine = make(prepare(net, ()), (), np.random.default_rng(1))
     with pytest.raises(SemanticsError) as caught:
@@ -325,7 +325,7 @@ def test_wrong_quantities_name_transition_and_marking(make: Any, name: str, chan
 @pytest.mark.parametrize("make", [Trajectory, CompiledTrajectory])
 def test_weights_that_sum_to_zero(make: Any) -> None:
     ts: list[Transition] = [
-        Timed(name="in", law=exp(1), arcs=(gives("v"),)),
+        Timed(name="in", distribution=exp(1), arcs=(gives("v"),)),
         Immediate(name="a", arcs=(takes("v"),), weight=tokens("v") - 1),
     ]
     engine: Engine = make(prepare(model(ts, {}, v=0).net, ()), (), np.random.default_rng(1))

@@ -207,7 +207,7 @@ def test_an_undefined_measure_ends_the_run() -> None:
 RACE = """
     units none
     place s = 1  place a  place b  place c
-    timed x : s -> a ~ {law}
+    timed x : s -> a ~ {distribution}
     timed y : s -> b ~ exp(rate = 2)
     timed p : a -> c ~ lognormal(mean = 2, cv = 1)
     timed q : c -> a ~ det(1)
@@ -218,12 +218,12 @@ RACE = """
 
 
 def test_chances_are_exact_where_only_memoryless_clocks_race() -> None:
-    """exp(2) against exp(2), then a chain in one of the classes; markings on the way with one candidate of any law are no obstacle."""
-    graph = marking_graph(spn.parse(RACE.format(law="exp(rate = 2)")).net)
+    """exp(2) against exp(2), then a chain in one of the classes; markings on the way with one candidate of any distribution are no obstacle."""
+    graph = marking_graph(spn.parse(RACE.format(distribution="exp(rate = 2)")).net)
     assert graph is not None
     found = chances(graph)
     assert found is not None and sorted(found) == pytest.approx([0.5, 0.5])
-    erlang = marking_graph(spn.parse(RACE.format(law="erlang(2, mean = 1)")).net)
+    erlang = marking_graph(spn.parse(RACE.format(distribution="erlang(2, mean = 1)")).net)
     assert erlang is not None and chances(erlang) is None
 
 
@@ -246,7 +246,7 @@ def test_chances_through_a_loop_on_the_way() -> None:
 
 
 def test_exact_chances_leave_only_the_long_runs_to_estimate() -> None:
-    result = simulate(spn.parse(RACE.format(law="exp(rate = 2)")), seed=1)
+    result = simulate(spn.parse(RACE.format(distribution="exp(rate = 2)")), seed=1)
     assert result.converged
     assert "exact chances" in result.reason
     assert result.measures["left"].half_width == 0.0 and result["left"] == pytest.approx(1.5)
@@ -258,7 +258,7 @@ def test_exact_chances_leave_only_the_long_runs_to_estimate() -> None:
 @pytest.mark.parametrize("engine", ["python", "compiled"])
 def test_chances_by_many_short_runs(engine: Any) -> None:
     """erlang(2, mean 1) is before exp(2) with probability 1/4."""
-    result = simulate(spn.parse(RACE.format(law="erlang(2, mean = 1)")), seed=2, precision=0.1, confidence=0.999, engine=engine)
+    result = simulate(spn.parse(RACE.format(distribution="erlang(2, mean = 1)")), seed=2, precision=0.1, confidence=0.999, engine=engine)
     assert result.converged
     assert "short runs" in result.reason
     for name, right in (("rate", 0.25 / 3), ("left", 0.75 * 3)):
@@ -268,7 +268,7 @@ def test_chances_by_many_short_runs(engine: Any) -> None:
 
 
 def test_engines_and_workers_agree_on_classes() -> None:
-    model = spn.parse(RACE.format(law="erlang(2, mean = 1)"))
+    model = spn.parse(RACE.format(distribution="erlang(2, mean = 1)"))
     first, *others = [
         simulate(model, seed=3, precision=0.2, n_jobs=w, engine=e).measures for w, e in ((1, "python"), (1, "compiled"), (3, "compiled"))
     ]
@@ -400,9 +400,9 @@ def test_the_clock_stands_while_any_thread_does_what_is_not_counted(monkeypatch:
     assert control.seconds() == 8 and control.exhausted() == "stopped after 5 s"
 
 
-@pytest.mark.parametrize("law", ["exp(mean = 1)", "uniform(0.5, 1.5)"])
+@pytest.mark.parametrize("distribution", ["exp(mean = 1)", "uniform(0.5, 1.5)"])
 @pytest.mark.parametrize("options", [{"estimator": "regenerative"}, {"estimator": "batches"}, {"horizon": 10.0, "replications": 4}])
-def test_waiting_for_the_kernel_costs_no_seconds(monkeypatch: pytest.MonkeyPatch, law: str, options: dict[str, Any]) -> None:
+def test_waiting_for_the_kernel_costs_no_seconds(monkeypatch: pytest.MonkeyPatch, distribution: str, options: dict[str, Any]) -> None:
     """The kernel's first call in a process compiles it or loads it, whichever way a run takes."""
     aside, counted = [0], []
     plain, call = Control.uncounted, CompiledTrajectory.run
@@ -421,6 +421,6 @@ def test_waiting_for_the_kernel_costs_no_seconds(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(Control, "uncounted", uncounted)
     monkeypatch.setattr(CompiledTrajectory, "run", run)
     monkeypatch.setattr(Crew, "_compiled", lambda self: bool(counted))
-    net = f"units none place a = 1 place b timed t : a -> b ~ {law} timed u : b -> a ~ exp(mean = 1) measure x = throughput(t)"
+    net = f"units none place a = 1 place b timed t : a -> b ~ {distribution} timed u : b -> a ~ exp(mean = 1) measure x = throughput(t)"
     simulate(spn.parse(net), seed=1, precision=0.1, n_jobs=1, engine="compiled", **options)
     assert counted[0] is False and counted.count(False) == 1

@@ -1,4 +1,4 @@
-"""Simulated runs as traces: read back by our own readers, with the same steps, operations, bytes and laws.
+"""Simulated runs as traces: read back by our own readers, with the same steps, operations, bytes and distributions.
 
 Tests that compare with a chance of failing state it; their seeds are fixed.
 """
@@ -93,14 +93,14 @@ def test_transfers_come_from_their_senders(tmp_path: Path) -> None:
     }
 
 
-def test_the_law_that_made_it_is_fitted_from_it(tmp_path: Path) -> None:
-    """Closed loop: the operation's law, by family and parameters. The mean is within 5 standard errors (false alarm 6e-7), the cv within
+def test_the_distribution_that_made_it_is_fitted_from_it(tmp_path: Path) -> None:
+    """Closed loop: the operation's distribution, by family and parameters. The mean is within 5 standard errors (false alarm 6e-7), the cv within
     5 of its own, and the family gamma is not refuted at 1e-3."""
     out, _ = written(tmp_path, RING, 60.0)
     found = fit_file(out, "backward", "gamma")
     assert found.n > 4000
-    assert abs(found.law.mean() - 0.020) < 5 * 0.25 * 0.020 / found.n**0.5
-    assert abs(found.law.cv() - 0.25) < 5 * 0.25 / (2 * found.n) ** 0.5 * 1.2
+    assert abs(found.distribution.mean() - 0.020) < 5 * 0.25 * 0.020 / found.n**0.5
+    assert abs(found.distribution.cv() - 0.25) < 5 * 0.25 / (2 * found.n) ** 0.5 * 1.2
     assert found.p_value is None or found.p_value > 1e-3
 
 
@@ -119,7 +119,7 @@ measure rounds = throughput(barrier)
 
 
 def test_whole_steps_go_round_the_loop(tmp_path: Path) -> None:
-    """Recorded steps, simulated, written, and read again as recorded steps are the same rows, and draw the same law."""
+    """Recorded steps, simulated, written, and read again as recorded steps are the same rows, and draw the same distribution."""
     out, _ = written(tmp_path, JOINT, 20.0)
     table = read_rows(out)
     rows = set(zip(table["forward"].tolist(), table["backward"].tolist(), strict=True))
@@ -127,7 +127,7 @@ def test_whole_steps_go_round_the_loop(tmp_path: Path) -> None:
     text = JOINT.replace("joint(forward = [10 ms, 30 ms, 12 ms], backward = [21 ms, 64 ms, 25 ms])", 'joint("run.json")')
     again = parse(text, base=tmp_path).net.transitions[0]
     assert isinstance(again, Timed)
-    assert again.law.mean() == pytest.approx(table["forward"].mean() / 1e9)
+    assert again.distribution.mean() == pytest.approx(table["forward"].mean() / 1e9)
 
 
 def test_several_clocks_get_several_tracks(tmp_path: Path) -> None:

@@ -172,9 +172,9 @@ def test_a_closed_system_obeys_littles_law():
     b.timed("ask", "think", "q", rate=1, servers="inf")
     b.timed("serve", "q", "think", rate=2)
     asked = {"x": X("serve"), "r": Sojourn("q"), "u": Utilisation("serve")}
-    result = exact(model(b, **asked, law=Throughput("serve") * (1 + Sojourn("q"))))
+    result = exact(model(b, **asked, distribution=Throughput("serve") * (1 + Sojourn("q"))))
     assert [result[m] for m in asked] == pytest.approx([38 / 21, 23 / 19, 19 / 21], rel=1e-13)
-    assert result["law"] == pytest.approx(4, rel=1e-13)
+    assert result["distribution"] == pytest.approx(4, rel=1e-13)
 
 
 def test_a_shared_link_serves_as_one_processor_does():
@@ -183,7 +183,7 @@ def test_a_shared_link_serves_as_one_processor_does():
     b.place("think", 4)
     b.place("out")
     b.timed("ask", "think", "out", rate=1, servers="inf")
-    b.timed("send", "out", "think", law=_exponential(50), over="nic")
+    b.timed("send", "out", "think", distribution=_exponential(50), over="nic")
     result = exact(model(b, x=X("send"), u=Utilisation("nic")))
     assert (result["x"], result["u"]) == pytest.approx((38 / 21, 19 / 21), rel=1e-13)
 

@@ -19,10 +19,10 @@ measure x = throughput(turn)
 """
 
 
-@pytest.mark.parametrize(("law", "method"), [("exp(rate = 2)", "ctmc"), ("det(0.5)", "mrp")])
-def test_the_phase_of_a_clock_that_never_runs_again_makes_no_class(law: str, method: str) -> None:
+@pytest.mark.parametrize(("distribution", "method"), [("exp(rate = 2)", "ctmc"), ("det(0.5)", "mrp")])
+def test_the_phase_of_a_clock_that_never_runs_again_makes_no_class(distribution: str, method: str) -> None:
     """Parked in one of three phases, on either side."""
-    found = solve(parse(PARKED.format(law)), method=method)
+    found = solve(parse(PARKED.format(distribution)), method=method)
     assert [found[m] for m in "lrx"] == pytest.approx([0.25, 0.75, 0.5], rel=1e-12)
     left, right = found.classes
     assert (left.kind, left.probability, left.marking) == ("recurrent", pytest.approx(0.25), {"left": 1})
@@ -32,9 +32,9 @@ def test_the_phase_of_a_clock_that_never_runs_again_makes_no_class(law: str, met
     assert sum("dead marking right=1" in note for note in found.notes) == 1
 
 
-@pytest.mark.parametrize("law", ["exp(rate = 2)", "det(0.5)"])
-def test_one_class_in_all_but_the_phase_is_none_to_list(law: str) -> None:
-    found = solve(parse(PARKED.format(law).replace("on -> right", "on -> left")))
+@pytest.mark.parametrize("distribution", ["exp(rate = 2)", "det(0.5)"])
+def test_one_class_in_all_but_the_phase_is_none_to_list(distribution: str) -> None:
+    found = solve(parse(PARKED.format(distribution).replace("on -> right", "on -> left")))
     assert found["l"] == pytest.approx(1)
     assert found.classes == ()
     assert not any("recurrent classes" in note for note in found.notes)

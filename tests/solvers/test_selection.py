@@ -26,12 +26,12 @@ from spn.solvers.methods import METHODS, SIMULATION_OPTIONS
 from tests.solvers.nets import E, X, model
 
 
-def pair(law, start=1, **options) -> NetBuilder:
+def pair(distribution, start=1, **options) -> NetBuilder:
     b = NetBuilder("pair")
     b.place("a", start)
     b.place("b")
     b.place("key", start)
-    b.timed("work", ("a", "key"), ("b", "key"), law=law, **options)
+    b.timed("work", ("a", "key"), ("b", "key"), distribution=distribution, **options)
     b.timed("rest", "b", "a", rate=1)
     return b
 
@@ -59,7 +59,7 @@ def simulated(monkeypatch):
 
 def test_a_markov_chain_is_solved_exactly_and_says_so():
     result = solve(model(pair(Erlang(k=2, rate=2.0)), x=X("work")))
-    assert (result.method, result.reason) == ("ctmc", "all laws are exponential or phase-type")
+    assert (result.method, result.reason) == ("ctmc", "all distributions are exponential or phase-type")
     assert result["x"] == pytest.approx(0.5, rel=1e-14)
 
 
@@ -103,9 +103,9 @@ def test_all_refusals_come_at_once():
     b = NetBuilder()
     b.link("nic", 100)
     b.place("a", 1)
-    b.timed("fixed", "a", "a", law=Deterministic(value=Fraction(1)))
-    b.timed("odd", "a", "a", law=Lognormal(mu=0.0, sigma=1.0), memory="repeat", scale=tokens("a"))
-    b.timed("sent", "a", "a", law=Erlang(k=2, rate=1.0), over="nic", latency=0.1)
+    b.timed("fixed", "a", "a", distribution=Deterministic(value=Fraction(1)))
+    b.timed("odd", "a", "a", distribution=Lognormal(mu=0.0, sigma=1.0), memory="repeat", scale=tokens("a"))
+    b.timed("sent", "a", "a", distribution=Erlang(k=2, rate=1.0), over="nic", latency=0.1)
     m = model(b, x=X("odd"))
     assert [d.code for d in may_solve(m)] == ["E0610", "E0610", "E0611", "E0612", "E0614"]
     with pytest.raises(AnalysisError) as caught:
@@ -122,7 +122,7 @@ def test_an_unbounded_net_with_phases_is_reported_in_the_terms_of_the_model():
     b = NetBuilder()
     b.place("Q")
     b.timed("arrive", (), "Q", rate=0.9)
-    b.timed("serve", "Q", (), law=Erlang(k=3, rate=3.0))
+    b.timed("serve", "Q", (), distribution=Erlang(k=3, rate=3.0))
     with pytest.raises(AnalysisError, match="arrive puts ever more tokens into Q") as caught:
         solve(model(b, x=X("serve")), method="ctmc")
     assert "phase" not in str(caught.value)
@@ -272,7 +272,7 @@ def test_a_question_that_a_method_refuses_leaves_the_others_exact(simulated):
 
 
 def test_a_barrier_of_many_phases_is_answered_by_order_statistics() -> None:
-    """64 workers with a fitted law of 156 stages: binomial(219, 64) states; the mean of the largest by plain quadrature."""
+    """64 workers with a fitted distribution of 156 stages: binomial(219, 64) states; the mean of the largest by plain quadrature."""
     text = """units none
 param workers : count = 64
 place idle = workers, done

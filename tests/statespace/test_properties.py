@@ -111,9 +111,9 @@ def test_one_constant_at_a_time_takes_no_part_in_the_order() -> None:
         ("triangular(low = 1 s, mode = 2 s, high = 3 s)", False), ("mix(0.5: det(1 s), 0.5: uniform(0 s, 1 s))", False),
     ],
 )  # fmt: skip
-def test_laws_that_take_any_time(text: str, free: bool) -> None:
+def test_distributions_that_take_any_time(text: str, free: bool) -> None:
     (t,) = timed(parse(f"place a = 1 timed t : a -> a ~ {text}").net)
-    assert takes_any_time(t.law) is free
+    assert takes_any_time(t.distribution) is free
 
 
 # --- brute force ----------------------------------------------------------------------------------------------------------------------

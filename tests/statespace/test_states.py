@@ -50,7 +50,7 @@ def test_two_ends_and_a_transition_that_never_fires() -> None:
     assert found.bounds["e"] == (0, 0)
 
 
-def test_clocks_of_any_law_may_expire_in_any_order() -> None:
+def test_clocks_of_any_distribution_may_expire_in_any_order() -> None:
     found = states(parse("place a = 1, b = 1, x, y timed t : a -> x ~ det(1 s) timed u : b -> y ~ det(2 s)"))
     assert len(found) == 4 and found.approximate == "t, u"
 

@@ -92,10 +92,10 @@ def test_closed_forms() -> None:
 
 
 def test_general_times_that_are_interrupted_give_no_relation() -> None:
-    text = "place a = 1, b = 1 timed t : a -> a ~ {law} servers 1 timed u : a, b -> a, b ~ exp(mean = 1 s) servers 1"
-    heavy = of(text.format(law="hyperexp(mean = 10 s, cv = 3)"))
+    text = "place a = 1, b = 1 timed t : a -> a ~ {distribution} servers 1 timed u : a, b -> a, b ~ exp(mean = 1 s) servers 1"
+    heavy = of(text.format(distribution="hyperexp(mean = 10 s, cv = 3)"))
     assert heavy["t"][1] == float("inf")  # starting anew may well be faster than waiting
-    assert of(text.format(law="det(3 s)"))["t"] == pytest.approx((0, 1 / 3))
+    assert of(text.format(distribution="det(3 s)"))["t"] == pytest.approx((0, 1 / 3))
 
 
 def test_a_program_without_a_limit_is_not_called_one_without_a_solution() -> None:

@@ -28,5 +28,5 @@ def test_a_sample_calibrates_a_model_or_is_refused(sample: Path, tmp_path: Path)
     file.write_text(written(found))
     values = {k: v for k, v in settings(file).items() if k in settable(model)}
     assert {"step", "compute"} <= set(values)
-    assert "spread" in values or found.laws["step"].n == 1  # one duration tells none
+    assert "spread" in values or found.distributions["step"].n == 1  # one duration tells none
     assert load(model, params=values).parameters

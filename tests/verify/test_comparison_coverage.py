@@ -20,7 +20,7 @@ units none
 param load : number = {load}
 place free = {room}, q
 timed arrive : free -> q ~ exp(rate = load) servers 1
-timed serve : q -> free ~ {law} servers {servers}
+timed serve : q -> free ~ {distribution} servers {servers}
 measure n = E(#q)
 measure served = throughput(serve)
 measure exact = E(#q) over 2..30
@@ -33,8 +33,8 @@ def _kernels() -> None:
     load_kernels()  # short runs would not be worth it one by one
 
 
-def queue(servers: int, law: str, load: float = 0.8, room: int = 20) -> Model:
-    return spn.parse(QUEUE.format(servers=servers, law=law, load=load, room=room), name=f"{servers} of {law} at {load}")
+def queue(servers: int, distribution: str, load: float = 0.8, room: int = 20) -> Model:
+    return spn.parse(QUEUE.format(servers=servers, distribution=distribution, load=load, room=room), name=f"{servers} of {distribution} at {load}")
 
 
 def least(promised: float, seeds: int) -> int:
@@ -68,7 +68,7 @@ def test_selection_where_the_best_is_better_by_the_indifference(shared: bool) ->
     seeds = 300
 
     def named(name: str, rate: float) -> Model:
-        text = QUEUE.format(servers=1, law=f"exp(rate = {rate})", load=0.8, room=20)
+        text = QUEUE.format(servers=1, distribution=f"exp(rate = {rate})", load=0.8, room=20)
         return spn.parse(
             text
             if shared

@@ -1,4 +1,4 @@
-"""p-values of fitted laws are what they say, and hyper-Erlang laws are as likely as another implementation finds them."""
+"""p-values of fitted distributions are what they say, and hyper-Erlang distributions are as likely as another implementation finds them."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ import pytest
 import scipy.stats
 from scipy.optimize import minimize
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.families import Coxian, Erlang, Gamma, HyperExponential, HypoExponential, Lognormal, Mixture, Shifted, Weibull
 from spn.traces.fitting import fit
 from spn.traces.fitting.density import log_density
 from spn.traces.fitting.goodness_of_fit import draws
 
-SETS, DRAWN = 150, 60  # recordings of a law, and samples drawn from each fit
-CASES: list[tuple[str, Law, int]] = [
+SETS, DRAWN = 150, 60  # recordings of a distribution, and samples drawn from each fit
+CASES: list[tuple[str, Distribution, int]] = [
     ("gamma", Gamma(shape=2.5, scale=0.1), 80),
     ("weibull", Weibull(shape=0.8, scale=1), 80),
     ("lognormal", Lognormal(mu=0, sigma=0.3), 80),
     ("hyperexp", HyperExponential(probs=(0.8, 0.2), rates=(2, 0.2)), 200),
-    ("shifted_gamma", Shifted(law=Gamma(shape=2, scale=0.05), by=0.3), 200),
+    ("shifted_gamma", Shifted(distribution=Gamma(shape=2, scale=0.05), by=0.3), 200),
     ("mix_lognormal", Mixture(parts=((0.6, Lognormal(mu=0, sigma=0.1)), (0.4, Lognormal(mu=1.5, sigma=0.2)))), 200),
     ("hyper_erlang", Mixture(parts=((0.4, Erlang(k=8, rate=16)), (0.6, Erlang(k=6, rate=1.5)))), 200),
     ("hypoexp", HypoExponential(rates=(2, 5)), 200),
@@ -29,13 +29,13 @@ CASES: list[tuple[str, Law, int]] = [
 ]
 
 
-@pytest.mark.parametrize(("family", "law", "n"), CASES, ids=[c[0] for c in CASES])
-def test_p_values_under_the_law_itself(family: str, law: Law, n: int) -> None:
-    """Of durations from a law of the family at most a tenth have a p-value of at most a tenth: more than 28 of 150 with a probability of
+@pytest.mark.parametrize(("family", "distribution", "n"), CASES, ids=[c[0] for c in CASES])
+def test_p_values_under_the_distribution_itself(family: str, distribution: Distribution, n: int) -> None:
+    """Of durations from a distribution of the family at most a tenth have a p-value of at most a tenth: more than 28 of 150 with a probability of
     4e-4 where they are exact. Nor are they all large: below 45 of 150 are at most 0.5 with a probability of 3e-7; but where orders are
     chosen among many, which the samples drawn do not repeat, they are too kind, as the documentation says."""
     rng = np.random.default_rng(21)
-    found = [fit(draws(law, n, rng), family, samples=DRAWN, seed=k) for k in range(SETS)]
+    found = [fit(draws(distribution, n, rng), family, samples=DRAWN, seed=k) for k in range(SETS)]
     for values in ([f.p_value for f in found], [f.ad_p_value for f in found]):
         p = np.array([math.nan if v is None else v for v in values])
         p = p[np.isfinite(p)]
@@ -45,7 +45,7 @@ def test_p_values_under_the_law_itself(family: str, law: Law, n: int) -> None:
             assert (p <= 0.5).sum() >= 45
 
 
-def test_p_values_see_another_law() -> None:
+def test_p_values_see_another_distribution() -> None:
     """Lognormal durations fitted as gamma: of samples of 1,000 with cv 0.5 nearly all p-values are small."""
     rng = np.random.default_rng(22)
     found = [fit(draws(Lognormal(mu=0, sigma=0.5), 1000, rng), "gamma", samples=DRAWN, seed=k).ad_p_value for k in range(20)]
@@ -64,26 +64,26 @@ def _plain_em(x: Floats, orders: tuple[int, ...], steps: int) -> float:
     return float(np.log(f.sum(axis=0)).sum())
 
 
-TRUE: list[Law] = [  # the benchmark laws of Bobbio and Telek (Stochastic Models 10 (1994) 661), on which G-FIT was measured
+TRUE: list[Distribution] = [  # the benchmark distributions of Bobbio and Telek (Stochastic Models 10 (1994) 661), on which G-FIT was measured
     Weibull(shape=1.5, scale=1),
     Weibull(shape=0.5, scale=1),
     Lognormal(mu=-0.32, sigma=0.8),
-    Shifted(law=HypoExponential(rates=(2, 4)), by=0.25),
+    Shifted(distribution=HypoExponential(rates=(2, 4)), by=0.25),
 ]
 
 
-@pytest.mark.parametrize("law", TRUE, ids=lambda v: v.describe())
-def test_no_partition_of_few_stages_is_better(law: Law) -> None:
-    """All partitions of up to ten stages into two branches by a plain EM: the law chosen is as likely as the best of them."""
-    x = draws(law, 1000, np.random.default_rng(23))
+@pytest.mark.parametrize("distribution", TRUE, ids=lambda v: v.describe())
+def test_no_partition_of_few_stages_is_better(distribution: Distribution) -> None:
+    """All partitions of up to ten stages into two branches by a plain EM: the distribution chosen is as likely as the best of them."""
+    x = draws(distribution, 1000, np.random.default_rng(23))
     orders = [(a, b) for a in range(1, 6) for b in range(a, 11 - a)]
     best = max(_plain_em(x, o, 150) for o in orders)
-    found = fit(x, "hyper_erlang", samples=0).law
+    found = fit(x, "hyper_erlang", samples=0).distribution
     assert float(log_density(found, x).sum()) > best - 0.5
     assert found.mean() == pytest.approx(x.mean(), rel=1e-3)  # equation 11 of the paper: each step keeps the mean
 
 
-def test_coxian_laws_are_as_likely_as_a_search_finds_them() -> None:
+def test_coxian_distributions_are_as_likely_as_a_search_finds_them() -> None:
     """Simplex search of the likelihood of two phases in closed form, from several starts."""
     x = draws(Lognormal(mu=0, sigma=0.9), 800, np.random.default_rng(24))
 
@@ -97,5 +97,5 @@ def test_coxian_laws_are_as_likely_as_a_search_finds_them() -> None:
 
     starts = [(1, 2, 0), (2, 0.5, 0), (0.5, 3, -1), (3, 1, 1)]
     best = min(minimize(loss, [math.log(a), math.log(b), c], method="Nelder-Mead", options={"maxiter": 4000}).fun for a, b, c in starts)
-    law = fit(x, "coxian", "bic", samples=0).law
-    assert float(log_density(law, x).sum()) > -best - 0.2
+    distribution = fit(x, "coxian", "bic", samples=0).distribution
+    assert float(log_density(distribution, x).sum()) > -best - 0.2

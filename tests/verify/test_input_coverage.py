@@ -71,7 +71,7 @@ def test_intervals_of_links() -> None:
 
 
 def test_intervals_with_a_known_rate() -> None:
-    """The interval of order statistics holds the latency at least as often as it says, whatever the law of the noise."""
+    """The interval of order statistics holds the latency at least as often as it says, whatever the distribution of the noise."""
     generator = np.random.default_rng(4)
     hits = 0
     for _ in range(400):

@@ -44,7 +44,7 @@ def barrier(workers: int, mu: float, sigma: float, update: float) -> float:
 
 def twin(text: str, exponential: str) -> float:
     """The exact value of the same net with exponential works on its links: by insensitivity (Baskett, Chandy, Muntz and Palacios, JACM 22,
-    1975) that of every law of the same mean, at stations that are shared equally or have a server for each token."""
+    1975) that of every distribution of the same mean, at stations that are shared equally or have a server for each token."""
     return spn.solve(spn.parse(exponential), method="ctmc", tolerance=1e-12)["answer"]
 
 
@@ -129,7 +129,7 @@ def test_coverage(name: str) -> None:
 
 def test_mixed_intervals_cover_at_their_level() -> None:
     """60 runs at 90 %, both sources of variance at work: fewer than 43 hits has probability 2e-5 at 90 %."""
-    model = spn.parse(RACE.format(law="erlang(2, mean = 1)") + "measure both = (throughput(p) + 1) * E(#b)")
+    model = spn.parse(RACE.format(distribution="erlang(2, mean = 1)") + "measure both = (throughput(p) + 1) * E(#b)")
     right = (0.25 / 3 + 1) * 2.25
     hits = 0
     for seed in range(60):

@@ -1,4 +1,4 @@
-"""The mechanisms of distributed training with exponential laws: exact chain and simulation agree for 1 to 16 workers.
+"""The mechanisms of distributed training with exponential distributions: exact chain and simulation agree for 1 to 16 workers.
 
 Intervals at 99.9 %, for 47 comparisons with a fixed seed: half as much again as a half-width is allowed, a false alarm in 1e5 runs or so.
 """
@@ -15,7 +15,7 @@ from spn.simulation import simulate
 from spn.solvers import solve
 
 SGD = Path(__file__).resolve().parents[2] / "models/sgd"
-LAWS = {"step": "exp(mean = 180 ms)", "message": "exp(mean = 97.5 MiB)"}
+DISTRIBUTIONS = {"step": "exp(mean = 180 ms)", "message": "exp(mean = 97.5 MiB)"}
 LARGE = (1, 2, 4, 8, 16)  # equal workers are counted, not named
 CASES = [
     *((name, n, {}) for name in ("async_ps", "sync_ps", "backup_workers", "k_async") for n in LARGE),
@@ -31,7 +31,7 @@ CASES = [
 
 @pytest.mark.parametrize(("name", "workers", "more"), CASES)
 def test_chain_and_simulation_agree(name: str, workers: int, more: dict[str, object]) -> None:
-    model = load(SGD / f"{name}.spn", params={**LAWS, "workers": workers, **more})
+    model = load(SGD / f"{name}.spn", params={**DISTRIBUTIONS, "workers": workers, **more})
     steps = replace(model, properties=(), measures=tuple(m for m in model.measures if m.name == "steps"))
     right = solve(steps, method="ctmc").measures["steps"].value
     found = simulate(steps, seed=8, precision=0.02, confidence=0.999).measures["steps"]

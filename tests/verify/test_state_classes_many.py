@@ -11,7 +11,7 @@ from spn.io.loading import parse
 from spn.solvers import solve
 from spn.solvers.state_classes import solver as stateclasses
 
-LAWS = ["erlang(2, mean = 1)", "erlang(3, mean = 0.7)", "hyperexp(probs = [0.4, 0.6], rates = [1, 3])"]
+DISTRIBUTIONS = ["erlang(2, mean = 1)", "erlang(3, mean = 0.7)", "hyperexp(probs = [0.4, 0.6], rates = [1, 3])"]
 PLACES = ["p0", "p1", "p2", "p3"]
 
 
@@ -22,12 +22,12 @@ def random_net(seed: int) -> str:
     general = r.randint(1, 2)
     for i in range(r.randint(3, 5)):
         a, b = r.sample(PLACES, 2)
-        law = r.choice(LAWS) if i < general else f"exp(rate = {r.choice([0.5, 1, 2, 3])})"
+        distribution = r.choice(DISTRIBUTIONS) if i < general else f"exp(rate = {r.choice([0.5, 1, 2, 3])})"
         memory = r.choice(["", " memory resume"]) if i < general else ""
         test = f", ?{r.choice(PLACES)}" if r.random() < 0.2 else ""
         guard = f" when #{r.choice(PLACES)} {r.choice(['< 2', '> 0'])}" if r.random() < 0.35 else ""
         resets = " resets t0" if i >= general and r.random() < 0.15 else ""
-        lines.append(f"timed t{i} : {a}{test} -> {b} ~ {law}{memory}{guard}{resets}")
+        lines.append(f"timed t{i} : {a}{test} -> {b} ~ {distribution}{memory}{guard}{resets}")
         lines.append(f"measure x{i} = throughput(t{i})")
     if r.random() < 0.4:
         a, b, c = r.sample(PLACES, 3)

@@ -41,7 +41,7 @@ property never : always #queue < 2
 
 
 def rows(name: str, values: list[float], half: float | None = None) -> list[Reading]:
-    told = {"unit": "1/s", "unit_factor": 1.0, "method": "ctmc", "reason": "all laws are exponential", "confidence": 0.95}
+    told = {"unit": "1/s", "unit_factor": 1.0, "method": "ctmc", "reason": "all distributions are exponential", "confidence": 0.95}
     start = values[0]
     return [
         Reading(mechanism=name, at=float(i), value=v, half_width=half, efficiency=v / i / start, **told)  # type: ignore[arg-type]
@@ -193,7 +193,7 @@ CONTRASTS = """(() => {
 })()"""
 
 
-def test_laws_are_shown_beside_what_they_were_fitted_to(browser: Browser, tmp_path: Path) -> None:
+def test_distributions_are_shown_beside_what_they_were_fitted_to(browser: Browser, tmp_path: Path) -> None:
     """The durations of a trace: their distribution, and quantiles against quantiles, before the commands that repeat it all."""
     durations = [0.1 + 0.01 * k for k in range(40)]
     samples = [
@@ -201,7 +201,7 @@ def test_laws_are_shown_beside_what_they_were_fitted_to(browser: Browser, tmp_pa
         Sample("apply", "constant", Deterministic(value=Fraction(1)), [1.0] * 9),
     ]
     whole = fitted(of_models([Answered(model=spn.parse(NET))], ["spn report"]), samples)
-    assert [s.title for s in whole.sections[-2:]] == ["How the laws fit the trace", "To repeat it"]
+    assert [s.title for s in whole.sections[-2:]] == ["How the distributions fit the trace", "To repeat it"]
     assert [b.title for b in whole.sections[-2].blocks if isinstance(b, Chart)] == ["step: distribution", "step: quantiles"]
     p = shown(browser, page(whole), tmp_path)
     assert p.evaluate("document.querySelectorAll('figure[data-chart] .plot svg').length") == 2

@@ -76,12 +76,12 @@ def test_long_trajectories_keep_their_extremes() -> None:
     assert (min(line.y), max(line.y)) == (tokens.min(), tokens.max())
 
 
-def test_quantiles_of_a_sample_of_the_law_itself_lie_on_the_diagonal() -> None:
+def test_quantiles_of_a_sample_of_the_distribution_itself_lie_on_the_diagonal() -> None:
     from spn.core.distributions.families import Exponential
 
-    law = Exponential(rate=10.0)
+    distribution = Exponential(rate=10.0)
     levels = (np.arange(100) + 0.5) / 100
-    _, quantiles = fit(law.quantile(levels).tolist(), law.cdf, law.quantile)
+    _, quantiles = fit(distribution.quantile(levels).tolist(), distribution.cdf, distribution.quantile)
     points = next(s for s in quantiles.series if s.kind == "points")
     band = next(s for s in quantiles.series if s.kind == "band")
     assert points.x == pytest.approx(points.y)

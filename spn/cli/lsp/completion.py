@@ -20,7 +20,7 @@ TRANSITIONS = ("timed", "immediate", "join")
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """``kind`` is that of a symbol, or keyword, function, law, unit, type; ``detail`` is one line."""
+    """``kind`` is that of a symbol, or keyword, function, distribution, unit, type; ``detail`` is one line."""
 
     label: str
     kind: str
@@ -127,9 +127,9 @@ def _of_transition(place: _Place) -> list[Proposal]:
         case "->":
             return _names(place, Space.PLACE) + _values(place)
         case "~" if last == "~":
-            return _laws(place)
+            return _distributions(place)
         case "~":
-            return _values(place) + _laws(place)
+            return _values(place) + _distributions(place)
         case "over":
             return _names(place, Space.LINK)
         case "resets":
@@ -172,17 +172,17 @@ def _inside_call(place: _Place, function: str) -> list[Proposal] | None:
         case "P" | "E":
             waiting = {"time until": "until a condition holds for the first time", "time from": "from one transition to another"}
             return [*_keywords(waiting), *_markings(place), *_values(place)]
-        case name if name in help.LAWS and place.keyword in ("dist", *TRANSITIONS):
-            return _parameters_of(name) + (_laws(place) if name in ("mix", "shift", "scale") else []) + _values(place)
+        case name if name in help.DISTRIBUTIONS and place.keyword in ("dist", *TRANSITIONS):
+            return _parameters_of(name) + (_distributions(place) if name in ("mix", "shift", "scale") else []) + _values(place)
     return None
 
 
-def _parameters_of(law: str) -> list[Proposal]:
+def _parameters_of(distribution: str) -> list[Proposal]:
     from spn.core.distributions.families import FAMILIES
 
-    forms = FAMILIES[law].forms if law in FAMILIES else ()
+    forms = FAMILIES[distribution].forms if distribution in FAMILIES else ()
     named = dict.fromkeys(p.name for form in forms for p in form.parameters if not p.positional)
-    return [Proposal(f"{name} = ", "parameter", f"of {law}") for name in named]
+    return [Proposal(f"{name} = ", "parameter", f"of {distribution}") for name in named]
 
 
 def _of_param(place: _Place) -> list[Proposal]:
@@ -212,7 +212,7 @@ def _of_dist(place: _Place) -> list[Proposal]:
         return []
     if place.complete and place.depth() == 0:
         return _after(place)
-    return _laws(place) + (_values(place) if place.depth() else [])
+    return _distributions(place) + (_values(place) if place.depth() else [])
 
 
 def _of_property(place: _Place) -> list[Proposal]:
@@ -303,31 +303,31 @@ def _markings(place: _Place) -> list[Proposal]:
     return _proposed((s for s in place.region.visible() if s.space is Space.PLACE), "#")
 
 
-def _laws(place: _Place) -> list[Proposal]:
-    laws = [s for s in place.region.visible() if s.space is Space.VALUE and (s.kind == "law" or _takes_law(s))]
-    return _proposed(laws) + _listed(help.LAWS, "law")
+def _distributions(place: _Place) -> list[Proposal]:
+    distributions = [s for s in place.region.visible() if s.space is Space.VALUE and (s.kind == "distribution" or _takes_distribution(s))]
+    return _proposed(distributions) + _listed(help.DISTRIBUTIONS, "distribution")
 
 
 def _columns(table: Symbol | None) -> list[Proposal]:
-    """The columns that a joint law lists."""
-    law = table.node.law if table is not None and isinstance(table.node, ast.Dist) else None
-    if not isinstance(law, ast.Call) or law.function.text != TABLE:
+    """The columns that a joint distribution lists."""
+    distribution = table.node.distribution if table is not None and isinstance(table.node, ast.Dist) else None
+    if not isinstance(distribution, ast.Call) or distribution.function.text != TABLE:
         return []
     return [
-        Proposal(bare(a.name.text), "law", "column of a table")
-        for a in law.arguments
+        Proposal(bare(a.name.text), "distribution", "column of a table")
+        for a in distribution.arguments
         if a.name is not None and isinstance(a.value, ast.ListOf)
     ]
 
 
-def _takes_law(symbol: Symbol) -> bool:
+def _takes_distribution(symbol: Symbol) -> bool:
     return isinstance(symbol.node, ast.Formal) and isinstance(symbol.node.type, ast.Name) and symbol.node.type.text == "dist"
 
 
 def _values(place: _Place) -> list[Proposal]:
     questions = place.keyword in ("measure", "expect")
     kinds = ("parameter", "component parameter", "index") + (("measure",) if questions else ())
-    values = [s for s in place.region.visible() if s.space is Space.VALUE and s.kind in kinds and not _takes_law(s)]
+    values = [s for s in place.region.visible() if s.space is Space.VALUE and s.kind in kinds and not _takes_distribution(s)]
     return _proposed(values) + _listed(help.FUNCTIONS, "function")
 
 

@@ -8,7 +8,7 @@ from spn.lang.write import decimal
 
 STATEMENTS = {
     "param": "a constant that the caller may change: `param n : count = 4 in 1..64`",
-    "dist": "a law under a name: `dist step = exp(mean = 3 ms)`",
+    "dist": "a distribution under a name: `dist step = exp(mean = 3 ms)`",
     "link": "a line that transfers share: `link up(capacity = 10 Gbit/s)`",
     "place": "places, with tokens and capacity: `place idle = 4 capacity 8, done`",
     "timed": "a transition with clocks: `timed serve : queue -> done ~ exp(rate = 2/s)`",
@@ -56,7 +56,7 @@ TYPES = {
     "bytes/s": "a rate of data, such as 10 Gbit/s",
     "1/s": "a rate of events, such as 4/s",
 }
-FORMAL_TYPES = {"dist": "a law", "place": "a place", "link": "a link", "transition": "a transition, to be joined"}
+FORMAL_TYPES = {"dist": "a distribution", "place": "a place", "link": "a link", "transition": "a transition, to be joined"}
 FUNCTIONS = {
     "abs": "absolute value",
     "floor": "largest whole number not above",
@@ -96,12 +96,12 @@ WITH_QUESTIONS = {
     "where": "values of parameters for this expectation",
 }
 _COMBINATORS = {
-    "mix": "one of several laws: mix(0.9: a, 0.1: b)",
-    "shift": "a law plus a constant: shift(a, 1 ms)",
-    "scale": "a law times a number: scale(a, 2)",
-    "joint": 'laws drawn together, rows of a table: dist step = joint("steps.csv"), then ~ step.forward',
-    "fit": 'a law fitted to the durations in a file: fit("trace.json.gz", name = "compute")',
+    "mix": "one of several distributions: mix(0.9: a, 0.1: b)",
+    "shift": "a distribution plus a constant: shift(a, 1 ms)",
+    "scale": "a distribution times a number: scale(a, 2)",
+    "joint": 'distributions drawn together, rows of a table: dist step = joint("steps.csv"), then ~ step.forward',
+    "fit": 'a distribution fitted to the durations in a file: fit("trace.json.gz", name = "compute")',
 }
-LAWS = {**{name: f"{f.signatures()}: {f.summary}" for name, f in FAMILIES.items()}, **_COMBINATORS}
+DISTRIBUTIONS = {**{name: f"{f.signatures()}: {f.summary}" for name, f in FAMILIES.items()}, **_COMBINATORS}
 UNIT_HELP = {w: decimal(factor) + ("" if str(of) == "number" else f" {of}") for w, (of, factor) in UNITS.items()}
-EVERYTHING = {**FUNCTIONS, **LAWS, **TYPES, **CLAIMS, **MEMORIES, **WITH_QUESTIONS, **CLAUSES, **MEASURES, **STATEMENTS}
+EVERYTHING = {**FUNCTIONS, **DISTRIBUTIONS, **TYPES, **CLAIMS, **MEMORIES, **WITH_QUESTIONS, **CLAUSES, **MEASURES, **STATEMENTS}

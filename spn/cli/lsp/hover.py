@@ -135,8 +135,8 @@ def _transition(name: str, model: Model) -> list[str]:
         return [f"{many}priority {first.priority}"]
     unit = " s" if first.transfer is None and not model.unitless else " bytes" if first.transfer and not model.unitless else ""
     over = f" over {', '.join(first.transfer.links)}" if first.transfer else ""
-    law = f"law: {first.law.describe()}, mean {first.law.mean():.6g}{unit}{over}"
-    return [f"{many}{law}  \nservers: {first.servers}, memory: {first.memory}"]
+    distribution = f"distribution: {first.distribution.describe()}, mean {first.distribution.mean():.6g}{unit}{over}"
+    return [f"{many}{distribution}  \nservers: {first.servers}, memory: {first.memory}"]
 
 
 def _some(names: list[str]) -> str:

@@ -40,7 +40,7 @@ _NAME = re.compile(r"`[^`\n]+`|[^\W\d]\w*")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Symbol:
-    """A declared name. ``kind`` is the word for it (parameter, law, place …), ``node`` what declares it, ``of`` the component that it
+    """A declared name. ``kind`` is the word for it (parameter, distribution, place …), ``node`` what declares it, ``of`` the component that it
     belongs to, "" for the file."""
 
     kind: str
@@ -156,7 +156,7 @@ class _Reader:
                 case ast.Param(name=name):
                     self.add("parameter", Space.VALUE, name, s, region, s.doc)
                 case ast.Dist(name=name):
-                    self.add("law", Space.VALUE, name, s, region, s.doc)
+                    self.add("distribution", Space.VALUE, name, s, region, s.doc)
                 case ast.Measure(name=name):
                     self.add("measure", Space.VALUE, name, s, region, s.doc)
                 case ast.Link(name=name):
@@ -164,8 +164,8 @@ class _Reader:
                 case ast.Places(items=items):
                     for item in items:
                         self.add("place", Space.PLACE, item.name, item, region, s.doc)
-                case ast.Transition(name=name, law=law):
-                    kind = "immediate transition" if law is None else "timed transition"
+                case ast.Transition(name=name, distribution=distribution):
+                    kind = "immediate transition" if distribution is None else "timed transition"
                     self.add(kind, Space.TRANSITION, name, s, region, s.doc)
                 case ast.Property(name=name):
                     self.add("property", Space.PROPERTY, name, s, region, s.doc)
@@ -213,10 +213,10 @@ class _Reader:
                     self.expressions((item.initial, item.capacity), self.under(item.index, region))
             case ast.Link(index=index, arguments=arguments):
                 self.arguments(arguments, self.under(index, region))
-            case ast.Transition(index=index, law=law, over=over):
+            case ast.Transition(index=index, distribution=distribution, over=over):
                 inner = self.under(index, region)
                 self.arcs(s, inner)
-                self.expressions((law,), inner)
+                self.expressions((distribution,), inner)
                 self.each(over, (Space.LINK,), inner)
             case ast.Join(transition=transition):
                 self.name(transition, (Space.TRANSITION,), region)

@@ -39,10 +39,10 @@ def _entries(statements: Iterable[ast.Statement]) -> Iterable[Entry]:
                 yield from _entries(ast.nested(s))
             case ast.Param(name=name):
                 yield Entry(name.text, "parameter", s.span, name.span, s.type.span.text)
-            case ast.Transition(name=name, law=law):
-                yield Entry(name.text, "immediate transition" if law is None else "timed transition", s.span, name.span)
+            case ast.Transition(name=name, distribution=distribution):
+                yield Entry(name.text, "immediate transition" if distribution is None else "timed transition", s.span, name.span)
             case ast.Use(name=name, component=component):
                 yield Entry(name.text, "instance", s.span, name.span, component.text)
             case ast.Dist(name=name) | ast.Link(name=name) | ast.Measure(name=name) | ast.Property(name=name) | ast.Import(name=name):
-                kind = {"Dist": "law", "Import": "library"}.get(type(s).__name__, type(s).__name__.lower())
+                kind = {"Dist": "distribution", "Import": "library"}.get(type(s).__name__, type(s).__name__.lower())
                 yield Entry(name.text, kind, s.span, name.span)

@@ -32,7 +32,7 @@ PAUSE = 0.05  # seconds without a key before diagnostics
 
 _SYMBOLS = {
     "parameter": lsp.SymbolKind.Constant,
-    "law": lsp.SymbolKind.Function,
+    "distribution": lsp.SymbolKind.Function,
     "measure": lsp.SymbolKind.Variable,
     "place": lsp.SymbolKind.Field,
     "timed transition": lsp.SymbolKind.Event,
@@ -46,7 +46,7 @@ _SYMBOLS = {
 _ITEMS = {
     "keyword": lsp.CompletionItemKind.Keyword,
     "function": lsp.CompletionItemKind.Function,
-    "law": lsp.CompletionItemKind.Function,
+    "distribution": lsp.CompletionItemKind.Function,
     "unit": lsp.CompletionItemKind.Unit,
     "type": lsp.CompletionItemKind.TypeParameter,
     "parameter": lsp.CompletionItemKind.Constant,

@@ -1,4 +1,4 @@
-"""Laws as tables, the exact tick of discrete delays, and the groups of transitions whose clocks always run at one speed."""
+"""Distributions as tables, the exact tick of discrete delays, and the groups of transitions whose clocks always run at one speed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.compiled.layout import J_SIZE
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.joint import Column
@@ -77,7 +77,7 @@ def _reach(start: int, found: Sequence[Group]) -> set[int]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeafRow:
-    """One alternative of a law: chosen where a uniform draw is below ``upto``; ``discrete`` values are whole ticks."""
+    """One alternative of a distribution: chosen where a uniform draw is below ``upto``; ``discrete`` values are whole ticks."""
 
     upto: float
     leaf: Leaf
@@ -86,7 +86,7 @@ class LeafRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JointRow:
-    """Where the state of a row that joint laws draw (:mod:`spn.core.net.joint`) is kept: the ``offset`` of its record among those of all rows,
+    """Where the state of a row that joint distributions draw (:mod:`spn.core.net.joint`) is kept: the ``offset`` of its record among those of all rows,
     and the place in it of each column's mark."""
 
     offset: int
@@ -101,7 +101,7 @@ class JointRow:
 class Clockwork:
     """The drawing tables of a net: per timed transition its leaves and the constant ``factor`` (scale over speed) on every draw;
     ``ticks`` per second; ``inexact`` names transitions whose discrete delays have no place in the common tick; ``joint``: the rows that
-    joint laws draw, by name."""
+    joint distributions draw, by name."""
 
     ticks: int
     rows: dict[int, tuple[LeafRow, ...]]
@@ -118,7 +118,7 @@ def clockwork(net: Net) -> Clockwork:
     needs = {i: _denominator(t, factors[i], known) for i, t in timed.items()}
     ticks, exact_ones = common_tick(needs)
     ticks = _refine_tick(net, ticks)
-    rows = {i: tuple(_rows(t.law, t.transfer is None and i in exact_ones)) for i, t in timed.items()}
+    rows = {i: tuple(_rows(t.distribution, t.transfer is None and i in exact_ones)) for i, t in timed.items()}
     left_out = tuple(timed[i].name for i, n in needs.items() if n is not None and i not in exact_ones)
     return Clockwork(ticks=ticks, rows=rows, factors={i: float(f) for i, f in factors.items()}, inexact=left_out, joint=_joint(net))
 
@@ -126,11 +126,11 @@ def clockwork(net: Net) -> Clockwork:
 def _refine_tick(net: Net, ticks: int) -> int:
     """Subdivide the tick so that constant work on links or at varying speeds can tie with other delays."""
     capacities = {link.name: link.capacity for link in net.links}
-    members = [t for t in net.transitions if isinstance(t, Timed) and _key(t) is not None and isinstance(t.law, Deterministic)]
+    members = [t for t in net.transitions if isinstance(t, Timed) and _key(t) is not None and isinstance(t.distribution, Deterministic)]
     for t in members:
-        if t.transfer is not None and isinstance(t.law, Deterministic):
+        if t.transfer is not None and isinstance(t.distribution, Deterministic):
             rate = min(t.transfer.cap or math.inf, *(capacities[name] for name in t.transfer.links))
-            refined = math.lcm(ticks, _common([t.law.value * _factor(t) / rate]) or 1)
+            refined = math.lcm(ticks, _common([t.distribution.value * _factor(t) / rate]) or 1)
             ticks = refined if refined <= MAX_REFINED_TICKS else ticks
     for prime in (2, 3, 2, 5, 7, 2, 3) if members else ():  # speeds and shares from 2 to 10
         ticks *= prime if ticks * prime <= MAX_REFINED_TICKS else 1
@@ -165,20 +165,20 @@ def _factor(t: Timed) -> Exact:
 
 
 def _denominator(t: Timed, factor: Exact, known: dict[tuple[int, Exact, Exact, Exact], int | None]) -> int | None:
-    """The denominator, in seconds, of all discrete delays of a transition; None where it has none. ``known``: of the columns of joint laws,
+    """The denominator, in seconds, of all discrete delays of a transition; None where it has none. ``known``: of the columns of joint distributions,
     which many transitions may share, and which are long."""
     if t.transfer is not None:
         return _common([exact(t.transfer.latency)])
-    found = [_leaf_denominator(leaf, factor, known) for leaf in leaves(t.law) if leaf.law.atoms() is not None]
+    found = [_leaf_denominator(leaf, factor, known) for leaf in leaves(t.distribution) if leaf.distribution.atoms() is not None]
     whole = [n for n in found if n is not None]
     return math.lcm(*whole) if found and len(whole) == len(found) else None
 
 
 def _leaf_denominator(leaf: Leaf, factor: Exact, known: dict[tuple[int, Exact, Exact, Exact], int | None]) -> int | None:
-    key = (id(leaf.law.values), leaf.scale, leaf.shift, factor) if isinstance(leaf.law, Column) else None
+    key = (id(leaf.distribution.values), leaf.scale, leaf.shift, factor) if isinstance(leaf.distribution, Column) else None
     if key in known:
         return known[key]
-    found = _common([_rational(leaf.shift + leaf.scale * value) * _rational(factor) for value, _ in leaf.law.atoms() or ()])
+    found = _common([_rational(leaf.shift + leaf.scale * value) * _rational(factor) for value, _ in leaf.distribution.atoms() or ()])
     if key is not None:
         known[key] = found
     return found
@@ -194,7 +194,7 @@ def _rational(value: Exact) -> Exact:
     return exact(value) if isinstance(value, float) else value
 
 
-def _rows(law: Law, exact_delays: bool) -> Iterator[LeafRow]:
-    alternatives = leaves(law)
+def _rows(distribution: Distribution, exact_delays: bool) -> Iterator[LeafRow]:
+    alternatives = leaves(distribution)
     for leaf, upto in zip(alternatives, cumulative([a.prob for a in alternatives]), strict=True):
-        yield LeafRow(upto=upto, leaf=leaf, discrete=exact_delays and leaf.law.atoms() is not None)
+        yield LeafRow(upto=upto, leaf=leaf, discrete=exact_delays and leaf.distribution.atoms() is not None)

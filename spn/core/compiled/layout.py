@@ -1,7 +1,7 @@
 """The memory picture of a compiled net: one block of 64-bit words, integers and doubles side by side.
 
 Kernels take the block's address and the word offsets below. ``H_`` are words of the header, ``F_`` words of a transition's record,
-``A_`` of an arc group's record, ``L_`` of a law leaf's. An offset of 0 means "none". Quantities (weight, speed, scale, share) take
+``A_`` of an arc group's record, ``L_`` of a distribution leaf's. An offset of 0 means "none". Quantities (weight, speed, scale, share) take
 two words: the constant, and the offset of a program or 0. A program is its number of instructions, then pairs (operation, argument); a
 list is its length, then its items.
 """
@@ -82,7 +82,7 @@ F_PLACE = 7  # ONE_INPUT: its place,
 F_NEEDS = 8  # and how many tokens it takes of it; CONSTANTS: offset of the conditions
 F_SERVERS = 9  # -1 infinite
 F_MEMBER = 10  # list of its memberships in crowds, 0 where there are none
-F_LAW = 11  # offset of the leaves of its law
+F_DISTRIBUTION = 11  # offset of the leaves of its distribution
 F_FACTOR = 12  # double: constant scale over constant speed, applied to every draw
 F_SCALE = 13  # quantity
 F_GROUP = 15  # speed group, -1 where the clocks run at a constant speed
@@ -128,7 +128,7 @@ A_CONSTANT = 2  # combined multiplicity, -1 where it depends on the marking
 A_PROGRAMS = 3  # list of programs, one an arc
 A_SIZE = 4
 
-# law leaf record
+# distribution leaf record
 L_UPTO = 0  # double: probability of this leaf and those before it; ALONE where there is one only
 L_KIND = 1
 L_OFFSET = 2  # of its parameters
@@ -137,7 +137,7 @@ L_DISCRETE = 4  # its values are whole ticks
 L_SIZE = 5  # (the parameters of a sole leaf follow it)
 ALONE = 2.0
 
-# parameters of a leaf that is a column of a joint law: scale and shift as of every leaf, then the offset of the row's record in the state,
+# parameters of a leaf that is a column of a joint distribution: scale and shift as of every leaf, then the offset of the row's record in the state,
 # the place of the column's mark in it, the number of rows of the table, and the offset of the column's values
 
 # record of a row in the state of a trajectory

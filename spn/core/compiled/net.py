@@ -274,7 +274,7 @@ class _Compiler:
         coded = [(row, *self._coded(row)) for row in rows]
         words = at.L_SIZE * len(rows) + len(coded[0][2])
         begin = image.hot([0] * words)
-        image.set(record + at.F_LAW, begin)
+        image.set(record + at.F_DISTRIBUTION, begin)
         first = begin + at.L_SIZE * len(rows)  # the first leaf's parameters follow the leaves
         for k, (row, kind, numbers) in enumerate(coded):
             offset = self._block(numbers) if k > 0 else first
@@ -285,14 +285,14 @@ class _Compiler:
 
     def _coded(self, row: LeafRow) -> tuple[int, list[int]]:
         """Kind and parameter words of a leaf."""
-        law = row.leaf.law
-        if not isinstance(law, Column):
+        distribution = row.leaf.distribution
+        if not isinstance(distribution, Column):
             kind, parameters = encode(row.leaf)
             return kind, [word(x) for x in parameters]
-        joint = self.clockwork.joint[law.row]
-        if id(law.values) not in self.tables:
-            self.tables[id(law.values)] = self._block([word(float(v)) for v in law.values])
-        place = [joint.offset, joint.marks[law.column], len(law.values), self.tables[id(law.values)]]
+        joint = self.clockwork.joint[distribution.row]
+        if id(distribution.values) not in self.tables:
+            self.tables[id(distribution.values)] = self._block([word(float(v)) for v in distribution.values])
+        place = [joint.offset, joint.marks[distribution.column], len(distribution.values), self.tables[id(distribution.values)]]
         return kinds.COLUMN, [word(float(row.leaf.scale)), word(float(row.leaf.shift)), *place]
 
     def _arcs(self, t: Transition, record: int) -> None:

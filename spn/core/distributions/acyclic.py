@@ -1,7 +1,7 @@
-"""Acyclic phase-type laws in canonical form: a chain of phases, entered anywhere, left at its end.
+"""Acyclic phase-type distributions in canonical form: a chain of phases, entered anywhere, left at its end.
 
-Every acyclic phase-type law has this form with ascending rates (A. Cumani, Microelectron. Reliab. 22 (1982) 583,
-doi:10.1016/0026-2714(82)90033-6). It is no family of the language: approximations of other laws are made of it.
+Every acyclic phase-type distribution has this form with ascending rates (A. Cumani, Microelectron. Reliab. 22 (1982) 583,
+doi:10.1016/0026-2714(82)90033-6). It is no family of the language: approximations of other distributions are made of it.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law, PhaseType, Style
+from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
 from spn.core.distributions.family import Role, assign, positive, probabilities, spell
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Acyclic(Law):
-    """Phase i is the first with probability ``alpha[i]``, is left at ``rates[i]`` for phase i + 1, and the last ends the law."""
+class Acyclic(Distribution):
+    """Phase i is the first with probability ``alpha[i]``, is left at ``rates[i]`` for phase i + 1, and the last ends the distribution."""
 
     alpha: tuple[float, ...]
     rates: tuple[float, ...]
@@ -58,7 +58,7 @@ class Acyclic(Law):
         return np.where(flat <= 0, 1.0, self._summed(x, lambda k, m: np.asarray(pdtr(k, m))))
 
     def _summed(self, x: Floats | float, weight: Callable[[float, Floats], Floats]) -> Floats:
-        """The sum over k of P(the k-th event ends the law) times ``weight(k - 1, mean number of events)``."""
+        """The sum over k of P(the k-th event ends the distribution) times ``weight(k - 1, mean number of events)``."""
         flat = np.maximum(np.ravel(np.asarray(x, dtype=float)), 0.0)
         fastest = max(self.rates)
         stay = 1 - np.array(self.rates) / fastest

@@ -1,6 +1,6 @@
 """What every distribution of durations (or sizes) can do.
 
-A law is a frozen record of numbers in base units: seconds for durations, bytes for sizes that travel over a link. It holds numbers
+A distribution is a frozen record of numbers in base units: seconds for durations, bytes for sizes that travel over a link. It holds numbers
 only: where time depends on the marking, the transition's ``speed`` and ``scale`` say so. One family is one file; :mod:`spn.core.distributions.families`
 is the one table of them.
 """
@@ -44,7 +44,7 @@ FULL = 17
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Style:
-    """How to write a law: ``unit`` of its work ("" writes bare numbers) and significant digits (``FULL``: all of them)."""
+    """How to write a distribution: ``unit`` of its work ("" writes bare numbers) and significant digits (``FULL``: all of them)."""
 
     unit: str = ""
     digits: int = 6
@@ -62,7 +62,7 @@ def largest_supported_group(n: int) -> int:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Law(ABC):
+class Distribution(ABC):
     """A distribution on [0, inf). Subclasses are frozen, slotted, keyword-only dataclasses."""
 
     sample_size: int = field(default=0, init=False, compare=False, repr=False)  # of a fit; otherwise 0
@@ -97,29 +97,29 @@ class Law(ABC):
         return None
 
     def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
-        """``(value, probability)`` pairs of a discrete law, values exact as written, or None for a continuous one."""
+        """``(value, probability)`` pairs of a discrete distribution, values exact as written, or None for a continuous one."""
         return None
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Law], ...] | None:
-        """For a law made of others: ``(probability, scale, shift, law)``, meaning shift + scale * X with that probability. None for a
+    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...] | None:
+        """For a distribution made of others: ``(probability, scale, shift, distribution)``, meaning shift + scale * X with that probability. None for a
         family of its own (a *leaf*, see :mod:`spn.core.distributions.leaves`)."""
         return None
 
     def describe(self) -> str:
-        """The law as the model language writes it in base units, for instance ``lognormal(mean=0.18, cv=0.08)``; six digits."""
+        """The distribution as the model language writes it in base units, for instance ``lognormal(mean=0.18, cv=0.08)``; six digits."""
         return self.spelling(Style())
 
     def literal(self, unit: str = "") -> str:
-        """The law as text that the model language reads back to the last digit; ``unit`` is "s", "B" or "" for ``units none``."""
+        """The distribution as text that the model language reads back to the last digit; ``unit`` is "s", "B" or "" for ``units none``."""
         return self.spelling(Style(unit=unit, digits=FULL))
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
-        """Kind (:mod:`spn.core.distributions.kinds`) and parameters by which a kernel draws from a leaf law; a law made of others has none."""
-        raise NotImplementedError(f"{self.family} is made of other laws; encode its leaves")
+        """Kind (:mod:`spn.core.distributions.kinds`) and parameters by which a kernel draws from a leaf distribution; a distribution made of others has none."""
+        raise NotImplementedError(f"{self.family} is made of other distributions; encode its leaves")
 
     @abstractmethod
     def spelling(self, style: Style) -> str:
-        """The law as the model language writes it, in the given style."""
+        """The distribution as the model language writes it, in the given style."""
 
     def cv(self) -> float:
         """Coefficient of variation, standard deviation over mean; 0 for a constant, nan where undefined."""

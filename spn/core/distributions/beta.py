@@ -1,4 +1,4 @@
-"""The beta law on an interval."""
+"""The beta distribution on an interval."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import ZERO, Floats, Law, Style
+from spn.core.distributions.base import ZERO, Floats, Distribution, Style
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, finite, not_negative, positive, scalar, spell
 from spn.core.distributions.random import Source
 
@@ -16,7 +16,7 @@ LEAST = 0.02  # shapes below it put all but rounding on the two ends
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Beta(Law):
+class Beta(Distribution):
     """low + (high - low) * B, B on [0, 1] with density proportional to x^(alpha-1) (1-x)^(beta-1).
     Draw: g = standard_gamma(alpha), h = standard_gamma(beta), B = g / (g + h); both again should both be 0."""
 
@@ -29,7 +29,7 @@ class Beta(Law):
     def __post_init__(self) -> None:
         alpha, beta = positive("alpha", self.alpha), positive("beta", self.beta)
         if min(alpha, beta) < LEAST:
-            raise ValueError(f"alpha and beta must be at least {LEAST:g}; a law on the two ends is mix(p: det(low), q: det(high))")
+            raise ValueError(f"alpha and beta must be at least {LEAST:g}; a distribution on the two ends is mix(p: det(low), q: det(high))")
         low, high = not_negative("low", self.low), finite("high", self.high)
         if high <= low:
             raise ValueError(f"beta needs low < high, but {low:g} is not below {high:g}")
@@ -81,7 +81,7 @@ def _build(given: Given) -> Beta:
 
 FAMILY = Family(
     name="beta",
-    law=Beta,
+    distribution=Beta,
     summary="beta between low (0 unless said) and high",
     forms=(
         Form(

@@ -1,4 +1,4 @@
-"""The Coxian law: stages in a row, each of which may be the last."""
+"""The Coxian distribution: stages in a row, each of which may be the last."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def _build(given: Given) -> Coxian:
 
 FAMILY = Family(
     name="coxian",
-    law=Coxian,
+    distribution=Coxian,
     summary="exponential stages in a row; after each the work is complete with a probability",
     forms=(
         Form(

@@ -8,14 +8,14 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, Style
+from spn.core.distributions.base import Floats, Distribution, Style
 from spn.core.distributions.family import Family, Form, Parameter, Role, not_negative, scalar, spell
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deterministic(Law):
+class Deterministic(Distribution):
     """Always ``value`` >= 0, kept exact, so that delays add up to equal sums. A draw takes nothing from the generator."""
 
     value: Exact
@@ -54,7 +54,7 @@ class Deterministic(Law):
 
 FAMILY = Family(
     name="det",
-    law=Deterministic,
+    distribution=Deterministic,
     summary="a constant",
     forms=(
         Form(

@@ -1,4 +1,4 @@
-"""The empirical law: values with weights."""
+"""The empirical distribution: values with weights."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import FULL, Floats, Law, Style
+from spn.core.distributions.base import FULL, Floats, Distribution, Style
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, Shape, assign, finite, not_negative, spell, vector, written
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
@@ -21,7 +21,7 @@ SHOWN = 6  # values that a short description lists
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Empirical(Law):
+class Empirical(Distribution):
     """One of ``values`` (kept exact, sorted, equal ones merged) with probability in proportion to ``weights`` (all 1 if none are given;
     they are kept as probabilities). Draw: random() picks by the running sums of the weights."""
 
@@ -97,7 +97,7 @@ def _build(given: Given) -> Empirical:
 
 FAMILY = Family(
     name="empirical",
-    law=Empirical,
+    distribution=Empirical,
     summary="one of the listed values, equally likely or by weights",
     forms=(
         Form(

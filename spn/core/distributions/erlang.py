@@ -1,4 +1,4 @@
-"""The Erlang law: a whole number of exponential stages."""
+"""The Erlang distribution: a whole number of exponential stages."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, PhaseType, Style
+from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, positive, scalar, spell
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
@@ -17,7 +17,7 @@ MAX_PHASES = 2000  # a dense generator beyond this many phases serves no solver
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Erlang(Law):
+class Erlang(Distribution):
     """The sum of ``k`` exponentials of one ``rate``; mean k / rate. Draw: standard_gamma(k) / rate."""
 
     k: int
@@ -82,7 +82,7 @@ _K = Parameter(name="k", positional=True, whole=True)
 
 FAMILY = Family(
     name="erlang",
-    law=Erlang,
+    distribution=Erlang,
     summary="sum of k exponential stages of one rate; mean= is that of the sum, rate= that of one stage",
     forms=(
         Form(parameters=(_K, Parameter(name="mean", role=Role.WORK)), build=_by_mean),

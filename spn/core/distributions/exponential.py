@@ -1,4 +1,4 @@
-"""The exponential law."""
+"""The exponential distribution."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, PhaseType, Style
+from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
 from spn.core.distributions.family import Family, Form, Parameter, Role, assign, positive, scalar, spell
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Exponential(Law):
+class Exponential(Distribution):
     """P(X > x) = exp(-rate * x). Draw: standard_exponential() / rate."""
 
     rate: float
@@ -54,7 +54,7 @@ class Exponential(Law):
 
 FAMILY = Family(
     name="exp",
-    law=Exponential,
+    distribution=Exponential,
     summary="exponential: no memory",
     forms=(
         Form(

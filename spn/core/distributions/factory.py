@@ -1,4 +1,4 @@
-"""Laws by name, for Python users: the same families and parameters as in the model language."""
+"""Distributions by name, for Python users: the same families and parameters as in the model language."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ from collections.abc import Iterable
 from fractions import Fraction
 from typing import Any
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.family import Argument, Family
 from spn.core.errors import ModelError, nearest, refuse
 from spn.core.expr.nodes import exact
 
 
-def law(family: str, *positional: Any, **named: Any) -> Law:
-    """A law of a family of the language, in base units: ``law("erlang", 4, mean=0.012)``, ``law("lognormal", mean=0.18, cv=0.08)``,
-    ``law("hyperexp", probs=[0.3, 0.7], rates=[1, 5])``. A :class:`ModelError` says what is wrong and lists the parameters."""
+def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
+    """A distribution of a family of the language, in base units: ``distribution("erlang", 4, mean=0.012)``, ``distribution("lognormal", mean=0.18, cv=0.08)``,
+    ``distribution("hyperexp", probs=[0.3, 0.7], rates=[1, 5])``. A :class:`ModelError` says what is wrong and lists the parameters."""
     if not isinstance(family, str):
-        raise TypeError(f"the family of a law is given by its name, as in law('exp', mean=1), not by {family!r}")
+        raise TypeError(f"the family of a distribution is given by its name, as in distribution('exp', mean=1), not by {family!r}")
     known = FAMILIES.get(family)
     if known is None:
         near = nearest(family, FAMILIES)

@@ -1,6 +1,6 @@
-"""The table of families: every law by the name that the language gives it.
+"""The table of families: every distribution by the name that the language gives it.
 
-``FAMILIES`` holds the families with parameters. The laws made of other laws have a grammar of their own in the language
+``FAMILIES`` holds the families with parameters. The distributions made of other distributions have a grammar of their own in the language
 (``mix(0.9: a, 0.1: b)``, ``shift(d, by)``, ``scale(d, by)``) and are built by their constructors: :class:`Mixture`, :class:`Shifted`,
 :class:`Scaled`. All constructors check their values and raise ValueError with a text for people.
 """
@@ -39,7 +39,7 @@ from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.normal import TruncatedNormal
 from spn.core.distributions.pareto import Pareto
-from spn.core.distributions.phase_type import PhaseTypeLaw
+from spn.core.distributions.phase_type import PhaseTypeDistribution
 from spn.core.distributions.scaled import Scaled
 from spn.core.distributions.shifted import Shifted
 from spn.core.distributions.triangular import Triangular
@@ -85,7 +85,7 @@ __all__ = [
     "Mixture",
     "Parameter",
     "Pareto",
-    "PhaseTypeLaw",
+    "PhaseTypeDistribution",
     "Role",
     "Scaled",
     "Shape",

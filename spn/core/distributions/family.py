@@ -1,7 +1,7 @@
-"""What the model language must know of a family: its name, its alternative parameter lists, and how to build the law.
+"""What the model language must know of a family: its name, its alternative parameter lists, and how to build the distribution.
 
 A :class:`Family` has one or more :class:`Form`; the parameter names given decide which one is meant. Parameters are checked twice: here
-for their names, and in the law's constructor for their values. Both raise :class:`ValueError` with a text for people.
+for their names, and in the distribution's constructor for their values. Both raise :class:`ValueError` with a text for people.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from fractions import Fraction
 
-from spn.core.distributions.base import FULL, Law, Style
+from spn.core.distributions.base import FULL, Distribution, Style
 from spn.core.expr.nodes import Exact, exact
 
 MAX_MAGNITUDE = 1e100  # third moments and ratios of such numbers still fit into a float
@@ -55,7 +55,7 @@ class Form:
     """One parametrisation. ``build`` takes the parameters by name, in base units, and raises ValueError for values out of range."""
 
     parameters: tuple[Parameter, ...]
-    build: Callable[[Given], Law]
+    build: Callable[[Given], Distribution]
 
     def signature(self) -> str:
         """The parameters as a user would list them: ``k, mean=``."""
@@ -68,10 +68,10 @@ class Form:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Family:
-    """A family of laws under the name that the language gives it; ``summary`` is one line for documentation."""
+    """A family of distributions under the name that the language gives it; ``summary`` is one line for documentation."""
 
     name: str
-    law: type[Law]
+    distribution: type[Distribution]
     forms: tuple[Form, ...]
     summary: str
 
@@ -91,7 +91,7 @@ class Family:
         listed = ", ".join(sorted(given)) or "nothing"
         raise ValueError(f"{self.name} takes {self.signatures()}; given {listed}")
 
-    def build(self, parameters: Given) -> Law:
+    def build(self, parameters: Given) -> Distribution:
         """Build the distribution from parameters in base units; a degenerate one is a constant."""
         from spn.core.distributions.deterministic import Deterministic  # which is itself a family
 
@@ -182,7 +182,7 @@ def not_negative(name: str, value: Exact) -> float:
 
 
 def spread(name: str, value: Exact) -> float:
-    """A coefficient of variation or standard deviation: positive, for without spread the law is a constant."""
+    """A coefficient of variation or standard deviation: positive, for without spread the distribution is a constant."""
     if value == 0:
         raise ValueError(f"{name} is 0: a constant is det(value)")
     return positive(name, value)
@@ -210,10 +210,10 @@ def cumulative(probs: Sequence[float]) -> tuple[float, ...]:
     return tuple(sums)
 
 
-def assign(law: Law, **values: object) -> None:
-    """Set checked fields of a frozen law; for constructors alone."""
+def assign(distribution: Distribution, **values: object) -> None:
+    """Set checked fields of a frozen distribution; for constructors alone."""
     for name, value in values.items():
-        object.__setattr__(law, name, value)
+        object.__setattr__(distribution, name, value)
 
 
 def spell(family: str, style: Style, *terms: tuple[str, object, Role]) -> str:

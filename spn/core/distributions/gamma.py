@@ -1,4 +1,4 @@
-"""The gamma law."""
+"""The gamma distribution."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, PhaseType, Style
+from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
 from spn.core.distributions.erlang import MAX_PHASES, stages
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, positive, scalar, spell, spread
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Gamma(Law):
+class Gamma(Distribution):
     """Density proportional to x^(shape-1) exp(-x/scale); mean shape * scale. Draw: standard_gamma(shape) * scale."""
 
     shape: float
@@ -67,7 +67,7 @@ def by_moments(given: Given) -> Gamma:
 
 FAMILY = Family(
     name="gamma",
-    law=Gamma,
+    distribution=Gamma,
     summary="gamma, by mean and coefficient of variation or by shape and scale",
     forms=(
         Form(parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")), build=by_moments),

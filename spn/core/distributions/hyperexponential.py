@@ -1,4 +1,4 @@
-"""The hyperexponential law: a mixture of exponentials."""
+"""The hyperexponential distribution: a mixture of exponentials."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, PhaseType, Style
+from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -33,7 +33,7 @@ from spn.core.expr.nodes import Exact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HyperExponential(Law):
+class HyperExponential(Distribution):
     """Exponential of ``rates[i]`` with probability ``probs[i]``. Draw: random() picks the branch, then standard_exponential() / rate."""
 
     probs: tuple[float, ...]
@@ -106,7 +106,7 @@ def _by_rates(given: Given) -> HyperExponential:
 
 FAMILY = Family(
     name="hyperexp",
-    law=HyperExponential,
+    distribution=HyperExponential,
     summary="mixture of exponentials; mean= and cv= (at least 1) give two branches of balanced means",
     forms=(
         Form(

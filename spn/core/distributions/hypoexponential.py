@@ -1,4 +1,4 @@
-"""The hypoexponential law: exponential stages in a row."""
+"""The hypoexponential distribution: exponential stages in a row."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, PhaseType, Style
+from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, Shape, assign, positive, spell, vector
 from spn.core.distributions.hyperexponential import positive_rates
@@ -17,7 +17,7 @@ from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HypoExponential(Law):
+class HypoExponential(Distribution):
     """The sum of independent exponentials of the given ``rates``. Draw: standard_exponential() / rate for each in order, added up."""
 
     rates: tuple[float, ...]
@@ -59,7 +59,7 @@ class HypoExponential(Law):
         return spell("hypoexp", style, ("rates", self.rates, Role.RATE))
 
 
-def _by_means(given: Given) -> Law:
+def _by_means(given: Given) -> Distribution:
     means = vector(given, "means")
     if means and not any(means):
         return Deterministic(value=means[0])
@@ -68,7 +68,7 @@ def _by_means(given: Given) -> Law:
 
 FAMILY = Family(
     name="hypoexp",
-    law=HypoExponential,
+    distribution=HypoExponential,
     summary="sum of exponential stages of different rates",
     forms=(
         Form(

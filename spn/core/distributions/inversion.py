@@ -27,7 +27,7 @@ def invert(cdf: Callable[[Floats], Floats], p: Floats | float, low: Floats | flo
 
 
 def unbounded(cdf: Callable[[Floats], Floats], p: Floats | float) -> Floats:
-    """The quantile of a continuous law on the whole of [0, inf)."""
+    """The quantile of a continuous distribution on the whole of [0, inf)."""
     wanted = np.asarray(p, dtype=float)
     inner = np.where(wanted >= 1, 0.5, wanted)  # a search for the level 1 would overflow
     return np.where(wanted >= 1, np.inf, np.where(wanted <= 0, 0.0, invert(cdf, inner)))

@@ -1,6 +1,6 @@
 # mypy: disable-error-code="no-any-return"
-"""The simulators' stream of random numbers and the draws of leaf laws, compiled: equal draw for draw to :class:`spn.core.distributions.random.Random` and
-:meth:`spn.core.distributions.base.Law.draw`.
+"""The simulators' stream of random numbers and the draws of leaf distributions, compiled: equal draw for draw to :class:`spn.core.distributions.random.Random` and
+:meth:`spn.core.distributions.base.Distribution.draw`.
 
 ``d`` is the address of a stream: the four words of its state. ``p`` is the address of what :func:`spn.core.distributions.leaves.encode` made of a leaf:
 scale, shift, then the parameters of the family. Each branch draws in the very order of the family's own ``draw``.
@@ -149,7 +149,7 @@ def gamma(d: int, shape: float) -> float:
     return drawn * math.exp(-exponential(d) / shape)
 
 
-# --- laws -----------------------------------------------------------------------------------------------------------------
+# --- distributions -----------------------------------------------------------------------------------------------------------------
 
 
 @helper

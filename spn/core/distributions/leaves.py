@@ -1,4 +1,4 @@
-"""Every law flattened to a mixture of affine leaf laws.
+"""Every distribution flattened to a mixture of affine leaf distributions.
 
 Mixtures, shifts and scalings, however nested, vanish: what is left is a choice between ``shift + scale * X``, X of a family of its own.
 A constant takes shift and scale into its (exact) value.
@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.random import Source
@@ -21,40 +21,40 @@ ONE, ZERO = Fraction(1), Fraction(0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Leaf:
-    """With probability ``prob`` the value is ``shift + scale * X``, X drawn from ``law``."""
+    """With probability ``prob`` the value is ``shift + scale * X``, X drawn from ``distribution``."""
 
     prob: float
     scale: Exact = ONE
     shift: Exact = ZERO
-    law: Law
+    distribution: Distribution
 
 
-def leaves(law: Law) -> tuple[Leaf, ...]:
+def leaves(distribution: Distribution) -> tuple[Leaf, ...]:
     """The leaves in the order written, their probabilities summing to 1; those of probability 0 are left out."""
-    return tuple(_flatten(Leaf(prob=1.0, law=law)))
+    return tuple(_flatten(Leaf(prob=1.0, distribution=distribution)))
 
 
 def _flatten(leaf: Leaf) -> list[Leaf]:
-    components = leaf.law.components()
+    components = leaf.distribution.components()
     if components is None:
         return [_folded(leaf)]
     flat = []
-    for prob, scale, shift, law in components:
+    for prob, scale, shift, distribution in components:
         if prob > 0:
-            flat += _flatten(Leaf(prob=leaf.prob * prob, scale=leaf.scale * scale, shift=leaf.shift + leaf.scale * shift, law=law))
+            flat += _flatten(Leaf(prob=leaf.prob * prob, scale=leaf.scale * scale, shift=leaf.shift + leaf.scale * shift, distribution=distribution))
     return flat
 
 
 def _folded(leaf: Leaf) -> Leaf:
-    if isinstance(leaf.law, Deterministic):
-        return Leaf(prob=leaf.prob, law=Deterministic(value=leaf.shift + leaf.scale * leaf.law.value))
+    if isinstance(leaf.distribution, Deterministic):
+        return Leaf(prob=leaf.prob, distribution=Deterministic(value=leaf.shift + leaf.scale * leaf.distribution.value))
     return leaf
 
 
 def encode(leaf: Leaf) -> tuple[int, tuple[float, ...]]:
     """Kind (:mod:`spn.core.distributions.kinds`) and parameters for :func:`spn.core.distributions.kernels.draw`, which draws the whole leaf: the first two
     parameters are its scale and shift."""
-    kind, parameters = leaf.law.encoded()
+    kind, parameters = leaf.distribution.encoded()
     return kind, (float(leaf.scale), float(leaf.shift), *parameters)
 
 
@@ -68,4 +68,4 @@ def draw(choice: Sequence[Leaf], rng: Source) -> float:
 
 
 def draw_leaf(leaf: Leaf, rng: Source) -> float:
-    return float(leaf.shift) + float(leaf.scale) * leaf.law.draw(rng)
+    return float(leaf.shift) + float(leaf.scale) * leaf.distribution.draw(rng)

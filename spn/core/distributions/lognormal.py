@@ -1,4 +1,4 @@
-"""The lognormal law."""
+"""The lognormal distribution."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, Style
+from spn.core.distributions.base import Floats, Distribution, Style
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, finite, positive, scalar, spell, spread
 from spn.core.distributions.random import Source
 
@@ -17,7 +17,7 @@ MAX_SIGMA = 18.0  # beyond it the mean overflows
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Lognormal(Law):
+class Lognormal(Distribution):
     """exp(mu + sigma * Z), Z standard normal; ``mu`` is the logarithm of the median in base units.
     Draw: exp(mu + sigma * standard_normal())."""
 
@@ -80,7 +80,7 @@ def _by_moments(given: Given) -> Lognormal:
 
 FAMILY = Family(
     name="lognormal",
-    law=Lognormal,
+    distribution=Lognormal,
     summary="exponential of a normal, by its own mean and coefficient of variation or by mu and sigma of the logarithm",
     forms=(
         Form(parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")), build=_by_moments),

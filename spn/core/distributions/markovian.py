@@ -1,4 +1,4 @@
-"""Numbers of phase-type laws: distribution function, moments, and the walk through the phases."""
+"""Numbers of phase-type distributions: distribution function, moments, and the walk through the phases."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from functools import lru_cache
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law, PhaseType
+from spn.core.distributions.base import Floats, Distribution, PhaseType
 from spn.core.distributions.inversion import unbounded
 
 BLOCK = 1 << 20  # numbers of a stack of matrices that are exponentiated at once
@@ -143,8 +143,8 @@ def moments(chain: PhaseType) -> tuple[float, float]:
     return mean, max(0.0, 2 * float(np.dot(chain.alpha, second)) - mean * mean)
 
 
-class Markovian(Law):
-    """A law without formulas of its own: all its figures are those of its phase-type representation."""
+class Markovian(Distribution):
+    """A distribution without formulas of its own: all its figures are those of its phase-type representation."""
 
     __slots__ = ()
 

@@ -1,4 +1,4 @@
-"""The normal law cut at 0."""
+"""The normal distribution cut at 0."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, Style
+from spn.core.distributions.base import Floats, Distribution, Style
 from spn.core.distributions.family import Family, Form, Parameter, Role, assign, finite, scalar, spell, spread
 from spn.core.distributions.random import Source
 
@@ -17,7 +17,7 @@ LEAST_SHARE = 1e-3  # of draws that are not negative: below it resampling is hop
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TruncatedNormal(Law):
+class TruncatedNormal(Distribution):
     """A normal of mean ``mu`` and deviation ``sigma`` given that it is not negative: negative draws are drawn again. The resulting
     :meth:`mean` is above ``mu``. Draw: mu + sigma * standard_normal(), again while negative."""
 
@@ -78,7 +78,7 @@ class TruncatedNormal(Law):
 
 FAMILY = Family(
     name="normal",
-    law=TruncatedNormal,
+    distribution=TruncatedNormal,
     summary="normal cut at 0 by drawing again; the mean that results is reported",
     forms=(
         Form(

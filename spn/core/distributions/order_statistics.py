@@ -2,7 +2,7 @@
 
     E[max] = integral over t >= 0 of 1 - product over i of (1 - S_i(t))^(n_i),    S = 1 - F
 
-by composite Gauss-Legendre quadrature between the places where a law may have a jump or a kink, intervals halved until two rules agree.
+by composite Gauss-Legendre quadrature between the places where a distribution may have a jump or a kink, intervals halved until two rules agree.
 Past the last such place intervals double in length until what is beyond is negligible, or as far as numbers reach; there the survival
 function is taken to fall as a power. With S in place of F nothing is lost where many variables make a far tail count.
 """
@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.leaves import leaves
 
@@ -22,32 +22,32 @@ LEVELS = np.array([0.0, 1e-9, 1e-6, 1e-4, 1e-3, 0.01, 0.05, 0.1, 0.25, 0.5, 0.75
 NODES = 16
 HALVINGS = 30
 TOLERANCE = 1e-13
-ROUNDING = 2e-15  # relative: what functions of laws and sums of them are off by
+ROUNDING = 2e-15  # relative: what functions of distributions and sums of them are off by
 NEGLIGIBLE = 1e-17
 SURELY = 1e-25  # the same where it may be one of millions
 FARTHEST = 1e290
 LEVER = 16  # powers of two over which the fall of a tail is measured
 
 
-def mean_of_largest(laws: Sequence[tuple[Law, int]]) -> tuple[float, float]:
-    """The mean of the largest of ``n`` independent variables of each law, and an estimate of its absolute error; inf where a mean is.
+def mean_of_largest(distributions: Sequence[tuple[Distribution, int]]) -> tuple[float, float]:
+    """The mean of the largest of ``n`` independent variables of each distribution, and an estimate of its absolute error; inf where a mean is.
 
     ValueError without any variable."""
-    if not laws or any(n < 1 for _, n in laws):
+    if not distributions or any(n < 1 for _, n in distributions):
         raise ValueError("the largest of no variables")
-    least = max(law.mean() for law, _ in laws)
+    least = max(distribution.mean() for distribution, _ in distributions)
     if not math.isfinite(least):
         return math.inf, 0.0
-    if (len(laws) == 1 and laws[0][1] == 1) or all(isinstance(law, Deterministic) for law, _ in laws):
+    if (len(distributions) == 1 and distributions[0][1] == 1) or all(isinstance(distribution, Deterministic) for distribution, _ in distributions):
         return least, 0.0
-    counts = np.array([n for _, n in laws], dtype=float)[:, None]
+    counts = np.array([n for _, n in distributions], dtype=float)[:, None]
 
     def beyond(t: Floats) -> Floats:
         """P(the largest exceeds t)."""
         with np.errstate(divide="ignore"):
-            return np.asarray(-np.expm1((counts * np.log1p(-np.array([law.survival(t) for law, _ in laws]))).sum(axis=0)))
+            return np.asarray(-np.expm1((counts * np.log1p(-np.array([distribution.survival(t) for distribution, _ in distributions]))).sum(axis=0)))
 
-    return mean_of(beyond, breakpoints([law for law, _ in laws]), least)
+    return mean_of(beyond, breakpoints([distribution for distribution, _ in distributions]), least)
 
 
 def mean_of(survival: Callable[[Floats], Floats], points: Floats, size: float) -> tuple[float, float]:
@@ -83,25 +83,25 @@ def _power_tail(survival: Callable[[Floats], Floats], end: float) -> tuple[float
     return found, (abs(index - other) + ROUNDING) / (index - 1) * found
 
 
-def breakpoints(laws: Sequence[Law]) -> Floats:
-    """Places between which all distribution functions are smooth, as far as the laws tell: 0, jumps, ends, some quantiles, and in each tail
+def breakpoints(distributions: Sequence[Distribution]) -> Floats:
+    """Places between which all distribution functions are smooth, as far as the distributions tell: 0, jumps, ends, some quantiles, and in each tail
     points that double the distance from where it began, so that none is lost in a wide gap between two others."""
     found: set[float] = {0.0}
-    for law in laws:
-        for leaf in leaves(law):
+    for distribution in distributions:
+        for leaf in leaves(distribution):
             scale, shift = float(leaf.scale), float(leaf.shift)
-            atoms = leaf.law.atoms()
-            inner = np.array([float(v) for v, _ in atoms]) if atoms is not None else _levels(leaf.law)
+            atoms = leaf.distribution.atoms()
+            inner = np.array([float(v) for v, _ in atoms]) if atoms is not None else _levels(leaf.distribution)
             found.update((shift + scale * inner[np.isfinite(inner)]).tolist())
     return np.array(sorted(t for t in found if 0 <= t < math.inf))
 
 
-def _levels(law: Law) -> Floats:
-    low = np.asarray(law.quantile(LEVELS))
-    end = float(law.quantile(1.0))
+def _levels(distribution: Distribution) -> Floats:
+    low = np.asarray(distribution.quantile(LEVELS))
+    end = float(distribution.quantile(1.0))
     if math.isfinite(end):
         return np.append(low, end)
-    return np.append(low, doublings(law.survival, float(low[-1]), float(low[-1]), SURELY))
+    return np.append(low, doublings(distribution.survival, float(low[-1]), float(low[-1]), SURELY))
 
 
 def integrate(f: Callable[[Floats], Floats], points: Floats, tolerance: float = TOLERANCE, more: float = 0.0) -> tuple[Floats, Floats]:

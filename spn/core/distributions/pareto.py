@@ -1,4 +1,4 @@
-"""The Pareto law."""
+"""The Pareto distribution."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, Style
+from spn.core.distributions.base import Floats, Distribution, Style
 from spn.core.distributions.family import Family, Form, Parameter, Role, assign, positive, scalar, spell
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Pareto(Law):
+class Pareto(Distribution):
     """P(X > x) = (scale/x)^alpha for x >= scale (Pareto of the first kind: ``scale`` is the smallest value). The mean is infinite for
     alpha <= 1, the variance for alpha <= 2. Draw: scale * exp(standard_exponential() / alpha)."""
 
@@ -58,7 +58,7 @@ class Pareto(Law):
 
 FAMILY = Family(
     name="pareto",
-    law=Pareto,
+    distribution=Pareto,
     summary="P(X > x) = (scale/x)^alpha from the smallest value scale on",
     forms=(
         Form(

@@ -1,4 +1,4 @@
-"""Phase-type laws in general."""
+"""Phase-type distributions in general."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PhaseTypeLaw(Markovian):
+class PhaseTypeDistribution(Markovian):
     """The time to absorption of a chain that starts in phase i with probability ``alpha[i]`` and moves by the rates ``generator``
     (row sums at most 0; what is missing to 0 is the rate of absorption).
 
@@ -69,14 +69,14 @@ def _check(n: int, generator: tuple[tuple[float, ...], ...]) -> None:
             raise ValueError(f"row {i + 1} of T sums to {sum(row):g}; it must not be above 0 (the diagonal is minus the total rate)")
 
 
-def _build(given: Given) -> PhaseTypeLaw:
+def _build(given: Given) -> PhaseTypeDistribution:
     rows = tuple(tuple(finite("an entry of T", v) for v in row) for row in matrix(given, "T"))
-    return PhaseTypeLaw(alpha=probabilities("alpha", vector(given, "alpha")), generator=rows)
+    return PhaseTypeDistribution(alpha=probabilities("alpha", vector(given, "alpha")), generator=rows)
 
 
 FAMILY = Family(
     name="ph",
-    law=PhaseTypeLaw,
+    distribution=PhaseTypeDistribution,
     summary="phase-type: probabilities of the first phase and the matrix T of rates between phases, diagonal included",
     forms=(
         Form(

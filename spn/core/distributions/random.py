@@ -1,4 +1,4 @@
-"""The simulators' own stream of random numbers, in plain Python: xoshiro256++, and ziggurats for the exponential and the normal law.
+"""The simulators' own stream of random numbers, in plain Python: xoshiro256++, and ziggurats for the exponential and the normal distribution.
 
 xoshiro256++ (D. Blackman and S. Vigna, ACM Trans. Math. Softw. 47(4), 2021; period 2^256 - 1). The ziggurats have 256 layers of equal
 area (G. Marsaglia and W. W. Tsang, J. Statist. Softw. 5(8), 2000), with 53 bits for the place in a layer and 8 others for the layer, so
@@ -17,8 +17,8 @@ import numpy as np
 
 LAYERS = 256
 UNIT = 2**53
-TAIL = 7.69711747013104972  # of the exponential law: where the ziggurat's lowest layer turns into the tail, for 256 layers
-NORMAL_TAIL = 3.6541528853610088  # the same of the normal law
+TAIL = 7.69711747013104972  # of the exponential distribution: where the ziggurat's lowest layer turns into the tail, for 256 layers
+NORMAL_TAIL = 3.6541528853610088  # the same of the normal distribution
 _WORD = 2**64 - 1
 
 Words = tuple[int, int, int, int]
@@ -26,7 +26,7 @@ Tables = tuple[tuple[float, ...], tuple[int, ...], tuple[float, ...]]
 
 
 class Source(Protocol):
-    """What laws draw from: a :class:`Random`, or numpy's ``Generator``, which has the same methods."""
+    """What distributions draw from: a :class:`Random`, or numpy's ``Generator``, which has the same methods."""
 
     def random(self) -> float:
         """Uniform on [0, 1), a multiple of 2^-53."""
@@ -59,13 +59,13 @@ def _tables(tail: float, area: float, density: Callable[[float], float], inverse
 
 @cache
 def tables() -> Tables:
-    """The ziggurat of the exponential law."""
+    """The ziggurat of the exponential distribution."""
     return _tables(TAIL, TAIL * math.exp(-TAIL) + math.exp(-TAIL), lambda x: math.exp(-x), lambda y: -math.log(y))
 
 
 @cache
 def normal_tables() -> Tables:
-    """The ziggurat of one half of the normal law."""
+    """The ziggurat of one half of the normal distribution."""
     area = NORMAL_TAIL * math.exp(-0.5 * NORMAL_TAIL**2) + math.sqrt(math.pi / 2) * math.erfc(NORMAL_TAIL / math.sqrt(2))
     return _tables(NORMAL_TAIL, area, lambda x: math.exp(-0.5 * x * x), lambda y: math.sqrt(-2 * math.log(y)))
 
@@ -139,7 +139,7 @@ class Random:
                 return sign * x
 
     def _beyond(self) -> float:
-        """The normal law given that it is beyond its tail's beginning (G. Marsaglia, Technometrics 6(1), 1964)."""
+        """The normal distribution given that it is beyond its tail's beginning (G. Marsaglia, Technometrics 6(1), 1964)."""
         while True:
             x = self.standard_exponential() / NORMAL_TAIL
             if 2 * self.standard_exponential() > x * x:

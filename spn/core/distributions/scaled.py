@@ -1,4 +1,4 @@
-"""A law times a constant."""
+"""A distribution times a constant."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law, PhaseType, Style
+from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
 from spn.core.distributions.family import Role, assign, positive, written
 from spn.core.distributions.leaves import ZERO, Leaf, draw, leaves
 from spn.core.distributions.random import Source
@@ -15,10 +15,10 @@ from spn.core.expr.nodes import Exact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Scaled(Law):
-    """by * X, X drawn from ``law``, ``by`` a positive number. Draw: see :func:`spn.core.distributions.leaves.draw`."""
+class Scaled(Distribution):
+    """by * X, X drawn from ``distribution``, ``by`` a positive number. Draw: see :func:`spn.core.distributions.leaves.draw`."""
 
-    law: Law
+    distribution: Distribution
     by: Exact
     leaves: tuple[Leaf, ...] = field(init=False, repr=False, compare=False)
     family: ClassVar[str] = "scale"
@@ -28,36 +28,36 @@ class Scaled(Law):
         assign(self, leaves=leaves(self))
 
     def mean(self) -> float:
-        return float(self.by) * self.law.mean()
+        return float(self.by) * self.distribution.mean()
 
     def variance(self) -> float:
-        return float(self.by) ** 2 * self.law.variance()
+        return float(self.by) ** 2 * self.distribution.variance()
 
     def cdf(self, x: Floats | float) -> Floats:
-        return self.law.cdf(np.asarray(x, dtype=float) / float(self.by))
+        return self.distribution.cdf(np.asarray(x, dtype=float) / float(self.by))
 
     def survival(self, x: Floats | float) -> Floats:
-        return self.law.survival(np.asarray(x, dtype=float) / float(self.by))
+        return self.distribution.survival(np.asarray(x, dtype=float) / float(self.by))
 
     def quantile(self, p: Floats | float) -> Floats:
-        return float(self.by) * self.law.quantile(p)
+        return float(self.by) * self.distribution.quantile(p)
 
     def draw(self, rng: Source) -> float:
         return draw(self.leaves, rng)
 
     def phase_type(self) -> PhaseType | None:
-        chain = self.law.phase_type()
+        chain = self.distribution.phase_type()
         if chain is None:
             return None
         by = float(self.by)
         return PhaseType(alpha=chain.alpha, generator=tuple(tuple(rate / by for rate in row) for row in chain.generator))
 
     def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
-        atoms = self.law.atoms()
+        atoms = self.distribution.atoms()
         return None if atoms is None else tuple((self.by * value, p) for value, p in atoms)
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Law], ...]:
-        return ((1.0, self.by, ZERO, self.law),)
+    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...]:
+        return ((1.0, self.by, ZERO, self.distribution),)
 
     def spelling(self, style: Style) -> str:
-        return f"scale({self.law.spelling(style)}, {written(self.by, Role.NUMBER, style)})"
+        return f"scale({self.distribution.spelling(style)}, {written(self.by, Role.NUMBER, style)})"

@@ -1,4 +1,4 @@
-"""A law with a constant added."""
+"""A distribution with a constant added."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law, PhaseType, Style
+from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
 from spn.core.distributions.family import Role, assign, finite, written
 from spn.core.distributions.leaves import ONE, Leaf, draw, leaves
 from spn.core.distributions.random import Source
@@ -15,47 +15,47 @@ from spn.core.expr.nodes import Exact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Shifted(Law):
-    """by + X, X drawn from ``law``. ``by`` may be negative as long as no value becomes so. Draw: see :func:`spn.core.distributions.leaves.draw`."""
+class Shifted(Distribution):
+    """by + X, X drawn from ``distribution``. ``by`` may be negative as long as no value becomes so. Draw: see :func:`spn.core.distributions.leaves.draw`."""
 
-    law: Law
+    distribution: Distribution
     by: Exact
     leaves: tuple[Leaf, ...] = field(init=False, repr=False, compare=False)
     family: ClassVar[str] = "shift"
 
     def __post_init__(self) -> None:
-        least = finite("the shift", self.by) + float(self.law.quantile(0.0))
+        least = finite("the shift", self.by) + float(self.distribution.quantile(0.0))
         if least < 0:
             raise ValueError(f"shift by {float(self.by):g} makes values negative, down to {least:g}")
         assign(self, leaves=leaves(self))
 
     def mean(self) -> float:
-        return float(self.by) + self.law.mean()
+        return float(self.by) + self.distribution.mean()
 
     def variance(self) -> float:
-        return self.law.variance()
+        return self.distribution.variance()
 
     def cdf(self, x: Floats | float) -> Floats:
-        return self.law.cdf(np.asarray(x, dtype=float) - float(self.by))
+        return self.distribution.cdf(np.asarray(x, dtype=float) - float(self.by))
 
     def survival(self, x: Floats | float) -> Floats:
-        return self.law.survival(np.asarray(x, dtype=float) - float(self.by))
+        return self.distribution.survival(np.asarray(x, dtype=float) - float(self.by))
 
     def quantile(self, p: Floats | float) -> Floats:
-        return float(self.by) + self.law.quantile(p)
+        return float(self.by) + self.distribution.quantile(p)
 
     def draw(self, rng: Source) -> float:
         return draw(self.leaves, rng)
 
     def phase_type(self) -> PhaseType | None:
-        return self.law.phase_type() if self.by == 0 else None
+        return self.distribution.phase_type() if self.by == 0 else None
 
     def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
-        atoms = self.law.atoms()
+        atoms = self.distribution.atoms()
         return None if atoms is None else tuple((self.by + value, p) for value, p in atoms)
 
-    def components(self) -> tuple[tuple[float, Exact, Exact, Law], ...]:
-        return ((1.0, ONE, self.by, self.law),)
+    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...]:
+        return ((1.0, ONE, self.by, self.distribution),)
 
     def spelling(self, style: Style) -> str:
-        return f"shift({self.law.spelling(style)}, {written(self.by, Role.WORK, style)})"
+        return f"shift({self.distribution.spelling(style)}, {written(self.by, Role.WORK, style)})"

@@ -1,4 +1,4 @@
-"""The triangular law."""
+"""The triangular distribution."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, Style
+from spn.core.distributions.base import Floats, Distribution, Style
 from spn.core.distributions.family import Family, Form, Parameter, Role, assign, finite, not_negative, scalar, spell
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Triangular(Law):
+class Triangular(Distribution):
     """Density rising from ``low`` to ``mode`` and falling to ``high``, 0 <= low <= mode <= high, low < high.
     Draw: the quantile at random()."""
 
@@ -72,7 +72,7 @@ class Triangular(Law):
 
 FAMILY = Family(
     name="triangular",
-    law=Triangular,
+    distribution=Triangular,
     summary="density of a triangle with its top at the mode",
     forms=(
         Form(

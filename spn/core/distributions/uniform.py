@@ -1,4 +1,4 @@
-"""The uniform law."""
+"""The uniform distribution."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, Style
+from spn.core.distributions.base import Floats, Distribution, Style
 from spn.core.distributions.family import Family, Form, Parameter, Role, assign, finite, not_negative, scalar, spell
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Uniform(Law):
+class Uniform(Distribution):
     """Constant density on [low, high], 0 <= low < high. Draw: low + (high - low) * random()."""
 
     low: float
@@ -54,7 +54,7 @@ class Uniform(Law):
 
 FAMILY = Family(
     name="uniform",
-    law=Uniform,
+    distribution=Uniform,
     summary="constant density between two bounds",
     forms=(
         Form(

@@ -1,4 +1,4 @@
-"""The Weibull law."""
+"""The Weibull distribution."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Law, PhaseType, Style
+from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, positive, scalar, spell, spread
 from spn.core.distributions.random import Source
 
@@ -17,7 +17,7 @@ LOW_CV, HIGH_CV = 1e-4, 1e4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Weibull(Law):
+class Weibull(Distribution):
     """P(X > x) = exp(-(x/scale)^shape). Draw: scale * standard_exponential() ** (1/shape)."""
 
     shape: float
@@ -48,7 +48,7 @@ class Weibull(Law):
         return float(self.scale * rng.standard_exponential() ** (1 / self.shape))
 
     def phase_type(self) -> PhaseType | None:
-        """The exponential law where the shape is 1."""
+        """The exponential distribution where the shape is 1."""
         return PhaseType(alpha=(1.0,), generator=((-1 / self.scale,),)) if self.shape == 1 else None
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
@@ -59,7 +59,7 @@ class Weibull(Law):
 
 
 def log_second_ratio(shape: float) -> float:
-    """ln(E X^2 / (E X)^2) of a Weibull law."""
+    """ln(E X^2 / (E X)^2) of a Weibull distribution."""
     return math.lgamma(1 + 2 / shape) - 2 * math.lgamma(1 + 1 / shape)
 
 
@@ -86,10 +86,10 @@ def _shape_of(cv: float) -> float:
 
 
 def _by_shape(given: Given) -> Weibull:
-    law = Weibull(shape=positive("shape", scalar(given, "shape")), scale=positive("scale", scalar(given, "scale")))
-    if math.isinf(law.mean()):
-        raise ValueError(f"shape {law.shape:g} is too small: the mean overflows")
-    return law
+    distribution = Weibull(shape=positive("shape", scalar(given, "shape")), scale=positive("scale", scalar(given, "scale")))
+    if math.isinf(distribution.mean()):
+        raise ValueError(f"shape {distribution.shape:g} is too small: the mean overflows")
+    return distribution
 
 
 def _by_moments(given: Given) -> Weibull:
@@ -102,7 +102,7 @@ def _by_moments(given: Given) -> Weibull:
 
 FAMILY = Family(
     name="weibull",
-    law=Weibull,
+    distribution=Weibull,
     summary="P(X > x) = exp(-(x/scale)^shape)",
     forms=(
         Form(

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from fractions import Fraction
 from numbers import Integral, Real
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Exponential
 from spn.core.errors import ModelError, SpnError, refuse
 from spn.core.expr.evaluate import fold
@@ -81,7 +81,7 @@ class NetBuilder:
         name: str,
         inputs: Arcs = (),
         outputs: Arcs = (),
-        law: Law | float | Fraction | None = None,
+        distribution: Distribution | float | Fraction | None = None,
         *,
         rate: Operand | None = None,
         over: str | Iterable[str] = (),
@@ -103,15 +103,15 @@ class NetBuilder:
     ) -> None:
         """A transition with clocks.
 
-        Give ``law`` (a bare number is a constant: seconds, or bytes ``over`` links) or ``rate`` for the exponential one, which may be a
+        Give ``distribution`` (a bare number is a constant: seconds, or bytes ``over`` links) or ``rate`` for the exponential one, which may be a
         marking expression: the rate of one clock. ``servers`` defaults to 1, over links to ``"inf"``.
         """
         transfer = _transfer(_name("transition", name), over, share, cap, latency)
-        drawn, pace = _law_and_speed(name, law, rate, speed)
+        drawn, pace = _distribution_and_speed(name, distribution, rate, speed)
         self._transitions.append(
             Timed(
                 name=name,
-                law=drawn,
+                distribution=drawn,
                 arcs=_all_arcs(inputs, tests, inhibitors, flushes, outputs),
                 guard=_optional(when),
                 servers=_servers(name, servers, "inf" if transfer else 1),
@@ -189,12 +189,12 @@ def _optional(value: Operand | None) -> Node | None:
     return None if value is None else _quantity(value)
 
 
-def _law_and_speed(name: str, law: Law | float | Fraction | None, rate: Operand | None, speed: Operand) -> tuple[Law, Node]:
-    if (law is None) == (rate is None):
-        raise TypeError(f"transition {name}: give either a law or a rate")
+def _distribution_and_speed(name: str, distribution: Distribution | float | Fraction | None, rate: Operand | None, speed: Operand) -> tuple[Distribution, Node]:
+    if (distribution is None) == (rate is None):
+        raise TypeError(f"transition {name}: give either a distribution or a rate")
     pace = _quantity(speed)
-    if law is not None:
-        return (law if isinstance(law, Law) else _deterministic(name, law)), pace
+    if distribution is not None:
+        return (distribution if isinstance(distribution, Distribution) else _deterministic(name, distribution)), pace
     assert rate is not None
     node = _quantity(rate)
     if isinstance(node, Number) and 0 < node.value < math.inf:
@@ -202,10 +202,10 @@ def _law_and_speed(name: str, law: Law | float | Fraction | None, rate: Operand 
     return Exponential(rate=1.0), node if pace == ONE else fold(node * pace)
 
 
-def _deterministic(name: str, value: object) -> Law:
-    work = _amount(f"the law of {name}", value)
+def _deterministic(name: str, value: object) -> Distribution:
+    work = _amount(f"the distribution of {name}", value)
     if not 0 <= work < math.inf:
-        raise _wrong(f"the law of {name} is {float(work):g}; a constant is finite and not negative")
+        raise _wrong(f"the distribution of {name} is {float(work):g}; a constant is finite and not negative")
     return Deterministic(value=work)
 
 

@@ -57,7 +57,7 @@ def _check_ranges(net: Net) -> Iterator[Diagnostic]:
             if t.transfer is not None:
                 magnitudes += [("cap", t, t.transfer.cap or 0.0), ("latency", t, t.transfer.latency)]
     # Replicas share their distribution, whose mean may be costly.
-    magnitudes += [("mean of the distribution", t, t.law.mean()) for t in {id(t.law): t for t in timed(net)}.values()]
+    magnitudes += [("mean of the distribution", t, t.distribution.mean()) for t in {id(t.distribution): t for t in timed(net)}.values()]
     for what, owner, count in counts:
         if count > MAX_COUNT:
             yield _error(
@@ -77,7 +77,7 @@ def _rows(net: Net) -> Iterator[Diagnostic]:
     for t, c in drawn(net):
         if lengths.setdefault(c.row, len(c.values)) != len(c.values) or columns.setdefault((c.row, c.column), c.values) != c.values:
             message = f"{t.name} draws {c.describe()} from another table than the transitions before it"
-            yield _error("E0415", message, t.law_span or t.span, "a row has one table: give the other one a row of another name")
+            yield _error("E0415", message, t.distribution_span or t.span, "a row has one table: give the other one a row of another name")
 
 
 def _error(code: str, message: str, span: Span | None, help: str = "") -> Diagnostic:

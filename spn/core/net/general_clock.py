@@ -1,6 +1,6 @@
 """Nets with one clock that is neither exponential nor phase-type, or repeats its work, made fit for the exploration of their markings.
 
-Phase-type laws are expanded exactly (:mod:`spn.core.net.phase_expansion`). A clock of any other law, or one that repeats its work, becomes an exponential
+Phase-type distributions are expanded exactly (:mod:`spn.core.net.phase_expansion`). A clock of any other distribution, or one that repeats its work, becomes an exponential
 one at rate 1, so that the weight of its firing in a marking is the speed of the clock there. Whether a clock is alive shows in the marking,
 except where it may be parked (`resume`, `repeat`) or is reset by other firings: then a place of its own holds 2 tokens in the marking in
 which it was drawn, and 1 as soon as a transition has fired since.
@@ -19,8 +19,8 @@ from spn.core.net.phase_expansion import Expansion, expand, running_clocks
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Clocked:
-    """``net`` has exponential laws only; ``expansion`` says what became of the phase-type laws. ``general`` are the transitions with
-    another law, in the order of the net; ``place`` names the place of the clock of those that have one."""
+    """``net`` has exponential distributions only; ``expansion`` says what became of the phase-type distributions. ``general`` are the transitions with
+    another distribution, in the order of the net; ``place`` names the place of the clock of those that have one."""
 
     net: Net
     expansion: Expansion
@@ -29,13 +29,13 @@ class Clocked:
 
 
 def general(net: Net) -> tuple[Timed, ...]:
-    """The timed transitions whose law is not phase-type, or whose work is repeated."""
-    return tuple(t for t in timed(net) if t.law.phase_type() is None or repeats(t))
+    """The timed transitions whose distribution is not phase-type, or whose work is repeated."""
+    return tuple(t for t in timed(net) if t.distribution.phase_type() is None or repeats(t))
 
 
 def repeats(t: Timed) -> bool:
     """Whether a clock that was stopped begins its drawn work again. To repeat a constant work is to draw it anew."""
-    atoms = t.law.atoms()
+    atoms = t.distribution.atoms()
     return t.memory is Memory.REPEAT and (atoms is None or len(atoms) > 1)
 
 
@@ -52,7 +52,7 @@ def clocked(net: Net) -> Clocked:
 
 
 def _exponential(t: Timed) -> Timed:
-    return replace(t, law=Exponential(rate=1.0), scale=as_node(1), memory=Memory.RESTART)
+    return replace(t, distribution=Exponential(rate=1.0), scale=as_node(1), memory=Memory.RESTART)
 
 
 def _free(name: str, net: Net) -> str:

@@ -11,7 +11,7 @@ from spn.core.net.model import Net, Timed
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """A row by its name: the columns in use, in the order of the net, and the transitions whose laws draw from them."""
+    """A row by its name: the columns in use, in the order of the net, and the transitions whose distributions draw from them."""
 
     name: str
     columns: tuple[Column, ...]
@@ -20,7 +20,7 @@ class Row:
     @property
     def correlated(self) -> bool:
         """Whether draws depend on one another. They do not where one column alone is in use: every draw then begins a new row, so the draws
-        are independent and have the column's own law."""
+        are independent and have the column's own distribution."""
         return len(self.columns) > 1
 
 
@@ -40,8 +40,8 @@ def correlated(net: Net) -> tuple[Row, ...]:
 
 
 def drawn(net: Net) -> Iterator[tuple[Timed, Column]]:
-    """Every transition with every column that its law draws from."""
+    """Every transition with every column that its distribution draws from."""
     for t in net.transitions:
         if isinstance(t, Timed):
-            for c in columns_of(t.law):
+            for c in columns_of(t.distribution):
                 yield t, c

@@ -11,7 +11,7 @@ from enum import StrEnum
 from fractions import Fraction
 from typing import Literal
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.expr.nodes import ONE, Exact, Node
 from spn.core.source import Span
 
@@ -67,7 +67,7 @@ class Arc:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transfer:
-    """Work that goes over links: the law of the transition is a size in bytes."""
+    """Work that goes over links: the distribution of the transition is a size in bytes."""
 
     links: tuple[str, ...]
     share: Node = ONE
@@ -90,12 +90,12 @@ class Immediate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Timed:
-    """A transition with clocks. Work drawn from ``law`` times ``scale`` (at the draw) runs down at ``speed`` times, for a transfer,
-    the rate that its links give. A marking-dependent rate ``exp(rate = f)`` is the law Exp(1) at speed ``f``.
+    """A transition with clocks. Work drawn from ``distribution`` times ``scale`` (at the draw) runs down at ``speed`` times, for a transfer,
+    the rate that its links give. A marking-dependent rate ``exp(rate = f)`` is the distribution Exp(1) at speed ``f``.
     ``priority`` and ``weight`` settle simultaneous expiry only."""
 
     name: str
-    law: Law
+    distribution: Distribution
     arcs: tuple[Arc, ...] = ()
     guard: Node | None = None
     servers: Servers = 1
@@ -108,7 +108,7 @@ class Timed:
     resets: tuple[str, ...] = ()
     doc: str = field(default="", compare=False)
     span: Span | None = field(default=None, compare=False, repr=False)
-    law_span: Span | None = field(default=None, compare=False, repr=False)
+    distribution_span: Span | None = field(default=None, compare=False, repr=False)
 
 
 Transition = Immediate | Timed

@@ -1,4 +1,4 @@
-"""Exact phase-type expansion: a net whose laws are phase-type becomes one whose laws are exponential.
+"""Exact phase-type expansion: a net whose distributions are phase-type becomes one whose distributions are exponential.
 
 The clocks of a transition t with n > 1 phases become tokens; exponential transitions move them from phase to phase or complete them, and
 a completion has the arcs, guard and resets of t. After each firing, once no immediate of the model is enabled, immediates of lower
@@ -12,10 +12,10 @@ that starts them either where they all begin in one phase: then whoever puts tok
 phase too.
 
 With a single server there is one clock at most: the number of its phase is the number of tokens in one place, and equal steps of a chain
-of phases are one transition, so that a law of 1,000 stages adds a handful of nodes. With several servers one place per phase counts the
+of phases are one transition, so that a distribution of 1,000 stages adds a handful of nodes. With several servers one place per phase counts the
 clocks in it.
 
-Source: M. F. Neuts, Matrix-Geometric Solutions in Stochastic Models (1981), ch. 2, for the laws; memory policies as in Ajmone Marsan,
+Source: M. F. Neuts, Matrix-Geometric Solutions in Stochastic Models (1981), ch. 2, for the distributions; memory policies as in Ajmone Marsan,
 Balbo, Bobbio, Chiola, Conte and Cumani, IEEE Trans. Softw. Eng. 15 (1989) 832.
 """
 
@@ -43,7 +43,7 @@ NEVER = 1e-12  # of a phase's total rate: an exit rate below it is rounding of a
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expansion:
-    """``net`` has exponential laws only. ``completions`` names, for each expanded transition, the transitions whose firings are its
+    """``net`` has exponential distributions only. ``completions`` names, for each expanded transition, the transitions whose firings are its
     firings; ``phases`` counts the phases of each expanded transition; ``owner`` says of every place and transition that was added which
     transition it belongs to; ``steps`` from which phase to which an added transition leads, counted from 0: from -1 where a clock begins,
     to the number of phases where it ends. Transitions that stop clocks or let them go on are not among them."""
@@ -56,14 +56,14 @@ class Expansion:
 
 
 def expand(net: Net) -> Expansion:
-    """Expand every transition whose law has more than one phase; a law of one phase becomes a plain exponential.
+    """Expand every transition whose distribution has more than one phase; a distribution of one phase becomes a plain exponential.
 
-    Raises ValueError where a law is not phase-type, a scale is not a positive constant or the memory is `repeat`: the caller asks first
+    Raises ValueError where a distribution is not phase-type, a scale is not a positive constant or the memory is `repeat`: the caller asks first
     (:func:`spn.solvers.ctmc.solver.may` gives all refusals with their places in the text)."""
-    laws = {t.name: phases_of(t) for t in net.transitions if isinstance(t, Timed)}
-    chosen = [t for t in net.transitions if isinstance(t, Timed) and len(laws[t.name].alpha) > 1]
+    distributions = {t.name: phases_of(t) for t in net.transitions if isinstance(t, Timed)}
+    chosen = [t for t in net.transitions if isinstance(t, Timed) and len(distributions[t.name].alpha) > 1]
     name = _namer(net)
-    parts = {t.name: _part(t, laws[t.name], level, net, name) for level, t in enumerate(reversed(chosen), start=1)}
+    parts = {t.name: _part(t, distributions[t.name], level, net, name) for level, t in enumerate(reversed(chosen), start=1)}
     along = {p: first for t in chosen for p, first in parts[t.name].along().items()}
     transitions: list[Transition] = []
     owner: dict[str, str] = {p: t.name for t in chosen for p in parts[t.name].places()}
@@ -74,7 +74,7 @@ def expand(net: Net) -> Expansion:
             owner.update((u.name, t.name) for u in made)
             transitions.extend(made)
         else:
-            transitions.append(_plain(t, laws, flushes, len(chosen)))
+            transitions.append(_plain(t, distributions, flushes, len(chosen)))
     if along:
         transitions = [replace(t, arcs=(*t.arcs, *_started(t.arcs, along))) for t in transitions]
     for t in chosen:
@@ -93,20 +93,20 @@ def expand(net: Net) -> Expansion:
 
 
 def skeleton(net: Net) -> Net:
-    """The same net with exponential laws of the same means: it reaches the same markings, because a phase-type clock, like an exponential
+    """The same net with exponential distributions of the same means: it reaches the same markings, because a phase-type clock, like an exponential
     one, may expire at any time."""
 
     def exponential(t: Transition) -> Transition:
         if not isinstance(t, Timed):
             return t
-        return replace(t, law=Exponential(rate=1 / t.law.mean()), scale=as_node(1), memory=Memory.RESTART, resets=())
+        return replace(t, distribution=Exponential(rate=1 / t.distribution.mean()), scale=as_node(1), memory=Memory.RESTART, resets=())
 
     return replace(net, transitions=tuple(exponential(t) for t in net.transitions))
 
 
 def phases_of(t: Timed) -> PhaseType:
     """The phase-type representation of a transition's work, its constant scale included; ValueError where there is none."""
-    found, scale = t.law.phase_type(), constant(t.scale)
+    found, scale = t.distribution.phase_type(), constant(t.scale)
     if found is None or scale is None or not 0 < scale < float("inf") or t.memory is Memory.REPEAT:
         raise ValueError(f"{t.name} has no phase-type expansion")
     if scale == 1:
@@ -114,12 +114,12 @@ def phases_of(t: Timed) -> PhaseType:
     return PhaseType(alpha=found.alpha, generator=tuple(tuple(x / float(scale) for x in row) for row in found.generator))
 
 
-def _plain(t: Transition, laws: Mapping[str, PhaseType], flushes: tuple[Arc, ...], levels: int) -> Transition:
+def _plain(t: Transition, distributions: Mapping[str, PhaseType], flushes: tuple[Arc, ...], levels: int) -> Transition:
     """A transition that is not expanded: resets become flushes, immediates come before all adjustments."""
     if isinstance(t, Immediate):
         return replace(t, arcs=_with(t.arcs, flushes), priority=t.priority + levels, resets=())
-    rate = -laws[t.name].generator[0][0]
-    return replace(t, law=Exponential(rate=rate), scale=as_node(1), memory=Memory.RESTART, arcs=_with(t.arcs, flushes), resets=())
+    rate = -distributions[t.name].generator[0][0]
+    return replace(t, distribution=Exponential(rate=rate), scale=as_node(1), memory=Memory.RESTART, arcs=_with(t.arcs, flushes), resets=())
 
 
 def _started(arcs: tuple[Arc, ...], along: Along) -> Iterator[Arc]:
@@ -174,16 +174,16 @@ def _namer(net: Net) -> Callable[[str], str]:
     return name
 
 
-def _part(t: Timed, law: PhaseType, level: int, net: Net, name: Callable[[str], str]) -> _Part:
-    return (_OneClock if t.servers == 1 else _Clocks)(t, law, level, net, name)
+def _part(t: Timed, distribution: PhaseType, level: int, net: Net, name: Callable[[str], str]) -> _Part:
+    return (_OneClock if t.servers == 1 else _Clocks)(t, distribution, level, net, name)
 
 
 class _Part(ABC):
     """The pieces that replace one transition."""
 
-    def __init__(self, t: Timed, law: PhaseType, level: int, net: Net, name: Callable[[str], str]) -> None:
-        self.t, self.law, self.level, self.name = t, law, level, name
-        self.n = len(law.alpha)
+    def __init__(self, t: Timed, distribution: PhaseType, level: int, net: Net, name: Callable[[str], str]) -> None:
+        self.t, self.distribution, self.level, self.name = t, distribution, level, name
+        self.n = len(distribution.alpha)
         self.lasting = lasting(t, net)
         self.resumes = t.memory is Memory.RESUME and not self.lasting
         self.reset = any(t.name in u.resets for u in net.transitions)
@@ -216,12 +216,12 @@ class _Part(ABC):
         return tuple(self.done)
 
     def exit(self, i: int) -> float:
-        row = self.law.generator[i]
+        row = self.distribution.generator[i]
         rate = -sum(row)
         return rate if rate > NEVER * -row[i] else 0.0
 
     def moves(self, i: int) -> dict[int, float]:
-        return {j: rate for j, rate in enumerate(self.law.generator[i]) if j != i and rate > 0}
+        return {j: rate for j, rate in enumerate(self.distribution.generator[i]) if j != i and rate > 0}
 
     def ways(self, i: int) -> int:
         """How many transitions compete for a clock in a phase."""
@@ -238,11 +238,11 @@ class _Part(ABC):
     def clocked(self, name: str, rate: float, ways: int, servers: Servers, arcs: tuple[Arc, ...]) -> Timed:
         """One of the ``ways`` out of a phase. On a link, the ways of one clock together are one transfer: each takes its part of share
         and cap."""
-        law, transfer = Exponential(rate=rate), self.t.transfer
+        distribution, transfer = Exponential(rate=rate), self.t.transfer
         if transfer is not None and ways > 1:
-            law, transfer = Exponential(rate=rate * ways), _part_of(transfer, ways)
+            distribution, transfer = Exponential(rate=rate * ways), _part_of(transfer, ways)
         return replace(
-            self.t, name=name, law=law, arcs=arcs, servers=servers, memory=Memory.RESTART, scale=as_node(1), transfer=transfer, resets=()
+            self.t, name=name, distribution=distribution, arcs=arcs, servers=servers, memory=Memory.RESTART, scale=as_node(1), transfer=transfer, resets=()
         )
 
     def stepped(self, made: AnyTransition, step: tuple[int, int]) -> AnyTransition:
@@ -301,7 +301,7 @@ class _OneClock(_Part):
         for p in self.parked:
             back = Arc(kind=ArcKind.OUTPUT, place=self.stage, multiplicity=Tokens(p))
             found.append(self.adjustment("goes on", [_arc(ArcKind.TEST, p), _arc(ArcKind.FLUSH, p), idle, back], wanted))
-        for i, alpha in enumerate(self.law.alpha):
+        for i, alpha in enumerate(self.distribution.alpha):
             if alpha > 0:
                 arcs = [idle, *(_arc(ArcKind.INHIBITOR, p) for p in self.parked), _arc(ArcKind.OUTPUT, self.stage, i + 1)]
                 found.append(self.stepped(self.adjustment(f"starts in phase {i + 1}", arcs, wanted, as_node(alpha)), (-1, i)))
@@ -323,7 +323,7 @@ class _Clocks(_Part):
 
     def along(self) -> Along:
         inputs = [a for a in self.t.arcs if a.kind is ArcKind.INPUT]
-        first = [i for i, alpha in enumerate(self.law.alpha) if alpha > 0]
+        first = [i for i, alpha in enumerate(self.distribution.alpha) if alpha > 0]
         single = len(inputs) == 1 and constant(inputs[0].multiplicity) == 1 and len(first) == 1
         if not single or not self.lasting or self.reset:
             return {}
@@ -348,7 +348,7 @@ class _Clocks(_Part):
         if not self.running:
             return found
         fewer, more = Tokens(self.running[0]) < self.clocks, Tokens(self.running[0]) > self.clocks
-        for i, alpha in enumerate(self.law.alpha):
+        for i, alpha in enumerate(self.distribution.alpha):
             runs = [self.phase[i], *self.running]
             parks = [*self.parked[i : i + 1], *self.held]
             if not self.lasting:

@@ -22,7 +22,7 @@ from spn.core.compiled.layout import (
     F_FACTOR,
     F_GROUP,
     F_LATENCY,
-    F_LAW,
+    F_DISTRIBUTION,
     F_MEMORY,
     F_PLAIN,
     F_PRIORITY,
@@ -635,7 +635,7 @@ def remove_clock(z: int, s: int, slot: int) -> None:
 
 @helper
 def draw_column(net: int, z: int, p: int) -> float:
-    """What the current row of a joint law has in a column; where the column was given of it before, a new row is drawn first. ``p``: scale
+    """What the current row of a joint distribution has in a column; where the column was given of it before, a new row is drawn first. ``p``: scale
     and shift, the row, the column's mark, the number of rows of the table, and the values."""
     row = address(z, Z_JOINT) + 8 * geti(p, 2)
     mark = geti(p, 3)
@@ -654,7 +654,7 @@ def draw_work(net: int, z: int, t: int) -> float:
     seti(s, S_STARTS, geti(s, S_STARTS) + 1)
     r = record(net, t)
     d = stream(z, t)
-    leaf = geti(net, r + F_LAW)
+    leaf = geti(net, r + F_DISTRIBUTION)
     if getf(net, leaf + L_UPTO) != ALONE:
         u = uniform(d)
         while u >= getf(net, leaf + L_UPTO):

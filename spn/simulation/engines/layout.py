@@ -43,7 +43,7 @@ Z_DIRECT = 31  # offset of the part of the direct method (spn.simulation.engines
 Z_MEMBER_AT = 32  # place of each membership in that list, -1 outside
 Z_SEPARATE = 35  # 1 where transitions have streams of their own
 Z_TARGET = 34  # clocks for which it has no room (GROW)
-Z_JOINT = 36  # of the rows that joint laws draw: a record each, and the columns of each after it
+Z_JOINT = 36  # of the rows that joint distributions draw: a record each, and the columns of each after it
 Z_ACTIVITY = 33  # one A_ record per transition
 Z_SIZE = 40
 

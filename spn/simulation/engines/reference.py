@@ -13,7 +13,7 @@ was idle.
 
 *Order of draws.* After each firing (with the immediates that it enables) the timed transitions are brought in line in the order of the
 net: clocks in excess are stopped, missing ones are started. A choice among n draws one uniform number where n > 1 and none otherwise.
-A law with several alternatives draws one uniform number to pick one. A column of a joint law takes its value from the current row; a row is
+A distribution with several alternatives draws one uniform number to pick one. A column of a joint distribution takes its value from the current row; a row is
 drawn by one uniform number where the table has more than one.
 
 *Choices made here.* At a tie the competitors are transitions, not clocks: two clocks of one transition that expire together do not
@@ -91,7 +91,7 @@ class Station:
 
 @dataclass(slots=True)
 class CurrentRow:
-    """The current row of a joint law: which of the table's, and the columns given of it."""
+    """The current row of a joint distribution: which of the table's, and the columns given of it."""
 
     at: int | None = None
     given: set[str] = field(default_factory=set)
@@ -118,7 +118,7 @@ class Trajectory:
 
     It draws from the stream (:class:`spn.core.distributions.random.Random`) that has the seed of ``rng``, as the kernel does; with ``library`` from
     ``rng`` itself. Streams of their own for single transitions can be put into ``work_streams`` and ``choice_streams`` (for choices among
-    several of which it is the first), and for the rows of joint laws into ``row_streams``."""
+    several of which it is the first), and for the rows of joint distributions into ``row_streams``."""
 
     def __init__(self, compiled: CompiledNet, primitives: Sequence[Primitive], rng: np.random.Generator, *, library: bool = False) -> None:
         self.compiled = compiled
@@ -471,7 +471,7 @@ class Trajectory:
         return snap(round(ticks, 0) * scale) if discrete else ticks * scale
 
     def _draw_leaf(self, leaf: Leaf, source: Source) -> float:
-        return self._draw_column(leaf, leaf.law) if isinstance(leaf.law, Column) else draw_leaf(leaf, source)
+        return self._draw_column(leaf, leaf.distribution) if isinstance(leaf.distribution, Column) else draw_leaf(leaf, source)
 
     def _draw_column(self, leaf: Leaf, column: Column) -> float:
         """From the current row; where it has given this column already, or there is none yet, a new row is drawn first."""

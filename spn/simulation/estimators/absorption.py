@@ -1,6 +1,6 @@
 """In which closed class a net ends: exact probabilities, where the way there is a Markov chain of markings.
 
-That takes less than exponential laws everywhere: in each marking on the way it must be known which transition fires next, so either all
+That takes less than exponential distributions everywhere: in each marking on the way it must be known which transition fires next, so either all
 that can fire there are memoryless, or there is only one.
 """
 
@@ -99,7 +99,7 @@ def _next(r: Rules, m: Marking) -> dict[Marking, float] | None:
 
 
 def _race(r: Rules, rates: dict[int, float]) -> list[tuple[int, float]]:
-    """Candidates for the next firing with their rates; none where the law of the winner is not known."""
+    """Candidates for the next firing with their rates; none where the distribution of the winner is not known."""
     if len(rates) == 1:
         return [(next(iter(rates)), 1.0)]
     paces = {t: memoryless(transition) for t in rates if isinstance(transition := r.transitions[t].transition, Timed)}
@@ -110,6 +110,6 @@ def memoryless(t: Timed) -> float | None:
     """The rate of a clock that works at speed 1, None where it is not memoryless."""
     scale = constant(fold(t.scale))
     delayed = t.transfer is not None and t.transfer.latency > 0
-    if not isinstance(t.law, Exponential) or t.memory is Memory.REPEAT or scale is None or not scale > 0 or delayed:
+    if not isinstance(t.distribution, Exponential) or t.memory is Memory.REPEAT or scale is None or not scale > 0 or delayed:
         return None
-    return float(t.law.rate / scale)
+    return float(t.distribution.rate / scale)

@@ -87,7 +87,7 @@ class ConvergenceChecker:
         self._typical_marking = tuple(max(1, tokens) for tokens in initial_marking(net))
         self._timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
         self._varying_speed = {i for group in compiled.groups for i in group.members}
-        distributions = {id(t.law): t.law for t in self._timed.values()}
+        distributions = {id(t.distribution): t.distribution for t in self._timed.values()}
         self._moments = {key: (d.mean(), d.variance()) for key, d in distributions.items()}
         self._tails: dict[int, Tail] = {}
         self._time_scales: dict[int, float] = {}
@@ -152,7 +152,7 @@ class ConvergenceChecker:
         ``pending`` bounds the clocks of each transition that were still running at the end.
         """
         for i, transition in self._timed.items():
-            mean, variance = self._moments[id(transition.law)]
+            mean, variance = self._moments[id(transition.distribution)]
             if math.isfinite(variance) or not counters[Counter.CLOCK_TIME, i]:
                 continue
             message = f"the distribution of {transition.name} has an infinite {'variance' if math.isfinite(mean) else 'mean'}"
@@ -274,19 +274,19 @@ class ConvergenceChecker:
 
     def _timeout_probability(self, i: int, competitors: Iterable[int], counters: Floats) -> float | None:
         """Bound the probability that a timeout expires before the work that it guards; None if that work is unknown."""
-        deadline = float(self._timed[i].law.quantile(IMPOSSIBLE)) * self._time_scale(i)
+        deadline = float(self._timed[i].distribution.quantile(IMPOSSIBLE)) * self._time_scale(i)
         guarded = [
             j
             for j in competitors
             if math.isclose(counters[Counter.CLOCK_TIME, j], counters[Counter.CLOCK_TIME, i]) and not {i, j} & self._varying_speed
         ]
-        return min((float(self._timed[j].law.survival(deadline / self._time_scale(j))) for j in guarded), default=None)
+        return min((float(self._timed[j].distribution.survival(deadline / self._time_scale(j))) for j in guarded), default=None)
 
     def _check_draws(self, counters: Floats, duration: float, runs: int, max_growth: float) -> Iterator[Problem]:
         """Report distributions whose tails were not sampled, and clocks that were hardly renewed."""
         for i, transition in self._timed.items():
             draws, clocks = counters[Counter.STARTS, i], counters[Counter.CLOCK_TIME, i] / duration
-            if not draws or not clocks or memoryless(transition) or math.isinf(self._moments[id(transition.law)][1]):
+            if not draws or not clocks or memoryless(transition) or math.isinf(self._moments[id(transition.distribution)][1]):
                 continue
             if clocks > 1 and draws < MIN_RENEWALS * runs * clocks:
                 yield self._problem(i, Severity.UNSAMPLED, f"the delays of {transition.name} are long compared with the run")
@@ -332,10 +332,10 @@ class ConvergenceChecker:
             return False
         mean_age = counters[Counter.CLOCK_TIME, i] / starts / self._time_scale(i)
         # The margin keeps a constant delay that loses every tie on the right side of its jump.
-        return bool(self._timed[i].law.cdf(0.999 * mean_age) < IMPOSSIBLE)
+        return bool(self._timed[i].distribution.cdf(0.999 * mean_age) < IMPOSSIBLE)
 
     def _tail_probability(self, i: int, time_share: float) -> float:
-        distribution = self._timed[i].law
+        distribution = self._timed[i].distribution
         if not self._moments[id(distribution)][1]:
             return 1.0
         if id(distribution) not in self._tails:
@@ -345,7 +345,7 @@ class ConvergenceChecker:
     def _mean_delay(self, i: int) -> float:
         transition = self._timed[i]
         latency = float(transition.transfer.latency) if transition.transfer else 0.0
-        return self._moments[id(transition.law)][0] * self._time_scale(i) + latency
+        return self._moments[id(transition.distribution)][0] * self._time_scale(i) + latency
 
     def _time_scale(self, i: int) -> float:
         """Return the typical seconds per unit of work, on idle links."""

@@ -154,7 +154,7 @@ def _effective_fraction(correlation: float) -> float:
 
 
 def _third(pseudo: Floats, variance: float) -> float:
-    """The third central moment of the mean of the pseudo-values, as far as it exceeds its own standard error for a normal law."""
+    """The third central moment of the mean of the pseudo-values, as far as it exceeds its own standard error for a normal distribution."""
     n = len(pseudo)
     if n < 3 or not 0 < variance < math.inf:
         return 0.0
@@ -190,7 +190,7 @@ def student(confidence: float, freedom: float) -> float:
 
 def longer_side(quantile: float, skewness: float) -> float:
     """By what to multiply the standard error of an estimate of this ``skewness`` instead of ``quantile``, for an interval that holds at
-    its level: the longer side of the interval for the mean of a skewed law, from the first term of the Edgeworth expansion of Student's
+    its level: the longer side of the interval for the mean of a skewed distribution, from the first term of the Edgeworth expansion of Student's
     ratio (Hall, The Bootstrap and Edgeworth Expansion, 1992, section 2.6).
 
     What is skewed to the right is estimated too low together with its own spread, most of all by runs that end once the spread is small

@@ -1,7 +1,7 @@
 """Quantiles with confidence intervals, by inversion of a band of the distribution function.
 
-*Independent times*: order statistics, whose ranks are those of the binomial law (David and Nagaraja, Order Statistics, 3rd ed., 2003,
-section 7.1); the interval holds for every law, also one with atoms and one that is infinite with some probability.
+*Independent times*: order statistics, whose ranks are those of the binomial distribution (David and Nagaraja, Order Statistics, 3rd ed., 2003,
+section 7.1); the interval holds for every distribution, also one with atoms and one that is infinite with some probability.
 
 *Long-run distributions*: the fraction of time (or of firings) at or below each of some *cuts*, each with its Student interval over
 batches or replications. The quantile is above every cut whose whole interval is below the level, and at most the first cut whose whole

@@ -1,7 +1,7 @@
 """The closed classes of a net's markings, where the net is small enough to see all of them before a run.
 
 Only markings are looked at, not clocks: a transition that can fire in a marking is taken to fire there sooner or later. So more may look
-possible than the laws allow, never less; a net with one closed class that is no single absorbing marking has one long run. Where two clocks
+possible than the distributions allow, never less; a net with one closed class that is no single absorbing marking has one long run. Where two clocks
 of bounded times run at once on a circle outside of the closed classes, that need not be so: a run may go round there for ever.
 """
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
 
 # Survival probabilities that delimit the cells of a discretised continuous distribution.
@@ -14,12 +14,12 @@ CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 
 class Tail:
     """The upper tail of a distribution, discretised from the largest value downwards."""
 
-    def __init__(self, distribution: Law) -> None:
+    def __init__(self, distribution: Distribution) -> None:
         cells = []
         for leaf in leaves(distribution):
-            atoms = leaf.law.atoms()
+            atoms = leaf.distribution.atoms()
             if atoms is None:
-                values = leaf.law.quantile(1 - (CELL_EDGES[1:] + CELL_EDGES[:-1]) / 2)
+                values = leaf.distribution.quantile(1 - (CELL_EDGES[1:] + CELL_EDGES[:-1]) / 2)
                 probabilities = -np.diff(CELL_EDGES)
             else:
                 values, probabilities = np.array(atoms, dtype=np.float64).T

@@ -1,4 +1,4 @@
-"""The Markov chain of a net with exponential and phase-type laws: expanded, lumped where replicas are interchangeable, explored."""
+"""The Markov chain of a net with exponential and phase-type distributions: expanded, lumped where replicas are interchangeable, explored."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def _plain(net: Net, wanted: Sequence[Primitive], limits: Limits) -> Explored:
     firing = {p: _completions(expansion, p) for p in wanted if isinstance(p, FiringRate)}
     space = explore(expansion.net, list(chain.from_iterable(firing.values())), limits)
     own, others = space.markings.first(len(net.places)), [p for p in wanted if not isinstance(p, FiringRate)]
-    inside = state_rewards(skeleton(net) if expansion.phases else net, own, others)  # what is enabled, and how fast, no law changes
+    inside = state_rewards(skeleton(net) if expansion.phases else net, own, others)  # what is enabled, and how fast, no distribution changes
     known = Sums({p: (space.rewards, parts) for p, parts in firing.items()} | {p: (inside, (p,)) for p in others})
     return Explored(
         space=space,

@@ -73,13 +73,13 @@ def may(model: Model) -> list[Diagnostic]:
 
 def refusals_of(t: Timed) -> Iterator[Diagnostic]:
     """Why the clock of a transition is not one of a Markov chain."""
-    if t.law.phase_type() is None:
+    if t.distribution.phase_type() is None:
         yield Diagnostic(
             code="E0610",
-            message=f"the law of {t.name} is {t.law.describe()}: not phase-type",
-            span=t.law_span or t.span,
+            message=f"the distribution of {t.name} is {t.distribution.describe()}: not phase-type",
+            span=t.distribution_span or t.span,
             label="no Markov chain",
-            help="use an exponential, Erlang, hypo-, hyperexponential, Coxian or phase-type law, or simulate",
+            help="use an exponential, Erlang, hypo-, hyperexponential, Coxian or phase-type distribution, or simulate",
         )
     if t.memory is Memory.REPEAT:
         yield Diagnostic(
@@ -93,7 +93,7 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
             code="E0614",
             message=f"the transfer of {t.name} has a latency, a constant delay: not phase-type",
             span=t.transfer.span or t.span,
-            help="leave the latency out, model it as a transition of its own with a phase-type law, or simulate",
+            help="leave the latency out, model it as a transition of its own with a phase-type distribution, or simulate",
         )
     yield from _scale_refusals(t)
 
@@ -139,7 +139,7 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
         bounds_check.check(model.net, {p: found.known[p] for p in found.long_run if p in found.known}, found.first.space.n)
     return Result(
         method=NAME,
-        reason=reason or "all laws are exponential or phase-type",
+        reason=reason or "all distributions are exponential or phase-type",
         measures={m.name: Value(value=found.value(m), unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures},
         residual=found.residual(),
         converged=found.converged(),

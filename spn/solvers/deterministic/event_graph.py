@@ -87,8 +87,8 @@ def _odd(t: Transition) -> Iterator[tuple[str, Span | None]]:
 
 def _odd_clock(t: Timed) -> Iterator[tuple[str, Span | None]]:
     if delay(t) is None:
-        constants = t.law.family == "det"
-        yield (f"the pace of {t.name} depends on the marking" if constants else f"the delay of {t.name} is {t.law.describe()}"), t.law_span
+        constants = t.distribution.family == "det"
+        yield (f"the pace of {t.name} depends on the marking" if constants else f"the delay of {t.name} is {t.distribution.describe()}"), t.distribution_span
     if t.transfer is not None:
         yield f"{t.name} shares a link", t.transfer.span
 
@@ -97,7 +97,7 @@ def delay(t: Transition) -> Fraction | None:
     """The constant delay of a transition, 0 of an immediate one; None where it is none."""
     if isinstance(t, Immediate):
         return Fraction(0)
-    atoms = t.law.atoms()
+    atoms = t.distribution.atoms()
     if atoms is None or len(atoms) > 1 or not isinstance(t.speed, Number) or not isinstance(t.scale, Number) or not t.speed.value > 0:
         return None
     found, pace = exact(atoms[0][0]), exact(t.speed.value)

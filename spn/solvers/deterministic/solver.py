@@ -69,12 +69,12 @@ def may(model: Model) -> list[Diagnostic]:
 
 def refusals_of(t: Timed) -> Iterator[Diagnostic]:
     """Why the delay of a transition is none of finitely many."""
-    if t.law.atoms() is None:
+    if t.distribution.atoms() is None:
         yield Diagnostic(
             code="E0670",
-            message=f"the delay of {t.name} is {t.law.describe()}: none of finitely many values, so that there is no schedule",
-            span=t.law_span or t.span,
-            help="use a constant or an empirical law, expand it into phases (--method phase-type), or simulate",
+            message=f"the delay of {t.name} is {t.distribution.describe()}: none of finitely many values, so that there is no schedule",
+            span=t.distribution_span or t.span,
+            help="use a constant or an empirical distribution, expand it into phases (--method phase-type), or simulate",
         )
 
 
@@ -314,7 +314,7 @@ class _Answer:
         return "dead" if semantics.is_dead(self.graph.steps.rules, self.graph.states[c.states[0]].marking) else "stuck"
 
     def said(self) -> str:
-        if all(t.law.family == "det" for t in timed(self.model.net)):
+        if all(t.distribution.family == "det" for t in timed(self.model.net)):
             return "all delays are constant, and the schedule repeats"
         return "all delays have finitely many values"
 

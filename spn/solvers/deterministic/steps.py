@@ -75,7 +75,7 @@ def likely(p: float) -> Fraction:
 
 
 class Steps:
-    """The steps of a net all of whose laws have finitely many values; ``rounded`` tells whether some quantity was only known as a double
+    """The steps of a net all of whose distributions have finitely many values; ``rounded`` tells whether some quantity was only known as a double
     (a root, a logarithm), so that the arithmetic is exact for its decimal value."""
 
     def __init__(self, net: Net) -> None:
@@ -111,7 +111,7 @@ class Steps:
 
     def _atoms(self, t: Timed) -> tuple[tuple[Fraction, Fraction], ...]:
         """Probability and value of each delay."""
-        found = t.law.atoms()
+        found = t.distribution.atoms()
         assert found is not None
         parts = [(likely(p), self._rational(v)) for v, p in found if p > 0]
         total = sum(p for p, _ in parts)

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.order_statistics import breakpoints
 from spn.core.distributions.scaled import Scaled
@@ -58,7 +58,7 @@ class _Step:
     """Part of a stage of a branch: a delay in seconds, or work to be done at ``station``."""
 
     stage: int
-    law: Law
+    distribution: Distribution
     station: Station | None = None
 
 
@@ -77,11 +77,11 @@ class _Route:
 
     def arrival_time(self) -> Time:
         """Return the time to the first station, or to the barrier if there is none."""
-        return one_after_another([step.law for step in self.steps[: min(self.visits, default=None)]])
+        return one_after_another([step.distribution for step in self.steps[: min(self.visits, default=None)]])
 
     def tail_time(self) -> float:
         """Return the mean time from the last station to the barrier."""
-        return math.fsum(step.law.mean() for step in self.steps[self.visits[-1] + 1 :])
+        return math.fsum(step.distribution.mean() for step in self.steps[self.visits[-1] + 1 :])
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,13 +105,13 @@ class Contention:
         tokens = sorted(r.tokens for r in routes)
         conditions = {
             "the work there or a later delay is not constant": all(
-                isinstance(s.law, Deterministic) for r in routes for s in r.steps[r.visits[0] :]
+                isinstance(s.distribution, Deterministic) for r in routes for s in r.steps[r.visits[0] :]
             ),
-            "tokens bring different amounts of work": len({r.steps[r.visits[0]].law for r in routes}) == 1,
+            "tokens bring different amounts of work": len({r.steps[r.visits[0]].distribution for r in routes}) == 1,
             # Otherwise the last token to leave need not be the last to reach the barrier.
             "tokens take different times from there to the barrier": len({r.tail_time() for r in routes}) == 1,
             "a cap keeps a single transfer below the capacity": station.servers > 0 or station.token_rate == station.capacity,
-            "tokens pass more than one random delay before it": all(isinstance(r.arrival_time(), Law) for r in routes),
+            "tokens pass more than one random delay before it": all(isinstance(r.arrival_time(), Distribution) for r in routes),
             "tokens arrive by more than two different routes": len(routes) <= 2,
             f"more than {MAX_TOKENS} tokens queue there": sum(tokens) <= MAX_TOKENS,
             f"both routes to it carry more than {MAX_MINORITY} tokens": sum(tokens[:-1]) <= MAX_MINORITY,
@@ -136,7 +136,7 @@ class Contention:
         for route in self.routes:
             for step in (s for s in route.steps if s.station is None):
                 for k in route.branches:
-                    stages[k][step.stage] += step.law.mean()
+                    stages[k][step.stage] += step.distribution.mean()
         clocks = tuple(
             tuple(
                 self.times.mean(s.timed) if s.timed is not None and s.timed.transfer is None else seconds
@@ -154,11 +154,11 @@ class Contention:
         first = routes[0]
         if not first.visits:
             return last_arrival, error
-        arrivals = [time for r in routes if isinstance(time := r.arrival_time(), Law)]
+        arrivals = [time for r in routes if isinstance(time := r.arrival_time(), Distribution)]
         counts = tuple(r.tokens for r in routes)
-        work, tail = first.steps[first.visits[0]].law.mean(), first.tail_time()
+        work, tail = first.steps[first.visits[0]].distribution.mean(), first.tail_time()
         deadlines = needs(sum(counts), lambda n: tail + self.station.batch_time(n, work))
-        queue = Crowd(laws=tuple(a.cdf for a in arrivals), counts=counts, needs=deadlines)
+        queue = Crowd(distributions=tuple(a.cdf for a in arrivals), counts=counts, needs=deadlines)
         waiting, waiting_error = delayed(queue, breakpoints(arrivals), last_arrival)
         return last_arrival + deadlines[-1][1] + waiting, error + waiting_error
 
@@ -206,21 +206,21 @@ def _find_stations(phase: Phase, times: Times) -> Iterator[tuple[str, Station]]:
 def _split_stage(stage: int, t: Timed, station: Station | None, times: Times) -> Iterator[_Step]:
     """Yield the steps of a stage: a delay, or a latency and the work at a station."""
     if station is None:
-        delay = times.law([t])
-        assert isinstance(delay, Law)
+        delay = times.distribution([t])
+        assert isinstance(delay, Distribution)
         yield _Step(stage, delay)
         return
     if t.transfer is not None and t.transfer.latency:
         yield _Step(stage, Deterministic(value=t.transfer.latency))
     factor = work_factor(t)
-    yield _Step(stage, t.law if factor == 1 else Scaled(law=t.law, by=factor), station)
+    yield _Step(stage, t.distribution if factor == 1 else Scaled(distribution=t.distribution, by=factor), station)
 
 
 def _replace_simultaneous_transfers(routes: Sequence[_Route], link: Station) -> list[_Route]:
     """Replace a link by a delay if all its transfers start together and have one constant size."""
     visits = [(r, n) for r in routes for n in r.visits if r.steps[n].station == link]
-    prefix, *others = {tuple(s.law for s in r.steps[: n + 1]) for r, n in visits}
-    if others or any(n != r.visits[0] for r, n in visits) or not all(isinstance(law, Deterministic) for law in prefix):
+    prefix, *others = {tuple(s.distribution for s in r.steps[: n + 1]) for r, n in visits}
+    if others or any(n != r.visits[0] for r, n in visits) or not all(isinstance(distribution, Deterministic) for distribution in prefix):
         return list(routes)
     delay = Deterministic(value=Fraction(link.batch_time(sum(r.tokens for r, _ in visits), prefix[-1].mean())))
     return [replace(r, steps=tuple(_Step(s.stage, delay) if s.station == link else s for s in r.steps)) for r in routes]

@@ -1,12 +1,12 @@
 """The mean of the largest of independent times that are sums, or largest of others: times of series-parallel work.
 
-Every law is spread over the multiples of a step h, each value over the two beside it so that its mean is kept. The chance of at most jh is
+Every distribution is spread over the multiples of a step h, each value over the two beside it so that its mean is kept. The chance of at most jh is
 then the average of the distribution function from jh to (j + 1)h, and sums are convolutions, by the fast Fourier transform. What is
 spread is larger in the convex order (Shaked and Shanthikumar 2007, Stochastic Orders, section 3.A, doi:10.1007/978-0-387-34675-5), and
-a largest of sums is convex in every law, so that the mean on a lattice is *never too small*, and falls as h is halved. Means at h, 2h, 4h
+a largest of sums is convex in every distribution, so that the mean on a lattice is *never too small*, and falls as h is halved. Means at h, 2h, 4h
 and 8h are extrapolated by powers of h^2 (Romberg) as far as their differences shrink; twice the last difference is the error stated.
 
-h divides jumps and ends of the laws where they have a common divisor that is not too small: then constants and discrete laws are exact.
+h divides jumps and ends of the distributions where they have a common divisor that is not too small: then constants and discrete distributions are exact.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from itertools import pairwise
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.nodes import Exact
 
@@ -46,17 +46,17 @@ class Largest:
     parts: tuple[tuple[Time, int], ...]
 
 
-Time = Law | Sum | Largest
+Time = Distribution | Sum | Largest
 
 
 def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, float]:
     """The mean of the largest of ``n`` independent times of each kind, and an estimate of its absolute error; (inf, 0) where one of the
     means is infinite."""
     largest = Largest(parts=tuple(parts))
-    laws = tuple(_laws(largest))
-    if not all(math.isfinite(law.mean()) for law in laws):
+    distributions = tuple(_distributions(largest))
+    if not all(math.isfinite(distribution.mean()) for distribution in distributions):
         return math.inf, 0.0
-    divisor = _divisor([x for law in laws for x in _corners(law)] + list(_shifts(largest)))
+    divisor = _divisor([x for distribution in distributions for x in _corners(distribution)] + list(_shifts(largest)))
     top, many = _top(largest, divisor), _many(largest)
     best = math.nan, math.inf
     for bits in range(FIRST, LAST + 1):
@@ -80,15 +80,15 @@ def _extrapolated(means: Sequence[float]) -> tuple[float, float]:
     return best
 
 
-def _laws(time: Time) -> Iterator[Law]:
+def _distributions(time: Time) -> Iterator[Distribution]:
     match time:
         case Sum(parts=parts):
             for part in parts:
-                yield from _laws(part)
+                yield from _distributions(part)
         case Largest(parts=kinds):
             for part, _ in kinds:
-                yield from _laws(part)
-        case Law():
+                yield from _distributions(part)
+        case Distribution():
             yield time
 
 
@@ -106,11 +106,11 @@ def _shifts(time: Time) -> Iterator[Exact]:
 # --- the grid
 
 
-def _corners(law: Law) -> Iterator[Exact]:
-    """Where a law jumps, begins and ends."""
-    for leaf in leaves(law):
-        atoms = leaf.law.atoms()
-        ends = leaf.law.quantile(np.array([0.0, 1.0])).tolist()
+def _corners(distribution: Distribution) -> Iterator[Exact]:
+    """Where a distribution jumps, begins and ends."""
+    for leaf in leaves(distribution):
+        atoms = leaf.distribution.atoms()
+        ends = leaf.distribution.quantile(np.array([0.0, 1.0])).tolist()
         inner = [v for v, _ in atoms] if atoms is not None else [Fraction(repr(x)) for x in ends if math.isfinite(x)]
         yield from (leaf.shift + leaf.scale * x for x in inner)
 
@@ -164,7 +164,7 @@ def _most(time: Time, beyond: float) -> float:
     return float(time.quantile(1 - beyond))
 
 
-# --- laws on it
+# --- distributions on it
 
 
 class _Lattice:
@@ -185,15 +185,15 @@ class _Lattice:
     def _of(self, time: Time) -> tuple[Floats, float]:
         if time not in self._known:
             self._known[time] = (
-                self._sum(time) if isinstance(time, Sum) else self._largest(time) if isinstance(time, Largest) else self._law(time)
+                self._sum(time) if isinstance(time, Sum) else self._largest(time) if isinstance(time, Largest) else self._distribution(time)
             )
         return self._known[time]
 
-    def _law(self, law: Law) -> tuple[Floats, float]:
+    def _distribution(self, distribution: Distribution) -> tuple[Floats, float]:
         below = np.zeros(self.points)
-        for leaf in leaves(law):
+        for leaf in leaves(distribution):
             below += leaf.prob * cell_averages(leaf, self.step, self.points)
-        return below, law.mean()
+        return below, distribution.mean()
 
     def _sum(self, time: Sum) -> tuple[Floats, float]:
         size = 1 << (2 * self.points - 1).bit_length()
@@ -230,14 +230,14 @@ def cell_averages(leaf: Leaf, step: float, points: int) -> Floats:
     """The average of a distribution function over every cell from a point to the next. All in steps, so that widths do not round."""
     cell = np.arange(points)
     scale, shift = float(leaf.scale), float(leaf.shift)
-    atoms = leaf.law.atoms()
+    atoms = leaf.distribution.atoms()
     if atoms is not None:
         found = np.zeros(points)
         for v, p in atoms:
             found += p * np.clip(cell + 1 - (shift + scale * float(v)) / step, 0.0, 1.0)
         return found
-    first, last = ((shift + scale * float(x)) / step for x in leaf.law.quantile(np.array([0.0, 1.0])))
+    first, last = ((shift + scale * float(x)) / step for x in leaf.distribution.quantile(np.array([0.0, 1.0])))
     a, b = np.clip(first - cell, 0.0, 1.0), np.clip(last - cell, 0.0, 1.0)
     x, w = np.polynomial.legendre.leggauss(NODES)
     at = (cell + (a + b) / 2)[:, None] + (b - a)[:, None] / 2 * x
-    return np.asarray(leaf.law.cdf((at * step - shift) / scale) @ w * (b - a) / 2 + (1.0 - b))
+    return np.asarray(leaf.distribution.cdf((at * step - shift) / scale) @ w * (b - a) / 2 + (1.0 - b))

@@ -23,16 +23,16 @@ Cdf = Callable[[Floats], Floats]
 LOST = 1e-18  # chances that are left out, relative
 TOGETHER = 64  # times that are looked at at once
 FACTORIALS = 16  # that are computed as such
-ACCURATE = 1e-9  # relative error of a mean of known laws
+ACCURATE = 1e-9  # relative error of a mean of known distributions
 ROUNDING = 1e-13  # of chances
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Crowd:
-    """Tokens whose times of coming have the distribution functions ``laws``, ``counts`` of each; the second kind is few. By t all are
+    """Tokens whose times of coming have the distribution functions ``distributions``, ``counts`` of each; the second kind is few. By t all are
     through if ``needs[i][0]`` have come ``needs[i][1]`` before t, for all i, the longest times first."""
 
-    laws: tuple[Cdf, ...]
+    distributions: tuple[Cdf, ...]
     counts: tuple[int, ...]
     needs: tuple[tuple[int, float], ...]
 
@@ -47,9 +47,9 @@ class Crowd:
 
     def _through(self, times: Floats) -> Floats:
         before = times[:, None] - np.array([w for _, w in self.needs])
-        many = _came(self.laws[0], before)
-        few = _came(self.laws[1], before) if len(self.laws) > 1 else np.ones(before.shape)
-        n, rest = self.counts[0], self.counts[1] if len(self.laws) > 1 else 0
+        many = _came(self.distributions[0], before)
+        few = _came(self.distributions[1], before) if len(self.distributions) > 1 else np.ones(before.shape)
+        n, rest = self.counts[0], self.counts[1] if len(self.distributions) > 1 else 0
         first = 0
         state = np.zeros((len(times), 1, rest + 1))  # chances of ``first`` + row tokens of the first kind, column of the second
         state[:, 0, 0] = 1.0
@@ -71,8 +71,8 @@ class Crowd:
         return np.minimum(1.0, state[:, last, rest] * np.exp(_stirling(n) - n * (1 - at)))
 
 
-def _came(law: Cdf, before: Floats) -> Floats:
-    return np.asarray(law(before.ravel()), dtype=np.float64).reshape(before.shape)
+def _came(distribution: Cdf, before: Floats) -> Floats:
+    return np.asarray(distribution(before.ravel()), dtype=np.float64).reshape(before.shape)
 
 
 def needs(n: int, together: Callable[[int], float]) -> tuple[tuple[int, float], ...]:
@@ -125,8 +125,8 @@ def delayed(crowd: Crowd, points: Floats, size: float) -> tuple[float, float]:
 
     def waits(t: Floats) -> Floats:
         met = np.ones(len(t))
-        for law, n in zip(crowd.laws, crowd.counts, strict=True):
-            met *= _came(law, t - alone) ** n
+        for distribution, n in zip(crowd.distributions, crowd.counts, strict=True):
+            met *= _came(distribution, t - alone) ** n
         return np.maximum(0.0, met - crowd.through(t))[None, :]
 
     both = np.unique([*(points + alone), float(points[0]) + crowd.needs[0][1], float(points[-1]) + crowd.needs[0][1]])

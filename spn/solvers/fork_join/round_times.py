@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.order_statistics import mean_of_largest
 from spn.core.distributions.scaled import Scaled
@@ -40,20 +40,20 @@ class Times:
         """The mean time of a clock, alone on its links; 0 of an immediate."""
         if t is None:
             return 0.0
-        return t.law.mean() * float(self._by(t)) + (float(t.transfer.latency) if t.transfer is not None else 0.0)
+        return t.distribution.mean() * float(self._by(t)) + (float(t.transfer.latency) if t.transfer is not None else 0.0)
 
-    def law(self, stages: Sequence[Timed | None]) -> Time:
-        """The law of the time of clocks that run one after another, each alone on its links."""
-        laws: list[Law] = []
+    def distribution(self, stages: Sequence[Timed | None]) -> Time:
+        """The distribution of the time of clocks that run one after another, each alone on its links."""
+        distributions: list[Distribution] = []
         for t in (t for t in stages if t is not None):
             by = self._by(t)
             if t.transfer is not None:
-                laws.append(Deterministic(value=t.transfer.latency))
-            if isinstance(t.law, Deterministic):
-                laws.append(Deterministic(value=t.law.value * by))
+                distributions.append(Deterministic(value=t.transfer.latency))
+            if isinstance(t.distribution, Deterministic):
+                distributions.append(Deterministic(value=t.distribution.value * by))
             else:
-                laws.append(t.law if by == 1 else Scaled(law=t.law, by=by))
-        return one_after_another(laws)
+                distributions.append(t.distribution if by == 1 else Scaled(distribution=t.distribution, by=by))
+        return one_after_another(distributions)
 
     def phase(self, p: Phase) -> Timing:
         """Mean times of a phase in which no token waits for another on its way."""
@@ -71,9 +71,9 @@ class Times:
         together: dict[Time, int] = {}
         for part, n in parts:
             together[part] = together.get(part, 0) + n
-        laws = [(part, n) for part, n in together.items() if isinstance(part, Law)]
-        if len(laws) == len(together):
-            return mean_of_largest(laws)
+        distributions = [(part, n) for part, n in together.items() if isinstance(part, Distribution)]
+        if len(distributions) == len(together):
+            return mean_of_largest(distributions)
         self.grids = True
         return mean_of_largest_time(list(together.items()))
 
@@ -96,9 +96,9 @@ class Times:
     def _path(self, p: Phase, path: Path) -> tuple[Time, int]:
         if isinstance(path, int):
             b = p.branches[path]
-            return self.law([s.timed for s in b.stages]), b.tokens
+            return self.distribution([s.timed for s in b.stages]), b.tokens
         join = p.joins[path.join]
-        clock = [] if join.timed is None else [self.law([join.timed])]
+        clock = [] if join.timed is None else [self.distribution([join.timed])]
         before, after = (Largest(parts=tuple(self._paths(p, side))) for side in (join.paths, path.onto))
         return Sum(parts=(before, *clock, after)), 1
 
@@ -111,19 +111,19 @@ class Times:
         return factor / min([*rates, t.transfer.cap] if t.transfer.cap is not None else rates)
 
 
-def one_after_another(laws: Sequence[Law]) -> Time:
-    """The law of the sum of independent times."""
+def one_after_another(distributions: Sequence[Distribution]) -> Time:
+    """The distribution of the sum of independent times."""
     fixed: Exact = Fraction(0)
-    drawn: list[Law] = []
-    for law in laws:
-        if isinstance(law, Deterministic):
-            fixed = fixed + law.value
+    drawn: list[Distribution] = []
+    for distribution in distributions:
+        if isinstance(distribution, Deterministic):
+            fixed = fixed + distribution.value
         else:
-            drawn.append(law)
+            drawn.append(distribution)
     if not drawn:
         return Deterministic(value=fixed)
     if len(drawn) == 1:
-        return drawn[0] if fixed == 0 else Shifted(law=drawn[0], by=fixed)
+        return drawn[0] if fixed == 0 else Shifted(distribution=drawn[0], by=fixed)
     return Sum(parts=tuple(drawn), shift=fixed)
 
 

@@ -1,8 +1,8 @@
-"""Fork and join: long-run values of nets that go through rounds, from the means of the largest of independent times, for any laws.
+"""Fork and join: long-run values of nets that go through rounds, from the means of the largest of independent times, for any distributions.
 
 What nets these are, :mod:`spn.structural.rounds` says. The throughput of a barrier of n workers is one over the mean of the largest of n
-computations: no state space, whatever n is. Every value is linear in the mean times at which joins fire. Where single laws meet, a
-quadrature gives these (:mod:`spn.core.distributions.order_statistics`), where sums of laws do, or joins inside of joins, a grid (:mod:`spn.solvers.fork_join.lattice`).
+computations: no state space, whatever n is. Every value is linear in the mean times at which joins fire. Where single distributions meet, a
+quadrature gives these (:mod:`spn.core.distributions.order_statistics`), where sums of distributions do, or joins inside of joins, a grid (:mod:`spn.solvers.fork_join.lattice`).
 Shared links and servers are handled by :mod:`spn.solvers.fork_join.contention`.
 """
 
@@ -173,7 +173,7 @@ def _add_firings(done: Round, name: str, t: Timed | None, n: int, runs: float) -
     _add(done.clocks, name, n * runs)
     for link in t.transfer.links if t is not None and t.transfer is not None else ():
         assert t is not None
-        _add(done.sent, link, n * t.law.mean() * float(work_factor(t)))
+        _add(done.sent, link, n * t.distribution.mean() * float(work_factor(t)))
 
 
 def _add(sums: dict[str, float], name: str, x: float) -> None:

@@ -45,7 +45,7 @@ AT = 1.0  # and within which no refinement is given
 
 
 def refusals(net: Net) -> list[Diagnostic]:
-    """Why a net whose laws are exponential has no fluid limit; empty where it has one."""
+    """Why a net whose distributions are exponential has no fluid limit; empty where it has one."""
     capacity = {p.name for p in net.places if p.capacity is not None}
     return [d for t in net.transitions for d in _refused(t, capacity)] + list(_refused_links(net))
 
@@ -53,8 +53,8 @@ def refusals(net: Net) -> list[Diagnostic]:
 def _refused(t: Transition, capacity: set[str]) -> Iterator[Diagnostic]:
     if isinstance(t, Immediate):
         yield _refusal(t, "is immediate, and takes no part in a flow over time", "put what it does into the timed transitions around it")
-    elif (phases := t.law.phase_type()) is None or len(phases.alpha) != 1:
-        yield _refusal(t, "has a law that is not exponential", "replicas may have phase-type laws; others take an exponential one")
+    elif (phases := t.distribution.phase_type()) is None or len(phases.alpha) != 1:
+        yield _refusal(t, "has a distribution that is not exponential", "replicas may have phase-type distributions; others take an exponential one")
     if t.guard is not None and not isinstance(t.guard, Number):
         yield _refusal(t, "has a guard, which switches it on and off", "a rate that falls to 0 smoothly has a limit")
     for a in t.arcs:
@@ -202,9 +202,9 @@ def _needs(t: Timed) -> dict[str, float]:
 
 
 def _pace(t: Timed) -> float:
-    law = t.law.phase_type()
-    assert law is not None
-    return -law.generator[0][0] / float(t.scale.value if isinstance(t.scale, Number) else 1)
+    distribution = t.distribution.phase_type()
+    assert distribution is not None
+    return -distribution.generator[0][0] / float(t.scale.value if isinstance(t.scale, Number) else 1)
 
 
 def _whole(node: object) -> float:

@@ -53,16 +53,16 @@ def may(model: Model) -> list[Diagnostic]:
 
 
 def _by_means(model: Model) -> tuple[Model, tuple[str, ...]]:
-    """The model with exponential laws in place of others where only their means count, and which these are: delays without limit and
+    """The model with exponential distributions in place of others where only their means count, and which these are: delays without limit and
     transfers that share a link, in closed networks of such and of exponential servers (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22,
     248), in the long run."""
-    general = {t.name for t in timed(model.net) if t.law.phase_type() is None and (t.servers == INFINITE or t.transfer) and not t.resets}
+    general = {t.name for t in timed(model.net) if t.distribution.phase_type() is None and (t.servers == INFINITE or t.transfer) and not t.resets}
     lasting = not any(isinstance(p, Horizon) for m in model.measures for p in primitives(m.body, model.net))
     if not general or not lasting or not fluid.is_compartmental(model.net):
         return model, ()
 
     def exponential(t: Transition) -> Transition:
-        return replace(t, law=Exponential(rate=1 / t.law.mean())) if isinstance(t, Timed) and t.name in general else t
+        return replace(t, distribution=Exponential(rate=1 / t.distribution.mean())) if isinstance(t, Timed) and t.name in general else t
 
     return replace(model, net=replace(model.net, transitions=tuple(map(exponential, model.net.transitions)))), tuple(sorted(general))
 
@@ -150,7 +150,7 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     given, (model, meant) = model, _by_means(model)
     found = _Answer(model, small)
     if meant:
-        found.notes.append(f"of the laws of {', '.join(meant)} only the means count in the long run")
+        found.notes.append(f"of the distributions of {', '.join(meant)} only the means count in the long run")
     if model.measures and all(math.isnan(found.plain[m.name]) for m in model.measures):
         raise AnalysisError(*(_jumping(m.name, m.span, found.why.get(m.name, "")) for m in model.measures))
     exact = _exact(model, options.compare)

@@ -1,4 +1,4 @@
-"""How long a clock lives unless it ends before: its law as methods on panels see it, with the places where it is not smooth."""
+"""How long a clock lives unless it ends before: its distribution as methods on panels see it, with the places where it is not smooth."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from fractions import Fraction
 
 import numpy as np
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.triangular import Triangular
 from spn.core.expr.nodes import exact
@@ -22,7 +22,7 @@ HALVINGS = 50  # of panels towards a place where a density is unbounded, or its 
 class Life:
     """How long a clock lives unless it ends before. ``atoms``: values of positive probability. ``edges``: other places at which its
     distribution function is not smooth, ``rough`` those of them where it is like no polynomial on either side. ``end``: none lives longer,
-    ``step``: the length of a panel over which the function is resolved; ``bulk``: only the tail of a law without end is beyond."""
+    ``step``: the length of a panel over which the function is resolved; ``bulk``: only the tail of a distribution without end is beyond."""
 
     runner: Runner
     atoms: tuple[tuple[Fraction, float], ...]
@@ -36,7 +36,7 @@ class Life:
         """P(life <= x) without the atoms."""
         total = np.zeros_like(x)
         for leaf in self.runner.smooth():
-            total += leaf.prob * leaf.law.cdf(np.maximum((x / self.runner.factor - float(leaf.shift)) / float(leaf.scale), 0.0))
+            total += leaf.prob * leaf.distribution.cdf(np.maximum((x / self.runner.factor - float(leaf.shift)) / float(leaf.scale), 0.0))
         return total
 
     def below(self, x: Floats) -> Floats:
@@ -52,20 +52,20 @@ class Life:
         return np.array(sorted({x for x in places if low < x < high}))
 
 
-def life_of(law: Law, factor: Fraction) -> Life:
-    """The life that is ``factor`` times a draw of a law with a finite mean."""
-    runner = Runner(law=law, factor=float(factor))
-    atoms, edges = _atoms(law, factor), _edges(runner)
+def life_of(distribution: Distribution, factor: Fraction) -> Life:
+    """The life that is ``factor`` times a draw of a distribution with a finite mean."""
+    runner = Runner(distribution=distribution, factor=float(factor))
+    atoms, edges = _atoms(distribution, factor), _edges(runner)
     step, end, bulk = _extent(runner)
     end = max([end, *(float(x) for x, _ in atoms)])
     found = Life(runner=runner, atoms=atoms, edges=edges, rough=(), end=end, step=step, bulk=bulk)
     return replace(found, rough=tuple(x for x in edges if _is_rough(found, float(x))))
 
 
-def _atoms(law: Law, factor: Fraction) -> tuple[tuple[Fraction, float], ...]:
+def _atoms(distribution: Distribution, factor: Fraction) -> tuple[tuple[Fraction, float], ...]:
     found: dict[Fraction, float] = {}
-    for leaf in leaves(law):
-        for v, prob in leaf.law.atoms() or ():
+    for leaf in leaves(distribution):
+        for v, prob in leaf.distribution.atoms() or ():
             value = factor * (Fraction(exact(leaf.shift)) + Fraction(exact(leaf.scale)) * Fraction(exact(v)))
             found[value] = found.get(value, 0.0) + leaf.prob * prob
     return tuple((v, prob) for v, prob in sorted(found.items()) if prob > 0)
@@ -73,9 +73,9 @@ def _atoms(law: Law, factor: Fraction) -> tuple[tuple[Fraction, float], ...]:
 
 def _edges(runner: Runner) -> tuple[Fraction, ...]:
     modes = [
-        runner.factor * (float(leaf.shift) + float(leaf.scale) * leaf.law.mode)
+        runner.factor * (float(leaf.shift) + float(leaf.scale) * leaf.distribution.mode)
         for leaf in runner.smooth()
-        if isinstance(leaf.law, Triangular)
+        if isinstance(leaf.distribution, Triangular)
     ]
     return tuple(sorted({Fraction(exact(float(x))).limit_denominator(10**9) for x in (*runner.kinks(), *modes)}))
 
@@ -85,7 +85,7 @@ def _extent(runner: Runner) -> tuple[float, float, float]:
     step, end, bulk = math.inf, 0.0, 0.0
     for leaf in runner.smooth():
         scale, shift = runner.factor * float(leaf.scale), runner.factor * float(leaf.shift)
-        q = leaf.law.quantile(np.array([0.01, 0.1, 0.5, 0.9, 0.99, 1 - 1e-15]))
+        q = leaf.distribution.quantile(np.array([0.01, 0.1, 0.5, 0.9, 0.99, 1 - 1e-15]))
         end = max(end, shift + scale * float(q[5]) * 1.05)
         bulk = max(bulk, shift + scale * float(q[4]))
         step = min(step, scale * float(min(0.4 * (q[3] - q[1]), 0.8 * (q[2] - q[1]), 0.7 * (q[2] - q[0]))))

@@ -1,11 +1,11 @@
 """How many jumps of a uniformised chain fall into the life of a clock.
 
-For a Poisson process of rate q and an independent lifetime X of law F, N counts the jumps in (0, X): P(N = k) is the integral of
+For a Poisson process of rate q and an independent lifetime X of distribution F, N counts the jumps in (0, X): P(N = k) is the integral of
 Poisson(k; q x) dF(x), and P(N > k) / q that of Poisson(k; q x) (1 - F(x)) dx. So the state of a chain with P = I + Q / q when the clock
 expires is the sum of P(N = k) p P^k, and the time spent in each state until then the sum of P(N > k) p P^k / q: the subordinated chain of
-Lindemann (Perform. Eval. 18 (1993) 79) and, for general laws, German and Lindemann (Perform. Eval. 20 (1994) 317).
+Lindemann (Perform. Eval. 18 (1993) 79) and, for general distributions, German and Lindemann (Perform. Eval. 20 (1994) 317).
 
-Discrete parts of a law give Poisson probabilities, exact to rounding. For the rest the second integral is found by Gauss-Legendre rules on
+Discrete parts of a distribution give Poisson probabilities, exact to rounding. For the rest the second integral is found by Gauss-Legendre rules on
 panels bisected until the survival function and the Poisson probabilities are resolved: it needs no density, and its integrand is bounded by
 1, so that endpoints at which the density is infinite do no harm. All terms are positive.
 """
@@ -18,7 +18,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.triangular import Triangular
 from spn.solvers.markov.transient import poisson
@@ -28,7 +28,7 @@ NODES = 16
 TAIL = 1e-15  # probability beyond the last panel
 RESOLVED = 1e-15  # relative to the mean: what two rules of a panel may differ by, in its integral and first moment
 MOST_PANELS = 20_000
-MOST_COUNTS = 100_000.0  # jumps after which a law is cut off, unless its mean is of that order
+MOST_COUNTS = 100_000.0  # jumps after which a distribution is cut off, unless its mean is of that order
 MEANS = 8.0
 
 
@@ -43,12 +43,12 @@ class Counts:
     later: float
 
 
-def counts(law: Law, q: float, scale: float = 1.0) -> Counts:
-    """The jumps at rate ``q`` within ``scale`` times a draw of ``law``, whose mean is finite."""
-    mean = q * scale * law.mean()
+def counts(distribution: Distribution, q: float, scale: float = 1.0) -> Counts:
+    """The jumps at rate ``q`` within ``scale`` times a draw of ``distribution``, whose mean is finite."""
+    mean = q * scale * distribution.mean()
     if mean == 0:
         return Counts(exactly=np.ones(1), beyond=np.zeros(1), rest=0.0, later=0.0)
-    parts = [(leaf.prob, *_beyond(leaf, q * scale)) for leaf in leaves(law)]
+    parts = [(leaf.prob, *_beyond(leaf, q * scale)) for leaf in leaves(distribution)]
     beyond = np.zeros(max(len(b) for _, b, _ in parts))
     for prob, b, _ in parts:
         beyond[: len(b)] += prob * b
@@ -60,8 +60,8 @@ def counts(law: Law, q: float, scale: float = 1.0) -> Counts:
 
 
 def _beyond(leaf: Leaf, q: float) -> tuple[Floats, float]:
-    """P(N > k) for k = 0, 1, … of one leaf of a law, and the probability that it is cut off."""
-    atoms = leaf.law.atoms()
+    """P(N > k) for k = 0, 1, … of one leaf of a distribution, and the probability that it is cut off."""
+    atoms = leaf.distribution.atoms()
     if atoms is not None:
         points = [(float(leaf.shift) + float(leaf.scale) * float(v), p) for v, p in atoms]
         return _mixed([_poisson_beyond(q * x) for x, _ in points], [p for _, p in points]), 0.0
@@ -87,12 +87,12 @@ def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
     shift, unit = float(leaf.shift) * q, float(leaf.scale) * q
 
     def survival(y: Floats) -> Floats:
-        return 1.0 - leaf.law.cdf(np.maximum(y - shift, 0.0) / unit)
+        return 1.0 - leaf.distribution.cdf(np.maximum(y - shift, 0.0) / unit)
 
-    low = shift + unit * float(leaf.law.quantile(0.0))
-    most = max(MOST_COUNTS, MEANS * (shift + unit * leaf.law.mean()))
-    high = min(shift + unit * float(leaf.law.quantile(1.0 - TAIL)), most)
-    inner = [shift + unit * float(leaf.law.mode)] if isinstance(leaf.law, Triangular) else []
+    low = shift + unit * float(leaf.distribution.quantile(0.0))
+    most = max(MOST_COUNTS, MEANS * (shift + unit * leaf.distribution.mean()))
+    high = min(shift + unit * float(leaf.distribution.quantile(1.0 - TAIL)), most)
+    inner = [shift + unit * float(leaf.distribution.mode)] if isinstance(leaf.distribution, Triangular) else []
     edges = [low, *(e for e in inner if low < e < high), high]
     before = _poisson_beyond(low)
     if high <= low:

@@ -3,7 +3,7 @@
 Under memory `repeat` a clock that is stopped keeps its drawn work, and begins it again when it goes on. A *try* runs while the clock is
 enabled; it completes the work, or is broken off by a firing that disables the clock, after which the net moves on without it until the
 clock is enabled again. A work w that is broken off at rate r takes some e^(r w) tries, so that the mean number of them is infinite where
-the law's tail falls no faster than e^(-r w), as it does for an exponential law of rate r or less.
+the distribution's tail falls no faster than e^(-r w), as it does for an exponential distribution of rate r or less.
 """
 
 from __future__ import annotations

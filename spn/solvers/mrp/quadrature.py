@@ -1,4 +1,4 @@
-"""Quadrature over the law of a drawn work, for functions that may grow like e^(rate * work)."""
+"""Quadrature over the distribution of a drawn work, for functions that may grow like e^(rate * work)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.families import (
     Beta,
     Deterministic,
@@ -28,7 +28,7 @@ from spn.core.distributions.families import (
 from spn.core.distributions.leaves import Leaf, leaves
 
 POINTS = (6, 9, 14, 20, 30)  # Gauss points of a panel, of coarser and finer rules
-HALVINGS = 30  # of panels towards the ends of a range, where a law may be singular
+HALVINGS = 30  # of panels towards the ends of a range, where a distribution may be singular
 FEW_HALVINGS = 6  # where it is smooth
 MOST_HALVINGS = 60
 NEGLIGIBLE = 40.0  # in logarithms, what a density times the growth may have fallen to
@@ -37,52 +37,52 @@ NARROW = 0.01  # coefficient of variation below which a density may fall between
 SMOOTH = Exponential | Gamma | Erlang | HyperExponential | Lognormal | Weibull
 
 
-def nodes(law: Law, factor: float, growth: float, pace: float, level: int) -> tuple[Floats, Floats]:
+def nodes(distribution: Distribution, factor: float, growth: float, pace: float, level: int) -> tuple[Floats, Floats]:
     """Values of ``factor`` times the work, and their weights, for functions that grow by e^(growth * x) and may change within 1 / ``pace``
     of 0; rules of ascending ``level`` are ever finer."""
     changing = growth * factor, pace * factor
-    found = [(factor * x, p * w) for leaf in leaves(law) for w, x, p in _leaf(leaf, *changing, POINTS[min(level, len(POINTS) - 1)])]
+    found = [(factor * x, p * w) for leaf in leaves(distribution) for w, x, p in _leaf(leaf, *changing, POINTS[min(level, len(POINTS) - 1)])]
     works, weights = np.array(found).T
     return works, weights / weights.sum()
 
 
 def _leaf(leaf: Leaf, growth: float, pace: float, points: int) -> Iterator[tuple[float, float, float]]:
     scale, shift = float(leaf.scale), float(leaf.shift)
-    for x, w in _rule(leaf.law, growth * scale, pace * scale, points):
+    for x, w in _rule(leaf.distribution, growth * scale, pace * scale, points):
         yield w, shift + scale * x, leaf.prob
 
 
-def _rule(law: Law, growth: float, pace: float, points: int) -> list[tuple[float, float]]:
-    atoms = law.atoms()
+def _rule(distribution: Distribution, growth: float, pace: float, points: int) -> list[tuple[float, float]]:
+    atoms = distribution.atoms()
     if atoms is not None:
         return [(float(v), p) for v, p in atoms]
     node, weight = np.polynomial.legendre.leggauss(points)
-    if isinstance(law, SMOOTH) and not law.cv() < NARROW:
-        return _by_density(law, growth, pace, node, weight)
-    halvings = _halvings(pace * (float(law.quantile(0.5)) - float(law.quantile(0.0))), 1 if isinstance(law, Uniform) else HALVINGS)
+    if isinstance(distribution, SMOOTH) and not distribution.cv() < NARROW:
+        return _by_density(distribution, growth, pace, node, weight)
+    halvings = _halvings(pace * (float(distribution.quantile(0.5)) - float(distribution.quantile(0.0))), 1 if isinstance(distribution, Uniform) else HALVINGS)
     edges = [0.0, *(0.5 * 2.0**-k for k in range(halvings, -1, -1))]
-    bend = float(law.cdf(law.mode)) if isinstance(law, Triangular) else 0.0
+    bend = float(distribution.cdf(distribution.mode)) if isinstance(distribution, Triangular) else 0.0
     found = []
     for upper in (False, True):
         cuts = sorted({*edges, min(0.5, max(0.0, 1 - bend if upper else bend))})
         for a, b in pairwise(cuts):
             p, w = (a + b) / 2 + node * (b - a) / 2, weight * (b - a) / 2
             levels = np.minimum(1 - p, np.nextafter(1, 0)) if upper else p  # the quantile at 1 may be infinite
-            found += list(zip(np.asarray(law.quantile(levels)).tolist(), w.tolist(), strict=True))
+            found += list(zip(np.asarray(distribution.quantile(levels)).tolist(), w.tolist(), strict=True))
     return found
 
 
 def _halvings(steps: float, least: int) -> int:
-    """So many that the first panel is as short as what is to be resolved, of which ``steps`` go into half of the law."""
+    """So many that the first panel is as short as what is to be resolved, of which ``steps`` go into half of the distribution."""
     return min(MOST_HALVINGS, max(least, 2 + math.ceil(math.log2(max(steps, 1.0)))))
 
 
-def _by_density(law: Law, growth: float, pace: float, node: Floats, weight: Floats) -> list[tuple[float, float]]:
+def _by_density(distribution: Distribution, growth: float, pace: float, node: Floats, weight: Floats) -> list[tuple[float, float]]:
     """Panels that double from 0 to the median, and then grow slowly, until density times growth is negligible."""
     from spn.traces.fitting.density import log_density  # loads all of fitting
 
-    middle = float(law.quantile(0.5))
-    least = HALVINGS if isinstance(law, Gamma | Weibull) and law.shape != int(law.shape) else FEW_HALVINGS
+    middle = float(distribution.quantile(0.5))
+    least = HALVINGS if isinstance(distribution, Gamma | Weibull) and distribution.shape != int(distribution.shape) else FEW_HALVINGS
     halvings = _halvings(pace * middle, least)
     edges = [0.0, *(middle * 2.0**-k for k in range(halvings, -1, -1))]
     found: list[tuple[float, float]] = []
@@ -90,27 +90,27 @@ def _by_density(law: Law, growth: float, pace: float, node: Floats, weight: Floa
     while len(edges) < MOST_PANELS:
         budget.check()
         edges.append(edges[-1] + step)
-        here = float(log_density(law, np.array([edges[-1]]))[0]) + growth * edges[-1]
+        here = float(log_density(distribution, np.array([edges[-1]]))[0]) + growth * edges[-1]
         top = max(top, here)
         if here < top - NEGLIGIBLE:
             break
         step *= 1.06
-    first = float(law.cdf(edges[1]))  # where a density may have no bound, by quantiles
-    found += list(zip(np.asarray(law.quantile(first * (1 + node) / 2)).tolist(), (first * weight / 2).tolist(), strict=True))
+    first = float(distribution.cdf(edges[1]))  # where a density may have no bound, by quantiles
+    found += list(zip(np.asarray(distribution.quantile(first * (1 + node) / 2)).tolist(), (first * weight / 2).tolist(), strict=True))
     for a, b in pairwise(edges[1:]):
         x = (a + b) / 2 + node * (b - a) / 2
-        w = weight * (b - a) / 2 * np.exp(log_density(law, x))
+        w = weight * (b - a) / 2 * np.exp(log_density(distribution, x))
         found += [(float(xi), float(wi)) for xi, wi in zip(x, w, strict=True) if wi > 0]
     return found
 
 
-def heaviness(law: Law) -> float:
-    """The largest s for which E e^(s X) is finite below it: infinite for bounded laws and light tails, 0 for heavy ones."""
-    return min(_tail(leaf.law) / float(leaf.scale) if float(leaf.scale) > 0 else math.inf for leaf in leaves(law))
+def heaviness(distribution: Distribution) -> float:
+    """The largest s for which E e^(s X) is finite below it: infinite for bounded distributions and light tails, 0 for heavy ones."""
+    return min(_tail(leaf.distribution) / float(leaf.scale) if float(leaf.scale) > 0 else math.inf for leaf in leaves(distribution))
 
 
-def _tail(law: Law) -> float:
-    match law:
+def _tail(distribution: Distribution) -> float:
+    match distribution:
         case Uniform() | Deterministic() | Empirical() | Triangular() | Beta() | TruncatedNormal():
             return math.inf
         case Weibull(shape=shape, scale=scale):
@@ -119,7 +119,7 @@ def _tail(law: Law) -> float:
             return 1 / scale
         case Lognormal() | Pareto():
             return 0.0
-    chain = law.phase_type()
+    chain = distribution.phase_type()
     if chain is None:
         return 0.0
     return -float(np.linalg.eigvals(np.array(chain.generator)).real.max())

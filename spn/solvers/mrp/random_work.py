@@ -1,8 +1,8 @@
-"""What a small chain does during a work of random size, averaged over the law of the work: dense matrices, no subtraction.
+"""What a small chain does during a work of random size, averaged over the distribution of the work: dense matrices, no subtraction.
 
 Given a work w, the chain moves by exp(w Q) until the work is done. It is found by uniformisation of a short time, squared again and again
 (C. Moler and C. Van Loan, SIAM Rev. 45 (2003) 3, method 3), rates of any size at the cost of their logarithm; rows are made to sum to 1
-after each squaring, so that slow moves keep their digits beside fast ones. Means over the law are sums over the nodes of
+after each squaring, so that slow moves keep their digits beside fast ones. Means over the distribution are sums over the nodes of
 quadrature rules, ever finer ones until two agree; their difference is the error.
 
 Work that is *repeated* begins anew, with the same w, whenever it is broken off (memory `repeat`). With W = exp(w Q), L its integral from 0
@@ -52,7 +52,7 @@ def averaged(moves: Floats, ending: Floats, rule: Rule, mean: float, again: Floa
     for level in range(LEVELS):
         before = works
         works, weights = rule(growth, pace, level)
-        if np.array_equal(before, works):  # a law of finitely many values
+        if np.array_equal(before, works):  # a distribution of finitely many values
             return Averaged(done=done, spent=spent, error=0.0)
         old = done, spent
         done, spent = _mean(moves, ending, works, weights, again, mean)

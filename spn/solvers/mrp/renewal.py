@@ -22,7 +22,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.errors import AnalysisError, SpnError, refuse
 from spn.solvers.markov.jumps import Narrow
 from spn.solvers.mrp.jump_counts import Counts, counts
@@ -47,18 +47,18 @@ MOST_WAYS = 50_000_000  # entries kept of the ways through frozen states
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Clock:
-    """The law of a general transition's work: ``scale`` times a draw of ``law``. ``rule`` gives quadrature rules for that work, ``repeats``
+    """The distribution of a general transition's work: ``scale`` times a draw of ``distribution``. ``rule`` gives quadrature rules for that work, ``repeats``
     says that a clock that was stopped begins its work again, and then ``lightest`` is the largest s for which the mean of e^(s work) is
     finite below it."""
 
-    law: Law
+    distribution: Distribution
     scale: float = 1.0
     rule: Rule | None = None
     repeats: bool = False
     lightest: float = math.inf
 
     def mean(self) -> float:
-        return self.scale * self.law.mean()
+        return self.scale * self.distribution.mean()
 
 
 def lively(m: Regenerative) -> Regenerative:
@@ -98,7 +98,7 @@ def joined(a: Moves, b: Moves) -> Moves:
 
 class Renewal:
     """The embedded chain of a process and its ``clocks`` (in the order of its owners). ``cut`` is the largest probability, or part of
-    the mean, of a law's tail that was cut off while its chain was not yet at rest."""
+    the mean, of a distribution's tail that was cut off while its chain was not yet at rest."""
 
     def __init__(self, m: Regenerative, clocks: list[Clock]) -> None:
         self.process = m = lively(m)
@@ -188,7 +188,7 @@ class _Subordinated:
 
     @cached_property
     def counts(self) -> Counts:
-        return counts(self.clock.law, self.q, self.clock.scale)
+        return counts(self.clock.distribution, self.q, self.clock.scale)
 
     @property
     def work(self) -> float:
@@ -264,7 +264,7 @@ class _Subordinated:
         return ends, work / self.q
 
     def _cut_off(self) -> None:
-        """The chain was not at rest where the law is cut off, so that the tail may count in the wrong state."""
+        """The chain was not at rest where the distribution is cut off, so that the tail may count in the wrong state."""
         self.cut = max(self.counts.rest, self.counts.later / (self.q * self.clock.mean()))
 
     @cached_property

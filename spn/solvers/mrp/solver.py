@@ -1,6 +1,6 @@
 """Exact answers for nets with one clock at a time that is neither exponential nor phase-type: DSPNs and Markov regenerative nets.
 
-That at most one is alive at a time shows only while the state space is built. Phase-type laws beside it are expanded exactly.
+That at most one is alive at a time shows only while the state space is built. Phase-type distributions beside it are expanded exactly.
 """
 
 from __future__ import annotations
@@ -64,15 +64,15 @@ def may(model: Model) -> list[Diagnostic]:
 
 
 def refusals_of(t: Timed) -> Iterator[Diagnostic]:
-    """Why the clock of a transition has no law of work that is drawn alike in all markings."""
+    """Why the clock of a transition has no distribution of work that is drawn alike in all markings."""
     yield from (d for d in ctmc.refusals_of(t) if d.code != "E0610")
-    if t.law.phase_type() is None and not 0 < t.law.mean() < math.inf:
-        size = "infinite" if t.law.mean() else "0"
+    if t.distribution.phase_type() is None and not 0 < t.distribution.mean() < math.inf:
+        size = "infinite" if t.distribution.mean() else "0"
         yield Diagnostic(
             code="E0661",
-            message=f"the mean of {t.law.describe()}, the law of {t.name}, is {size}",
-            span=t.law_span or t.span,
-            help="use a law with a finite mean" if t.law.mean() else "use an immediate transition",
+            message=f"the mean of {t.distribution.describe()}, the distribution of {t.name}, is {size}",
+            span=t.distribution_span or t.span,
+            help="use a distribution with a finite mean" if t.distribution.mean() else "use an immediate transition",
         )
 
 
@@ -139,8 +139,8 @@ def _endless(t: Timed, rate: float) -> SpnError:
         AnalysisError,
         "E0678",
         f"the mean time of {t.name} to complete is infinite: long works are broken off again and again (at {rate:.4g} per unit of work, and"
-        " the law's tail falls no faster)",
-        span=t.law_span or t.span,
+        " the distribution's tail falls no faster)",
+        span=t.distribution_span or t.span,
         help="its throughput in the long run is 0; bound the work, or use memory restart or resume",
     )
 
@@ -149,7 +149,7 @@ def why(model: Model) -> str:
     """Why this method, in one line."""
     names = [t.name for t in general(model.net)]
     if not names:
-        return "all laws are exponential or phase-type"
+        return "all distributions are exponential or phase-type"
     shown = ", ".join(names[:4]) + (f" and {len(names) - 4} more" if len(names) > 4 else "")
     clocks = "one general clock" if len(names) == 1 else "at most one of the general clocks"
     return f"{clocks} at a time ({shown}): the chain embedded where it starts"
@@ -201,14 +201,14 @@ def apart(a: float, b: float) -> float:
 
 
 def clock_of(t: Timed) -> Clock:
-    """The law of a transition's work, its constant scale included."""
+    """The distribution of a transition's work, its constant scale included."""
     scale = float(constant(t.scale) or 1)
     return Clock(
-        law=t.law,
+        distribution=t.distribution,
         scale=scale,
-        rule=lambda growth, pace, level: nodes(t.law, scale, growth, pace, level),
+        rule=lambda growth, pace, level: nodes(t.distribution, scale, growth, pace, level),
         repeats=repeats(t),
-        lightest=heaviness(t.law) / scale if repeats(t) else math.inf,
+        lightest=heaviness(t.distribution) / scale if repeats(t) else math.inf,
     )
 
 

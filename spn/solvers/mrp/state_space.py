@@ -112,9 +112,9 @@ def two_clocks(net: Net, c: Clocked, alive: dict[str, int], marking: str) -> Ana
         AnalysisError,
         "E0660",
         f"{several} alive at once, in marking {marking}: more than one clock that is neither exponential nor phase-type",
-        span=first.law_span or first.span,
-        label=first.law.describe(),
-        help="use phase-type laws for all but one of them, or simulate",
+        span=first.distribution_span or first.span,
+        label=first.distribution.describe(),
+        help="use phase-type distributions for all but one of them, or simulate",
     )
     assert isinstance(error, AnalysisError)
     return error

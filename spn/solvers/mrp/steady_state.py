@@ -44,7 +44,7 @@ class RegenerativeClass:
 class Regeneration:
     """``pi`` (n) and ``expiries`` (n): long-run fraction of time in each state, and expiries of its clock per second, mixed over the
     ``classes``. ``residual``: the worst relative imbalance of flow into and out of the states, recomputed from these; ``error`` the
-    estimated sum of the errors of ``pi``; ``cut`` the tail of a law left out. ``embedded`` counts the states of the embedded chain."""
+    estimated sum of the errors of ``pi``; ``cut`` the tail of a distribution left out. ``embedded`` counts the states of the embedded chain."""
 
     pi: Floats
     expiries: Floats

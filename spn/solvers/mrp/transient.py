@@ -1,7 +1,7 @@
-"""The course over time of a process with one clock at a time, whatever the law of its life.
+"""The course over time of a process with one clock at a time, whatever the distribution of its life.
 
 A clock that starts at time s and lives for x expires at s + x unless it ends before, so the expiries follow from the starts before them:
-with y the distribution over the states, s the flow of starts, c that of expiries, T the rates that leave the clock alone, F the law of a
+with y the distribution over the states, s the flow of starts, c that of expiries, T the rates that leave the clock alone, F the distribution of a
 life,
 
     y' = y Q + c (D - I),   c(t) = integral over x of s(t - x) exp(T x) dF(x),   s = the part of y B + c D that starts clocks,
@@ -10,7 +10,7 @@ Q being all exponential firings, B those of them that start a clock, D where an 
 Introduction to Stochastic Processes, 1975, ch. 10) in the form of supplementary variables (R. German and J. Mitzlaff, LNCS 977 (1995)
 209). They are solved panel by panel by collocation at Gauss points. Starts are polynomials within a panel, and integrals of these against
 dF are taken by parts, from the distribution function alone, between its jumps and kinks. What begins all at once, as at time 0, is followed
-apart: it expires with the density of the law, and all at once where the law has a value of positive probability. These jumps, and kinks
+apart: it expires with the density of the distribution, and all at once where the distribution has a value of positive probability. These jumps, and kinks
 that follow at sums of such places, are ends of panels. (Constant lives alone: the method of steps, R. Bellman and K. L. Cooke,
 Differential-Difference Equations, 1963, ch. 3.)
 """
@@ -120,7 +120,7 @@ def _life(p: Regenerative, k: int, clock: Clock) -> Life | None:
         raise unanswered("a clock is stopped and repeats its work")
     if len(speeds) > 1 or speeds[0] <= 0:
         raise unanswered("a clock changes its speed, or is stopped and keeps its age")
-    found = life_of(clock.law, Fraction(exact(clock.scale)) / Fraction(exact(float(speeds[0]))))
+    found = life_of(clock.distribution, Fraction(exact(clock.scale)) / Fraction(exact(float(speeds[0]))))
     if any(x <= 0 for x, _ in found.atoms):
         raise unanswered("a clock may expire at once")
     return found

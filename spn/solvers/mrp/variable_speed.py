@@ -53,7 +53,7 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
         none = np.zeros(p.n)
         here = [Moment(at=p.initial, expiries=none, jump=none, spent=none, counted=none)]
         return Moments(fine=here, coarse=here, error=0.0)
-    lives = [life_of(c.law, Fraction(exact(c.scale))) for c in clocks]
+    lives = [life_of(c.distribution, Fraction(exact(c.scale))) for c in clocks]
     speeds = sorted({near_fraction(float(v)) for v in p.speed[p.owner != NOBODY].tolist() if v > 0}) or [Fraction(1)]
     unit = common_measure(speeds) or Fraction(1)
     quickest = max([float((p.kept.sums() + p.events.sums()).max(initial=0.0)), *(float(speeds[-1]) / life.step for life in lives)])

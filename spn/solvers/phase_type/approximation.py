@@ -1,12 +1,12 @@
-"""Phase-type laws near any law: by moments, or by mixtures of Erlangs that converge to it.
+"""Phase-type distributions near any distribution: by moments, or by mixtures of Erlangs that converge to it.
 
-Mixtures of Erlangs. ``converging(law, k)`` spreads the law over the points j/c, c = k/mean, each value over the two points beside it so
-that its mean is kept, and makes an Erlang law of j stages of every point. All measures that depend smoothly on the law have an expansion in
-powers of 1/k, so that extrapolation (Romberg) from k, 2k, 4k … gains an order each. A constant becomes the Erlang law of k stages.
+Mixtures of Erlangs. ``converging(distribution, k)`` spreads the distribution over the points j/c, c = k/mean, each value over the two points beside it so
+that its mean is kept, and makes an Erlang distribution of j stages of every point. All measures that depend smoothly on the distribution have an expansion in
+powers of 1/k, so that extrapolation (Romberg) from k, 2k, 4k … gains an order each. A constant becomes the Erlang distribution of k stages.
 Source: S. Asmussen, Applied Probability and Queues, 2nd ed. (Springer, 2003), theorem III.4.2; H. C. Tijms, Stochastic Models
 (Wiley, 1994), p. 163.
 
-Three moments. The acyclic law of fewest phases that has them: see :func:`three_moments`.
+Three moments. The acyclic distribution of fewest phases that has them: see :func:`three_moments`.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.distributions.acyclic import Acyclic
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.hyperexponential import balanced
 
 Bools = NDArray[np.bool_]
 
 MOST_PHASES = 1_000
-TAIL = 1e-8  # of a law is beyond the points, or what is beyond
+TAIL = 1e-8  # of a distribution is beyond the points, or what is beyond
 FAR = 30.0  # means
 FORGOTTEN = 1e-13  # chances of a first phase that are given to the next
 NODES = 8  # Gauss points in every interval
-GRID = 400  # points at which laws are compared
+GRID = 400  # points at which distributions are compared
 FASTEST = 1000.0  # times the pace of n phases: no phase is faster
 ALIKE = 1e-9  # relative, to which moments are alike
 SEARCHED = 400  # places where a root is looked for, towards each end
@@ -43,51 +43,51 @@ class Unfit(ValueError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Distance:
-    """Between two laws: ``kolmogorov``, the largest difference of their distribution functions, and ``area`` between those, over the mean
+    """Between two distributions: ``kolmogorov``, the largest difference of their distribution functions, and ``area`` between those, over the mean
     of the first (the Wasserstein distance of order 1)."""
 
     kolmogorov: float
     area: float
 
 
-def distance(law: Law, other: Law) -> Distance:
-    """Both distances, on a grid of quantiles of the two laws that is refined where jumps are; the largest difference is met to the grid's
+def distance(distribution: Distribution, other: Distribution) -> Distance:
+    """Both distances, on a grid of quantiles of the two distributions that is refined where jumps are; the largest difference is met to the grid's
     precision, the area to some percent."""
     p = (np.arange(GRID) + 0.5) / GRID
-    points = np.unique(np.concatenate([law.quantile(p), [float(law.quantile(1 - 1e-6))], np.linspace(0, 4 * law.mean(), GRID)]))
+    points = np.unique(np.concatenate([distribution.quantile(p), [float(distribution.quantile(1 - 1e-6))], np.linspace(0, 4 * distribution.mean(), GRID)]))
     points = points[np.isfinite(points)]
     below = np.nextafter(points, -np.inf)
-    gap = np.abs(law.cdf(points) - other.cdf(points))
-    gap_before = np.abs(law.cdf(below) - other.cdf(points))
+    gap = np.abs(distribution.cdf(points) - other.cdf(points))
+    gap_before = np.abs(distribution.cdf(below) - other.cdf(points))
     area = float(np.sum((gap[:-1] + gap_before[1:]) / 2 * np.diff(points)))
-    return Distance(kolmogorov=float(max(gap.max(), gap_before.max())), area=area / law.mean())
+    return Distance(kolmogorov=float(max(gap.max(), gap_before.max())), area=area / distribution.mean())
 
 
 # --- mixtures of Erlangs ------------------------------------------------------------------------------------------------------------
 
 
-def converging(law: Law, k: int) -> Acyclic:
-    """The mixture of Erlangs of ``k`` stages a mean; its mean is that of the law. Unfit where it takes too many phases, or where the mean
+def converging(distribution: Distribution, k: int) -> Acyclic:
+    """The mixture of Erlangs of ``k`` stages a mean; its mean is that of the distribution. Unfit where it takes too many phases, or where the mean
     is 0 or infinite.
 
-    What lies beyond the last point (``FAR`` means, or all but 1e-8 of the law) is that point plus an exponential of the right mean; what
+    What lies beyond the last point (``FAR`` means, or all but 1e-8 of the distribution) is that point plus an exponential of the right mean; what
     is nearer to 0 than to the first point goes to the first point, and all rates are changed so that the mean is kept."""
-    mean = law.mean()
+    mean = distribution.mean()
     if not 0 < mean < math.inf:
         raise Unfit("its mean is infinite" if mean > 0 else "it is 0")
-    top = min(float(law.quantile(1 - TAIL)), FAR * mean)
+    top = min(float(distribution.quantile(1 - TAIL)), FAR * mean)
     n = max(1, math.ceil(k * top / mean * (1 - 1e-12)))
     if n > MOST_PHASES:
         raise Unfit(f"{k} stages a mean take {n} phases")
     pace = k / mean
-    weights = _points(law, n, pace)
+    weights = _points(distribution, n, pace)
     beyond = 1.0 - float(np.sum(weights))
     alpha = np.concatenate([[max(0.0, beyond)], weights[:0:-1]])
     alpha[-1] += weights[0]
     alpha = _tidied(alpha)
     rates = np.full(n + 1, pace)
     if alpha[0] > 0:
-        rates[0] = 1 / _excess(law, n / pace, float(alpha[0]))
+        rates[0] = 1 / _excess(distribution, n / pace, float(alpha[0]))
     else:
         alpha, rates = alpha[1:], rates[1:]
     first = int(np.flatnonzero(alpha)[0])
@@ -95,24 +95,24 @@ def converging(law: Law, k: int) -> Acyclic:
     return Acyclic(alpha=made.alpha, rates=tuple(r * made.mean() / mean for r in made.rates))
 
 
-def _excess(law: Law, top: float, beyond: float) -> float:
+def _excess(distribution: Distribution, top: float, beyond: float) -> float:
     """The mean of what exceeds ``top``, given that it does, which has the chance ``beyond``: over the quantiles on a logarithmic scale."""
     y = np.linspace(0.0, 12.0, 241)
-    over = np.maximum(np.asarray(law.quantile(1 - beyond * np.exp(-y))) - top, 0.0)
+    over = np.maximum(np.asarray(distribution.quantile(1 - beyond * np.exp(-y))) - top, 0.0)
     found = float(_simpson(over * np.exp(-y), y[1]))
     return found if 0 < found < math.inf else top
 
 
-def _points(law: Law, n: int, pace: float) -> Floats:
+def _points(distribution: Distribution, n: int, pace: float) -> Floats:
     """The chances of 0, 1, …, n points when every value goes to the two beside it in proportion; what is beyond n points is left out."""
-    atoms = law.atoms()
+    atoms = distribution.atoms()
     if atoms is not None:
         return _points_of_atoms([(float(v), p) for v, p in atoms], n, pace)
     node, weight = np.polynomial.legendre.leggauss(NODES)
     middle = (np.arange(n) + 0.5) / pace
-    inside = (law.cdf(middle[:, None] + node[None, :] / (2 * pace)) @ weight) / 2  # the mean of F over each interval
+    inside = (distribution.cdf(middle[:, None] + node[None, :] / (2 * pace)) @ weight) / 2  # the mean of F over each interval
     level = np.concatenate([[0.0], inside])
-    last = float(law.cdf(n / pace))
+    last = float(distribution.cdf(n / pace))
     chance = np.diff(np.concatenate([level, [last]]))
     return np.maximum(chance, 0.0)
 
@@ -144,10 +144,10 @@ def _tidied(alpha: Floats) -> Floats:
 # --- moments ------------------------------------------------------------------------------------------------------------------------
 
 
-def two_moments(law: Law) -> Law:
-    """A law of few phases with the mean and the variance: below a coefficient of variation of 1 a mixture of Erlangs of k - 1 and k stages
+def two_moments(distribution: Distribution) -> Distribution:
+    """A distribution of few phases with the mean and the variance: below a coefficient of variation of 1 a mixture of Erlangs of k - 1 and k stages
     of one rate (Tijms 1994, p. 358), from 1 on two exponentials of balanced means. Unfit for constants and infinite variances."""
-    mean, cv = law.mean(), law.cv()
+    mean, cv = distribution.mean(), distribution.cv()
     if not math.isfinite(cv):
         raise Unfit("its variance is infinite")
     if cv >= 1:
@@ -161,12 +161,12 @@ def two_moments(law: Law) -> Law:
     return Acyclic(alpha=tuple(max(0.0, a) for a in alpha), rates=((k - p) / mean,) * k)
 
 
-def third_moment(law: Law) -> float:
+def third_moment(distribution: Distribution) -> float:
     """E X^3 by quadrature over quantiles, both halves on their own logarithmic scale; infinite where the tail has not died out."""
     y = np.linspace(0.0, 32.0, 6_401)
     with np.errstate(over="ignore"):
-        low = np.asarray(law.quantile(0.5 * np.exp(-y))) ** 3 * 0.5 * np.exp(-y)
-        high = np.asarray(law.quantile(1 - 0.5 * np.exp(-y))) ** 3 * 0.5 * np.exp(-y)
+        low = np.asarray(distribution.quantile(0.5 * np.exp(-y))) ** 3 * 0.5 * np.exp(-y)
+        high = np.asarray(distribution.quantile(1 - 0.5 * np.exp(-y))) ** 3 * 0.5 * np.exp(-y)
     total = float(_simpson(low, y[1]) + _simpson(high, y[1]))
     return math.inf if high[-1] > 0.1 * high[len(y) // 2] > 0 or not math.isfinite(total) else total
 
@@ -175,14 +175,14 @@ def _simpson(values: Floats, step: float) -> float:
     return float(step / 3 * (values[0] + values[-1] + 4 * values[1:-1:2].sum() + 2 * values[2:-1:2].sum()))
 
 
-def three_moments(law: Law) -> Acyclic:
-    """The acyclic phase-type law of fewest phases with the mean, the variance and the third moment, in canonical form.
+def three_moments(distribution: Distribution) -> Acyclic:
+    """The acyclic phase-type distribution of fewest phases with the mean, the variance and the third moment, in canonical form.
 
     Whatever n acyclic phases can have for three moments, n - 1 of one rate and an exponential of another can: the exponential first or
     last, and the part that comes first left out with some chance. Source: A. Bobbio, A. Horváth and M. Telek, Matching three moments with
     minimal acyclic phase type distributions, Stoch. Models 21 (2005) 303, doi:10.1081/STM-200056210.
     Unfit for constants, infinite moments and where that takes too many phases."""
-    mean, variance, third = law.mean(), law.variance(), third_moment(law)
+    mean, variance, third = distribution.mean(), distribution.variance(), third_moment(distribution)
     if not math.isfinite(third) or third > MOST_SPREAD * mean**3:
         raise Unfit("its third moment is infinite")
     if variance <= 0:

@@ -26,7 +26,7 @@ class Limit:
 
 def limit(values: Sequence[float]) -> Limit:
     """Extrapolation (L. F. Richardson 1911; W. Romberg 1955) column by column, as long as the differences of a column shrink by the ratio
-    that an expansion in powers of 1/k has: 2 in the first, 4 in the second and so on. Where they do not (a law with corners or jumps that
+    that an expansion in powers of 1/k has: 2 in the first, 4 in the second and so on. Where they do not (a distribution with corners or jumps that
     meets another one gives broken powers), the last regular column is summed as a geometric series.
 
     The error is twice the last difference of the column that is used (or what the one before lets expect), or of its sum; both are larger

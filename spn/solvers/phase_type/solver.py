@@ -1,6 +1,6 @@
-"""Any law by phase type: nets with general laws as Markov chains, with the error of the approximation estimated.
+"""Any distribution by phase type: nets with general distributions as Markov chains, with the error of the approximation estimated.
 
-Laws that are phase-type are expanded exactly, as by :mod:`spn.solvers.ctmc.solver`. Every other law is replaced by one near it
+Distributions that are phase-type are expanded exactly, as by :mod:`spn.solvers.ctmc.solver`. Every other distribution is replaced by one near it
 (:mod:`spn.solvers.phase_type.approximation`). Mixtures of Erlangs converge as their number of stages k grows; the chain is solved for k = 2, 4, 8, … and
 the values are extrapolated to the limit, until the correction is small.
 """
@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass, replace
 from itertools import chain
 
 from spn.core import budget
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.errors import AnalysisError, Diagnostic, nearest, refuse
 from spn.core.formatting import number
 from spn.core.model import Model
@@ -33,14 +33,14 @@ NAME = "phase-type"
 HIGHEST = 128  # stages a mean
 TOO_LARGE = frozenset({"E0602", "E0603", "E0605"})
 ROUNDING = 1e-9  # of a value: from here on corrections are those of the linear solver
-BY_MOMENTS: Mapping[str, Callable[[Law], Law]] = {"moments2": two_moments, "moments3": three_moments}
+BY_MOMENTS: Mapping[str, Callable[[Distribution], Distribution]] = {"moments2": two_moments, "moments3": three_moments}
 WAYS = ("converging", "moments2", "moments3")
 MIN_ORDERS = 3  # orders before the values may count as settled
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """``phases``: how a law is replaced. "converging": mixtures of Erlangs of k stages a mean, k doubled until the values are known to
+    """``phases``: how a distribution is replaced. "converging": mixtures of Erlangs of k stages a mean, k doubled until the values are known to
     ``accuracy`` (relative); "moments2", "moments3": few phases with two or three moments.
     ``order``: one number of stages instead of a growing one. ``max_states``: of the largest chain. ``max_seconds``: orders are
     not raised further where the next is expected to take longer than what is left of it; the first one is always tried."""
@@ -73,27 +73,27 @@ def may(model: Model) -> list[Diagnostic]:
 def _coinciding(model: Model) -> Iterator[Diagnostic]:
     """Where all delays have finitely many values, firings coincide and their order counts; with phases they never do, however many."""
     clocks = timed(model.net)
-    discrete = [t for t in clocks if t.law.atoms() is not None]
+    discrete = [t for t in clocks if t.distribution.atoms() is not None]
     if len(discrete) > 1 and len(discrete) == len(clocks) and "marked graph" not in classes(model.net):
         names = ", ".join(t.name for t in discrete[:4])
         yield Diagnostic(
             code="E0676",
             message=f"the delays of {names} have finitely many values, so that firings coincide, which no phases keep",
-            span=discrete[0].law_span or discrete[0].span,
+            span=discrete[0].distribution_span or discrete[0].span,
             help="use --method schedule, or simulate",
         )
 
 
 def refusals_of(t: Timed) -> Iterator[Diagnostic]:
-    """Why the clock of a transition is none of a Markov chain even with another law."""
+    """Why the clock of a transition is none of a Markov chain even with another distribution."""
     yield from (d for d in ctmc.refusals_of(t) if d.code != "E0610")
-    mean = t.law.mean()
-    if t.law.phase_type() is None and not 0 < mean < math.inf:
+    mean = t.distribution.mean()
+    if t.distribution.phase_type() is None and not 0 < mean < math.inf:
         what = "0: no phase takes no time" if mean == 0 else "infinite, so that its mean is not kept"
         yield Diagnostic(
             code="E0675",
-            message=f"the mean of the law of {t.name} is {what}",
-            span=t.law_span or t.span,
+            message=f"the mean of the distribution of {t.name} is {what}",
+            span=t.distribution_span or t.span,
             help="make it an immediate transition" if mean == 0 else "simulate over a horizon",
         )
 
@@ -102,16 +102,16 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     """The values of all measures, each with the estimated error of the approximation as its half-width (none under "moments2", "moments3"
     and a given ``order``, where nothing is known of it).
 
-    Raises AnalysisError with all refusals at once; E0676 where a law has no such approximation or even the first chain is too large."""
+    Raises AnalysisError with all refusals at once; E0676 where a distribution has no such approximation or even the first chain is too large."""
     began = time.perf_counter()
     options = options or Options()
     refused = may(model)
     if refused:
         raise AnalysisError(*refused)
-    general = tuple(t for t in timed(model.net) if t.law.phase_type() is None)
+    general = tuple(t for t in timed(model.net) if t.distribution.phase_type() is None)
     if not general:
         exact = ctmc.compute(model, ctmc.Options(max_states=options.max_states))
-        return replace(exact, reason=reason or "all laws are phase-type: nothing is approximated")
+        return replace(exact, reason=reason or "all distributions are phase-type: nothing is approximated")
     found = _Answer(model, general, options)
     return Result(
         method=NAME,
@@ -134,7 +134,7 @@ class _Answer:
         self.model, self.general, self.options = model, general, options
         self.orders: list[int] = []
         self.results: list[Result] = []
-        self.laws: dict[str, Law] = {}
+        self.distributions: dict[str, Distribution] = {}
         self.stopped = ""
         self.spent: list[float] = []  # seconds of each order
         for order in self._planned():
@@ -170,9 +170,9 @@ class _Answer:
         """Solve for one order; false where it is too high, which is an error only of the first."""
         began = time.perf_counter()
         try:
-            laws = {t.name: self._near(t, order) for t in self.general}
+            distributions = {t.name: self._near(t, order) for t in self.general}
             net = self.model.net
-            changed = tuple(replace(t, law=laws[t.name]) if isinstance(t, Timed) and t.name in laws else t for t in net.transitions)
+            changed = tuple(replace(t, distribution=distributions[t.name]) if isinstance(t, Timed) and t.name in distributions else t for t in net.transitions)
             model = replace(self.model, net=replace(net, transitions=changed))
             with budget.share(0.95):  # Leaves time to extrapolate from the lower orders.
                 result = ctmc.compute(model, ctmc.Options(max_states=self.options.max_states))
@@ -181,28 +181,28 @@ class _Answer:
             if first.code not in TOO_LARGE and (first.code not in ("E0676", "E0697") or not self.results):
                 raise
             if not self.results:
-                message = f"even with {order or 'the fewest'} phases a law the chain is too large: {first.message}"
+                message = f"even with {order or 'the fewest'} phases a distribution the chain is too large: {first.message}"
                 raise refuse(AnalysisError, "E0676", message, help="raise max_states, use --phases moments2, or simulate") from None
             self.stopped = f"order {order} was out of reach: {first.message}"
             return False
         self.spent.append(time.perf_counter() - began)
         self.orders.append(order)
         self.results.append(result)
-        self.laws = laws
+        self.distributions = distributions
         return True
 
-    def _near(self, t: Timed, order: int) -> Law:
+    def _near(self, t: Timed, order: int) -> Distribution:
         way = self.options.phases
         try:
             if way in BY_MOMENTS:
-                return BY_MOMENTS[way](t.law)
-            return converging(t.law, order)
+                return BY_MOMENTS[way](t.distribution)
+            return converging(t.distribution, order)
         except Unfit as why:
             raise refuse(
                 AnalysisError,
                 "E0676",
-                f"the law of {t.name}, {t.law.describe()}, has no such phase-type law near it: {why}",
-                span=t.law_span or t.span,
+                f"the distribution of {t.name}, {t.distribution.describe()}, has no such phase-type distribution near it: {why}",
+                span=t.distribution_span or t.span,
                 help="use --phases converging with a lower order, or simulate",
             ) from None
 
@@ -253,19 +253,19 @@ class _Answer:
         return found
 
     def notes(self) -> Iterator[str]:
-        seen: dict[Law, str] = {}
+        seen: dict[Distribution, str] = {}
         for t in self.general:
-            seen.setdefault(t.law, t.name)
-        for law, name in list(seen.items())[:6]:
-            near = self.laws[name]
-            d = distance(law, near)
+            seen.setdefault(t.distribution, t.name)
+        for distribution, name in list(seen.items())[:6]:
+            near = self.distributions[name]
+            d = distance(distribution, near)
             phases = near.phase_type()
             n = len(phases.alpha) if phases is not None else 0
             yield (
-                f"{name}: {law.describe()} by {n} phase{'s' * (n != 1)}, largest difference of the distribution functions "
+                f"{name}: {distribution.describe()} by {n} phase{'s' * (n != 1)}, largest difference of the distribution functions "
                 f"{number(d.kolmogorov, 2)}, area between them {number(d.area, 2)} of the mean"
             )
-        discrete = [t.name for t in timed(self.model.net) if t.law.atoms() is not None]
+        discrete = [t.name for t in timed(self.model.net) if t.distribution.atoms() is not None]
         if len(discrete) > 1 and "marked graph" not in classes(self.model.net):
             names = ", ".join(discrete[:4])
             yield f"where firings of {names} coincide with positive probability and their order counts, phases have another limit"

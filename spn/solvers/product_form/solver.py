@@ -1,4 +1,4 @@
-"""Product form: exact long-run values of closed queueing networks of any size from the means of their laws alone.
+"""Product form: exact long-run values of closed queueing networks of any size from the means of their distributions alone.
 
 What networks these are, :mod:`spn.structural.stations` says; the figures come from normalising constants (:mod:`spn.solvers.product_form.convolution`).
 Conditions on firings use that a token on its way sees the network without itself (Sevcik and Mitrani 1981, J. ACM 28, 358,
@@ -93,7 +93,7 @@ def compute(model: Model, *, reason: str = "") -> Result:
     measures, residual = answers(model, network)
     return Result(
         method=NAME,
-        reason=reason or "a closed network of product form, in which laws matter by their means alone",
+        reason=reason or "a closed network of product form, in which distributions matter by their means alone",
         measures=measures,
         residual=residual,
         converged=residual < 1e-8,
@@ -392,7 +392,7 @@ def _thinned(held: Floats, share: float) -> Floats:
     if share >= 1.0 - 1e-15:
         return held
     made = np.zeros(len(held))
-    row = np.array([1.0])  # of a binomial law
+    row = np.array([1.0])  # of a binomial distribution
     for n, p in enumerate(held.tolist()):
         made[: n + 1] += p * row
         row = np.convolve(row, [1.0 - share, share])

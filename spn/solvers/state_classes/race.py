@@ -1,7 +1,7 @@
 """Independent times that start together: which is over first, when, and with what probability.
 
 With S the chance that none of the others is over, P(i first, by t) = E[S(X_i); X_i <= t]: an integral over the probability of X_i, by Gauss
-rules between the places where a law has a jump or a kink, or a sum over its atoms. Exponential clocks count together, as one rate.
+rules between the places where a distribution has a jump or a kink, or a sum over its atoms. Exponential clocks count together, as one rate.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints, doublings, integrate, mean_of
 
@@ -22,30 +22,30 @@ NODES = 12
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Runner:
-    """A time ``factor`` times a draw of ``law``."""
+    """A time ``factor`` times a draw of ``distribution``."""
 
-    law: Law
+    distribution: Distribution
     factor: float = 1.0
 
     def survival(self, t: Floats) -> Floats:
-        return np.asarray(self.law.survival(t / self.factor))
+        return np.asarray(self.distribution.survival(t / self.factor))
 
     def atoms(self) -> list[tuple[float, float]]:
         """The times of positive probability, with it, of all leaves."""
         found: list[tuple[float, float]] = []
-        for leaf in leaves(self.law):
-            for v, p in leaf.law.atoms() or ():
+        for leaf in leaves(self.distribution):
+            for v, p in leaf.distribution.atoms() or ():
                 found.append((self.factor * (float(leaf.shift) + float(leaf.scale) * float(v)), leaf.prob * p))
         return found
 
     def kinks(self) -> list[float]:
         """Where the support of a leaf without atoms begins and ends."""
-        found = [(leaf, float(x)) for leaf in self.smooth() for x in leaf.law.quantile(np.array([0.0, 1.0])) if np.isfinite(x)]
+        found = [(leaf, float(x)) for leaf in self.smooth() for x in leaf.distribution.quantile(np.array([0.0, 1.0])) if np.isfinite(x)]
         return [self.factor * (float(leaf.shift) + float(leaf.scale) * x) for leaf, x in found]
 
     def smooth(self) -> list[Leaf]:
         """The leaves without atoms."""
-        return [leaf for leaf in leaves(self.law) if leaf.law.atoms() is None]
+        return [leaf for leaf in leaves(self.distribution) if leaf.distribution.atoms() is None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,17 +79,17 @@ class Race:
         return np.append(found, doublings(self.survival, float(found[-1]), self._scale()))
 
     def _places(self) -> Floats:
-        own = [r.factor * breakpoints([r.law]) for r in self.runners]
+        own = [r.factor * breakpoints([r.distribution]) for r in self.runners]
         return np.unique(np.concatenate([*own, RATES / self.rate if self.rate else np.zeros(0), np.zeros(1)]))
 
     def _scale(self) -> float:
         """The least median, or the mean of the exponential clocks where that is less."""
-        return min([1 / self.rate if self.rate else math.inf, *(r.factor * float(r.law.quantile(0.5)) for r in self.runners)]) or 1.0
+        return min([1 / self.rate if self.rate else math.inf, *(r.factor * float(r.distribution.quantile(0.5)) for r in self.runners)]) or 1.0
 
     def mean(self) -> tuple[float, float]:
         """The mean time until the first is over, and the estimated error."""
         if len(self.runners) == 1 and not self.rate:
-            return self.runners[0].factor * self.runners[0].law.mean(), 0.0
+            return self.runners[0].factor * self.runners[0].distribution.mean(), 0.0
         if not self.runners:
             return (1 / self.rate if self.rate else math.inf), 0.0
         return mean_of(self.survival, self._places(), self._scale())
@@ -108,7 +108,7 @@ class Race:
         total = float(np.array([p for _, p in atoms]) @ self.survival(times, k)) if atoms else 0.0
         error = 0.0
         for leaf in runner.smooth():
-            chances = np.unique(np.clip(leaf.law.cdf(_inside(self.corners(), runner, leaf)), 0.0, 1.0))
+            chances = np.unique(np.clip(leaf.distribution.cdf(_inside(self.corners(), runner, leaf)), 0.0, 1.0))
             points = np.unique(np.concatenate([[0.0], chances, [1.0]]))
             part, off = integrate(lambda u, leaf=leaf: self.survival(_time(u, runner, leaf), k)[None, :], points)  # type: ignore[misc]  # a lambda's defaults have no types
             total, error = total + leaf.prob * float(part[0]), error + leaf.prob * float(off[0])
@@ -124,7 +124,7 @@ class Race:
                 if t <= grid[-1] * (1 + 1e-12):
                     jumps[k, int(np.argmin(np.abs(grid - t)))] += p * float(self.survival(np.array([t]), k)[0])
             for leaf in runner.smooth():
-                a, b = (np.asarray(leaf.law.cdf(np.maximum(_inside(x, runner, leaf), 0.0))) for x in (low, high))
+                a, b = (np.asarray(leaf.distribution.cdf(np.maximum(_inside(x, runner, leaf), 0.0))) for x in (low, high))
                 smooth[k] += leaf.prob * _cells(lambda u, k=k, r=runner, leaf=leaf: self.survival(_time(u, r, leaf), k), a, b)  # type: ignore[misc]  # as above
         if self.rate:
             smooth[-1] = self.rate * _cells(self.survival, low, high)
@@ -136,7 +136,7 @@ def _inside(t: Floats, runner: Runner, leaf: Leaf) -> Floats:
 
 
 def _time(u: Floats, runner: Runner, leaf: Leaf) -> Floats:
-    inner = leaf.law.quantile(np.clip(u, 0.0, np.nextafter(1.0, 0.0)))
+    inner = leaf.distribution.quantile(np.clip(u, 0.0, np.nextafter(1.0, 0.0)))
     return np.asarray(runner.factor * (float(leaf.shift) + float(leaf.scale) * inner))
 
 

@@ -51,15 +51,15 @@ class SemiMarkov:
 
 
 def general(net: Net) -> tuple[Timed, ...]:
-    """The timed transitions whose law has a memory."""
-    return tuple(t for t in timed(net) if not isinstance(t.law, Exponential))
+    """The timed transitions whose distribution has a memory."""
+    return tuple(t for t in timed(net) if not isinstance(t.distribution, Exponential))
 
 
 def exponentials(net: Net, general: Sequence[Timed]) -> Net:
     """The net with exponential clocks of rate 1 in the place of some: the weight of a firing is the speed of its clocks together."""
     names = {t.name for t in general}
     plain = tuple(
-        replace(t, law=Exponential(rate=1.0), scale=as_node(1)) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
+        replace(t, distribution=Exponential(rate=1.0), scale=as_node(1)) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
     )
     return replace(net, transitions=plain)
 
@@ -146,8 +146,8 @@ class _Explored:
             AnalysisError,
             CODE,
             f"{what} in marking {semantics.marking_text(self.net, tuple(marking.tolist()))}: the net is not semi-Markov",
-            span=t.law_span or t.span,
-            label=t.law.describe(),
+            span=t.distribution_span or t.span,
+            label=t.distribution.describe(),
             help="use another method, or simulate",
         )
         assert isinstance(error, AnalysisError)
@@ -177,7 +177,7 @@ class _Explored:
 
     def _race(self, fired: Sequence[Timed | None], weight: Floats) -> Race:
         runners = [
-            Runner(law=t.law, factor=float(constant(t.scale) or 1) / float(w)) for t, w in zip(fired, weight, strict=True) if t is not None
+            Runner(distribution=t.distribution, factor=float(constant(t.scale) or 1) / float(w)) for t, w in zip(fired, weight, strict=True) if t is not None
         ]
         rate = float(sum(w for t, w in zip(fired, weight.tolist(), strict=True) if t is None))
         return Race(runners=tuple(runners), rate=rate)
@@ -189,8 +189,8 @@ class _Explored:
                 AnalysisError,
                 CODE,
                 f"the clock of {t.name} may expire together with another, with positive probability",
-                span=t.law_span or t.span,
-                help="use laws without a value in common, or another method",
+                span=t.distribution_span or t.span,
+                help="use distributions without a value in common, or another method",
             )
             raise error
         (mean, off), (first, wrong) = race.mean(), race.first()

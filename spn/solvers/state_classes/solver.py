@@ -131,11 +131,11 @@ def why(model: Model) -> str:
 def _lives(a: AgeClasses) -> list[Life | None]:
     """The lives of the clocks, None where they never run."""
     for t, speed in zip(a.general, a.speed, strict=True):
-        if float(t.law.quantile(0.99)) * float(mrp.clock_of(t).scale) < RESOLUTION * speed:
+        if float(t.distribution.quantile(0.99)) * float(mrp.clock_of(t).scale) < RESOLUTION * speed:
             message = f"the delay of {t.name} is almost always below {RESOLUTION:g} s, the time resolution of state classes"
             raise AnalysisError(Diagnostic(code=CODE, message=message, span=t.span, help=HELP))
     return [
-        life_of(t.law, Fraction(exact(mrp.clock_of(t).scale)) / Fraction(exact(float(v)))) if v > 0 else None
+        life_of(t.distribution, Fraction(exact(mrp.clock_of(t).scale)) / Fraction(exact(float(v)))) if v > 0 else None
         for t, v in zip(a.general, a.speed, strict=True)
     ]
 

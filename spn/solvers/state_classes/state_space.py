@@ -147,9 +147,9 @@ class _Explored:
 
     def _refused(self, transitions: Sequence[Timed], what: str, where: str) -> AnalysisError:
         first = transitions[0]
-        others = tuple(f"{t.name}: {t.law.describe()}, {_line(t)}" for t in transitions[1:])
+        others = tuple(f"{t.name}: {t.distribution.describe()}, {_line(t)}" for t in transitions[1:])
         error = refuse(
-            AnalysisError, CODE, what + where, span=first.law_span or first.span, label=first.law.describe(), help=HELP, notes=others
+            AnalysisError, CODE, what + where, span=first.distribution_span or first.span, label=first.distribution.describe(), help=HELP, notes=others
         )
         assert isinstance(error, AnalysisError)
         return error
@@ -323,5 +323,5 @@ class _Explored:
 
 
 def _line(t: Timed) -> str:
-    span = t.law_span or t.span
+    span = t.distribution_span or t.span
     return f"line {position(span.source, span.start).line}" if span is not None else "without a place in a text"

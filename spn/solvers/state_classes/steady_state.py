@@ -2,7 +2,7 @@
 
 From the beginning of an epoch, in a marking with older clocks of age b, the clocks race while exponential firings move the marking. What
 follows an epoch, and the mean time in each marking until then, are integrals over its length. As functions of b they are smooth between
-places that the laws tell: values of positive probability and ends of supports, their differences, and the differences of these once more.
+places that the distributions tell: values of positive probability and ends of supports, their differences, and the differences of these once more.
 So functions of the age are polynomials on panels through Gauss points (Nyström's method: W. Hackbusch, Integral Equations, 1995, ch. 4),
 and the embedded chain becomes a finite one: of a marking, the clocks, and one of the points. It is the transpose of an operator on such
 functions, so that long-run values are as exact as the functions are resolved.
@@ -29,7 +29,7 @@ MOST_POINTS = 6_000  # states of the finite chain
 MOST_PLACES = 80  # where functions of the age may have a kink, in one class
 SMOOTHINGS = 3  # integrations after which a kink is taken for smooth
 NEGLIGIBLE = 1e-13  # chances that are no way from one point to another
-BEYOND = 1e-10  # probability of ages beyond the last panel, where a law has no end
+BEYOND = 1e-10  # probability of ages beyond the last panel, where a distribution has no end
 TERMS = 25  # of the series of exp(T x) for q x <= 1
 SAME_PLACE = 1e-11
 
@@ -69,7 +69,7 @@ def aged_run(a: AgeClasses, lives: Sequence[Life | None], rule: Rule, most: int 
 
 
 def _refused(what: str, a: AgeClasses, owners: Sequence[int] = ()) -> AnalysisError:
-    span = next((t.law_span or t.span for k, t in enumerate(a.general) if k in owners), None)
+    span = next((t.distribution_span or t.span for k, t in enumerate(a.general) if k in owners), None)
     error = refuse(AnalysisError, CODE, what, span=span, help=HELP)
     assert isinstance(error, AnalysisError)
     return error
@@ -191,7 +191,7 @@ def _of_class(a: AgeClasses, c: int, lives: Sequence[Life | None], found: Sequen
 
 
 def _cut(places: Sequence[float], step: float, bulk: float) -> Floats:
-    """Ends of panels of at most a length, or half of their distance from the place beyond which the laws have but tails."""
+    """Ends of panels of at most a length, or half of their distance from the place beyond which the distributions have but tails."""
     found = [places[0]]
     for end in places[1:]:
         while end - found[-1] > SAME_PLACE * max(1.0, end):
@@ -234,7 +234,7 @@ class _Chain:
         return max([life.bulk for k in self.a.classes[c].clocks if (life := self.lives[k.owner]) is not None], default=0.0)
 
     def _spread(self, c: int, kinks: Sequence[float]) -> list[float]:
-        """Kinks, and places ever closer to those where a law is like no polynomial."""
+        """Kinks, and places ever closer to those where a distribution is like no polynomial."""
         if len(kinks) < 2:
             return list(kinks)
         found = set(kinks)

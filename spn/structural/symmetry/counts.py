@@ -6,7 +6,7 @@ become expressions over the counts. What replicas share stays as it is. The chai
 (P. Buchholz, J. Appl. Prob. 31 (1994) 59; W. H. Sanders and J. F. Meyer, IEEE JSAC 9 (1991) 25), with C(n + k - 1, k - 1) markings for k
 local states instead of k^n.
 
-All laws must be exponential (:mod:`spn.core.net.phase_expansion` comes first). The symmetry must have been checked (:mod:`spn.structural.symmetry.groups`).
+All distributions must be exponential (:mod:`spn.core.net.phase_expansion` comes first). The symmetry must have been checked (:mod:`spn.structural.symmetry.groups`).
 """
 
 from __future__ import annotations

@@ -199,11 +199,11 @@ def _of_transition(t: Transition) -> Iterator[Fact]:
         yield _fact("resets", name, t.span, parts=(_transition(u),))
     if not isinstance(t, Timed):
         return
-    yield _fact("law", name, t.law_span or t.span, t.law)
+    yield _fact("distribution", name, t.distribution_span or t.span, t.distribution)
     yield _fact("number of servers", name, t.span, t.servers)
     yield _fact("memory", name, t.span, t.memory)
-    yield _quantity("rate or speed", name, t.speed, t.law_span or t.span)
-    yield _quantity("scale", name, t.scale, t.law_span or t.span)
+    yield _quantity("rate or speed", name, t.speed, t.distribution_span or t.span)
+    yield _quantity("scale", name, t.scale, t.distribution_span or t.span)
     if t.transfer is not None:
         span = t.transfer.span or t.span
         yield _fact("path over links", name, span, parts=(Tree("", name=("link", n)) for n in t.transfer.links), ordered=False)

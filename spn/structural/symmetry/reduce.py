@@ -27,7 +27,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Reduction:
-    """``net`` (laws exponential) is to be explored, with ``canonical`` markings if that is not None. ``terms`` gives each primitive asked
+    """``net`` (distributions exponential) is to be explored, with ``canonical`` markings if that is not None. ``terms`` gives each primitive asked
     of the net before as a weighted sum of primitives of this one; ``averaged`` are those that hold for one replica among equals, whose
     value is the mean over all of them. ``steps`` are the groups folded, in order; ``orbits`` those whose markings are made canonical;
     ``notes`` say why a group was not folded."""

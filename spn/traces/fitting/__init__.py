@@ -1,4 +1,4 @@
-"""Laws from data: maximum-likelihood fits, choice of the family, and how good the fit is."""
+"""Distributions from data: maximum-likelihood fits, choice of the family, and how good the fit is."""
 
 from spn.traces.fitting.files import durations, fit_file
 from spn.traces.fitting.moments import Matched, match_moments

@@ -1,8 +1,8 @@
-"""Acyclic phase-type laws by maximum likelihood: the EM algorithm for chains of phases.
+"""Acyclic phase-type distributions by maximum likelihood: the EM algorithm for chains of phases.
 
 S. Asmussen, O. Nerman, M. Olsson, Fitting phase-type distributions via the EM algorithm, Scand. J. Statist. 23 (1996) 419; its
 expectations by uniformisation as in H. Okamura, T. Dohi, K. Trivedi, A refined EM algorithm for PH distributions, Perform. Eval. 68 (2011)
-938, doi:10.1016/j.peva.2011.04.001. Every acyclic phase-type law is a chain of phases entered at its first and left anywhere
+938, doi:10.1016/j.peva.2011.04.001. Every acyclic phase-type distribution is a chain of phases entered at its first and left anywhere
 (Coxian), or entered anywhere and left at its end (canonical form; Cumani, Microelectron. Reliab. 22 (1982) 583), so that chains are enough.
 Rates are bounded, so that the sums stay short: :data:`EVENTS` over the longest duration, or :data:`FASTEST` over the mean where that is
 more.
@@ -16,10 +16,10 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.coxian import Coxian
 from spn.core.distributions.hypoexponential import HypoExponential
-from spn.core.distributions.phase_type import PhaseTypeLaw
+from spn.core.distributions.phase_type import PhaseTypeDistribution
 from spn.traces.fitting.binning import Groups, grouped
 from spn.traces.fitting.em import REFIT_TOLERANCE, ascend
 from spn.traces.fitting.errors import Unfit
@@ -35,7 +35,7 @@ TOLERANCE = 1e-8
 REFIT_CYCLES = 10
 
 
-Builder = Callable[["Chain", float], Law]
+Builder = Callable[["Chain", float], Distribution]
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,24 +103,24 @@ def _solved(bands: Floats, right: Floats, transposed: bool) -> Floats:
     return np.asarray(found).reshape(right.shape)
 
 
-def coxian(x: Floats, criterion: str = "aicc", phases: int = PHASES) -> Law:
-    """The best Coxian law of 2 to ``phases`` phases: any acyclic phase-type law of so many phases, fitted in canonical form."""
+def coxian(x: Floats, criterion: str = "aicc", phases: int = PHASES) -> Distribution:
+    """The best Coxian distribution of 2 to ``phases`` phases: any acyclic phase-type distribution of so many phases, fitted in canonical form."""
     return _acyclic(x, criterion, phases, _as_coxian)
 
 
-def phase_type(x: Floats, criterion: str = "aicc", phases: int = PHASES) -> Law:
-    """The same law written as ``ph(alpha, T)``, in canonical form."""
+def phase_type(x: Floats, criterion: str = "aicc", phases: int = PHASES) -> Distribution:
+    """The same distribution written as ``ph(alpha, T)``, in canonical form."""
     return _acyclic(x, criterion, phases, _as_phase_type)
 
 
-def _acyclic(x: Floats, criterion: str, phases: int, build: Builder) -> Law:
+def _acyclic(x: Floats, criterion: str, phases: int, build: Builder) -> Distribution:
     cv = float(x.std() / x.mean())
     if cv == 0 or 1 / cv**2 > phases:
         raise Unfit(f"it would take more than {phases} phases (cv {cv:.4g})")
     return _best(x, criterion, [_canonical_start(n) for n in range(2, phases + 1)], build)
 
 
-def hypoexponential(x: Floats, criterion: str = "aicc", stages: int = STAGES) -> Law:
+def hypoexponential(x: Floats, criterion: str = "aicc", stages: int = STAGES) -> Distribution:
     """The best sum of 2 to ``stages`` exponentials; Unfit where the durations vary more than one exponential or less than so many."""
     cv = float(x.std() / x.mean())
     if cv >= 1:
@@ -131,31 +131,31 @@ def hypoexponential(x: Floats, criterion: str = "aicc", stages: int = STAGES) ->
     return _best(x, criterion, [_hypo_start(n) for n in range(least, min(least + 1, stages) + 1)], _as_hypo)
 
 
-def refit(law: Law, x: Floats) -> Law:
-    """A chain of the same kind and number of phases fitted to other durations, from the parameters of ``law``."""
+def refit(distribution: Distribution, x: Floats) -> Distribution:
+    """A chain of the same kind and number of phases fitted to other durations, from the parameters of ``distribution``."""
     mean = float(x.mean())
-    if isinstance(law, Coxian):
-        rates, ends = np.array(law.rates)[::-1] * mean, np.array(law.completion)
+    if isinstance(distribution, Coxian):
+        rates, ends = np.array(distribution.rates)[::-1] * mean, np.array(distribution.completion)
         stops = ends * np.append(1.0, np.cumprod(1 - ends)[:-1])
         chain, build = _entered_anywhere(stops[::-1], rates), _as_coxian
-    elif isinstance(law, HypoExponential):
-        rates = np.array(law.rates) * mean
+    elif isinstance(distribution, HypoExponential):
+        rates = np.array(distribution.rates) * mean
         chain, build = _entered_anywhere(np.eye(len(rates))[0], rates), _as_hypo
     else:
-        assert isinstance(law, PhaseTypeLaw)
-        chain, build = _entered_anywhere(np.array(law.alpha), -np.array(law.generator).diagonal() * mean), _as_phase_type
+        assert isinstance(distribution, PhaseTypeDistribution)
+        chain, build = _entered_anywhere(np.array(distribution.alpha), -np.array(distribution.generator).diagonal() * mean), _as_phase_type
     clock = Uniformised(_scaled(grouped(x, GROUPS // 3), mean), events=EVENTS // 2, fastest=1.5 * float((chain.onward + chain.leave).max()))
     return build(_ascended(clock, _within(chain, clock.rate), REFIT_CYCLES, REFIT_TOLERANCE)[0], mean)
 
 
-def parameters(law: Law) -> int:
+def parameters(distribution: Distribution) -> int:
     """Coxian of n phases: n rates and n - 1 completions; canonical alike; hypoexponential: n rates."""
-    if isinstance(law, HypoExponential):
-        return len(law.rates)
-    return 2 * (len(law.rates) if isinstance(law, Coxian) else len(law.alpha)) - 1  # type: ignore[attr-defined]  # a phase-type law
+    if isinstance(distribution, HypoExponential):
+        return len(distribution.rates)
+    return 2 * (len(distribution.rates) if isinstance(distribution, Coxian) else len(distribution.alpha)) - 1  # type: ignore[attr-defined]  # a phase-type distribution
 
 
-def _best(x: Floats, criterion: str, starts: list[Chain], build: Builder) -> Law:
+def _best(x: Floats, criterion: str, starts: list[Chain], build: Builder) -> Distribution:
     mean = float(x.mean())
     if np.ptp(x) == 0:
         raise Unfit("all durations are equal")
@@ -163,12 +163,12 @@ def _best(x: Floats, criterion: str, starts: list[Chain], build: Builder) -> Law
     found = []
     for start in starts:
         chain, value = _ascended(clock, _within(start, clock.rate), CYCLES)
-        law = build(chain, mean)
-        k, n = parameters(law), len(x)
+        distribution = build(chain, mean)
+        k, n = parameters(distribution), len(x)
         if criterion == "bic":
-            found.append((value - k * math.log(n) / 2, law))
+            found.append((value - k * math.log(n) / 2, distribution))
         elif n > k + 1:
-            found.append((value - k - k * (k + 1) / (n - k - 1), law))
+            found.append((value - k - k * (k + 1) / (n - k - 1), distribution))
     if not found:
         raise Unfit(f"{len(x)} durations are too few")
     return max(found, key=lambda f: f[0])[1]
@@ -217,7 +217,7 @@ def _hypo_start(n: int) -> Chain:
     return _entered_anywhere(np.eye(n)[0], n * np.power(1.2, np.arange(n, dtype=float) - (n - 1) / 2))
 
 
-def _as_coxian(chain: Chain, mean: float) -> Law:
+def _as_coxian(chain: Chain, mean: float) -> Distribution:
     """A start before the last k phases is a stop after k of the phases taken in reverse."""
     stops = chain.start[::-1]
     left = np.maximum(stops[::-1].cumsum()[::-1], 1e-300)
@@ -226,14 +226,14 @@ def _as_coxian(chain: Chain, mean: float) -> Law:
     return Coxian(rates=tuple(rates.tolist()), completion=tuple(ends.tolist()))
 
 
-def _as_hypo(chain: Chain, mean: float) -> Law:
+def _as_hypo(chain: Chain, mean: float) -> Distribution:
     return HypoExponential(rates=tuple(((chain.onward + chain.leave) / mean).tolist()))
 
 
-def _as_phase_type(chain: Chain, mean: float) -> Law:
+def _as_phase_type(chain: Chain, mean: float) -> Distribution:
     total = (chain.onward + chain.leave) / mean
     generator = np.diag(-total) + np.diag(total[:-1], 1)
-    return PhaseTypeLaw(alpha=tuple(chain.start.tolist()), generator=tuple(map(tuple, generator.tolist())))
+    return PhaseTypeDistribution(alpha=tuple(chain.start.tolist()), generator=tuple(map(tuple, generator.tolist())))
 
 
 def _scaled(groups: Groups, mean: float) -> Groups:

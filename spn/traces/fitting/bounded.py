@@ -1,4 +1,4 @@
-"""Maximum likelihood for the families of the language whose support has an end to be estimated, and for the normal law cut at 0.
+"""Maximum likelihood for the families of the language whose support has an end to be estimated, and for the normal distribution cut at 0.
 
 Uniform: the least and the largest duration. Pareto: the least, then the mean of the logarithms. Triangular: given its ends the mode
 is one of the durations (Oliver, American Statistician 26 (1972) 35; Kotz and van Dorp, Beyond Beta (2004), section 1.4), the ends by
@@ -22,7 +22,7 @@ from spn.traces.fitting.binning import Groups, grouped
 from spn.traces.fitting.errors import Unfit
 
 GROUPS = 2000
-MOST_SHAPE = 1e6  # of a beta law
+MOST_SHAPE = 1e6  # of a beta distribution
 
 
 def uniform(x: Floats) -> Uniform:
@@ -37,13 +37,13 @@ def pareto(x: Floats) -> Pareto:
 
 
 def normal(x: Floats) -> TruncatedNormal:
-    """Its two moments are sufficient: mean and deviation of the durations are those of the law after the cut."""
+    """Its two moments are sufficient: mean and deviation of the durations are those of the distribution after the cut."""
     _varying(x)
     return cut_normal(float(x.mean()), float(x.std()))
 
 
 def cut_normal(mean: float, sd: float) -> TruncatedNormal:
-    """The normal law whose mean and deviation after the cut at 0 are these (cv below 1, the exponential law's, its limit)."""
+    """The normal distribution whose mean and deviation after the cut at 0 are these (cv below 1, the exponential distribution's, its limit)."""
     from scipy.optimize import brentq
 
     cv = sd / mean
@@ -51,7 +51,7 @@ def cut_normal(mean: float, sd: float) -> TruncatedNormal:
         return TruncatedNormal(mu=mean, sigma=sd)
     low, high = -3.0, 12.0
     if _cv_of(low) < cv:
-        raise Unfit(f"a normal law cut at 0 varies less (cv {cv:.4g})")
+        raise Unfit(f"a normal distribution cut at 0 varies less (cv {cv:.4g})")
     z = float(brentq(lambda t: _cv_of(t) - cv, low, high, xtol=1e-14))
     sigma = mean / (z + _hazard(z))
     return TruncatedNormal(mu=z * sigma, sigma=sigma)
@@ -62,7 +62,7 @@ def _hazard(z: float) -> float:
 
 
 def _cv_of(z: float) -> float:
-    """Of a normal law of mean z and deviation 1 cut at 0."""
+    """Of a normal distribution of mean z and deviation 1 cut at 0."""
     h = _hazard(z)
     return math.sqrt(max(1 - h * (h + z), 0.0)) / (z + h)
 
@@ -112,7 +112,7 @@ def beta(x: Floats) -> Beta:
 
 
 def beta_of_moments(mean: float, sd: float, least: float, most: float, n: int) -> Beta:
-    """The law with the same ends as :func:`beta` and this mean and deviation."""
+    """The distribution with the same ends as :func:`beta` and this mean and deviation."""
     low, high = _outside(least, most, n)
     centre, variance = (mean - low) / (high - low), (sd / (high - low)) ** 2
     common = centre * (1 - centre) / variance - 1

@@ -1,7 +1,7 @@
-"""Laws from durations of which some were cut short (censored to the right): all that is known of those is that they are longer.
+"""Distributions from durations of which some were cut short (censored to the right): all that is known of those is that they are longer.
 
 The likelihood is the product of densities of the complete durations and of survival probabilities of the others (Kalbfleisch and
-Prentice, The Statistical Analysis of Failure Time Data, 2nd ed. (2002), chapter 3). The exponential law has a closed form, complete
+Prentice, The Statistical Analysis of Failure Time Data, 2nd ed. (2002), chapter 3). The exponential distribution has a closed form, complete
 durations over the total time; the others are by simplex search on the logarithms of their parameters.
 """
 
@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.gamma import Gamma
@@ -23,17 +23,17 @@ from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.density import evaluate_cdf, log_density, log_survival
 from spn.traces.fitting.errors import Unfit
 
-Build = Callable[[Floats], Law]
-STAGES = 100  # of an Erlang law
+Build = Callable[[Floats], Distribution]
+STAGES = 100  # of an Erlang distribution
 
 
-def censored_likelihood(law: Law, x: Floats, cut: Flags) -> float:
+def censored_likelihood(distribution: Distribution, x: Floats, cut: Flags) -> float:
     """The log-likelihood; ``cut`` (booleans) says which durations were cut short."""
-    return float(log_density(law, x[~cut]).sum() + log_survival(law, x[cut]).sum())
+    return float(log_density(distribution, x[~cut]).sum() + log_survival(distribution, x[cut]).sum())
 
 
-def estimate_censored(family: str, x: Floats, cut: Flags) -> Law:
-    """The law of ``family``, one of :data:`CENSORED`; Unfit where it cannot be fitted."""
+def estimate_censored(family: str, x: Floats, cut: Flags) -> Distribution:
+    """The distribution of ``family``, one of :data:`CENSORED`; Unfit where it cannot be fitted."""
     rate = float((~cut).sum()) / float(x.sum())
     if family == "exp":
         return Exponential(rate=rate)
@@ -42,8 +42,8 @@ def estimate_censored(family: str, x: Floats, cut: Flags) -> Law:
         orders = {max(1, math.floor(shape)), math.ceil(shape)}
         if max(orders) > STAGES:
             raise Unfit(f"it would take {shape:.4g} stages")
-        laws = [_erlang(k)(_searched(_erlang(k), x, cut, np.array([-math.log(rate)]))) for k in orders]
-        return max(laws, key=lambda law: censored_likelihood(law, x, cut))
+        distributions = [_erlang(k)(_searched(_erlang(k), x, cut, np.array([-math.log(rate)]))) for k in orders]
+        return max(distributions, key=lambda distribution: censored_likelihood(distribution, x, cut))
     build, start = {
         "gamma": (_gamma, [0.0, -math.log(rate)]),
         "weibull": (_weibull, [0.0, -math.log(rate)]),
@@ -63,10 +63,10 @@ def kaplan_meier(x: Floats, cut: Flags) -> tuple[Floats, Floats]:
     return values[ends > 0], 1 - left[ends > 0]
 
 
-def censored_distance(law: Law, x: Floats, cut: Flags) -> float:
-    """The largest difference between the product-limit estimate and the law at the complete durations, on either side of the jumps."""
+def censored_distance(distribution: Distribution, x: Floats, cut: Flags) -> float:
+    """The largest difference between the product-limit estimate and the distribution at the complete durations, on either side of the jumps."""
     values, after = kaplan_meier(x, cut)
-    fitted = evaluate_cdf(law, values)
+    fitted = evaluate_cdf(distribution, values)
     before = np.append(0.0, after[:-1])
     return float(max(np.abs(after - fitted).max(), np.abs(before - fitted).max()))
 
@@ -88,7 +88,7 @@ def _searched(build: Build, x: Floats, cut: Flags, start: Floats) -> Floats:
     return np.asarray(found.x)
 
 
-def _gamma(theta: Floats) -> Law:
+def _gamma(theta: Floats) -> Distribution:
     shape, mean = np.exp(theta)
     return Gamma(shape=float(shape), scale=float(mean / shape))
 
@@ -97,16 +97,16 @@ def _erlang(k: int) -> Build:
     return lambda theta: Erlang(k=k, rate=k * math.exp(-theta[0]))
 
 
-def _weibull(theta: Floats) -> Law:
+def _weibull(theta: Floats) -> Distribution:
     shape, scale = np.exp(theta)
     return Weibull(shape=float(shape), scale=float(scale))
 
 
-def _lognormal(theta: Floats) -> Law:
+def _lognormal(theta: Floats) -> Distribution:
     return Lognormal(mu=float(theta[0]), sigma=math.exp(theta[1]))
 
 
-def _two_exponentials(theta: Floats) -> Law:
+def _two_exponentials(theta: Floats) -> Distribution:
     p = 1 / (1 + math.exp(-theta[0]))
     return HyperExponential(probs=(p, 1 - p), rates=(math.exp(theta[1]), math.exp(theta[2])))
 

@@ -25,7 +25,7 @@ ZEROS = ("mass", "drop", "refuse")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample:
     """Positive durations in their order and their numbers among all, which of them were cut short (None: none), how many zeros there
-    were besides and whether these belong into the law, and remarks."""
+    were besides and whether these belong into the distribution, and remarks."""
 
     x: Floats
     numbers: Ints

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law, PhaseType
+from spn.core.distributions.base import Floats, Distribution, PhaseType
 from spn.core.distributions.beta import Beta
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
@@ -32,9 +32,9 @@ TERMS = 20  # of a series in numbers up to 1: the next is below 1e-18
 LEAST_SURVIVAL = 1e-16  # where a survival function is one minus a distribution function, what is left of its digits
 
 
-def log_density(law: Law, x: Floats) -> Floats:
+def log_density(distribution: Distribution, x: Floats) -> Floats:
     """ln f(x) for each x > 0, -inf outside the support; TypeError for a family without a density here."""
-    match law:
+    match distribution:
         case Exponential(rate=rate):
             return np.asarray(math.log(rate) - rate * x)
         case Gamma(shape=shape, scale=scale):
@@ -49,19 +49,19 @@ def log_density(law: Law, x: Floats) -> Floats:
             return np.asarray(math.log(shape / scale) + (shape - 1) * log - np.exp(shape * log))
         case HyperExponential(probs=probs, rates=rates):
             return np.asarray(np.logaddexp.reduce([math.log(p * r) - r * x for p, r in zip(probs, rates, strict=True) if p > 0], axis=0))
-        case Shifted(law=tail, by=by):
+        case Shifted(distribution=tail, by=by):
             return _inside(x > float(by), x - float(by), lambda y: log_density(tail, y))
-        case Scaled(law=other, by=by):
+        case Scaled(distribution=other, by=by):
             return log_density(other, x / float(by)) - math.log(float(by))
         case Mixture(parts=parts):
             return np.asarray(np.logaddexp.reduce([math.log(p) + log_density(part, x) for p, part in parts], axis=0))
         case Markovian() | HypoExponential():
-            return _chain(law.phase_type(), x, density=True)
-    return _of_an_interval(law, x)
+            return _chain(distribution.phase_type(), x, density=True)
+    return _of_an_interval(distribution, x)
 
 
-def _of_an_interval(law: Law, x: Floats) -> Floats:
-    match law:
+def _of_an_interval(distribution: Distribution, x: Floats) -> Floats:
+    match distribution:
         case Uniform(low=low, high=high):
             return np.where((x >= low) & (x <= high), -math.log(high - low), -np.inf)
         case Triangular(low=low, mode=mode, high=high):
@@ -80,12 +80,12 @@ def _of_an_interval(law: Law, x: Floats) -> Floats:
         case TruncatedNormal(mu=mu, sigma=sigma):
             share = math.erfc(-mu / sigma / math.sqrt(2)) / 2
             return np.asarray(-(((x - mu) / sigma) ** 2) / 2 - math.log(sigma * share * math.sqrt(2 * math.pi)))
-    raise TypeError(f"no density of {law.family}")
+    raise TypeError(f"no density of {distribution.family}")
 
 
-def log_survival(law: Law, x: Floats) -> Floats:
+def log_survival(distribution: Distribution, x: Floats) -> Floats:
     """ln P(X > x) for each x > 0, with the digits of the tail where the family has a formula; else not below ln 1e-16."""
-    match law:
+    match distribution:
         case Exponential(rate=rate):
             return np.asarray(-rate * x)
         case Weibull(shape=shape, scale=scale):
@@ -97,20 +97,20 @@ def log_survival(law: Law, x: Floats) -> Floats:
         case Gamma() | Erlang():
             from scipy.special import gammaincc
 
-            shape, scale = (law.shape, law.scale) if isinstance(law, Gamma) else (float(law.k), 1 / law.rate)
+            shape, scale = (distribution.shape, distribution.scale) if isinstance(distribution, Gamma) else (float(distribution.k), 1 / distribution.rate)
             return np.log(np.maximum(gammaincc(shape, x / scale), np.finfo(float).tiny))
         case HyperExponential(probs=probs, rates=rates):
             return np.asarray(np.logaddexp.reduce([math.log(p) - r * x for p, r in zip(probs, rates, strict=True) if p > 0], axis=0))
         case Pareto(alpha=alpha, scale=scale):
             return np.asarray(-alpha * np.log(np.maximum(x, scale) / scale))
-        case Shifted(law=tail, by=by):
+        case Shifted(distribution=tail, by=by):
             y = np.maximum(x - float(by), np.finfo(float).tiny)
             return np.where(x > float(by), log_survival(tail, y), 0.0)
         case Mixture(parts=parts):
             return np.asarray(np.logaddexp.reduce([math.log(p) + log_survival(part, x) for p, part in parts], axis=0))
         case Markovian() | HypoExponential():
-            return _chain(law.phase_type(), x, density=False)
-    return np.log(np.maximum(1 - law.cdf(x), LEAST_SURVIVAL))
+            return _chain(distribution.phase_type(), x, density=False)
+    return np.log(np.maximum(1 - distribution.cdf(x), LEAST_SURVIVAL))
 
 
 def _inside(inside: Flags, y: Floats, f: Callable[[Floats], Floats]) -> Floats:
@@ -167,9 +167,9 @@ def _after(start: Floats, jump: Floats, steps: Ints) -> Floats:
     return phases
 
 
-def evaluate_cdf(law: Law, x: Floats, survival: Floats | None = None) -> Floats:
-    """P(X <= x) for each x > 0: the law's own, but for chains of phases, whose matrix exponential at every point takes long, from the
+def evaluate_cdf(distribution: Distribution, x: Floats, survival: Floats | None = None) -> Floats:
+    """P(X <= x) for each x > 0: the distribution's own, but for chains of phases, whose matrix exponential at every point takes long, from the
     logarithms of ``survival`` at these points, where they are known."""
-    if isinstance(law, Markovian | HypoExponential):
-        return np.asarray(-np.expm1(log_survival(law, x) if survival is None else survival))
-    return law.cdf(x)
+    if isinstance(distribution, Markovian | HypoExponential):
+        return np.asarray(-np.expm1(log_survival(distribution, x) if survival is None else survival))
+    return distribution.cdf(x)

@@ -1,4 +1,4 @@
-"""Maximum-likelihood estimates, one function a family: positive durations in, a law out.
+"""Maximum-likelihood estimates, one function a family: positive durations in, a distribution out.
 
 Sources: gamma by Newton's method on the digamma equation (Minka 2002); Weibull by the profile equation of its shape, which is monotone;
 hyperexponential by expectation-maximisation with squared extrapolation (Varadhan and Roland 2008, doi:10.1111/j.1467-9469.2007.00585.x).
@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.erlang import Erlang
@@ -25,7 +25,7 @@ from spn.traces.fitting.density import log_density
 from spn.traces.fitting.errors import Unfit
 
 MAX_SHAPE = 1e12
-MOST_STAGES = 10_000  # of an Erlang law: beyond it the stages are no model of anything
+MOST_STAGES = 10_000  # of an Erlang distribution: beyond it the stages are no model of anything
 EM_CYCLES = 300
 FARTHEST_LEAP = 3.0  # of a log-rate in one extrapolation
 EM_TOLERANCE = 1e-10  # relative gain of the log-likelihood
@@ -42,13 +42,13 @@ def gamma(x: Floats, weights: Floats | None = None) -> Gamma:
 
 
 def erlang(x: Floats) -> Erlang:
-    """The better of the two whole shapes next to the gamma law's."""
+    """The better of the two whole shapes next to the gamma distribution's."""
     mean = float(x.mean())
     shape = _gamma_shape(_log_gap(x, mean))
     if shape > MOST_STAGES:
         raise Unfit(f"it would take {shape:.4g} stages")
     candidates = [Erlang(k=k, rate=k / mean) for k in {max(1, math.floor(shape)), math.ceil(shape)}]
-    return max(candidates, key=lambda law: float(log_density(law, x).sum()))
+    return max(candidates, key=lambda distribution: float(log_density(distribution, x).sum()))
 
 
 def lognormal(x: Floats, weights: Floats | None = None) -> Lognormal:
@@ -75,7 +75,7 @@ def weibull(x: Floats, weights: Floats | None = None) -> Weibull:
 
 
 def hyperexponential(x: Floats) -> HyperExponential:
-    """Two branches, by expectation-maximisation from the law of equal moments; only for durations that vary more than an exponential."""
+    """Two branches, by expectation-maximisation from the distribution of equal moments; only for durations that vary more than an exponential."""
     mean, cv = float(x.mean()), float(x.std() / x.mean())
     if cv <= 1:
         raise Unfit(f"the durations vary less than an exponential (cv {cv:.4g})")
@@ -96,7 +96,7 @@ def empirical(x: Floats) -> Empirical:
     return Empirical(values=tuple(exact(v) for v in values.tolist()), weights=tuple(map(float, counts)))
 
 
-ESTIMATORS: dict[str, tuple[Callable[[Floats], Law], int]] = {  # with the number of parameters
+ESTIMATORS: dict[str, tuple[Callable[[Floats], Distribution], int]] = {  # with the number of parameters
     "exp": (exponential, 1),
     "erlang": (erlang, 2),
     "gamma": (gamma, 2),
@@ -104,7 +104,7 @@ ESTIMATORS: dict[str, tuple[Callable[[Floats], Law], int]] = {  # with the numbe
     "weibull": (weibull, 2),
     "hyperexp": (hyperexponential, 3),
 }
-DISCRETE: dict[str, Callable[[Floats], Law]] = {"det": deterministic, "empirical": empirical}
+DISCRETE: dict[str, Callable[[Floats], Distribution]] = {"det": deterministic, "empirical": empirical}
 
 
 def _log_gap(x: Floats, mean: float, weights: Floats | None = None) -> float:

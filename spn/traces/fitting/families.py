@@ -1,4 +1,4 @@
-"""The families that are fitted by maximum likelihood: how each is estimated, estimated again near a known law, and how much it adapts.
+"""The families that are fitted by maximum likelihood: how each is estimated, estimated again near a known distribution, and how much it adapts.
 
 The number of parameters is that of the criteria. An end of the support that is estimated counts as two: fitted to noise, it raises twice
 the log-likelihood by a chi-squared variable of two degrees of freedom, not one (R. V. Hogg, On the distribution of the likelihood ratio,
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting import acyclic_phase_type, bounded, estimate, hyper_erlang, mixtures, shift
 
@@ -20,40 +20,40 @@ REFIT_PRECISION = 1e-3  # of the log-likelihood of durations drawn again, which 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimator:
-    """``estimate``: the law for these durations (the criterion chooses orders); ``refit``: again for others, from a law of the same
-    structure, which keeps its orders; ``parameters``: of a law of the family; ``least``: durations below which `auto` does not try it."""
+    """``estimate``: the distribution for these durations (the criterion chooses orders); ``refit``: again for others, from a distribution of the same
+    structure, which keeps its orders; ``parameters``: of a distribution of the family; ``least``: durations below which `auto` does not try it."""
 
     name: str
-    estimate: Callable[[Floats, str], Law]
-    refit: Callable[[Law, Floats], Law]
-    parameters: Callable[[Law], int]
+    estimate: Callable[[Floats, str], Distribution]
+    refit: Callable[[Distribution, Floats], Distribution]
+    parameters: Callable[[Distribution], int]
     least: int = 0
 
 
-def _plain(name: str, estimate: Callable[[Floats], Law], parameters: int, least: int = 0) -> Estimator:
+def _plain(name: str, estimate: Callable[[Floats], Distribution], parameters: int, least: int = 0) -> Estimator:
     return Estimator(
         name=name,
         estimate=lambda x, criterion: estimate(x),
-        refit=lambda law, x: estimate(x),
-        parameters=lambda law: parameters,
+        refit=lambda distribution, x: estimate(x),
+        parameters=lambda distribution: parameters,
         least=least,
     )
 
 
-def _mixed(refit: Callable[[Mixture, Floats], Law]) -> Callable[[Law, Floats], Law]:
-    def again(law: Law, x: Floats) -> Law:
-        assert isinstance(law, Mixture)
-        return refit(law, x)
+def _mixed(refit: Callable[[Mixture, Floats], Distribution]) -> Callable[[Distribution, Floats], Distribution]:
+    def again(distribution: Distribution, x: Floats) -> Distribution:
+        assert isinstance(distribution, Mixture)
+        return refit(distribution, x)
 
     return again
 
 
-def _branches(law: Law) -> int:
-    assert isinstance(law, Mixture)
-    return hyper_erlang.parameters(len(law.parts))
+def _branches(distribution: Distribution) -> int:
+    assert isinstance(distribution, Mixture)
+    return hyper_erlang.parameters(len(distribution.parts))
 
 
-def _chain(name: str, fitted: Callable[[Floats, str], Law], least: int) -> Estimator:
+def _chain(name: str, fitted: Callable[[Floats, str], Distribution], least: int) -> Estimator:
     return Estimator(name=name, estimate=fitted, refit=acyclic_phase_type.refit, parameters=acyclic_phase_type.parameters, least=least)
 
 
@@ -61,7 +61,7 @@ _SIMPLE = [_plain(name, f, parameters) for name, (f, parameters) in estimate.EST
 _BOUNDED = [
     _plain("normal", bounded.normal, 2),
     _plain("uniform", bounded.uniform, 2 * END),
-    replace(_plain("triangular", bounded.triangular, 1 + 2 * END, 10), refit=lambda law, x: bounded.triangular(x, REFIT_PRECISION)),
+    replace(_plain("triangular", bounded.triangular, 1 + 2 * END, 10), refit=lambda distribution, x: bounded.triangular(x, REFIT_PRECISION)),
     _plain("beta", bounded.beta, 2 + 2 * END, 10),
     _plain("pareto", bounded.pareto, 1 + END, 30),
 ]
@@ -79,4 +79,4 @@ _COMPOSED = [
 ]
 ESTIMATED: dict[str, Estimator] = {e.name: e for e in (*_SIMPLE, *_BOUNDED, *_FLOORS, *_COMPOSED)}
 AUTO = tuple(ESTIMATED)  # what `auto` tries
-ESTIMATED["ph"] = _chain("ph", acyclic_phase_type.phase_type, 30)  # asked for alone: the law of coxian, written otherwise
+ESTIMATED["ph"] = _chain("ph", acyclic_phase_type.phase_type, 30)  # asked for alone: the distribution of coxian, written otherwise

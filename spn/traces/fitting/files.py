@@ -38,7 +38,7 @@ def fit_file(
     every: bool = False,
     **options: str,
 ) -> Fit:
-    """Fit a law, in seconds, to one operation or phase of a trace file.
+    """Fit a distribution, in seconds, to one operation or phase of a trace file.
 
     ``name``: an operation exactly as the trace calls it, or else a phase of the training steps: step, compute, communication, exposed
     (communication that neither compute nor update hides), update, local (step without exposed); see :class:`spn.traces.steps.Steps`.

@@ -1,7 +1,7 @@
-"""How well a law describes durations: Kolmogorov-Smirnov and Anderson-Darling, with p-values that know the parameters were estimated.
+"""How well a distribution describes durations: Kolmogorov-Smirnov and Anderson-Darling, with p-values that know the parameters were estimated.
 
-The textbook tables of these statistics hold for a law known beforehand; with estimated parameters they are far too kind (Lilliefors
-1967, doi:10.1080/01621459.1967.10482916). So samples are drawn from the fitted law, rounded as the durations are, each fitted anew, and
+The textbook tables of these statistics hold for a distribution known beforehand; with estimated parameters they are far too kind (Lilliefors
+1967, doi:10.1080/01621459.1967.10482916). So samples are drawn from the fitted distribution, rounded as the durations are, each fitted anew, and
 their statistics compared (parametric bootstrap: Stute, Gonzalez Manteiga, Presedo Quindimil, Metrika 40 (1993) 243).
 """
 
@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.coxian import Coxian
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.erlang import Erlang
@@ -51,12 +51,12 @@ def steps_of(durations: Floats) -> Steps:
     return np.unique(durations, return_counts=True)
 
 
-def distance(law: Law, durations: Floats, steps: Steps | None = None) -> float:
-    """The largest difference between the distribution functions of the durations and of the law, on either side of every jump."""
-    if law.atoms() is not None:
-        return _distance_of_steps(law, durations)
+def distance(distribution: Distribution, durations: Floats, steps: Steps | None = None) -> float:
+    """The largest difference between the distribution functions of the durations and of the distribution, on either side of every jump."""
+    if distribution.atoms() is not None:
+        return _distance_of_steps(distribution, durations)
     values, counts = steps or steps_of(durations)
-    return _gap(evaluate_cdf(law, values), counts)
+    return _gap(evaluate_cdf(distribution, values), counts)
 
 
 def _gap(fitted: Floats, counts: Ints) -> float:
@@ -65,26 +65,26 @@ def _gap(fitted: Floats, counts: Ints) -> float:
     return float(max((after - fitted).max(), (fitted - before).max()))
 
 
-def _distance_of_steps(law: Law, durations: Floats) -> float:
+def _distance_of_steps(distribution: Distribution, durations: Floats) -> float:
     """The same where both are step functions."""
-    jumps = np.unique(np.concatenate((durations, [float(value) for value, _ in law.atoms() or ()])))
+    jumps = np.unique(np.concatenate((durations, [float(value) for value, _ in distribution.atoms() or ()])))
     ordered = np.sort(durations)
 
     def gap(at: Floats) -> float:
-        return float(np.abs(np.searchsorted(ordered, at, side="right") / len(ordered) - law.cdf(at)).max())
+        return float(np.abs(np.searchsorted(ordered, at, side="right") / len(ordered) - distribution.cdf(at)).max())
 
     return max(gap(jumps), gap(np.nextafter(jumps, -np.inf)))
 
 
-def statistics(law: Law, steps: Steps) -> tuple[float, float]:
-    """The Kolmogorov-Smirnov distance and the Anderson-Darling statistic A^2 of a continuous law.
+def statistics(distribution: Distribution, steps: Steps) -> tuple[float, float]:
+    """The Kolmogorov-Smirnov distance and the Anderson-Darling statistic A^2 of a continuous distribution.
 
     A^2 = -n - mean of (2i - 1) (ln F(x_i) + ln S(x_(n+1-i))) over the sorted durations (Anderson and Darling, J. Amer. Statist. Assoc.
     49 (1954) 765); a duration outside the support counts as one of probability 1e-300.
     """
     values, counts = steps
-    survival = log_survival(law, values)
-    fitted = evaluate_cdf(law, values, survival)
+    survival = log_survival(distribution, values)
+    fitted = evaluate_cdf(distribution, values, survival)
     n = int(counts.sum())
     with np.errstate(divide="ignore"):
         below = np.repeat(np.log(np.maximum(fitted, 1e-300)), counts)
@@ -94,26 +94,26 @@ def statistics(law: Law, steps: Steps) -> tuple[float, float]:
 
 
 def assess(
-    law: Law,
+    distribution: Distribution,
     durations: Floats,
-    refit: Callable[[Floats], Law],
+    refit: Callable[[Floats], Distribution],
     rng: np.random.Generator,
     samples: int = SAMPLES,
     grid: float = 0.0,
     steps: Steps | None = None,
 ) -> Goodness:
-    """The statistics with their p-values: the share of samples from the law itself that, rounded to ``grid`` and fitted anew, lie at least
+    """The statistics with their p-values: the share of samples from the distribution itself that, rounded to ``grid`` and fitted anew, lie at least
     as far away (the durations counted among them).
 
     Of more than :data:`LARGEST` durations with many ties so many are taken at random. The samples hold at most :data:`LARGEST` durations;
-    distances are compared in Stephens' scale, sqrt(n) + 0.12 + 0.11 / sqrt(n), A^2 as it is, for its law hardly depends on n. Where both
-    statistics are beyond what even a law without estimated parameters would leave with probability 1e-5, no samples are drawn, and the
+    distances are compared in Stephens' scale, sqrt(n) + 0.12 + 0.11 / sqrt(n), A^2 as it is, for its distribution hardly depends on n. Where both
+    statistics are beyond what even a distribution without estimated parameters would leave with probability 1e-5, no samples are drawn, and the
     p-values are the least there can be, 1 / (samples + 1). Drawing ends early where :data:`ENOUGH` samples lie as far away, for nothing
-    speaks against the law then (Besag and Clifford, Sequential Monte Carlo p-values, Biometrika 78 (1991) 301). None where the family
+    speaks against the distribution then (Besag and Clifford, Sequential Monte Carlo p-values, Biometrika 78 (1991) 301). None where the family
     cannot be fitted to most of the samples.
     """
     steps = steps or steps_of(durations)
-    ks, ad = statistics(law, steps)
+    ks, ad = statistics(distribution, steps)
     if samples == 0:
         return Goodness(ks=ks, ad=ad)
     if len(durations) > LARGEST and _tied(steps):  # the statistics of steps grow with n: only samples of one size compare
@@ -129,7 +129,7 @@ def assess(
     bar = ks * _stephens(n) / _stephens(m)
     farther, worse, tried = _Count(), _Count(), 0
     for _ in range(samples):
-        drawn = rounded(draws(law, m, rng), grid)
+        drawn = rounded(draws(distribution, m, rng), grid)
         try:
             other_ks, other_ad = statistics(refit(drawn), steps_of(drawn))
         except ValueError:  # the sample's own shape does not admit the family (for instance cv <= 1): no verdict from it
@@ -169,9 +169,9 @@ def _tied(steps: Steps) -> bool:
     return float(counts.max()) > max(1.0, 0.2 * math.sqrt(float(counts.sum())))
 
 
-def draws(law: Law, n: int, rng: np.random.Generator) -> Floats:
-    """Many draws at once: laws made of others by their parts, sums of exponentials as sums, the rest by inversion."""
-    match law:
+def draws(distribution: Distribution, n: int, rng: np.random.Generator) -> Floats:
+    """Many draws at once: distributions made of others by their parts, sums of exponentials as sums, the rest by inversion."""
+    match distribution:
         case HyperExponential(rates=rates, sums=sums):
             return np.asarray(rng.standard_exponential(n) / np.array(rates)[np.searchsorted(sums, rng.random(n), side="right")])
         case Gamma(shape=shape, scale=scale):
@@ -180,7 +180,7 @@ def draws(law: Law, n: int, rng: np.random.Generator) -> Floats:
             found = rng.standard_gamma(k, n) / rate
         case Deterministic(value=value):
             found = np.full(n, float(value))
-        case Shifted(law=tail, by=by):
+        case Shifted(distribution=tail, by=by):
             found = float(by) + draws(tail, n, rng)
         case Mixture(parts=parts):
             counts = rng.multinomial(n, [p for p, _ in parts])
@@ -191,7 +191,7 @@ def draws(law: Law, n: int, rng: np.random.Generator) -> Floats:
             going = np.cumprod(rng.random((n, len(rates))) >= np.array(completion), axis=1)[:, :-1]
             found = (rng.standard_exponential((n, len(rates))) / np.array(rates) * np.hstack((np.ones((n, 1)), going))).sum(axis=1)
         case _:
-            found = law.quantile(rng.random(n))
+            found = distribution.quantile(rng.random(n))
     return np.maximum(found, TINY)
 
 

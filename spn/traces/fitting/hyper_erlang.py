@@ -1,4 +1,4 @@
-"""Hyper-Erlang laws, mixtures of Erlang laws, by maximum likelihood: the EM algorithm over the partitions of the number of stages.
+"""Hyper-Erlang distributions, mixtures of Erlang distributions, by maximum likelihood: the EM algorithm over the partitions of the number of stages.
 
 A. Thuemmler, P. Buchholz, M. Telek, A novel approach for phase-type fitting with the EM algorithm, IEEE Trans. Dependable Secure Comput. 3
 (2006) 245, doi:10.1109/TDSC.2006.27 (G-FIT): the orders of the branches are a partition of the stages, each partition has an EM of its
@@ -14,7 +14,7 @@ from itertools import product
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting.binning import Groups, everything, grouped
@@ -29,8 +29,8 @@ FINALISTS = 3  # of each number of branches
 POLISH = 6  # steps on all durations, each with its extrapolation
 
 
-def hyper_erlang(x: Floats, criterion: str = "aicc", stages: int = STAGES, branches: int = BRANCHES) -> Law:
-    """The best mixture of at least two Erlang laws by aicc or bic; Unfit where the durations vary less than ``stages`` stages do."""
+def hyper_erlang(x: Floats, criterion: str = "aicc", stages: int = STAGES, branches: int = BRANCHES) -> Distribution:
+    """The best mixture of at least two Erlang distributions by aicc or bic; Unfit where the durations vary less than ``stages`` stages do."""
     mean, cv = float(x.mean()), float(x.std() / x.mean())
     if cv == 0 or 1 / cv**2 > stages:
         raise Unfit(f"it would take more than {stages} stages (cv {cv:.4g})")
@@ -38,18 +38,18 @@ def hyper_erlang(x: Floats, criterion: str = "aicc", stages: int = STAGES, branc
     found = [(_ascended(fine, k, theta), k) for k, theta in _finalists(x, mean, stages, branches)]
     (theta, _), orders = max(found, key=lambda f: f[0][1] - penalty(len(f[1]), len(x), criterion))
     if math.exp(float(theta[: len(orders)].min())) * len(x) < 1:
-        raise Unfit("one of its branches would hold nothing: an Erlang law says as much")
+        raise Unfit("one of its branches would hold nothing: an Erlang distribution says as much")
     theta, _ = _ascended(_scaled(everything(x), mean), orders, theta, POLISH)
-    return _law(orders, theta, mean)
+    return _distribution(orders, theta, mean)
 
 
-def refit(law: Mixture, x: Floats) -> Law:
-    """The same orders fitted to other durations, from the parameters of ``law``."""
+def refit(distribution: Mixture, x: Floats) -> Distribution:
+    """The same orders fitted to other durations, from the parameters of ``distribution``."""
     mean = float(x.mean())
-    orders = tuple(part.k for _, part in law.parts if isinstance(part, Erlang))
-    rates = np.array([part.rate * mean for _, part in law.parts if isinstance(part, Erlang)])
-    start = np.concatenate((np.log([p for p, _ in law.parts]), np.log(rates)))
-    return _law(orders, _ascended(_scaled(grouped(x, REFIT), mean), orders, start, 40, REFIT_TOLERANCE)[0], mean)
+    orders = tuple(part.k for _, part in distribution.parts if isinstance(part, Erlang))
+    rates = np.array([part.rate * mean for _, part in distribution.parts if isinstance(part, Erlang)])
+    start = np.concatenate((np.log([p for p, _ in distribution.parts]), np.log(rates)))
+    return _distribution(orders, _ascended(_scaled(grouped(x, REFIT), mean), orders, start, 40, REFIT_TOLERANCE)[0], mean)
 
 
 def parameters(branches: int) -> int:
@@ -128,7 +128,7 @@ def _ascended(
     return theta, step(theta)[1]
 
 
-def _law(orders: tuple[int, ...], theta: Floats, mean: float) -> Law:
+def _distribution(orders: tuple[int, ...], theta: Floats, mean: float) -> Distribution:
     m = len(orders)
     probs = np.exp(theta[:m] - np.logaddexp.reduce(theta[:m]))
     branches = sorted(zip(orders, np.exp(theta[m:]).tolist(), probs.tolist(), strict=True), key=lambda b: b[0] / b[1])

@@ -1,4 +1,4 @@
-"""Whether consecutive durations depend on each other, and what that does to what is said of their law."""
+"""Whether consecutive durations depend on each other, and what that does to what is said of their distribution."""
 
 from __future__ import annotations
 

@@ -200,7 +200,7 @@ def _covariance(columns: Floats, residual: Floats, scale: float) -> Floats:
 
 
 def _of_median(values: Floats) -> Interval | None:
-    """The interval between two order statistics that covers the median with a probability of at least :data:`LEVEL` whatever the law;
+    """The interval between two order statistics that covers the median with a probability of at least :data:`LEVEL` whatever the distribution;
     None where there are too few (David and Nagaraja, Order Statistics, 2003, section 7.1)."""
     ordered, n = np.sort(values), len(values)
     below, k = 0.5**n, 0  # P(Binomial(n, 1/2) <= k - 1) for the next k

@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law, largest_supported_group
+from spn.core.distributions.base import Floats, Distribution, largest_supported_group
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.order_statistics import mean_of_largest
@@ -49,55 +49,55 @@ def estimate_maximum(x: Floats, k: int) -> tuple[float, float]:
     return float(x[-1] - gaps @ all_below), float(influence.std(ddof=1)) / math.sqrt(n)
 
 
-def find_mismatch(law: Law, x: Floats) -> str | None:
-    """Describe the first expected maximum in which ``law`` differs from the durations ``x``.
+def find_mismatch(distribution: Distribution, x: Floats) -> str | None:
+    """Describe the first expected maximum in which ``distribution`` differs from the durations ``x``.
 
     Group sizes double from 2 to the largest that the sample supports. Returns None if all agree
-    within sampling error and the longest duration is possible under ``law``.
+    within sampling error and the longest duration is possible under ``distribution``.
     """
     x, largest = np.sort(x), largest_supported_group(len(x))
-    if (upper := float(law.quantile(1.0))) < x[-1] * (1 - NEGLIGIBLE):
+    if (upper := float(distribution.quantile(1.0))) < x[-1] * (1 - NEGLIGIBLE):
         return f"it ends at {upper:.4g} s, before the longest duration, {x[-1]:.4g} s"
     for k in sorted({largest, *(2**i for i in range(largest.bit_length()))} - {1}):
         estimate, error = estimate_maximum(x, k)
-        expected = mean_of_largest([(law, k)])[0]
+        expected = mean_of_largest([(distribution, k)])[0]
         # One straggler inflates the sample's error enough to excuse a distribution that could never
         # produce it, so the difference must also be plausible under the distribution.
-        tolerance = min(STANDARD_ERRORS * error, MODEL_ERRORS * _influence_deviation(law, k) / math.sqrt(len(x)))
+        tolerance = min(STANDARD_ERRORS * error, MODEL_ERRORS * _influence_deviation(distribution, k) / math.sqrt(len(x)))
         if not abs(expected - estimate) <= max(tolerance, NEGLIGIBLE * estimate):
             return f"its expected maximum of {k} is {expected:.4g} s, the sample's {estimate:.4g} s"
     return None
 
 
-def _influence_deviation(law: Law, k: int) -> float:
-    """The standard error of :func:`estimate_maximum`, times sqrt(n), for samples from ``law``."""
+def _influence_deviation(distribution: Distribution, k: int) -> float:
+    """The standard error of :func:`estimate_maximum`, times sqrt(n), for samples from ``distribution``."""
     edges = 1 - np.geomspace(1, 1e-3 / k, 65)
-    gaps = np.diff(law.quantile((edges[:-1] + edges[1:]) / 2))
+    gaps = np.diff(distribution.quantile((edges[:-1] + edges[1:]) / 2))
     influence = np.append(0.0, np.cumsum(gaps * (k * edges[1:-1] ** (k - 1) - 1)))
     return math.sqrt(np.cov(influence, aweights=np.diff(edges), ddof=0))
 
 
-def match_mean(law: Law, mean: float) -> Law:
+def match_mean(distribution: Distribution, mean: float) -> Distribution:
     """Rescale a fitted distribution to ``mean`` within its family; ValueError if it has no mean."""
-    if not math.isfinite(law.mean()):
+    if not math.isfinite(distribution.mean()):
         raise ValueError("its mean is infinite")
-    factor = mean / law.mean()
-    return law if math.isclose(factor, 1, rel_tol=1e-12) else _rescale(law, factor)
+    factor = mean / distribution.mean()
+    return distribution if math.isclose(factor, 1, rel_tol=1e-12) else _rescale(distribution, factor)
 
 
-def _rescale(law: Any, factor: float) -> Law:
-    match law:
+def _rescale(distribution: Any, factor: float) -> Distribution:
+    match distribution:
         case Lognormal():
-            return replace(law, mu=law.mu + math.log(factor))
+            return replace(distribution, mu=distribution.mu + math.log(factor))
         case Mixture():
-            return Mixture(parts=tuple((p, _rescale(part, factor)) for p, part in law.parts))
+            return Mixture(parts=tuple((p, _rescale(part, factor)) for p, part in distribution.parts))
         case Shifted():
             # Moving the floor would make the shortest durations impossible.
-            return Shifted(law=match_mean(law.law, factor * law.mean() - float(law.by)), by=law.by)
-    changes = {name: getattr(law, name) * factor for name in _TIME_FIELDS if hasattr(law, name)}
-    if hasattr(law, "rates"):
-        changes["rates"] = tuple(rate / factor for rate in law.rates)
+            return Shifted(distribution=match_mean(distribution.distribution, factor * distribution.mean() - float(distribution.by)), by=distribution.by)
+    changes = {name: getattr(distribution, name) * factor for name in _TIME_FIELDS if hasattr(distribution, name)}
+    if hasattr(distribution, "rates"):
+        changes["rates"] = tuple(rate / factor for rate in distribution.rates)
     elif not changes:
-        changes["rate"] = law.rate / factor
-    rescaled: Law = replace(law, **changes)
+        changes["rate"] = distribution.rate / factor
+    rescaled: Distribution = replace(distribution, **changes)
     return rescaled

@@ -1,4 +1,4 @@
-"""Laws of the families that share mean, deviation and where there are three parameters skewness with the durations.
+"""Distributions of the families that share mean, deviation and where there are three parameters skewness with the durations.
 
 Robust where a likelihood is not at its best (rounded or trimmed durations), and what many tools report; maximum likelihood is the rule.
 The moments of the sample are those by n.
@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.gamma import Gamma
@@ -41,8 +41,8 @@ class Sample:
         return self.sd / self.mean
 
 
-def by_moments(family: str, x: Floats) -> Law:
-    """The law of ``family`` with the moments of the durations; Unfit where it cannot have them, KeyError for a family without."""
+def by_moments(family: str, x: Floats) -> Distribution:
+    """The distribution of ``family`` with the moments of the durations; Unfit where it cannot have them, KeyError for a family without."""
     sd = float(x.std())
     if sd == 0:
         raise Unfit("all durations are equal")
@@ -51,28 +51,28 @@ def by_moments(family: str, x: Floats) -> Law:
     return MOMENTS[family](Sample(mean, sd, skewness, float(x.min()), float(x.max()), len(x)))
 
 
-def _two(family: str) -> Callable[[Sample], Law]:
+def _two(family: str) -> Callable[[Sample], Distribution]:
     """A family that the language builds from mean and cv."""
     return lambda s: FAMILIES[family].build({"mean": exact(s.mean), "cv": exact(s.cv)})
 
 
-def _erlang(s: Sample) -> Law:
+def _erlang(s: Sample) -> Distribution:
     k = max(1, round(1 / s.cv**2))
     return FAMILIES["erlang"].build({"k": exact(k), "mean": exact(s.mean)})
 
 
-def _uniform(s: Sample) -> Law:
+def _uniform(s: Sample) -> Distribution:
     half = math.sqrt(3) * s.sd
     if half > s.mean:
-        raise Unfit(f"a uniform law from 0 on varies less (cv {s.cv:.4g})")
+        raise Unfit(f"a uniform distribution from 0 on varies less (cv {s.cv:.4g})")
     return Uniform(low=s.mean - half, high=s.mean + half)
 
 
-def _triangular(s: Sample) -> Law:
-    """The law with three moments: its ends and its mode less the mean are the roots of u^3 - 6 sd^2 u - 10 sd^3 skewness."""
+def _triangular(s: Sample) -> Distribution:
+    """The distribution with three moments: its ends and its mode less the mean are the roots of u^3 - 6 sd^2 u - 10 sd^3 skewness."""
     limit = 2 * math.sqrt(2) / 5
     if abs(s.skewness) > limit:
-        raise Unfit(f"a triangular law has a skewness of at most {limit:.4g} (here {s.skewness:.4g})")
+        raise Unfit(f"a triangular distribution has a skewness of at most {limit:.4g} (here {s.skewness:.4g})")
     angle = math.acos(max(-1.0, min(1.0, s.skewness / limit))) / 3
     low, mode, high = sorted(s.mean + math.sqrt(8) * s.sd * math.cos(angle - 2 * math.pi * k / 3) for k in range(3))
     if low < 0:
@@ -80,12 +80,12 @@ def _triangular(s: Sample) -> Law:
     return Triangular(low=low, mode=mode, high=high)
 
 
-def _pareto(s: Sample) -> Law:
+def _pareto(s: Sample) -> Distribution:
     alpha = 1 + math.sqrt(1 + 1 / s.cv**2)
     return Pareto(alpha=alpha, scale=s.mean * (alpha - 1) / alpha)
 
 
-def _hypoexponential(s: Sample) -> Law:
+def _hypoexponential(s: Sample) -> Distribution:
     square = s.cv**2
     if not 0.5 <= square < 1:
         raise Unfit(f"two stages have a cv from {math.sqrt(0.5):.4g} to 1, not {s.cv:.4g}")
@@ -93,31 +93,31 @@ def _hypoexponential(s: Sample) -> Law:
     return HypoExponential(rates=(2 / (s.mean * (1 + root)), 2 / (s.mean * (1 - root))))
 
 
-def _two_erlangs(s: Sample) -> Law:
-    return match_moments(s.mean, s.cv).law
+def _two_erlangs(s: Sample) -> Distribution:
+    return match_moments(s.mean, s.cv).distribution
 
 
-def _floor(s: Sample, tail: Law) -> Law:
+def _floor(s: Sample, tail: Distribution) -> Distribution:
     """The tail, whose mean is that above the floor."""
     floor = s.mean - tail.mean()
     if floor < 0:
         raise Unfit("the floor would be negative")
     if floor > s.low:
         raise Unfit(f"the floor, {floor:.4g} s, would be above the least duration")
-    return Shifted(law=tail, by=exact(floor))
+    return Shifted(distribution=tail, by=exact(floor))
 
 
-def _shifted_exponential(s: Sample) -> Law:
+def _shifted_exponential(s: Sample) -> Distribution:
     return _floor(s, Exponential(rate=1 / s.sd))
 
 
-def _shifted_gamma(s: Sample) -> Law:
+def _shifted_gamma(s: Sample) -> Distribution:
     _right_skewed(s)
     shape = 4 / s.skewness**2
     return _floor(s, Gamma(shape=shape, scale=s.sd / math.sqrt(shape)))
 
 
-def _shifted_lognormal(s: Sample) -> Law:
+def _shifted_lognormal(s: Sample) -> Distribution:
     """With w = exp(sigma^2), the skewness is (w + 2) sqrt(w - 1): a cubic in sqrt(w - 1)."""
     _right_skewed(s)
     half = s.skewness / 2
@@ -127,7 +127,7 @@ def _shifted_lognormal(s: Sample) -> Law:
     return _floor(s, Lognormal(mu=mu, sigma=math.sqrt(math.log(w))))
 
 
-def _shifted_weibull(s: Sample) -> Law:
+def _shifted_weibull(s: Sample) -> Distribution:
     from scipy.optimize import brentq
 
     def skewness(shape: float) -> float:
@@ -136,7 +136,7 @@ def _shifted_weibull(s: Sample) -> Law:
 
     low, high = 0.1, 1000.0
     if not skewness(high) < s.skewness < skewness(low):
-        raise Unfit(f"no Weibull law has the skewness {s.skewness:.4g}")
+        raise Unfit(f"no Weibull distribution has the skewness {s.skewness:.4g}")
     shape = float(brentq(lambda c: skewness(c) - s.skewness, low, high))
     unit = Weibull(shape=shape, scale=1.0)
     return _floor(s, Weibull(shape=shape, scale=s.sd / math.sqrt(unit.variance())))
@@ -147,7 +147,7 @@ def _right_skewed(s: Sample) -> None:
         raise Unfit(f"the tail must be to the right (skewness {s.skewness:.4g})")
 
 
-MOMENTS: dict[str, Callable[[Sample], Law]] = {
+MOMENTS: dict[str, Callable[[Sample], Distribution]] = {
     "exp": lambda s: Exponential(rate=1 / s.mean),
     "erlang": _erlang,
     "gamma": _two("gamma"),

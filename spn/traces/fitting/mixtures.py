@@ -1,4 +1,4 @@
-"""Mixtures of lognormal laws by maximum likelihood (EM), their number chosen by the criterion.
+"""Mixtures of lognormal distributions by maximum likelihood (EM), their number chosen by the criterion.
 
 Modes that differ in kind (a cache hit and a miss, a warm and a cold start) are what they are for. A component may not become narrower
 than a thousandth of the whole spread, nor than the resolution of the clock: without a bound the likelihood of a mixture has no maximum
@@ -11,7 +11,7 @@ import math
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting.binning import Groups, everything, grouped
@@ -26,8 +26,8 @@ NARROWEST = 1e-3  # of the deviation of all logarithms
 LEAST_HELD, LEAST_SHARE = 5, 0.002  # durations that a component must hold, and their share
 
 
-def mixed_lognormal(x: Floats, criterion: str = "aicc", most: int = MOST) -> Law:
-    """The best mixture of two to ``most`` lognormal laws."""
+def mixed_lognormal(x: Floats, criterion: str = "aicc", most: int = MOST) -> Distribution:
+    """The best mixture of two to ``most`` lognormal distributions."""
     from spn.traces.fitting.hyper_erlang import penalty
 
     if len(x) < 10 * 2 or np.ptp(x) == 0:
@@ -42,20 +42,20 @@ def mixed_lognormal(x: Floats, criterion: str = "aicc", most: int = MOST) -> Law
     (theta, _) = max(alive, key=lambda f: f[1] - penalty(f[0].shape[1], len(x), criterion))
     whole = everything(x)
     theta, _ = _ascended(Groups((np.log(whole.values) - centre) / spread, whole.weights), theta, POLISH)
-    return _law(theta, centre, spread)
+    return _distribution(theta, centre, spread)
 
 
-def refit(law: Mixture, x: Floats) -> Law:
-    """As many components fitted to other durations, from the parameters of ``law``."""
+def refit(distribution: Mixture, x: Floats) -> Distribution:
+    """As many components fitted to other durations, from the parameters of ``distribution``."""
     centre, spread = float(np.log(x).mean()), float(np.log(x).std())
     if np.ptp(x) == 0:
         raise Unfit("all durations are equal")
     parts = [
-        (math.log(p), (part.mu - centre) / spread, math.log(part.sigma / spread)) for p, part in law.parts if isinstance(part, Lognormal)
+        (math.log(p), (part.mu - centre) / spread, math.log(part.sigma / spread)) for p, part in distribution.parts if isinstance(part, Lognormal)
     ]
     groups = grouped(x, REFIT)
     fine = Groups((np.log(groups.values) - centre) / spread, groups.weights)
-    return _law(_ascended(fine, np.array(parts).T, 40, REFIT_TOLERANCE)[0], centre, spread)
+    return _distribution(_ascended(fine, np.array(parts).T, 40, REFIT_TOLERANCE)[0], centre, spread)
 
 
 def _starts(groups: Groups, m: int) -> list[Floats]:
@@ -98,7 +98,7 @@ def _ascended(groups: Groups, start: Floats, cycles: int = 200, tolerance: float
     return theta.reshape(3, m), step(theta)[1]
 
 
-def _law(theta: Floats, centre: float, spread: float) -> Law:
+def _distribution(theta: Floats, centre: float, spread: float) -> Distribution:
     probs = np.exp(theta[0] - np.logaddexp.reduce(theta[0]))
     parts = sorted(zip((centre + spread * theta[1]).tolist(), (spread * np.exp(theta[2])).tolist(), probs.tolist(), strict=True))
     return Mixture(parts=tuple((p, Lognormal(mu=mu, sigma=sigma)) for mu, sigma, p in parts))

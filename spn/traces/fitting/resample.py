@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.errors import DataError, refuse
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.goodness_of_fit import grid_of, unrounded
@@ -25,25 +25,25 @@ LEAST = 20
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bootstrap:
-    """``laws`` refitted, one a replicate, all of the family and the orders of ``fitted``. ``block``: consecutive durations drawn together
+    """``distributions`` refitted, one a replicate, all of the family and the orders of ``fitted``. ``block``: consecutive durations drawn together
     (1: one by one). ``lost``: replicates that could not be fitted and were drawn again."""
 
     fitted: Fit
-    laws: tuple[Law, ...]
+    distributions: tuple[Distribution, ...]
     block: int
     seed: int
     lost: int = 0
 
     def __len__(self) -> int:
-        return len(self.laws)
+        return len(self.distributions)
 
     def figures(self) -> dict[str, float]:
-        """Each number of the fitted law, by the names of :meth:`values`."""
-        return dict(_numbers(self.fitted.law))
+        """Each number of the fitted distribution, by the names of :meth:`values`."""
+        return dict(_numbers(self.fitted.distribution))
 
     def values(self) -> dict[str, Floats]:
-        """Each number of the law, by name (``shape``; ``rates[1]``; ``parts[0].mean`` …), over the replicates; mean and cv besides."""
-        rows = [dict(_numbers(law)) for law in self.laws]
+        """Each number of the distribution, by name (``shape``; ``rates[1]``; ``parts[0].mean`` …), over the replicates; mean and cv besides."""
+        rows = [dict(_numbers(distribution)) for distribution in self.distributions]
         return {name: np.array([row.get(name, math.nan) for row in rows]) for name in self.figures()}
 
     def intervals(self, confidence: float = 0.95) -> dict[str, tuple[float, float]]:
@@ -80,16 +80,16 @@ def bootstrap(
     if not 1 <= block <= len(x):
         raise refuse(DataError, "E0813", f"a block holds 1 to {len(x)} durations, not {block}")
     rng, lost = np.random.default_rng(seed), 0
-    laws: list[Law] = []
-    while len(laws) < replicates:
+    distributions: list[Distribution] = []
+    while len(distributions) < replicates:
         try:
-            laws.append(again(found, x[in_blocks(len(x), block, rng)]))
+            distributions.append(again(found, x[in_blocks(len(x), block, rng)]))
         except ValueError as problem:
             lost += 1
             if lost > max(1, LOST * replicates):
-                text = f"{lost} of {lost + len(laws)} samples drawn again cannot be fitted: {problem}"
+                text = f"{lost} of {lost + len(distributions)} samples drawn again cannot be fitted: {problem}"
                 raise refuse(DataError, "E0812", text, help="record more durations") from None
-    return Bootstrap(fitted=found, laws=tuple(laws), block=block, seed=seed, lost=lost)
+    return Bootstrap(fitted=found, distributions=tuple(distributions), block=block, seed=seed, lost=lost)
 
 
 def _block(found: Fit) -> int:
@@ -97,39 +97,39 @@ def _block(found: Fit) -> int:
     return 1 if tested is None or not tested.doubtful else length_of_blocks(tested.correlations[0], found.n)
 
 
-def again(found: Fit, x: Floats) -> Law:
-    """The law of ``found`` for other durations: its family and orders, iterative estimates beginning at its parameters. Where no zeros were
+def again(found: Fit, x: Floats) -> Distribution:
+    """The distribution of ``found`` for other durations: its family and orders, iterative estimates beginning at its parameters. Where no zeros were
     fitted they are left out. ValueError for durations that do not admit the family."""
     from spn.core.distributions.mixture import Mixture
 
     if not found.zeros:
-        return _refitted(found, found.law, x[x > 0])
-    assert isinstance(found.law, Mixture)
+        return _refitted(found, found.distribution, x[x > 0])
+    assert isinstance(found.distribution, Mixture)
     if not (x > 0).any():
         raise ValueError("all durations drawn are 0")
-    tail = _refitted(found, found.law.parts[-1][1], x[x > 0])
+    tail = _refitted(found, found.distribution.parts[-1][1], x[x > 0])
     zeros = float((x == 0).mean())
-    return Mixture(parts=((zeros, found.law.parts[0][1]), (1 - zeros, tail)))
+    return Mixture(parts=((zeros, found.distribution.parts[0][1]), (1 - zeros, tail)))
 
 
-def _refitted(found: Fit, law: Law, x: Floats) -> Law:
+def _refitted(found: Fit, distribution: Distribution, x: Floats) -> Distribution:
     if found.family in NOT_BY_LIKELIHOOD:
-        return fit(x, found.family, samples=0).law
+        return fit(x, found.family, samples=0).distribution
     if found.method == "moments":
         return by_moments(found.family, x)
-    estimate = ESTIMATED[found.family].refit(law, unrounded(x, grid_of(x)))
+    estimate = ESTIMATED[found.family].refit(distribution, unrounded(x, grid_of(x)))
     return match_mean(estimate, float(x.mean())) if found.matches_mean else estimate
 
 
-def _numbers(law: Law) -> Iterator[tuple[str, float]]:
-    """Mean, cv and every number of a law, by name."""
-    yield "mean", law.mean()
-    yield "cv", law.cv()
-    yield from _fields(law, "")
+def _numbers(distribution: Distribution) -> Iterator[tuple[str, float]]:
+    """Mean, cv and every number of a distribution, by name."""
+    yield "mean", distribution.mean()
+    yield "cv", distribution.cv()
+    yield from _fields(distribution, "")
 
 
 def _fields(value: object, name: str) -> Iterator[tuple[str, float]]:
-    if isinstance(value, Law):
+    if isinstance(value, Distribution):
         known = value.__dataclass_fields__
         fields: Mapping[str, object] = {k: getattr(value, k) for k, f in known.items() if f.init}
         for key, inner in fields.items():

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from spn.core.display import Rich
-from spn.core.distributions.base import Law, Style
+from spn.core.distributions.base import Distribution, Style
 from spn.core.result import plain_value
 from spn.traces.fitting.independence import Independence
 
@@ -17,14 +17,14 @@ _FIGURES = ("ks", "p_value", "ad", "ad_p_value", "cross_validated")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alternative:
-    """One family tried: its law and figures, or ``note``, why it could not be fitted.
+    """One family tried: its distribution and figures, or ``note``, why it could not be fitted.
 
-    Criteria are per whole sample; lower is better. ``cv`` is the law's. ``ad`` (the Anderson-Darling statistic), the p-values of ``ks`` and
+    Criteria are per whole sample; lower is better. ``cv`` is the distribution's. ``ad`` (the Anderson-Darling statistic), the p-values of ``ks`` and
     ``ad`` and ``cross_validated`` (mean log-density per duration left out of the fit) only where they were asked for.
     """
 
     family: str
-    law: Law | None = None
+    distribution: Distribution | None = None
     parameters: int = 0
     log_likelihood: float = math.nan
     aicc: float = math.inf
@@ -40,19 +40,19 @@ class Alternative:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fit(Rich):
-    """A law fitted to durations in seconds.
+    """A distribution fitted to durations in seconds.
 
-    ``parameters``: those of ``law`` by name. ``n``, ``mean``, ``cv``: of the durations used. ``log_likelihood``, ``aicc``,
-    ``bic``: nan for a discrete law, which has no density. ``ks``: Kolmogorov-Smirnov distance, ``ad``: Anderson-Darling statistic, with
+    ``parameters``: those of ``distribution`` by name. ``n``, ``mean``, ``cv``: of the durations used. ``log_likelihood``, ``aicc``,
+    ``bic``: nan for a discrete distribution, which has no density. ``ks``: Kolmogorov-Smirnov distance, ``ad``: Anderson-Darling statistic, with
     ``p_value`` and ``ad_p_value`` by parametric bootstrap, since the parameters were estimated from the same durations; None where there is
     none. ``cross_validated``: see :class:`Alternative`. ``alternatives``: every family tried, best first. ``reason``: why this one.
     ``warnings``: what to know before trusting it. ``independence``: None where there are too few durations. ``zeros``: how many durations
-    of 0 the law holds as a mass there; figures of fit are then those of the others. ``censored``: how many were cut short; ``mean`` and
-    ``cv`` are then those of the law. ``source``: file and operation.
-    ``matches_mean``: ``law`` is the estimate rescaled to the sample mean.
+    of 0 the distribution holds as a mass there; figures of fit are then those of the others. ``censored``: how many were cut short; ``mean`` and
+    ``cv`` are then those of the distribution. ``source``: file and operation.
+    ``matches_mean``: ``distribution`` is the estimate rescaled to the sample mean.
     """
 
-    law: Law
+    distribution: Distribution
     family: str
     parameters: Mapping[str, Any]
     n: int
@@ -79,25 +79,25 @@ class Fit(Rich):
     matches_mean: bool = False
 
     def describe(self) -> str:
-        """One line: the law, what it was fitted to, and how well."""
+        """One line: the distribution, what it was fitted to, and how well."""
         origin = f" of {self.source}" if self.source else ""
         sample = f"{self.n} duration{'' if self.n == 1 else 's'}{origin}"
-        return f"{_spelled(self.law)} from {sample}: mean {self.mean:.6g} s, cv {self.cv:.4g}; {self._quality()}"
+        return f"{_spelled(self.distribution)} from {sample}: mean {self.mean:.6g} s, cv {self.cv:.4g}; {self._quality()}"
 
     def literal(self) -> str:
-        """The law as model text that reads back to the last digit: ``lognormal(mean=0.18 s, cv=0.08)``."""
-        return self.law.literal("s")
+        """The distribution as model text that reads back to the last digit: ``lognormal(mean=0.18 s, cv=0.08)``."""
+        return self.distribution.literal("s")
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON; nan and infinities as the strings ``"nan"``, ``"inf"``, ``"-inf"``, as everywhere."""
         return {
             "family": self.family,
-            "law": self.law.describe(),
+            "distribution": self.distribution.describe(),
             "literal": self.literal(),
             "parameters": {k: plain_value(v) for k, v in self.parameters.items()},
             **{k: plain_value(getattr(self, k)) for k in ("n", "mean", "cv", "log_likelihood", "aicc", "bic", *_FIGURES)},
-            "law_mean": plain_value(self.law.mean()),
-            "law_cv": plain_value(self.law.cv()),
+            "distribution_mean": plain_value(self.distribution.mean()),
+            "distribution_cv": plain_value(self.distribution.cv()),
             "zeros": self.zeros,
             "censored": self.censored,
             "independence": None if self.independence is None else {k: plain_value(v) for k, v in asdict(self.independence).items()},
@@ -113,11 +113,11 @@ class Fit(Rich):
     def __repr__(self) -> str:
         lines = [f"Fit: {self.describe()}", f"  {self.reason}"]
         if self.alternatives:
-            lines.append(f"  {'family':<17} {'AICc':>14} {'BIC':>14} {'KS':>8}  law")
+            lines.append(f"  {'family':<17} {'AICc':>14} {'BIC':>14} {'KS':>8}  distribution")
             lines += [
-                f"  {a.family:<17} {a.aicc:>14.2f} {a.bic:>14.2f} {a.ks:>8.4f}  {_spelled(a.law)}" for a in self.alternatives if a.law
+                f"  {a.family:<17} {a.aicc:>14.2f} {a.bic:>14.2f} {a.ks:>8.4f}  {_spelled(a.distribution)}" for a in self.alternatives if a.distribution
             ]
-            lines += [f"  {a.family:<17} {a.note}" for a in self.alternatives if not a.law]
+            lines += [f"  {a.family:<17} {a.note}" for a in self.alternatives if not a.distribution]
         return "\n".join([*lines, *(f"  warning: {w}" for w in self.warnings)])
 
     def _quality(self) -> str:
@@ -126,17 +126,17 @@ class Fit(Rich):
         return f"KS distance {self.ks:.4f}, p {self.p_value:.3f} by parametric bootstrap"
 
 
-def _spelled(law: Law) -> str:
-    """The law as a model would hold it, to six digits."""
-    return law.spelling(Style(unit="s"))
+def _spelled(distribution: Distribution) -> str:
+    """The distribution as a model would hold it, to six digits."""
+    return distribution.spelling(Style(unit="s"))
 
 
 def _row(a: Alternative) -> dict[str, Any]:
     figures = {k: plain_value(getattr(a, k)) for k in ("log_likelihood", "aicc", "bic", "cv", *_FIGURES)}
     return {
         "family": a.family,
-        "law": a.law.describe() if a.law else None,
-        "literal": a.law.literal("s") if a.law else None,
+        "distribution": a.distribution.describe() if a.distribution else None,
+        "literal": a.distribution.literal("s") if a.distribution else None,
         "parameters": a.parameters,
         **figures,
         "note": a.note,

@@ -1,8 +1,8 @@
-"""A floor plus a tail: shift(law, c), by profile likelihood over the floor c, bounded below the least duration.
+"""A floor plus a tail: shift(distribution, c), by profile likelihood over the floor c, bounded below the least duration.
 
 The likelihood of a floor has no maximum: for a tail of shape below 1 (gamma, Weibull), and for every lognormal tail, it grows without
 limit as c comes to the least duration x1 (Hill, J. Amer. Statist. Assoc. 58 (1963) 72; Smith, Biometrika 72 (1985) 67). So c is kept
-at least (mean - x1) / (n - 1) below x1, the gap that an exponential tail leaves on average: for the exponential law this bound is
+at least (mean - x1) / (n - 1) below x1, the gap that an exponential tail leaves on average: for the exponential distribution this bound is
 the maximum and is the unbiased estimate; for others the largest likelihood in 0 <= c <= bound is taken. Where that lies on the bound (a
 tail whose density falls from the floor on), the gap becomes the one that the fitted tail itself leaves, its quantile 1 / (n + 1), until
 both agree. Where several durations equal the least one, a clock has rounded them, and c lies at least half the distance to the next value
@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.shifted import Shifted
 from spn.core.expr.nodes import exact
@@ -29,7 +29,7 @@ SCAN = 12  # floors tried before the search between the best one's neighbours
 ROUNDS = 8  # of agreement between a gap and the tail
 LEAST = 10  # durations
 
-Tail = Callable[[Floats, Floats | None], Law]
+Tail = Callable[[Floats, Floats | None], Distribution]
 
 
 def shifted(tail: Tail) -> Callable[[Floats], Shifted]:
@@ -51,7 +51,7 @@ def shifted(tail: Tail) -> Callable[[Floats], Shifted]:
         floor = least - best
         if floor <= 1e-9 * least:
             raise Unfit("the best floor is 0")
-        return Shifted(law=tail(x - floor, None), by=exact(floor))
+        return Shifted(distribution=tail(x - floor, None), by=exact(floor))
 
     return estimate
 
@@ -70,7 +70,7 @@ def shifted_exponential(x: Floats) -> Shifted:
     floor = least - (mean - least) / (len(x) - 1)
     if floor <= 0:
         raise Unfit("the best floor is 0")
-    return Shifted(law=Exponential(rate=1 / (mean - floor)), by=exact(floor))
+    return Shifted(distribution=Exponential(rate=1 / (mean - floor)), by=exact(floor))
 
 
 def _own_gap(x: Floats, tail: Tail, gap: float) -> float:

@@ -1,7 +1,7 @@
 """A diagram in the DOT language, by the field's drawing conventions: what is written as DOT and laid out for all pictures.
 
 Places are circles holding a dot a token (from six on a number), timed transitions boxes (white: exponential, black: deterministic,
-grey: any other law, blue: transfer over a link), immediate ones thin black bars. Inhibitor arcs end in a small circle, test arcs are
+grey: any other distribution, blue: transfer over a link), immediate ones thin black bars. Inhibitor arcs end in a small circle, test arcs are
 dashed, flush arcs have two heads; multiplicities other than 1 stand on the arcs. Frames are clusters. Cycles are folded
 (:mod:`spn.viz.diagram.fold`). The text is a function of the diagram alone, so equal nets give equal files.
 

@@ -1,4 +1,4 @@
-"""What a diagram says beside each node: the law in a few words, then whatever departs from the defaults, a line each."""
+"""What a diagram says beside each node: the distribution in a few words, then whatever departs from the defaults, a line each."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Erlang, Exponential, Uniform
 from spn.core.distributions.scaled import Scaled
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
@@ -44,7 +44,7 @@ def capacity_text(link: Link, units: Units = WITH_UNITS) -> str:
 
 
 def transition_lines(transition: Transition, units: Units = WITH_UNITS, framed: Mapping[str, Link] | None = None) -> tuple[str, ...]:
-    """Law, servers, guard, priority and weight, memory and resets, each only where it is not the default. ``framed`` are the links where
+    """Distribution, servers, guard, priority and weight, memory and resets, each only where it is not the default. ``framed`` are the links where
     a frame tells which of them a transfer takes and what they can carry: that, and a cap that never binds, is left out then."""
     own = _timed_lines(transition, units, framed) if isinstance(transition, Timed) else ()
     return own + _common_lines(transition)
@@ -71,15 +71,15 @@ def _common_lines(t: Transition) -> tuple[str, ...]:
 def _work(t: Timed, units: Units, framed: bool) -> str:
     if t.transfer is not None:
         over = "" if framed else f" over {', '.join(t.transfer.links)}"
-        return size_text(t.law, units) + _scaled(t) + over
+        return size_text(t.distribution, units) + _scaled(t) + over
     if _is_rate(t):
         return f"exp {_rate(t.speed, units)}{_scaled(t)}"
-    return law_text(t.law, units) + _scaled(t)
+    return distribution_text(t.distribution, units) + _scaled(t)
 
 
 def _is_rate(t: Timed) -> bool:
     """``exp(rate = f(marking))``: Exp(1) at speed f."""
-    return t.speed != ONE and t.law.family == "exp" and getattr(t.law, "rate", None) == 1 and t.transfer is None
+    return t.speed != ONE and t.distribution.family == "exp" and getattr(t.distribution, "rate", None) == 1 and t.transfer is None
 
 
 def _rate(speed: Node, units: Units) -> str:
@@ -123,55 +123,55 @@ def _memory(t: Timed) -> tuple[str, ...]:
     return () if t.memory is Memory.RESTART else (t.memory.value,)
 
 
-def law_text(law: Law, units: Units = WITH_UNITS) -> str:
-    """A law of durations in a few words: ``exp 4/s``, ``det 1 s``, ``lognormal 180 ms cv 0.08``, ``uniform 0 s to 2 s``."""
-    rate: Exact | None = getattr(law, "rate", None)
-    if law.family == "exp" and rate is not None and is_short(rate, units.rate):
+def distribution_text(distribution: Distribution, units: Units = WITH_UNITS) -> str:
+    """A distribution of durations in a few words: ``exp 4/s``, ``det 1 s``, ``lognormal 180 ms cv 0.08``, ``uniform 0 s to 2 s``."""
+    rate: Exact | None = getattr(distribution, "rate", None)
+    if distribution.family == "exp" and rate is not None and is_short(rate, units.rate):
         return f"exp {quantity(rate, units.rate)}"
-    return _described(law, units.time)
+    return _described(distribution, units.time)
 
 
-def size_text(law: Law, units: Units = WITH_UNITS) -> str:
-    """A law of sizes: a constant by its value alone (``97.5 MiB``), any other as for durations."""
-    if law.cv() == 0:
-        return _point(law, units.data)
-    return _described(law, units.data)
+def size_text(distribution: Distribution, units: Units = WITH_UNITS) -> str:
+    """A distribution of sizes: a constant by its value alone (``97.5 MiB``), any other as for durations."""
+    if distribution.cv() == 0:
+        return _point(distribution, units.data)
+    return _described(distribution, units.data)
 
 
-def _described(law: Law, dimension: Dimension) -> str:
-    inner, by = core(law)
+def _described(distribution: Distribution, dimension: Dimension) -> str:
+    inner, by = core(distribution)
     match inner:
         case Exponential():
-            return f"exp {_point(law, dimension)}"
+            return f"exp {_point(distribution, dimension)}"
         case Deterministic():
-            return f"det {_point(law, dimension)}"
+            return f"det {_point(distribution, dimension)}"
         case Uniform(low=low, high=high):
             return f"uniform {quantity(by * low, dimension)} to {quantity(by * high, dimension)}"
         case Erlang(k=k):
-            return f"erlang({k}) {_point(law, dimension)}"
+            return f"erlang({k}) {_point(distribution, dimension)}"
         case _:
-            return f"{inner.family} {_point(law, dimension)}{_spread(law)}"
+            return f"{inner.family} {_point(distribution, dimension)}{_spread(distribution)}"
 
 
-def core(law: Law) -> tuple[Law, Exact]:
-    """The law that a scaled one is made of, and by what it is multiplied; any other law and 1."""
+def core(distribution: Distribution) -> tuple[Distribution, Exact]:
+    """The distribution that a scaled one is made of, and by what it is multiplied; any other distribution and 1."""
     by: Exact = Fraction(1)
-    inner = law
+    inner = distribution
     while isinstance(inner, Scaled):
         by = by * inner.by
-        inner = inner.law
+        inner = inner.distribution
     return inner, by
 
 
-def _spread(law: Law) -> str:
-    cv = law.cv()
+def _spread(distribution: Distribution) -> str:
+    cv = distribution.cv()
     return f" cv {number(cv, 3)}" if math.isfinite(cv) else " cv ∞"
 
 
-def _point(law: Law, dimension: Dimension) -> str:
-    """A constant's value exactly as written, any other law's mean."""
-    atoms = law.atoms()
+def _point(distribution: Distribution, dimension: Dimension) -> str:
+    """A constant's value exactly as written, any other distribution's mean."""
+    atoms = distribution.atoms()
     if atoms is not None and len(atoms) == 1:
         return quantity(atoms[0][0], dimension)
-    mean = law.mean()
+    mean = distribution.mean()
     return quantity(mean, dimension, 4) if math.isfinite(mean) else "mean ∞"

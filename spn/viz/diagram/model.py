@@ -161,12 +161,12 @@ def _wrapped(notes: Sequence[str]) -> tuple[str, ...]:
 
 
 def look(t: Transition) -> Look:
-    """A transfer's own law is that of its size, so it says nothing of its timing."""
+    """A transfer's own distribution is that of its size, so it says nothing of its timing."""
     if not isinstance(t, Timed):
         return Look.IMMEDIATE
     if t.transfer is not None:
         return Look.TRANSFER
-    return {"exp": Look.EXPONENTIAL, "det": Look.DETERMINISTIC}.get(core(t.law)[0].family, Look.GENERAL)
+    return {"exp": Look.EXPONENTIAL, "det": Look.DETERMINISTIC}.get(core(t.distribution)[0].family, Look.GENERAL)
 
 
 # --- frames -------------------------------------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from spn.core.distributions.base import Law, Style
+from spn.core.distributions.base import Distribution, Style
 from spn.core.errors import SpnError
 from spn.core.formatting import number
 from spn.core.result_format import (
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from spn.statespace.states import States
     from spn.traces.fitting.result import Fit
 
-LONGEST: Final = 80  # characters of a law in a table
+LONGEST: Final = 80  # characters of a distribution in a table
 MOST: Final = 30  # markings that are drawn without being asked for
 Block = str | Grid | Chart | Drawing
 # The class twice, to go before the rules that notebooks have for tables.
@@ -124,9 +124,9 @@ def _states(found: States) -> Iterator[Block]:
 
 def _fit(fit: Fit) -> Iterator[Block]:
     yield fit.describe()
-    columns = (Column("family"), *(Column(name, Align.POINT) for name in ("AICc", "BIC", "KS")), Column("law"))
+    columns = (Column("family"), *(Column(name, Align.POINT) for name in ("AICc", "BIC", "KS")), Column("distribution"))
     rows = tuple(
-        (a.family, number(a.aicc, 7), number(a.bic, 7), number(a.ks, 3), _spelled(a.law)) if a.law else (a.family, "", "", "", a.note)
+        (a.family, number(a.aicc, 7), number(a.bic, 7), number(a.ks, 3), _spelled(a.distribution)) if a.distribution else (a.family, "", "", "", a.note)
         for a in fit.alternatives
     )
     if rows:
@@ -134,9 +134,9 @@ def _fit(fit: Fit) -> Iterator[Block]:
     yield from (f"Warning: {w}" for w in fit.warnings)
 
 
-def _spelled(law: Law) -> str:
-    """A law as a model would hold it, to six digits; nothing for one that would fill the page."""
-    text = law.spelling(Style(unit="s"))
+def _spelled(distribution: Distribution) -> str:
+    """A distribution as a model would hold it, to six digits; nothing for one that would fill the page."""
+    text = distribution.spelling(Style(unit="s"))
     return text if len(text) <= LONGEST else ""
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from spn.core.errors import SpnError
 from spn.core.net import semantics
 from spn.core.net.model import Marking
-from spn.statespace.graph import explore_graph, law_rates
+from spn.statespace.graph import explore_graph, distribution_rates
 from spn.statespace.properties import untimed
 from spn.statespace.space import Graph, Limits
 from spn.viz.tokengame.frames import View
@@ -20,7 +20,7 @@ def table(view: View, most: int = MOST) -> dict[str, Any] | None:
     """``markings``, the initial one first; ``ends``, why nothing fires in some of them; and for each the firings possible in ``arcs``:
     transition, marking reached, chance, tokens taken and brought. None where there are more markings than ``most``, or some mean nothing.
 
-    Times are left out. The chances are those of the model where all its laws are exponential; else each clock is as likely to end first
+    Times are left out. The chances are those of the model where all its distributions are exponential; else each clock is as likely to end first
     as any other."""
     try:
         graph = _graph(view, min(most, MOST_ENTRIES // max(1, len(view.net.places))))
@@ -31,7 +31,7 @@ def table(view: View, most: int = MOST) -> dict[str, Any] | None:
 
 def _graph(view: View, most: int) -> Graph:
     try:
-        law_rates(view.net)
+        distribution_rates(view.net)
     except ValueError:
         return explore_graph(untimed(view.net), Limits(states=most))
     return explore_graph(view.net, Limits(states=most))

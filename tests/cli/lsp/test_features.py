@@ -82,7 +82,7 @@ def test_names_are_found_by_their_space() -> None:
 
 @pytest.mark.parametrize("path", MODELS, ids=lambda p: p.name)
 def test_every_name_of_a_shipped_model_is_known(path: Path) -> None:
-    """Whatever is a name in the text is a symbol, a unit, a keyword, or a word that only laws and functions know."""
+    """Whatever is a name in the text is a symbol, a unit, a keyword, or a word that only distributions and functions know."""
     text = path.read_text(encoding="utf-8")
     found = analyse(Source(str(path), text), path.parent)
     known = {o.span.start for o in found.names.occurrences}
@@ -179,7 +179,7 @@ def test_imported_names_are_found_in_their_file(tmp_path: Path) -> None:
         ("rate : 1/s", 0, ["value: 2/s"]),
         ("idle = n", 0, ["place **idle**", "initially 3 tokens", "filled by send, c[1].rate", "emptied by start"]),
         ("start :", 0, ["timed transition **start**", "Begins the work.", "servers: 1, memory: restart"]),
-        ("done  :", 0, ["law: erlang(2, mean=3), mean 3 s", "servers: inf"]),
+        ("done  :", 0, ["distribution: erlang(2, mean=3), mean 3 s", "servers: inf"]),
         ("send  :", 0, ["over up", "mean 1e+06 bytes"]),
         ("up(", 0, ["capacity: 125000000 bytes/s"]),
         ("r = through", 0, ["measure **r**", "unit: 1/s"]),
@@ -188,7 +188,7 @@ def test_imported_names_are_found_in_their_file(tmp_path: Path) -> None:
         ("Gbit", 0, ["unit `Gbit` = 125000000 bytes"]),
         ("erlang", 0, ["erlang(k, mean=)"]),
         ("servers", 0, ["how many clocks may run"]),
-        ("step  servers", 0, ["law **step**", "erlang(2, mean = 3 s)"]),
+        ("step  servers", 0, ["distribution **step**", "erlang(2, mean = 3 s)"]),
     ],
 )
 def test_hovering(mark: str, skip: int, expected: list[str]) -> None:
@@ -338,7 +338,7 @@ def test_renaming_needs_a_text_that_parses() -> None:
 
 def test_outline() -> None:
     found = outline(analysis().names)
-    assert [(e.name, e.kind) for e in found[:4]] == [("n", "parameter"), ("rate", "parameter"), ("step", "law"), ("up", "link")]
+    assert [(e.name, e.kind) for e in found[:4]] == [("n", "parameter"), ("rate", "parameter"), ("step", "distribution"), ("up", "link")]
     (cell,) = [e for e in found if e.kind == "component"]
     assert [e.name for e in cell.inside] == ["inner", "step2", "rate"]
     for e in found:

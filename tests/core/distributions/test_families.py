@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import (
     FAMILIES,
     Deterministic,
@@ -28,12 +28,12 @@ from spn.core.distributions.families import (
     Shifted,
 )
 
-from .laws import ALL, CONTINUOUS, DISCRETE, identify
+from .distributions import ALL, CONTINUOUS, DISCRETE, identify
 
 F = Fraction
 
 
-def build(name: str, **parameters: Any) -> Law:
+def build(name: str, **parameters: Any) -> Distribution:
     return FAMILIES[name].build(parameters)
 
 
@@ -80,28 +80,28 @@ def test_every_form_of_every_family_is_tried_above() -> None:
 @pytest.mark.parametrize("cv", ["0.0002", "0.05", "0.5", "1", "3"])
 @pytest.mark.parametrize("name", ["gamma", "weibull", "lognormal"])
 def test_mean_and_cv_come_out_as_they_went_in(name: str, cv: str) -> None:
-    law = build(name, mean=F(2), cv=F(cv))
-    assert law.mean() == pytest.approx(2, rel=1e-12)
-    assert law.cv() == pytest.approx(float(cv), rel=1e-7)
+    distribution = build(name, mean=F(2), cv=F(cv))
+    assert distribution.mean() == pytest.approx(2, rel=1e-12)
+    assert distribution.cv() == pytest.approx(float(cv), rel=1e-7)
 
 
 def test_lognormal_parameters_of_a_mean_and_cv() -> None:
-    law: Any = build("lognormal", mean=F(10), cv=F("0.5"))
-    assert (law.mu, law.sigma) == (pytest.approx(2.19101331734), pytest.approx(0.472380727077))
+    distribution: Any = build("lognormal", mean=F(10), cv=F("0.5"))
+    assert (distribution.mu, distribution.sigma) == (pytest.approx(2.19101331734), pytest.approx(0.472380727077))
 
 
 def test_the_normal_cut_at_0_reports_what_results() -> None:
-    law = build("normal", mean=F("0.5"), sd=F("0.4"))
-    assert law.mean() == pytest.approx(0.581690183559, rel=1e-11)
-    assert math.sqrt(law.variance()) == pytest.approx(0.335382799395, rel=1e-10)
+    distribution = build("normal", mean=F("0.5"), sd=F("0.4"))
+    assert distribution.mean() == pytest.approx(0.581690183559, rel=1e-11)
+    assert math.sqrt(distribution.variance()) == pytest.approx(0.335382799395, rel=1e-10)
 
 
 @pytest.mark.parametrize("cv", [1.0, 1.2, 5.0, 50.0])
 def test_two_branches_of_balanced_means(cv: float) -> None:
-    law = build("hyperexp", mean=F(3), cv=cv)
-    assert isinstance(law, HyperExponential)
-    assert law.cv() == pytest.approx(cv, rel=1e-12)
-    shares = [p / r for p, r in zip(law.probs, law.rates, strict=True)]
+    distribution = build("hyperexp", mean=F(3), cv=cv)
+    assert isinstance(distribution, HyperExponential)
+    assert distribution.cv() == pytest.approx(cv, rel=1e-12)
+    shares = [p / r for p, r in zip(distribution.probs, distribution.rates, strict=True)]
     assert shares[0] == pytest.approx(shares[1], rel=1e-12)
 
 
@@ -153,12 +153,12 @@ def test_what_is_wrong_is_said(name: str, parameters: dict[str, Any], text: str)
 
 def test_combinations_are_checked_too() -> None:
     with pytest.raises(ValueError, match="makes values negative, down to -1"):
-        Shifted(law=Deterministic(value=F(1)), by=F(-2))
+        Shifted(distribution=Deterministic(value=F(1)), by=F(-2))
     with pytest.raises(ValueError, match="factor of scale must be positive"):
-        Scaled(law=Exponential(rate=1), by=F(0))
+        Scaled(distribution=Exponential(rate=1), by=F(0))
     with pytest.raises(ValueError, match="sum to 1"):
         Mixture(parts=((0.5, Exponential(rate=1)),))
-    assert Shifted(law=Deterministic(value=F(3)), by=F(-2)).mean() == 1
+    assert Shifted(distribution=Deterministic(value=F(3)), by=F(-2)).mean() == 1
 
 
 def test_the_language_can_tell_units_and_shapes() -> None:
@@ -179,8 +179,8 @@ def test_rate_and_mean_are_never_positional() -> None:
     assert named == {"value", "low", "high", "k", "alpha", "T", "values"}
 
 
-def read_back(text: str) -> Law:
-    """The law of a literal without units, which is a Python call in form: names to families, lists to tuples."""
+def read_back(text: str) -> Distribution:
+    """The distribution of a literal without units, which is a Python call in form: names to families, lists to tuples."""
     call = ast.parse(text, mode="eval").body
     assert isinstance(call, ast.Call)
     assert isinstance(call.func, ast.Name)
@@ -199,14 +199,14 @@ def nested(value: Any) -> Any:
     return tuple(nested(v) for v in value) if isinstance(value, list) else F(repr(value))
 
 
-@pytest.mark.parametrize("law", CONTINUOUS + DISCRETE, ids=identify)
-def test_a_literal_reads_back_as_the_law(law: Law) -> None:
-    again = read_back(law.literal())
-    assert type(again) is type(law)
-    assert again.mean() == pytest.approx(law.mean(), rel=1e-14)
-    assert again.variance() == pytest.approx(law.variance(), rel=1e-12)
+@pytest.mark.parametrize("distribution", CONTINUOUS + DISCRETE, ids=identify)
+def test_a_literal_reads_back_as_the_distribution(distribution: Distribution) -> None:
+    again = read_back(distribution.literal())
+    assert type(again) is type(distribution)
+    assert again.mean() == pytest.approx(distribution.mean(), rel=1e-14)
+    assert again.variance() == pytest.approx(distribution.variance(), rel=1e-12)
     p = np.array([0.1, 0.9])
-    assert again.quantile(p) == pytest.approx(law.quantile(p), rel=1e-12)
+    assert again.quantile(p) == pytest.approx(distribution.quantile(p), rel=1e-12)
 
 
 def test_descriptions_read_like_the_language() -> None:
@@ -216,35 +216,35 @@ def test_descriptions_read_like_the_language() -> None:
     assert Exponential(rate=1e6).literal("s") == "exp(rate=1000000/s)"
     assert Exponential(rate=1e-20).describe() == "exp(rate=1e-20)"
     assert build("hyperexp", probs=(F("0.3"), F("0.7")), rates=(F(1), F(2))).literal("s") == "hyperexp(probs=[0.3, 0.7], rates=[1/s, 2/s])"
-    mixed = Mixture(parts=((0.9, Exponential(rate=1)), (0.1, Scaled(law=Shifted(law=Deterministic(value=F(2)), by=F(1)), by=F(3)))))
+    mixed = Mixture(parts=((0.9, Exponential(rate=1)), (0.1, Scaled(distribution=Shifted(distribution=Deterministic(value=F(2)), by=F(1)), by=F(3)))))
     assert mixed.describe() == "mix(0.9: exp(rate=1), 0.1: scale(shift(det(2), 1), 3))"
     assert Empirical(values=tuple(F(i) for i in range(1, 9))).describe() == "empirical(8 values from 1 to 8)"
 
 
-@pytest.mark.parametrize("law", CONTINUOUS + DISCRETE, ids=identify)
-def test_laws_are_values(law: Law) -> None:
-    assert hash(law) == hash(law)
-    assert law == copy.copy(law)
+@pytest.mark.parametrize("distribution", CONTINUOUS + DISCRETE, ids=identify)
+def test_distributions_are_values(distribution: Distribution) -> None:
+    assert hash(distribution) == hash(distribution)
+    assert distribution == copy.copy(distribution)
 
 
-@pytest.mark.parametrize("law", ALL, ids=identify)
-def test_laws_travel_to_other_processes(law: Law) -> None:
-    again = pickle.loads(pickle.dumps(law))
-    assert again == law
-    assert again.draw(np.random.default_rng(1)) == law.draw(np.random.default_rng(1))
+@pytest.mark.parametrize("distribution", ALL, ids=identify)
+def test_distributions_travel_to_other_processes(distribution: Distribution) -> None:
+    again = pickle.loads(pickle.dumps(distribution))
+    assert again == distribution
+    assert again.draw(np.random.default_rng(1)) == distribution.draw(np.random.default_rng(1))
 
 
-@pytest.mark.parametrize("law", ALL, ids=identify)
-def test_the_ends_of_a_law(law: Law) -> None:
-    low, high = law.quantile(np.array([0.0, 1.0]))
-    assert 0 <= low <= law.mean() <= high
-    unbounded = law.family in ("exp", "erlang", "gamma", "hyperexp", "hypoexp", "coxian", "ph", "weibull", "lognormal", "pareto", "normal")
+@pytest.mark.parametrize("distribution", ALL, ids=identify)
+def test_the_ends_of_a_distribution(distribution: Distribution) -> None:
+    low, high = distribution.quantile(np.array([0.0, 1.0]))
+    assert 0 <= low <= distribution.mean() <= high
+    unbounded = distribution.family in ("exp", "erlang", "gamma", "hyperexp", "hypoexp", "coxian", "ph", "weibull", "lognormal", "pareto", "normal")
     assert not unbounded or high == math.inf
-    assert float(law.cdf(high)) == pytest.approx(1)
+    assert float(distribution.cdf(high)) == pytest.approx(1)
 
 
 def test_the_table_needs_no_heavy_library() -> None:
-    """scipy and numba cost a second to import; a law of the language must not ask for them."""
+    """scipy and numba cost a second to import; a distribution of the language must not ask for them."""
     code = "import sys, spn.core.distributions.families, spn.traces.fitting, spn.traces; print([m for m in ('scipy', 'numba', 'matplotlib') if m in sys.modules])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"

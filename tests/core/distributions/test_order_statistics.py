@@ -18,7 +18,7 @@ from spn.core.distributions.families import (
     Lognormal,
     Mixture,
     Pareto,
-    PhaseTypeLaw,
+    PhaseTypeDistribution,
     Scaled,
     Shifted,
     Triangular,
@@ -29,7 +29,7 @@ from spn.core.distributions.families import (
 from spn.core.distributions.order_statistics import mean_of_largest
 from spn.solvers.state_classes.race import Race, Runner
 
-LAWS = [
+DISTRIBUTIONS = [
     Erlang(k=4, rate=2.0),
     Gamma(shape=0.3, scale=2.0),
     Lognormal(mu=0.0, sigma=1.5),
@@ -37,7 +37,7 @@ LAWS = [
     Triangular(low=1.0, mode=1.2, high=4.0),
     Beta(alpha=0.5, beta=3.0, low=0.0, high=2.0),
     Mixture(parts=((0.3, Deterministic(value=2.0)), (0.7, Exponential(rate=1.0)))),
-    Shifted(law=Gamma(shape=2.0, scale=0.5), by=1.5),
+    Shifted(distribution=Gamma(shape=2.0, scale=0.5), by=1.5),
 ]
 
 
@@ -64,19 +64,19 @@ def test_weibull():
     assert mean_of_largest([(Weibull(shape=shape, scale=1.0), n)])[0] == pytest.approx(right, rel=1e-12)
 
 
-@pytest.mark.parametrize("law", LAWS, ids=lambda law: law.family)
-def test_the_quantile_function_gives_the_same(law):
+@pytest.mark.parametrize("distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.family)
+def test_the_quantile_function_gives_the_same(distribution):
     """E[max] = integral of Q(u^(1/n)) over u, by the double exponential rule."""
     n = 16
     s = np.linspace(-4.5, 4.5, 40_001)
     u = 0.5 * (1 + np.tanh(np.pi / 2 * np.sinh(s)))
     w = np.pi / 4 * np.cosh(s) / np.cosh(np.pi / 2 * np.sinh(s)) ** 2 * (s[1] - s[0])
     inside = (u > 0) & (u ** (1 / n) < 1)
-    right = float(law.quantile(u[inside] ** (1 / n)) @ w[inside])
-    assert mean_of_largest([(law, n)])[0] == pytest.approx(right, rel=2e-5)
+    right = float(distribution.quantile(u[inside] ** (1 / n)) @ w[inside])
+    assert mean_of_largest([(distribution, n)])[0] == pytest.approx(right, rel=2e-5)
 
 
-def test_different_laws_and_constants():
+def test_different_distributions_and_constants():
     value, _ = mean_of_largest([(Deterministic(value=2.0), 1), (Exponential(rate=0.75), 1)])
     assert value == pytest.approx(2 + math.exp(-1.5) / 0.75, rel=1e-13)
     value, _ = mean_of_largest([(Exponential(rate=1.0), 1), (Exponential(rate=2.0), 1)])
@@ -86,10 +86,10 @@ def test_different_laws_and_constants():
 def test_recorded_values():
     rng = np.random.default_rng(5)
     values = rng.gamma(4.0, 1.0, 500)
-    law = Empirical(values=tuple(values.tolist()))
+    distribution = Empirical(values=tuple(values.tolist()))
     ranked = np.sort(values)
     steps = np.arange(501) / 500
-    assert mean_of_largest([(law, 7)])[0] == pytest.approx(float(ranked @ np.diff(steps**7)), rel=1e-12)
+    assert mean_of_largest([(distribution, 7)])[0] == pytest.approx(float(ranked @ np.diff(steps**7)), rel=1e-12)
 
 
 def test_no_mean():
@@ -106,16 +106,16 @@ def largest_of_exponentials(n: int) -> float:
 @pytest.mark.parametrize("n", [10**4, 10**6])
 def test_many_workers_see_far_into_the_tail(n: int) -> None:
     """What lies beyond the quantile 1 - 1e-9 counts, and 1 - F has no digits there."""
-    law = Exponential(rate=1.0)
+    distribution = Exponential(rate=1.0)
     right = largest_of_exponentials(n)
-    assert mean_of_largest([(law, n)])[0] == pytest.approx(right, rel=1e-14)
-    assert mean_of_largest([(Shifted(law=law, by=3), n)])[0] == pytest.approx(3 + right, rel=1e-14)
-    assert mean_of_largest([(Scaled(law=law, by=4), n)])[0] == pytest.approx(4 * right, rel=1e-14)
-    assert mean_of_largest([(PhaseTypeLaw(alpha=(1.0,), generator=((-1.0,),)), n)])[0] == pytest.approx(right, rel=1e-12)
+    assert mean_of_largest([(distribution, n)])[0] == pytest.approx(right, rel=1e-14)
+    assert mean_of_largest([(Shifted(distribution=distribution, by=3), n)])[0] == pytest.approx(3 + right, rel=1e-14)
+    assert mean_of_largest([(Scaled(distribution=distribution, by=4), n)])[0] == pytest.approx(4 * right, rel=1e-14)
+    assert mean_of_largest([(PhaseTypeDistribution(alpha=(1.0,), generator=((-1.0,),)), n)])[0] == pytest.approx(right, rel=1e-12)
 
 
 @pytest.mark.parametrize(
-    ("law", "n", "right"),
+    ("distribution", "n", "right"),
     [
         (Gamma(shape=0.3, scale=2.0), 64, 5.562110646074521),
         (Gamma(shape=0.3, scale=2.0), 10**6, 23.06722258592043),
@@ -129,9 +129,9 @@ def test_many_workers_see_far_into_the_tail(n: int) -> None:
     ],
     ids=lambda x: x.describe() if hasattr(x, "describe") else str(x)[:8],
 )
-def test_against_forty_digits(law, n: int, right: float) -> None:
+def test_against_forty_digits(distribution, n: int, right: float) -> None:
     """Integrals of 1 - (1 - S)^n with 40 digits, S by its closed form, by the double exponential rule of mpmath 1.3."""
-    value, error = mean_of_largest([(law, n)])
+    value, error = mean_of_largest([(distribution, n)])
     assert abs(value - right) <= error + 1e-13 * right
     assert error < 1e-13 * right
 
@@ -160,19 +160,19 @@ def _log_ratio(x: float, a: float) -> float:
 def test_a_rare_value_far_beyond_the_others(n: int) -> None:
     """Most draws are exponential, one in 10^12 is 10^9: the tail of the one is not lost in the gap up to the other."""
     rare, far = 1e-12, 10.0**9
-    law = Mixture(parts=((rare, Deterministic(value=far)), (1 - rare, Exponential(rate=1.0))))
+    distribution = Mixture(parts=((rare, Deterministic(value=far)), (1 - rare, Exponential(rate=1.0))))
     hit = -math.expm1(n * math.log1p(-rare))
-    assert mean_of_largest([(law, n)])[0] == pytest.approx(hit * far + (1 - hit) * largest_of_exponentials(n), rel=1e-12)
+    assert mean_of_largest([(distribution, n)])[0] == pytest.approx(hit * far + (1 - hit) * largest_of_exponentials(n), rel=1e-12)
 
 
 @pytest.mark.parametrize("n", [2, 64, 10**4, 10**6])
-def test_ties_and_rare_values_of_a_discrete_law(n: int) -> None:
-    law = Empirical(values=(1, 1, 2, 7, 10**6), weights=(1.0, 1.0, 1.0, 1e-3, 1e-6))
-    values = [float(v) for v, _ in law.atoms()]
-    above = np.append(np.cumsum([p for _, p in law.atoms()][::-1])[::-1][1:], 0.0)  # chances to exceed each value
+def test_ties_and_rare_values_of_a_discrete_distribution(n: int) -> None:
+    distribution = Empirical(values=(1, 1, 2, 7, 10**6), weights=(1.0, 1.0, 1.0, 1e-3, 1e-6))
+    values = [float(v) for v, _ in distribution.atoms()]
+    above = np.append(np.cumsum([p for _, p in distribution.atoms()][::-1])[::-1][1:], 0.0)  # chances to exceed each value
     reached = -np.expm1(n * np.log1p(-above))  # that the largest does
     right = values[0] + math.fsum(r * d for r, d in zip(reached, np.diff(values), strict=False))
-    assert mean_of_largest([(law, n)])[0] == pytest.approx(right, rel=1e-13)
+    assert mean_of_largest([(distribution, n)])[0] == pytest.approx(right, rel=1e-13)
 
 
 def test_no_variable() -> None:
@@ -183,8 +183,8 @@ def test_no_variable() -> None:
 
 
 def test_the_least_of_two_has_a_mean_where_neither_has() -> None:
-    """Pareto laws of indices a and b race as one of index a + b: its mean is (a + b) / (a + b - 1), infinite up to 1."""
+    """Pareto distributions of indices a and b race as one of index a + b: its mean is (a + b) / (a + b - 1), infinite up to 1."""
     for a, b in ((0.6, 0.6), (0.6, 0.5), (3.0, 0.5)):
-        value, error = Race(runners=tuple(Runner(law=Pareto(alpha=x, scale=1.0)) for x in (a, b))).mean()
+        value, error = Race(runners=tuple(Runner(distribution=Pareto(alpha=x, scale=1.0)) for x in (a, b))).mean()
         assert abs(value - (a + b) / (a + b - 1)) <= error < 1e-12
-    assert Race(runners=tuple(Runner(law=Pareto(alpha=x, scale=1.0)) for x in (0.6, 0.3))).mean()[0] == math.inf
+    assert Race(runners=tuple(Runner(distribution=Pareto(alpha=x, scale=1.0)) for x in (0.6, 0.3))).mean()[0] == math.inf

@@ -1,4 +1,4 @@
-"""The direct method's stream of random numbers: the published sequence, the ziggurat's tables, and the law of what is drawn."""
+"""The direct method's stream of random numbers: the published sequence, the ziggurat's tables, and the distribution of what is drawn."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from scipy import stats
 
 from spn.core.distributions.random import LAYERS, NORMAL_TAIL, Random, normal_tables, seeded, tables
 
-ALARM = 1e-6  # probability at which a test of a law fails though the law is right; the seed is fixed
+ALARM = 1e-6  # probability at which a test of a distribution fails though the distribution is right; the seed is fixed
 
 
 def test_xoshiro_by_hand() -> None:
@@ -30,14 +30,14 @@ def test_tables_are_those_of_the_ziggurats() -> None:
         (normal_tables(), known.wi_double, known.fi_double, known.ki_double),
     ):
         assert all(len(t) == LAYERS for t in found)
-        unit = widths[0] / found[0][0]  # of numpy's normal law there are 2^52 steps
+        unit = widths[0] / found[0][0]  # of numpy's normal distribution there are 2^52 steps
         assert unit == pytest.approx(round(unit), rel=1e-9)
         assert found[0] == pytest.approx((widths / unit).tolist(), rel=1e-9)
         assert found[2] == pytest.approx(heights.tolist(), rel=1e-9)
         assert [a / 2**53 for a in found[1]] == pytest.approx([float(a) * unit / 2**53 for a in steps.tolist()], abs=1e-9)
 
 
-def test_laws_of_the_draws() -> None:
+def test_distributions_of_the_draws() -> None:
     stream = Random(seeded(np.random.SeedSequence(5)))
     drawn = [stream.standard_exponential() for _ in range(60_000)]
     assert stats.kstest(drawn, "expon").pvalue > ALARM
@@ -47,7 +47,7 @@ def test_laws_of_the_draws() -> None:
 
 
 def test_normal_draws() -> None:
-    """The law, and what is beyond the lowest layer: its number, and its law given that."""
+    """The distribution, and what is beyond the lowest layer: its number, and its distribution given that."""
     stream = Random(seeded(np.random.SeedSequence(6)))
     drawn = np.array([stream.standard_normal() for _ in range(100_000)])
     assert stats.kstest(drawn, "norm").pvalue > ALARM

@@ -6,7 +6,7 @@ from fractions import Fraction
 
 import pytest
 
-from spn.core.distributions.factory import law
+from spn.core.distributions.factory import distribution
 from spn.core.distributions.families import Deterministic, Exponential
 from spn.core.errors import ModelError
 from spn.core.expr.nodes import Number, tokens
@@ -15,14 +15,14 @@ from spn.core.net.model import Arc, ArcKind, Timed
 from spn.io.loading import parse
 
 
-def test_a_constant_rate_is_the_law_and_a_marking_dependent_one_is_the_speed():
+def test_a_constant_rate_is_the_distribution_and_a_marking_dependent_one_is_the_speed():
     b = NetBuilder()
     b.place("q", 2)
     b.timed("constant", "q", rate=0.5)
     b.timed("dependent", "q", rate=0.5 * tokens("q"), speed=2)
     constant, dependent = b.build().transitions
-    assert isinstance(constant, Timed) and constant.law == Exponential(rate=0.5) and constant.speed == Number(Fraction(1))
-    assert isinstance(dependent, Timed) and dependent.law == Exponential(rate=1.0)
+    assert isinstance(constant, Timed) and constant.distribution == Exponential(rate=0.5) and constant.speed == Number(Fraction(1))
+    assert isinstance(dependent, Timed) and dependent.distribution == Exponential(rate=1.0)
     assert dependent.speed == Number(Fraction(1, 2)) * tokens("q") * 2
 
 
@@ -30,9 +30,9 @@ def test_decimals_are_exact_and_transfers_default_to_infinite_servers():
     b = NetBuilder()
     b.place("q", 2)
     b.link("nic", 1e9)
-    b.timed("send", {"q": 2}, law=0.1, over="nic")
+    b.timed("send", {"q": 2}, distribution=0.1, over="nic")
     (send,) = b.build().transitions
-    assert isinstance(send, Timed) and send.law == Deterministic(value=Fraction(1, 10)) and send.servers == "inf"
+    assert isinstance(send, Timed) and send.distribution == Deterministic(value=Fraction(1, 10)) and send.servers == "inf"
     assert send.arcs == (Arc(kind=ArcKind.INPUT, place="q", multiplicity=Number(Fraction(2))),)
 
 
@@ -61,11 +61,11 @@ def test_all_problems_are_named_together():
         assert part in text, part
 
 
-def test_a_law_and_a_rate_exclude_each_other():
+def test_a_distribution_and_a_rate_exclude_each_other():
     b = NetBuilder()
-    with pytest.raises(TypeError, match="either a law or a rate"):
-        b.timed("t", rate=1, law=1.0)
-    with pytest.raises(TypeError, match="either a law or a rate"):
+    with pytest.raises(TypeError, match="either a distribution or a rate"):
+        b.timed("t", rate=1, distribution=1.0)
+    with pytest.raises(TypeError, match="either a distribution or a rate"):
         b.timed("t")
 
 
@@ -84,7 +84,7 @@ def test_the_builder_makes_the_very_nets_of_the_language():
     b.place("busy")
     b.place("done")
     b.place("off", 1, capacity=2)
-    two_phase = law("erlang", 2, mean=Fraction(2, 100))
+    two_phase = distribution("erlang", 2, mean=Fraction(2, 100))
     guard = tokens("done") < 5
     b.timed(
         "work", {"idle": 2}, "busy", two_phase, tests="off", inhibitors={"done": 3}, servers=2, memory="resume", when=guard, resets=["send"]

@@ -33,12 +33,12 @@ def mean(pi: dict[Hashable, F], reward: Callable[..., F | int]) -> float:
 # --- single servers ---------------------------------------------------------------------------------------------------------
 
 
-def queue(law, size: int, servers=1) -> NetBuilder:
+def queue(distribution, size: int, servers=1) -> NetBuilder:
     b = NetBuilder()
     b.place("free", size)
     b.place("q")
     b.timed("arrive", "free", "q", rate=1)
-    b.timed("serve", "q", "free", law=law, servers=servers)
+    b.timed("serve", "q", "free", distribution=distribution, servers=servers)
     return b
 
 
@@ -77,13 +77,13 @@ def test_m_h2_1_k():
             yield from [(rates[phase - 1], (0, 0))] if n == 1 else [(rates[phase - 1] * p, (n - 1, i)) for p, i in begin]
 
     pi = stationary((0, 0), lambda s: moves(*s))
-    law = HyperExponential(probs=(0.25, 0.75), rates=(0.5, 3.0))
-    result = exact(model(queue(law, size), full=P(equal(tokens("q"), size)), x=X("serve")))
+    distribution = HyperExponential(probs=(0.25, 0.75), rates=(0.5, 3.0))
+    result = exact(model(queue(distribution, size), full=P(equal(tokens("q"), size)), x=X("serve")))
     assert result["full"] == pytest.approx(mean(pi, lambda n, s: n == size), rel=1e-12)
     assert result["x"] == pytest.approx(mean(pi, lambda n, s: rates[s - 1] if n else 0), rel=1e-12)
 
 
-def test_a_law_of_many_stages_is_near_the_constant():
+def test_a_distribution_of_many_stages_is_near_the_constant():
     """M/E_k/1/5 tends to M/D/1/5 like 1/k; and k stages add a place and three transitions."""
     net = queue(Erlang(k=400, rate=400.0), 5).build()
     expanded = expand(net).net
@@ -92,7 +92,7 @@ def test_a_law_of_many_stages_is_near_the_constant():
     assert (x[1] - x[0]) / (x[2] - x[1]) == pytest.approx(2, rel=0.02)
 
 
-def test_an_exponential_law_with_servers_needs_no_expansion():
+def test_an_exponential_distribution_with_servers_needs_no_expansion():
     net = queue(Exponential(rate=1.0), 5, servers=3).build()
     assert expand(net).phases == {}
     assert expand(net).net.places == net.places
@@ -104,13 +104,13 @@ def test_a_constant_scale_multiplies_the_work():
     scaled.place("free", 2)
     scaled.place("q")
     scaled.timed("arrive", "free", "q", rate=1, scale=F(1, 2))
-    scaled.timed("serve", "q", "free", law=Erlang(k=2, rate=1.0), scale=F(1, 2))
+    scaled.timed("serve", "q", "free", distribution=Erlang(k=2, rate=1.0), scale=F(1, 2))
     faster = exact(model(scaled, x=X("serve")))
     b = NetBuilder()
     b.place("free", 2)
     b.place("q")
     b.timed("arrive", "free", "q", rate=2)
-    b.timed("serve", "q", "free", law=Erlang(k=2, rate=2.0))
+    b.timed("serve", "q", "free", distribution=Erlang(k=2, rate=2.0))
     assert faster["x"] == pytest.approx(exact(model(b, x=X("serve")))["x"], rel=1e-13)
 
 
@@ -134,7 +134,7 @@ def test_machines_repaired_in_stages_by_several_servers(servers):
     b.place("up", machines)
     b.place("down")
     b.timed("fail", "up", "down", rate=fail, servers="inf")
-    b.timed("repair", "down", "up", law=Erlang(k=2, rate=3.0), servers=servers)
+    b.timed("repair", "down", "up", distribution=Erlang(k=2, rate=3.0), servers=servers)
     asked = {"up": E("up"), "x": X("repair")} | ({"u": Utilisation("repair")} if servers != "inf" else {})
     result = exact(model(b, **asked))
     assert result["up"] == pytest.approx(mean(pi, lambda a, c, w: machines - a - c - w), rel=1e-12)
@@ -155,7 +155,7 @@ def test_mean_completion_of_an_interrupted_job(memory, right):
     b.place("job", 1)
     b.place("up", 1)
     b.place("down")
-    b.timed("work", "job", "job", law=Erlang(k=2, rate=2.0), tests=["up"], memory=memory)
+    b.timed("work", "job", "job", distribution=Erlang(k=2, rate=2.0), tests=["up"], memory=memory)
     b.timed("stop", "up", "down", rate=1)
     b.timed("repair", "down", "up", rate=4)
     assert exact(model(b, c=1 / X("work")))["c"] == pytest.approx(float(right), rel=1e-13)
@@ -166,7 +166,7 @@ def thieves(memory: str, servers) -> NetBuilder:
     b = NetBuilder()
     b.place("q", 3)
     b.place("away")
-    b.timed("work", "q", "q", law=Coxian(rates=(2.0, 1.0), completion=(0.25, 1.0)), servers=servers, memory=memory)
+    b.timed("work", "q", "q", distribution=Coxian(rates=(2.0, 1.0), completion=(0.25, 1.0)), servers=servers, memory=memory)
     b.timed("steal", "q", "away", rate=2)
     b.timed("back", "away", "q", rate=1)
     return b
@@ -224,7 +224,7 @@ def test_aborted_in_one_instant_only_where_reset(memory, resets):
         b.place(place, k)
     b.timed("cut", "a", "b", rate=F(1, 2))
     b.immediate("back", "b", ["a", "c"], flushes=["c"], resets=["work"] if resets else [])
-    b.timed("work", "c", "c", law=Erlang(k=2, rate=2.0), memory=memory)
+    b.timed("work", "c", "c", distribution=Erlang(k=2, rate=2.0), memory=memory)
     transform = (2 / 2.5) ** 2
     right = 0.5 / (1 / transform - 1) if resets else 1.0
     assert exact(model(b, x=X("work")))["x"] == pytest.approx(right, rel=1e-12)
@@ -237,7 +237,7 @@ def test_a_reset_ends_parked_clocks_too():
         b = NetBuilder()
         for place, k in (("job", 1), ("up", 1), ("down", 0)):
             b.place(place, k)
-        b.timed("work", "job", "job", law=Erlang(k=2, rate=2.0), tests=["up"], memory=memory)
+        b.timed("work", "job", "job", distribution=Erlang(k=2, rate=2.0), tests=["up"], memory=memory)
         b.timed("stop", "up", "down", rate=1)
         b.timed("go", "down", "up", rate=1, resets=resets)
         return b
@@ -252,7 +252,7 @@ def test_a_transition_may_reset_itself():
     b = NetBuilder()
     b.place("q", 3)
     b.place("done")
-    b.timed("first", "q", "done", law=Erlang(k=2, rate=2.0), servers="inf", resets=["first"])
+    b.timed("first", "q", "done", distribution=Erlang(k=2, rate=2.0), servers="inf", resets=["first"])
     b.immediate("again", {"done": 1}, "q")
     # the least of three two-stage clocks, each time from the start: state = clocks in stage 2
     pi = stationary(0, lambda s: [(F(2) * (3 - s), s + 1), (F(2) * s, 0)])
@@ -270,14 +270,14 @@ SIZES = {
 }
 
 
-@pytest.mark.parametrize("law", SIZES.values(), ids=SIZES)
-def test_processor_sharing_depends_on_the_mean_size_only(law):
+@pytest.mark.parametrize("distribution", SIZES.values(), ids=SIZES)
+def test_processor_sharing_depends_on_the_mean_size_only(distribution):
     b = NetBuilder()
     b.link("nic", 100)
     b.place("think", 4)
     b.place("out")
     b.timed("ask", "think", "out", rate=1, servers="inf")
-    b.timed("send", "out", "think", law=law, over="nic")
+    b.timed("send", "out", "think", distribution=distribution, over="nic")
     result = exact(model(b, x=X("send"), u=Utilisation("nic")))
     assert (result["x"], result["u"]) == pytest.approx((38 / 21, 19 / 21), rel=1e-11)
 
@@ -289,8 +289,8 @@ def test_the_ways_out_of_a_phase_together_are_one_transfer():
     b.link("nic", 100)
     b.place("a", 1)
     b.place("b", 1)
-    b.timed("slow", "a", "a", law=SIZES["coxian"], over="nic", cap=20)
-    b.timed("fast", "b", "b", law=Exponential(rate=1 / 50), over="nic", share=2)
+    b.timed("slow", "a", "a", distribution=SIZES["coxian"], over="nic", cap=20)
+    b.timed("fast", "b", "b", distribution=Exponential(rate=1 / 50), over="nic", share=2)
     result = exact(model(b, slow=X("slow"), fast=X("fast"), u=Utilisation("nic")))
     assert (result["slow"], result["fast"], result["u"]) == pytest.approx((20 / 50, 80 / 50, 1), rel=1e-13)
 
@@ -305,7 +305,7 @@ def odd() -> NetBuilder:
         b.place(place, k)
     b.place("d", 0, capacity=3)
     b.timed(
-        "t", {"a": tokens("c"), "b": 1}, {"d": tokens("b"), "a": 1}, law=Erlang(k=2, rate=1.0), servers=3,
+        "t", {"a": tokens("c"), "b": 1}, {"d": tokens("b"), "a": 1}, distribution=Erlang(k=2, rate=1.0), servers=3,
         tests={"a": tokens("b")}, inhibitors={"c": tokens("d")}, when=tokens("a") < 5,
     )  # fmt: skip
     return b
@@ -347,7 +347,7 @@ def test_immediates_of_the_model_come_before_all_adjustments():
     b = NetBuilder()
     for place, k in (("job", 1), ("tick", 1), ("x", 0), ("y", 0)):
         b.place(place, k)
-    b.timed("work", "job", "job", law=Erlang(k=4, rate=4.0))
+    b.timed("work", "job", "job", distribution=Erlang(k=4, rate=4.0))
     b.timed("blink", "tick", "x", rate=100)
     b.immediate("off", ["x", "job"], "y", priority=1)
     b.immediate("on", "y", ["job", "tick"], priority=3)

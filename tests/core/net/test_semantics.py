@@ -45,7 +45,7 @@ def as_exact(value: float):
 
 
 def degree(places: dict[str, int], *arcs: Arc, guard: Operand | None = None, capacities: dict[str, int] | None = None) -> int:
-    t = Timed(name="t", law=RATE, arcs=arcs, guard=None if guard is None else as_node(guard), servers="inf")
+    t = Timed(name="t", distribution=RATE, arcs=arcs, guard=None if guard is None else as_node(guard), servers="inf")
     n = net(places, t, capacities=capacities)
     return enabling_degree(rules(n), 0, initial_marking(n))
 
@@ -84,7 +84,7 @@ def test_enabling_degree(expected, places, arcs, guard, capacities):
 def test_firing_reads_the_marking_before_and_removes_before_it_adds():
     t = Timed(
         name="t",
-        law=RATE,
+        distribution=RATE,
         arcs=(arc("input", "a", 2), arc("flush", "b"), arc("output", "b", tokens("b")), arc("output", "a"), arc("test", "c")),
     )
     n = net({"a": 5, "b": 7, "c": 1}, t)
@@ -117,8 +117,8 @@ def test_weight_zero_leaves_the_choice_but_holds_its_priority():
 
 
 def test_servers_cap_the_running_clocks():
-    k3 = Timed(name="k3", law=RATE, arcs=(arc("input", "a"),), servers=3)
-    everyone = Timed(name="inf", law=RATE, arcs=(arc("input", "a"),), servers="inf")
+    k3 = Timed(name="k3", distribution=RATE, arcs=(arc("input", "a"),), servers=3)
+    everyone = Timed(name="inf", distribution=RATE, arcs=(arc("input", "a"),), servers="inf")
     n = net({"a": 5}, k3, everyone)
     assert [running_clocks(rules(n), t, (5,)) for t in (0, 1)] == [3, 5]
     assert [running_clocks(rules(n), t, (2,)) for t in (0, 1)] == [2, 2]
@@ -134,20 +134,20 @@ def test_servers_cap_the_running_clocks():
     ],
 )
 def test_a_speed_that_means_nothing_names_transition_and_marking(expression, message):
-    n = net({"a": 1}, Timed(name="t", law=RATE, arcs=(arc("input", "a"),), speed=expression))
+    n = net({"a": 1}, Timed(name="t", distribution=RATE, arcs=(arc("input", "a"),), speed=expression))
     with pytest.raises(SemanticsError, match=message):
         speed(rules(n), 0, (1,))
 
 
 @pytest.mark.parametrize("k", [tokens("a") - 5, as_node(0.5), 1 / (tokens("a") - 2)])
 def test_a_multiplicity_that_means_nothing_names_the_arc(k):
-    n = net({"a": 2}, Timed(name="t", law=RATE, arcs=(arc("input", "a", k),)))
+    n = net({"a": 2}, Timed(name="t", distribution=RATE, arcs=(arc("input", "a", k),)))
     with pytest.raises(SemanticsError, match=r"multiplicity of the input arc between a and transition of t"):
         enabling_degree(rules(n), 0, (2,))
 
 
 def test_an_undefined_expression_behind_a_false_guard_is_not_read():
-    t = Timed(name="t", law=RATE, arcs=(arc("input", "a", 1 / tokens("a")),), guard=tokens("a") > 0)
+    t = Timed(name="t", distribution=RATE, arcs=(arc("input", "a", 1 / tokens("a")),), guard=tokens("a") > 0)
     n = net({"a": 0}, t)
     assert enabling_degree(rules(n), 0, (0,)) == 0
     assert is_dead(rules(n), (0,))
@@ -156,7 +156,7 @@ def test_an_undefined_expression_behind_a_false_guard_is_not_read():
 def transfer(name: str, *links: str, share: Operand = 1, cap: float | None = None, speed: Operand = 1) -> Timed:
     path = Transfer(links=links, share=as_node(share), cap=None if cap is None else as_exact(cap))
     return Timed(
-        name=name, law=Deterministic(value=as_exact(1)), arcs=(arc("input", "a"),), servers="inf", transfer=path, speed=as_node(speed)
+        name=name, distribution=Deterministic(value=as_exact(1)), arcs=(arc("input", "a"),), servers="inf", transfer=path, speed=as_node(speed)
     )
 
 
@@ -191,5 +191,5 @@ def test_a_frozen_transfer_takes_no_share_and_speed_multiplies_the_rate():
 
 
 def test_a_conditional_evaluates_only_the_branch_taken():
-    n = net({"a": 0}, Timed(name="t", law=RATE, speed=conditional(tokens("a") > 0, 1 / tokens("a"), 3)))
+    n = net({"a": 0}, Timed(name="t", distribution=RATE, speed=conditional(tokens("a") > 0, 1 / tokens("a"), 3)))
     assert speed(rules(n), 0, (0,)) == 3

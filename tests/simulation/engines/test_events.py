@@ -21,7 +21,7 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
 from tests.simulation.engines.test_agreement import CHUNK, compare, pair, same, story
-from tests.simulation.nets import checks, det, exp, gives, inhibits, laws, random_nets, takes
+from tests.simulation.nets import checks, det, exp, gives, inhibits, distributions, random_nets, takes
 
 WORKERS = 20  # more than make a crowd
 EVERY = {"deadline": None, "suppress_health_check": list(HealthCheck), "derandomize": True}
@@ -59,16 +59,16 @@ def crowded_nets(draw: st.DrawFn) -> Net:
         lock, unlock = kinds[w % len(kinds)]
         wanted = wants(lock)
         places += [Place(name=f"{p}{w}", initial=int(p == "a")) for p in "abc"]
-        transitions.append(Timed(name=f"think{w}", law=draw(laws), arcs=(takes(f"a{w}"), gives(f"b{w}"))))
+        transitions.append(Timed(name=f"think{w}", distribution=draw(distributions), arcs=(takes(f"a{w}"), gives(f"b{w}"))))
         begins = (takes(f"b{w}"), *wanted, gives(f"c{w}"))
         if racing and w % 3 < racing:
-            transitions.append(Timed(name=f"begin{w}", law=draw(laws), arcs=begins))
+            transitions.append(Timed(name=f"begin{w}", distribution=draw(distributions), arcs=begins))
         else:
             transitions.append(Immediate(name=f"begin{w}", arcs=begins, weight=ONE if even or w % 4 else tokens("other") + 1))
         back = returns(wanted) if unlock or lock != "other" else ()
-        transitions.append(Timed(name=f"end{w}", law=exp(3.0), arcs=(takes(f"c{w}"), gives(f"a{w}"), *back)))
-    transitions.append(Timed(name="toggle", law=det("0.7"), arcs=(gives("other"), inhibits("other", 3))))
-    transitions.append(Timed(name="drain", law=exp(1.0), arcs=(takes("other"),)))
+        transitions.append(Timed(name=f"end{w}", distribution=exp(3.0), arcs=(takes(f"c{w}"), gives(f"a{w}"), *back)))
+    transitions.append(Timed(name="toggle", distribution=det("0.7"), arcs=(gives("other"), inhibits("other", 3))))
+    transitions.append(Timed(name="drain", distribution=exp(1.0), arcs=(takes("other"),)))
     return Net(places=tuple(places), transitions=tuple(transitions))
 
 
@@ -84,7 +84,7 @@ def lock_net(*kinds: str) -> Net:
         for w in range(len(kinds) * WORKERS)
     ]
     ends = [
-        Timed(name=f"end{w}", law=exp(1.0), arcs=(takes(f"c{w}"), gives(f"b{w}"), *returns(wants(kinds[w % len(kinds)]))))
+        Timed(name=f"end{w}", distribution=exp(1.0), arcs=(takes(f"c{w}"), gives(f"b{w}"), *returns(wants(kinds[w % len(kinds)]))))
         for w in range(len(begins))
     ]
     places = [Place(name="lock", initial=1), Place(name="other", initial=1)]
@@ -130,11 +130,11 @@ def test_streams_of_single_transitions(net: Net, seed: int) -> None:
 
 
 def test_a_stream_of_its_own_keeps_works_when_others_change() -> None:
-    """The first transition's works are the same beside a second one of another law."""
+    """The first transition's works are the same beside a second one of another distribution."""
     done = []
     for rate in (1.0, 50.0):
-        laws_of = {"t": exp(1.0), "u": exp(rate)}
-        transitions = tuple(Timed(name=n, law=law, arcs=(takes(n), gives(n))) for n, law in laws_of.items())
+        distributions_of = {"t": exp(1.0), "u": exp(rate)}
+        transitions = tuple(Timed(name=n, distribution=distribution, arcs=(takes(n), gives(n))) for n, distribution in distributions_of.items())
         net = Net(places=(Place(name="t", initial=1), Place(name="u", initial=1)), transitions=transitions)
         primitives = (FiringRate("t"),)
         engine = CompiledTrajectory(prepare(net, primitives), primitives, np.random.default_rng(1))
@@ -145,7 +145,7 @@ def test_a_stream_of_its_own_keeps_works_when_others_change() -> None:
 
 
 def test_the_reference_runs_on_the_librarys_stream_too() -> None:
-    net = Net(places=(Place(name="p", initial=1),), transitions=(Timed(name="t", law=exp(1.0), arcs=(takes("p"), gives("p"))),))
+    net = Net(places=(Place(name="p", initial=1),), transitions=(Timed(name="t", distribution=exp(1.0), arcs=(takes("p"), gives("p"))),))
     compiled = prepare(net, ())
     rng, same_rng, untouched = (np.random.default_rng(1) for _ in range(3))
     engine = Trajectory(compiled, (), rng, library=True)
@@ -160,8 +160,8 @@ def test_thousands_of_millions_of_tokens(load: int) -> None:
     """Single servers on 10^9 tokens: the kernel follows the reference, and no token is lost."""
     start = 10**9
     places = (Place(name="a", initial=start), Place(name="b"))
-    forth = Timed(name="forth", law=Lognormal(mu=0.0, sigma=0.5), arcs=(takes("a", load * 10**8), gives("b", load * 10**8)))
-    back = Timed(name="back", law=det("0.3"), arcs=(takes("b", 10**8), gives("a", 10**8)))
+    forth = Timed(name="forth", distribution=Lognormal(mu=0.0, sigma=0.5), arcs=(takes("a", load * 10**8), gives("b", load * 10**8)))
+    back = Timed(name="back", distribution=det("0.3"), arcs=(takes("b", 10**8), gives("a", 10**8)))
     net = Net(places=places, transitions=(forth, back))
     compare(net, 5, math.inf, (TimeAverage(tokens("a")), RunningClocks("back")))
     primitives = (TimeAverage(tokens("a") + tokens("b")),)

@@ -53,7 +53,7 @@ def test_trees_and_a_horizon() -> None:
     """det(3) of a horizon of 10: 0.3 of the time 2 tokens, then none."""
     net = spn.NetBuilder()
     net.place("a", 2)
-    net.timed("t", inputs={"a": 2}, law=spn.law("det", 3.0))
+    net.timed("t", inputs={"a": 2}, distribution=spn.distribution("det", 3.0))
     model = spn.Model(name="fall", net=net.build())
     found = spn.histogram(model, spn.tokens("a") * 0.5, horizon=10.0, seed=1)
     assert [(b.low, b.share, b.half_width) for b in found.bins] == [(0, pytest.approx(0.7), 0), (1, pytest.approx(0.3), 0)]

@@ -52,8 +52,8 @@ def test_constant_rows_have_no_width_and_nan_stays_nan() -> None:
 
 
 def test_an_interval_for_what_is_skewed_covers_where_the_textbook_one_does_not() -> None:
-    """2,000 means of 40 values of a lognormal law with sigma = 1, at 95 %: Student's interval holds the mean in about 89 %, the longer side
-    of the one for skewed laws in 92 % at least (a false alarm has a probability below 1e-4 where the true coverage is 94 %)."""
+    """2,000 means of 40 values of a lognormal distribution with sigma = 1, at 95 %: Student's interval holds the mean in about 89 %, the longer side
+    of the one for skewed distributions in 92 % at least (a false alarm has a probability below 1e-4 where the true coverage is 94 %)."""
     rng = np.random.default_rng(5)
     plain = skewed = 0
     for x in rng.lognormal(0, 1, size=(2000, 40)):

@@ -12,7 +12,7 @@ from spn.simulation import simulate
 from spn.solvers.ctmc.solver import compute
 
 QUEUE = """units none place free = 5, q
-    timed arrive : free -> q ~ exp(rate = 0.8)  timed serve : q -> free ~ {law}
+    timed arrive : free -> q ~ exp(rate = 0.8)  timed serve : q -> free ~ {distribution}
     measure mean = E(time from arrive to serve)
     measure within = P(time from arrive to serve <= 3)
     measure beyond = P(time from arrive to serve > 3)
@@ -31,7 +31,7 @@ MEAN = sum((n + 1) * 0.8**n for n in range(5)) / sum(0.8**n for n in range(5))
 
 
 def test_a_queue_exactly() -> None:
-    found = compute(spn.parse(QUEUE.format(law="exp(rate = 1)")))
+    found = compute(spn.parse(QUEUE.format(distribution="exp(rate = 1)")))
     assert found.converged
     assert found["mean"] == pytest.approx(MEAN, rel=1e-11)
     assert found["within"] == pytest.approx(mm1k(3), rel=1e-11)
@@ -41,7 +41,7 @@ def test_a_queue_exactly() -> None:
 
 def test_phases_and_immediates_on_the_way() -> None:
     """One token: an exponential stage, an immediate, and an Erlang stage of two phases; begun anew each time, whatever the rest of the
-    cycle. The time is the sum: P(T <= t) by the hypoexponential law with rates 1, 4, 4."""
+    cycle. The time is the sum: P(T <= t) by the hypoexponential distribution with rates 1, 4, 4."""
     text = """units none place a = 1, b, c, d
         timed go : a -> b ~ erlang(2, mean = 3)  timed one : b -> c ~ exp(rate = 1)  immediate pass : c -> d
         timed two : d -> a ~ erlang(2, rate = 4)
@@ -65,7 +65,7 @@ def test_a_cyclic_network() -> None:
 
 def test_a_queue_by_simulation() -> None:
     """Each of the four within 99.99 % intervals: a false alarm has a probability below 4e-4."""
-    result = simulate(spn.parse(QUEUE.format(law="exp(rate = 1)")), seed=2, precision=0.1, confidence=0.9999)
+    result = simulate(spn.parse(QUEUE.format(distribution="exp(rate = 1)")), seed=2, precision=0.1, confidence=0.9999)
     rights = {"mean": MEAN, "within": mm1k(3), "beyond": 1 - mm1k(3), "high": 5.475337155}
     for name, right in rights.items():
         v = result.measures[name]
@@ -73,7 +73,7 @@ def test_a_queue_by_simulation() -> None:
         assert abs(v.value - right) <= v.half_width, name
 
 
-def test_general_laws_by_simulation() -> None:
+def test_general_distributions_by_simulation() -> None:
     """A token alone between two uniform stages: the sum is triangular, P(T <= 0.5) = 1/8, and its 0.9 quantile 2 - sqrt(0.2)."""
     text = """units none place a = 1, b, c
         timed go : a -> b ~ exp(rate = 1)  timed one : b -> c ~ uniform(0, 1)  timed two : c -> a ~ uniform(0, 1)
@@ -93,7 +93,7 @@ def test_a_constant_time_is_known() -> None:
 
 
 def test_engines_agree() -> None:
-    model = spn.parse(QUEUE.format(law="uniform(0, 2)"))
+    model = spn.parse(QUEUE.format(distribution="uniform(0, 2)"))
     options = {"seed": 6, "precision": 0.3}
     slow, fast = (simulate(model, engine=engine, **options).measures for engine in ("python", "compiled"))  # type: ignore[arg-type]
     assert slow == fast
@@ -107,16 +107,16 @@ def test_where_runs_come_to_rest_there_are_no_times() -> None:
 
 
 def test_the_text_of_a_share() -> None:
-    (measure,) = spn.parse(QUEUE.format(law="exp(rate = 1)").split("measure")[0] + "measure x = P(time from arrive to serve <= 3)").measures
+    (measure,) = spn.parse(QUEUE.format(distribution="exp(rate = 1)").split("measure")[0] + "measure x = P(time from arrive to serve <= 3)").measures
     assert measure.body == Delay("arrive", "serve", None, 3)
 
 
 @pytest.mark.parametrize(
-    ("law", "arrival", "method", "code"), [("det(1)", "exp(rate = 0.8)", "mrp", "E0662"), ("det(1)", "det(2)", "schedule", "E0672")]
+    ("distribution", "arrival", "method", "code"), [("det(1)", "exp(rate = 0.8)", "mrp", "E0662"), ("det(1)", "det(2)", "schedule", "E0672")]
 )
-def test_methods_that_tell_the_mean_alone(law: str, arrival: str, method: str, code: str) -> None:
+def test_methods_that_tell_the_mean_alone(distribution: str, arrival: str, method: str, code: str) -> None:
     """Shares and quantiles are refused with their lines, and simulated by auto."""
-    model = spn.parse(QUEUE.format(law=law).replace("exp(rate = 0.8)", arrival))
+    model = spn.parse(QUEUE.format(distribution=distribution).replace("exp(rate = 0.8)", arrival))
     with pytest.raises(spn.AnalysisError) as refused:
         spn.solve(model, method=method)
     assert {d.code for d in refused.value.diagnostics} == {code}

@@ -35,7 +35,7 @@ def ring(delays: list[Fraction], filled: set[int], servers: int = 1) -> NetBuild
     for k in range(n):
         b.place(f"p{k}", int(k in filled))
     for k, d in enumerate(delays):
-        b.timed(f"t{k}", f"p{k}", f"p{(k + 1) % n}", law=d, servers=servers)
+        b.timed(f"t{k}", f"p{k}", f"p{(k + 1) % n}", distribution=d, servers=servers)
     return b
 
 
@@ -43,8 +43,8 @@ def test_two_clocks_repeat_together() -> None:
     b = NetBuilder()
     b.place("a", 1)
     b.place("b", 1)
-    b.timed("ta", "a", "a", law=F("0.1"))
-    b.timed("tb", "b", "b", law=F("0.3"))
+    b.timed("ta", "a", "a", distribution=F("0.1"))
+    b.timed("tb", "b", "b", distribution=F("0.3"))
     m = model(b, ta=X("ta"), tb=X("tb"))
     assert exact(m) == {"ta": 10, "tb": F(10, 3)}
     result = solve(m, method="schedule")
@@ -57,8 +57,8 @@ def test_a_line_of_two_machines() -> None:
     b = NetBuilder()
     for name, tokens_ in (("free", 2), ("between", 0), ("done", 0), ("raw", 1)):
         b.place(name, tokens_)
-    b.timed("first", ["raw", "free"], ["raw", "between"], law=3)
-    b.timed("second", "between", "free", law=2)
+    b.timed("first", ["raw", "free"], ["raw", "between"], distribution=3)
+    b.timed("second", "between", "free", distribution=2)
     m = model(b, x=X("second"), u=Utilisation("second"), wip=E("between"), wait=Sojourn("between"))
     found = exact(m)
     assert found == {"x": F(1, 3), "u": F(2, 3), "wip": F(2, 3), "wait": 2}
@@ -73,7 +73,7 @@ def test_round_robin_of_three_users() -> None:
     for k in range(3):
         b.place(f"turn{k}", int(k == 0))
     for k, d in enumerate((1, 2, 4)):
-        b.timed(f"serve{k}", f"turn{k}", f"turn{(k + 1) % 3}", law=d)
+        b.timed(f"serve{k}", f"turn{k}", f"turn{(k + 1) % 3}", distribution=d)
     assert exact(model(b, x=X("serve1"), p=P(tokens("turn2") > 0))) == {"x": F(1, 7), "p": F(4, 7)}
 
 
@@ -89,7 +89,7 @@ def test_a_ring_all_reduce() -> None:
     for k in range(n):
         for s in range(steps):
             after = [f"ready{k}_{(s + 1) % steps}", f"got{(k + 1) % n}_{(s + 1) % steps}"]
-            b.timed(f"send{k}_{s}", [f"ready{k}_{s}", f"got{k}_{s}"], after, law=delays[k])
+            b.timed(f"send{k}_{s}", [f"ready{k}_{s}", f"got{k}_{s}"], after, distribution=delays[k])
     m = model(b, x=X("send0_0"))
     assert exact(m, "max-plus") == exact(m) == {"x": F(1, 30)}
     assert "critical cycle" in solve(m, method="max-plus").notes[0]
@@ -98,8 +98,8 @@ def test_a_ring_all_reduce() -> None:
 def test_a_tie_is_decided_by_weight_or_by_priority() -> None:
     b = NetBuilder()
     b.place("start", 1)
-    b.timed("one", "start", "start", law=1, resets=["three"])
-    b.timed("three", "start", "start", law=1, weight=3, resets=["one"])
+    b.timed("one", "start", "start", distribution=1, resets=["three"])
+    b.timed("three", "start", "start", distribution=1, weight=3, resets=["one"])
     assert exact(model(b, one=X("one"), three=X("three"))) == {"one": F(1, 4), "three": F(3, 4)}
 
 
@@ -108,7 +108,7 @@ def test_chance_from_immediates_and_from_delays() -> None:
     b = NetBuilder()
     b.place("raw", 1)
     b.place("seen")
-    b.timed("work", "raw", "seen", law=Empirical(values=(F(1), F(4))))
+    b.timed("work", "raw", "seen", distribution=Empirical(values=(F(1), F(4))))
     b.immediate("good", "seen", "raw", weight=2)
     b.immediate("again", "seen", "raw")
     found = exact(model(b, x=X("good"), y=X("work"), q=Quantile(F(1, 2), tokens("raw"))))
@@ -126,7 +126,7 @@ def test_many_forks(monkeypatch, work: int) -> None:
         b.place(f"p{k}", int(k == 0))
         b.place(f"q{k}")
     for k in range(n):
-        b.timed(f"t{k}", f"p{k}", f"q{k}", law=1)
+        b.timed(f"t{k}", f"p{k}", f"q{k}", distribution=1)
         b.immediate(f"left{k}", f"q{k}", f"p{(k - 1) % n}")
         b.immediate(f"right{k}", f"q{k}", f"p{(k + 1) % n}", weight=2)
     result = solve(model(b, p=E("p7"), x=X("right3")), method="schedule")
@@ -142,9 +142,9 @@ def test_memory(memory: str, rate: Fraction) -> None:
     b = NetBuilder()
     for name, n in (("job", 1), ("up", 1), ("down", 0)):
         b.place(name, n)
-    b.timed("work", "job", "job", tests="up", law=5, memory=memory)
-    b.timed("fail", "up", "down", law=2)
-    b.timed("fix", "down", "up", law=1)
+    b.timed("work", "job", "job", tests="up", distribution=5, memory=memory)
+    b.timed("fail", "up", "down", distribution=2)
+    b.timed("fix", "down", "up", distribution=1)
     found = exact(model(b, x=X("work"), up=E("up")))
     assert found == {"x": F(2, 15) if rate else 0, "up": F(2, 3)}
 
@@ -156,8 +156,8 @@ def test_transfers_share_a_link_and_meet() -> None:
     for k, d in ((1, F(1)), (2, F(2))):
         b.place(f"idle{k}", 1)
         b.place(f"send{k}")
-        b.timed(f"work{k}", f"idle{k}", f"send{k}", law=d)
-        b.timed(f"sent{k}", f"send{k}", f"idle{k}", law=6, over="net", latency=F(1, 2))
+        b.timed(f"work{k}", f"idle{k}", f"send{k}", distribution=d)
+        b.timed(f"sent{k}", f"send{k}", f"idle{k}", distribution=6, over="net", latency=F(1, 2))
     m = model(b, x1=X("sent1"), x2=X("sent2"), u=Utilisation("net"), q=E("send1"))
     result = solve(m, method="schedule")
     other = simulate(m, seed=1, precision=0.002)
@@ -170,7 +170,7 @@ def test_where_it_ends() -> None:
     b = NetBuilder()
     for name in ("a", "b", "c"):
         b.place(name, int(name == "a"))
-    b.timed("t", "a", "b", law=2)
+    b.timed("t", "a", "b", distribution=2)
     b.immediate("left", "b", "c", weight=1)
     b.immediate("right", "b", "a", weight=3)
     m = model(b, c=E("c"), x=X("t"), first=Passage(tokens("c") > 0), soon=Passage(tokens("c") > 0, within=F(5)))
@@ -187,11 +187,11 @@ def test_two_ends(monkeypatch, work: int) -> None:
     b = NetBuilder()
     for name in ("a", "b", "left", "right"):
         b.place(name, int(name == "a"))
-    b.timed("t", "a", "b", law=1)
+    b.timed("t", "a", "b", distribution=1)
     b.immediate("to_left", "b", "left", weight=1)
     b.immediate("to_right", "b", "right", weight=3)
-    b.timed("one", "left", "left", law=1)
-    b.timed("two", "right", "right", law=2)
+    b.timed("one", "left", "left", distribution=1)
+    b.timed("two", "right", "right", distribution=2)
     result = solve(model(b, one=X("one"), two=X("two")), method="schedule")
     assert (result["one"], result["two"]) == pytest.approx((1 / 4, 3 / 8), rel=1e-12)
     assert [c.probability for c in result.classes] == pytest.approx([0.25, 0.75], rel=1e-12)
@@ -218,8 +218,8 @@ def test_scale_and_speed_depend_on_the_marking() -> None:
     b = NetBuilder()
     b.place("q", 3)
     b.place("done")
-    b.timed("serve", "q", "done", law=1, speed=tokens("q"))
-    b.timed("back", {"done": 3}, {"q": 3}, law=F(1, 2), scale=tokens("done") - 1)
+    b.timed("serve", "q", "done", distribution=1, speed=tokens("q"))
+    b.timed("back", {"done": 3}, {"q": 3}, distribution=F(1, 2), scale=tokens("done") - 1)
     assert exact(model(b, x=X("serve"), q=E("q"))) == {"x": F(3) / (F(17, 6)), "q": F(3) / F(17, 6)}
 
 
@@ -238,8 +238,8 @@ def test_refusals_name_what_prevents_it() -> None:
 def test_no_end_of_states() -> None:
     b = NetBuilder()
     b.place("q")
-    b.timed("arrive", (), "q", law=1)
-    b.timed("serve", "q", (), law=2)
+    b.timed("arrive", (), "q", distribution=1)
+    b.timed("serve", "q", (), distribution=2)
     with pytest.raises(AnalysisError) as error:
         solve(model(b, x=E("q")))
     assert error.value.diagnostics[0].code == "E0695"
@@ -251,8 +251,8 @@ def test_no_end_of_states() -> None:
 def test_tokens_that_gather_where_firings_coincide() -> None:
     b = NetBuilder()
     b.place("q")
-    b.timed("arrive", (), "q", law=0.5)
-    b.timed("serve", "q", (), law=1)
+    b.timed("arrive", (), "q", distribution=0.5)
+    b.timed("serve", "q", (), distribution=1)
     with pytest.raises(AnalysisError, match="tokens gather in q \\(1 a"):
         solve(model(b, x=E("q")))
     assert exact(model(b, s=X("serve")), "schedule") == {"s": 1}
@@ -262,8 +262,8 @@ def test_a_guard_that_minds_the_tokens_is_followed() -> None:
     """Beyond three tokens arrivals stop: nothing gathers."""
     b = NetBuilder()
     b.place("q")
-    b.timed("arrive", (), "q", law=1, when=tokens("q") <= 3)
-    b.timed("serve", "q", (), law=2)
+    b.timed("arrive", (), "q", distribution=1, when=tokens("q") <= 3)
+    b.timed("serve", "q", (), distribution=2)
     assert exact(model(b, s=X("serve")), "schedule") == {"s": F(1, 2)}
 
 
@@ -293,8 +293,8 @@ def test_both_methods_agree_on_event_graphs(delays: list[Fraction], filled: set[
     last = len(delays) - 1
     b.place("also", 1 + extra)
     b.place("back")
-    b.timed("side", "also", "back", law=F(7, 3), servers="inf")
-    b.timed("join", ["back", "raw"], ["also", "raw"], law=delays[last])
+    b.timed("side", "also", "back", distribution=F(7, 3), servers="inf")
+    b.timed("join", ["back", "raw"], ["also", "raw"], distribution=delays[last])
     b.place("raw", 1)
     m = model(b, a=X("t0"), b=X("side"), u=Utilisation("join"))
     assert exact(m, "max-plus") == exact(m)
@@ -316,19 +316,19 @@ def test_published_event_graphs() -> None:
         b.immediate(name, [a["from"] for a in net["arcs"] if a["to"] == name], [f"on its way to {p}" for p in out])
     for a in net["arcs"]:
         if "duration" in a:
-            b.timed(f"arc to {a['to']}", f"on its way to {a['to']}", a["to"], law=a["duration"], servers="inf")
+            b.timed(f"arc to {a['to']}", f"on its way to {a['to']}", a["to"], distribution=a["duration"], servers="inf")
     m = model(b, x=X("T0"))
     assert 1 / exact(m, "max-plus")["x"] == 1 / exact(m)["x"] == F(expected["cycle_time_exact"])
 
 
 @pytest.mark.parametrize(
-    "law", [Deterministic(value=F(3)), Mixture(parts=((0.5, Deterministic(value=F(1))), (0.5, Deterministic(value=F(5)))))]
+    "distribution", [Deterministic(value=F(3)), Mixture(parts=((0.5, Deterministic(value=F(1))), (0.5, Deterministic(value=F(5)))))]
 )
-def test_auto_prefers_what_is_exact(law) -> None:
+def test_auto_prefers_what_is_exact(distribution) -> None:
     b = NetBuilder()
     b.place("a", 1)
-    b.timed("t", "a", "a", law=law)
+    b.timed("t", "a", "a", distribution=distribution)
     b.place("b", 1)
-    b.timed("u", "b", "b", law=2, when=equal(tokens("a"), 1))
+    b.timed("u", "b", "b", distribution=2, when=equal(tokens("a"), 1))
     result = solve(model(b, x=X("t")))
     assert (result.method, result.details["exact"]["x"]) == ("schedule", "1/3")

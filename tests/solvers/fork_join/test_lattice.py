@@ -1,4 +1,4 @@
-"""Means of the largest of sums against laws whose sums are known, and against quadratures."""
+"""Means of the largest of sums against distributions whose sums are known, and against quadratures."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def harmonic(n: int) -> float:
 
 
 @pytest.mark.parametrize(
-    ("time", "law", "n", "within"),
+    ("time", "distribution", "n", "within"),
     [
         (Sum(parts=(ONE, ONE)), Erlang(k=2, rate=1.0), 1, 1e-10),
         (Sum(parts=(ONE, ONE, ONE)), Erlang(k=3, rate=1.0), 7, 1e-10),
@@ -35,15 +35,15 @@ def harmonic(n: int) -> float:
         (Sum(parts=(Pareto(alpha=2.5, scale=1.0),)), Pareto(alpha=2.5, scale=1.0), 9, 0.1),
     ],
 )
-def test_sums_that_are_known(time, law, n, within):
+def test_sums_that_are_known(time, distribution, n, within):
     value, error = mean_of_largest_time([(time, n)])
-    right, _ = mean_of_largest([(law, n)])
+    right, _ = mean_of_largest([(distribution, n)])
     assert abs(value - right) <= error
     assert error <= within * right
 
 
 def test_joins_inside_of_joins():
-    """The largest of E + max(E, E, E) and another E: by the joint law, P(E + M <= t) = 1 - 4 e^-t ... integrated in closed form below."""
+    """The largest of E + max(E, E, E) and another E: by the joint distribution, P(E + M <= t) = 1 - 4 e^-t ... integrated in closed form below."""
     inner = Sum(parts=(Largest(parts=((ONE, 3),)), ONE))
     value, error = mean_of_largest_time([(inner, 1), (ONE, 1)])
     # E[max(X, Y)] = E[X] + E[Y] - E[min(X, Y)], and P(Y > t) = e^-t makes E[min] = 1 - E[e^-X]; E[e^-M] = 3 B(2, 3), E[e^-E] = 1/2
@@ -51,7 +51,7 @@ def test_joins_inside_of_joins():
     assert abs(value - right) <= error <= 1e-9
 
 
-def test_constants_and_discrete_laws_are_exact():
+def test_constants_and_discrete_distributions_are_exact():
     dice = Empirical(values=(Fraction(1, 10), Fraction(3, 10)), weights=(1.0, 1.0))
     two = Sum(parts=(dice, dice), shift=Fraction(1, 5))
     value, _ = mean_of_largest_time([(two, 2), (Deterministic(value=Fraction(1, 2)), 1)])

@@ -25,7 +25,7 @@ def mean_from(cdf, high):
 def emptied(kinds, work, servers=1):
     n = sum(k for _, k in kinds)
     crowd = Crowd(
-        laws=tuple(law.cdf for law, _ in kinds), counts=tuple(k for _, k in kinds), needs=needs(n, lambda j: -(-j // servers) * work)
+        distributions=tuple(distribution.cdf for distribution, _ in kinds), counts=tuple(k for _, k in kinds), needs=needs(n, lambda j: -(-j // servers) * work)
     )
     return crowd, n
 
@@ -54,9 +54,9 @@ def test_all_at_once_or_far_apart():
 @pytest.mark.parametrize(("many", "few", "servers"), [(6, 0, 1), (6, 0, 2), (20, 1, 1), (20, 3, 4), (150, 0, 1)])
 def test_runs_agree(many, few, servers):
     """At 99.99 %: false alarms 1 in 2,000 at most."""
-    law, late = Lognormal(mu=0.0, sigma=0.2), Lognormal(mu=0.4, sigma=0.1)
+    distribution, late = Lognormal(mu=0.0, sigma=0.2), Lognormal(mu=0.4, sigma=0.1)
     work = 0.8 / many * servers
-    crowd, n = emptied([(law, many), (late, few)] if few else [(law, many)], work, servers)
+    crowd, n = emptied([(distribution, many), (late, few)] if few else [(distribution, many)], work, servers)
     rng = np.random.default_rng(7)
     times = np.exp(np.concatenate([rng.normal(0.0, 0.2, (40_000, many)), rng.normal(0.4, 0.1, (40_000, few))], axis=1))
     times.sort(axis=1)
@@ -91,8 +91,8 @@ def _through_after(n, w):
     return n * w + sum(quad(lambda t: 1 - by(t), a, b, epsabs=1e-13)[0] for a, b in pairwise(corners))
 
 
-@pytest.mark.parametrize(("law", "meeting"), [(Exponential(rate=1.0), 0.1 - 1 + math.exp(-0.1)), (FLAT, 0.01 - 0.001 / 3)])
-def test_two_tokens_wait_for_what_their_times_differ_less_than_the_work(law, meeting):
+@pytest.mark.parametrize(("distribution", "meeting"), [(Exponential(rate=1.0), 0.1 - 1 + math.exp(-0.1)), (FLAT, 0.01 - 0.001 / 3)])
+def test_two_tokens_wait_for_what_their_times_differ_less_than_the_work(distribution, meeting):
     """E(w - |A - B|)^+ later than the last one alone."""
-    crowd, _ = emptied([(law, 2)], 0.1)
-    assert delayed(crowd, breakpoints([law]), 1.0)[0] == pytest.approx(meeting, rel=1e-10)
+    crowd, _ = emptied([(distribution, 2)], 0.1)
+    assert delayed(crowd, breakpoints([distribution]), 1.0)[0] == pytest.approx(meeting, rel=1e-10)

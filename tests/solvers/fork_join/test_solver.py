@@ -63,7 +63,7 @@ def test_a_barrier_of_uniform_times(n, right):
 
 
 def test_the_simulator_agrees():
-    """Two laws, at 99.99 %: false alarms 1 in 5,000 at most."""
+    """Two distributions, at 99.99 %: false alarms 1 in 5,000 at most."""
     text = """units none
 place start = 1, a, b, c, w, v, x
 immediate fork : start -> a, 3*b
@@ -143,8 +143,8 @@ def written(rng: random.Random) -> str:
         starts.append(", ".join(f"{n}*p{name}" for name, n in branches))
         ends.append(", ".join(f"{n}*q{name}" for name, n in branches))
     for k, end in enumerate(ends):
-        kind, law = rng.choice([("immediate", ""), ("timed", f" ~ exp(mean = {rng.choice([0.3, 1])})")])
-        lines.append(f"{kind} g{k} : {end} -> {starts[(k + 1) % len(starts)]}{law}")
+        kind, distribution = rng.choice([("immediate", ""), ("timed", f" ~ exp(mean = {rng.choice([0.3, 1])})")])
+        lines.append(f"{kind} g{k} : {end} -> {starts[(k + 1) % len(starts)]}{distribution}")
     asked = ("throughput(g0)", "E(2*#p0_0 + #q0_0)", "sojourn(q0_0)", "E(#q0_0 | g0)")
     return "\n".join([*lines, *(f"measure m{k} = {text}" for k, text in enumerate(asked))]) + "\n"
 
@@ -192,7 +192,7 @@ def test_nested_joins_against_their_chains(seed):
 
 
 def test_two_random_times_before_a_barrier():
-    """Two exponential times are an Erlang law of two stages."""
+    """Two exponential times are an Erlang distribution of two stages."""
     text = "units none\nparam n : count = 60\nplace a = n, b, c\ntimed x : a -> b ~ {} servers inf\n{}"
     text += "immediate meet : n*c -> n*a\nmeasure rounds = throughput(meet)\nmeasure late = E(#c)\n"
     two = solve(parse(text.format("exp(mean = 1)", "timed y : b -> c ~ exp(mean = 1) servers inf\n")), method="fork-join")

@@ -124,7 +124,7 @@ place pool = 1
 component worker(pool : place) {{
   place a = 1
   place b, c
-  timed go : a -> b ~ {law}
+  timed go : a -> b ~ {distribution}
   timed on : b, pool -> c ~ exp(rate = 2)
   timed end : c -> a, pool ~ exp(rate = 3)
 }}
@@ -136,7 +136,7 @@ measure c    = P(any(#w[i].c > 0 for i in 1..n))
 
 
 @pytest.mark.parametrize(
-    ("law", "more"),
+    ("distribution", "more"),
     [
         ("exp(rate = 1)", ""),
         ("exp(rate = 1)", "timed ring[i in 1..n] : w[i].b, w[i mod n + 1].a -> w[i].a, w[i mod n + 1].b ~ exp(rate = 1)"),
@@ -144,8 +144,8 @@ measure c    = P(any(#w[i].c > 0 for i in 1..n))
         ("exp(rate = 1)", "timed odd : w[1].b -> w[1].a ~ exp(rate = 1)"),
     ],
 )
-def test_lumping_is_at_least_as_coarse_as_symmetry(law: str, more: str):
-    model = parse(REPLICAS.format(law=law, more=more))
+def test_lumping_is_at_least_as_coarse_as_symmetry(distribution: str, more: str):
+    model = parse(REPLICAS.format(distribution=distribution, more=more))
     wanted = tuple(p for m in model.measures for p in primitives(m.body, model.net))
     whole = state_space(model.net, wanted, Limits())
     groups = symmetry(model.net, model.measures).groups

@@ -89,7 +89,7 @@ def test_large_chains_by_sparse_products() -> None:
 
 
 def test_stages_in_a_row() -> None:
-    """Exponential stages at rates 1, 2, 5: mean 1.7, and the distribution function of the hypoexponential law."""
+    """Exponential stages at rates 1, 2, 5: mean 1.7, and the distribution function of the hypoexponential distribution."""
     rates = chain(4, [(0, 1, 1.0), (1, 2, 2.0), (2, 3, 5.0)])
     time = Passage(rates, start(4), np.arange(4) == 3)
     assert (time.chance, time.mean()) == (1, pytest.approx(1.7, rel=1e-14))

@@ -130,14 +130,14 @@ def test_near_and_on_the_switch():
 WORKERS = """units none
 param n : count = 24
 link net(capacity = n/4)
-component worker(net : link, law : dist) {
+component worker(net : link, distribution : dist) {
   place idle = 1
   place busy, sent
   timed go   : idle -> busy ~ exp(rate = 1)
-  timed work : busy -> sent ~ law
+  timed work : busy -> sent ~ distribution
   timed send : sent -> idle ~ exp(rate = 0.5) over net
 }
-dist job = LAW
+dist job = DISTRIBUTION
 use worker w[i in 1..n](net, job)
 measure sending = E(sum(#w[i].sent for i in 1..n))
 measure steps   = sum(throughput(w[i].send) for i in 1..n)
@@ -146,10 +146,10 @@ measure first   = E(#w[1].idle + sum(#w[i].idle for i in 2..n))
 """
 
 
-@pytest.mark.parametrize("law", ["exp(rate = 2)", "erlang(2, rate = 4)"])
-def test_replicas_that_share_a_link(law: str):
+@pytest.mark.parametrize("distribution", ["exp(rate = 2)", "erlang(2, rate = 4)"])
+def test_replicas_that_share_a_link(distribution: str):
     """Counts of replicas, phases and all; the link is full all the time but for a vanishing part."""
-    text = WORKERS.replace("LAW", law)
+    text = WORKERS.replace("DISTRIBUTION", distribution)
     r = fluid(text)
     exact = solve(parse(text), method="ctmc")
     assert r["steps"] == pytest.approx(exact["steps"], rel=1e-5)
@@ -232,7 +232,7 @@ def test_replicas_that_take_what_all_share():
     assert codes(f"{text} measure x = E(#pool)") == ["E0650"]
 
 
-def test_a_law_that_is_no_phase_type_is_said_once():
+def test_a_distribution_that_is_no_phase_type_is_said_once():
     with pytest.raises(AnalysisError) as found:
         solve(load("models/sgd/async_ps_workers.spn"), method="meanfield")
     spans = [(d.code, d.span) for d in found.value.diagnostics]
@@ -309,7 +309,7 @@ def test_of_delays_and_shared_links_only_the_means_count() -> None:
     model = load("models/sgd/async_ps.spn", params=at)
     exact, found = solve(model, method="product-form"), solve(model, method="meanfield")
     assert found["steps"] == pytest.approx(exact["steps"], rel=0.01)
-    assert "of the laws of pull, push, train only the means count in the long run" in found.notes
+    assert "of the distributions of pull, push, train only the means count in the long run" in found.notes
     same = load("models/sgd/async_ps.spn", params={**at, "step": "exp(mean = 180 ms)", "message": "exp(mean = 97.5 MiB)"})
     assert solve(same, method="meanfield")["steps"] == pytest.approx(found["steps"], rel=1e-12)
 
@@ -320,7 +320,7 @@ def test_a_million_workers() -> None:
     assert found["steps"] == pytest.approx(1.25e9 / (97.5 * 2**20), rel=1e-6)
 
 
-def test_where_the_law_counts_it_is_refused() -> None:
+def test_where_the_distribution_counts_it_is_refused() -> None:
     """A server that takes one at a time, and a value at a time: there more than the mean counts."""
     text = "place a = 100, b timed t : a -> b ~ det(1 s) servers {} timed u : b -> a ~ exp(mean = 1 s) measure m = {}"
     assert solve(parse(text.format("inf", "throughput(u)")), method="meanfield")["m"] == pytest.approx(1.0, rel=1e-9)

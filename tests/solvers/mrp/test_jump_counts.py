@@ -25,7 +25,7 @@ from spn.core.distributions.families import (
 )
 from spn.solvers.mrp.jump_counts import counts
 
-LAWS = [
+DISTRIBUTIONS = [
     Deterministic(value=1.5),
     Uniform(low=0.5, high=2.5),
     Triangular(low=0.2, mode=0.9, high=2.0),
@@ -37,21 +37,21 @@ LAWS = [
     Beta(alpha=0.5, beta=0.5, low=0.0, high=2.0),
     TruncatedNormal(mu=1.0, sigma=0.5),
     Empirical(values=(0.1, 0.7, 3.0), weights=(1, 2, 1)),
-    Shifted(law=Gamma(shape=2.5, scale=0.3), by=0.5),
-    Mixture(parts=((0.3, Deterministic(value=0.5)), (0.7, Scaled(law=Uniform(low=0.0, high=1.0), by=2)))),
+    Shifted(distribution=Gamma(shape=2.5, scale=0.3), by=0.5),
+    Mixture(parts=((0.3, Deterministic(value=0.5)), (0.7, Scaled(distribution=Uniform(low=0.0, high=1.0), by=2)))),
 ]
 
 
 @pytest.mark.parametrize("q", [1e-4, 0.3, 7.0, 400.0])
-@pytest.mark.parametrize("law", LAWS, ids=lambda law: law.describe())
-def test_the_counts_are_a_distribution_of_the_right_mean_and_variance(law, q) -> None:
-    c = counts(law, q)
+@pytest.mark.parametrize("distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.describe())
+def test_the_counts_are_a_distribution_of_the_right_mean_and_variance(distribution, q) -> None:
+    c = counts(distribution, q)
     k = np.arange(len(c.exactly))
     assert math.fsum(c.exactly) == pytest.approx(1, abs=1e-12)
-    assert math.fsum(c.beyond) + c.later == pytest.approx(q * law.mean(), rel=1e-12)
-    assert c.rest < 1e-5 and c.later <= 1e-4 * q * law.mean()
-    mean, square = q * law.mean(), float(c.exactly @ (k * k))
-    assert square == pytest.approx(mean + q * q * law.variance() + mean * mean, rel=1e-8 if c.rest == 0 else 0.01)
+    assert math.fsum(c.beyond) + c.later == pytest.approx(q * distribution.mean(), rel=1e-12)
+    assert c.rest < 1e-5 and c.later <= 1e-4 * q * distribution.mean()
+    mean, square = q * distribution.mean(), float(c.exactly @ (k * k))
+    assert square == pytest.approx(mean + q * q * distribution.variance() + mean * mean, rel=1e-8 if c.rest == 0 else 0.01)
 
 
 @pytest.mark.parametrize("q", [0.02, 1.0, 90.0])

@@ -30,18 +30,18 @@ from spn.solvers import solve
 from tests.solvers.nets import E, X, model
 
 
-def job(law, fail: float = 0.4, mend: float = 2.0, **options) -> NetBuilder:
+def job(distribution, fail: float = 0.4, mend: float = 2.0, **options) -> NetBuilder:
     b = NetBuilder()
     for name, k in (("job", 1), ("up", 1), ("down", 0)):
         b.place(name, k)
-    b.timed("work", ["job", "up"], ["job", "up"], law=law, memory="repeat", **options)
+    b.timed("work", ["job", "up"], ["job", "up"], distribution=distribution, memory="repeat", **options)
     b.timed("fail", ["job", "up"], ["job", "down"], rate=fail)
     b.timed("fix", "down", "up", rate=mend)
     return b
 
 
 @pytest.mark.parametrize(
-    ("law", "transform"),
+    ("distribution", "transform"),
     [
         (Exponential(rate=1.0), 1 / 0.6),
         (Erlang(k=3, rate=2.0), (2 / 1.6) ** 3),
@@ -54,9 +54,9 @@ def job(law, fail: float = 0.4, mend: float = 2.0, **options) -> NetBuilder:
     ],
     ids=lambda x: x.describe() if hasattr(x, "describe") else "",
 )
-def test_completion_time(law, transform: float) -> None:
+def test_completion_time(distribution, transform: float) -> None:
     time = (transform - 1) * (1 / 0.4 + 1 / 2)
-    result = solve(model(job(law), x=X("work"), down=E("down")), method="mrp")
+    result = solve(model(job(distribution), x=X("work"), down=E("down")), method="mrp")
     assert result["x"] == pytest.approx(1 / time, rel=1e-10)
     assert result["down"] == pytest.approx(0.5 / 3.0, rel=1e-10)  # failures and repairs alternate, whatever the work
 
@@ -67,11 +67,11 @@ def test_scale_and_speed_are_constants() -> None:
     assert result["x"] == pytest.approx(1 / time, rel=1e-10)
 
 
-@pytest.mark.parametrize("law", [Exponential(rate=0.4), Exponential(rate=0.1), Lognormal(mu=0.0, sigma=0.3), Pareto(alpha=3.0, scale=1.0)])
-def test_an_infinite_mean_is_recognised(law) -> None:
+@pytest.mark.parametrize("distribution", [Exponential(rate=0.4), Exponential(rate=0.1), Lognormal(mu=0.0, sigma=0.3), Pareto(alpha=3.0, scale=1.0)])
+def test_an_infinite_mean_is_recognised(distribution) -> None:
     for method in ("mrp", "auto"):
         with pytest.raises(AnalysisError) as error:
-            solve(model(job(law), x=X("work")), method=method)
+            solve(model(job(distribution), x=X("work")), method=method)
         assert error.value.diagnostics[0].code == "E0678"
         assert "work" in error.value.diagnostics[0].message
 
@@ -81,12 +81,12 @@ def richer() -> Model:
     b = NetBuilder()
     for name, k in (("job", 1), ("idle", 0), ("seen", 0), ("urgent", 0), ("room", 2)):
         b.place(name, k)
-    b.timed("work", "job", "seen", law=Uniform(low=0.2, high=1.2), memory="repeat", inhibitors="urgent")
+    b.timed("work", "job", "seen", distribution=Uniform(low=0.2, high=1.2), memory="repeat", inhibitors="urgent")
     b.immediate("good", "seen", "idle", weight=3)
     b.immediate("bad", "seen", "job", weight=1)
     b.timed("next", "idle", "job", rate=2)
     b.timed("come", "room", "urgent", rate=F(1, 2))
-    b.timed("serve", "urgent", "room", law=Erlang(k=2, rate=4.0))
+    b.timed("serve", "urgent", "room", distribution=Erlang(k=2, rate=4.0))
     return model(b, x=X("work"), good=X("good"), idle=E("idle"), urgent=E("urgent"), both=X("good") / X("work"))
 
 
@@ -116,7 +116,7 @@ def test_a_clock_that_is_stopped_for_good_ends_in_a_dead_marking() -> None:
     b = NetBuilder()
     for name, k in (("job", 1), ("up", 1)):
         b.place(name, k)
-    b.timed("work", "job", "job", tests="up", law=Empirical(values=(F(1), F(2))), memory="repeat")
+    b.timed("work", "job", "job", tests="up", distribution=Empirical(values=(F(1), F(2))), memory="repeat")
     b.timed("fail", "up", (), rate=1)
     result = solve(model(b, x=X("work"), job=E("job")), method="mrp")
     assert (result["x"], result["job"]) == (0, 1)
@@ -128,7 +128,7 @@ def test_every_recurrent_class_is_reported() -> None:
     b = job(Uniform(low=0.5, high=2.5))
     b.place("start", 1)
     b.place("safe")
-    b.timed("calm", "safe", "safe", law=Uniform(low=0.5, high=2.5), memory="repeat")
+    b.timed("calm", "safe", "safe", distribution=Uniform(low=0.5, high=2.5), memory="repeat")
     net = replace(b.build(), places=tuple(replace(p, initial=0) if p.name == "job" else p for p in b.build().places))
     choice = NetBuilder()
     for p in net.places:
@@ -145,7 +145,7 @@ def test_every_recurrent_class_is_reported() -> None:
     assert result["y"] == pytest.approx(0.5, rel=1e-10)
 
 
-def surroundings(seed: int, law, memory: str) -> NetBuilder:
+def surroundings(seed: int, distribution, memory: str) -> NetBuilder:
     """Work that is stopped, slowed down, frozen and reset by tokens on a ring; another general clock between two works."""
     rng = random.Random(seed)
     b = NetBuilder()
@@ -156,10 +156,10 @@ def surroundings(seed: int, law, memory: str) -> NetBuilder:
         b.timed(f"t{k}", f"p{k}", f"p{(k + 1) % 3}", rate=rng.choice([0.3, 1.0, 2.5]), servers=rng.choice([1, "inf"]), resets=resets)
     speed = rng.choice([1, 1 + tokens("p1"), tokens("p2"), tokens("on") + tokens("p1")])
     guard = {"when": tokens("p1") < 1} if rng.random() < 0.5 else {}
-    b.timed("work", ["job", "on"], ["rest", "on"], law=law, memory=memory, speed=speed, **guard)
-    b.timed("sleep", "rest", "job", law=Uniform(low=0.1, high=0.9))
+    b.timed("work", ["job", "on"], ["rest", "on"], distribution=distribution, memory=memory, speed=speed, **guard)
+    b.timed("sleep", "rest", "job", distribution=Uniform(low=0.1, high=0.9))
     b.timed("stop", "on", "off", rate=0.6)
-    b.timed("go", "off", "on", law=Erlang(k=2, rate=2.0))
+    b.timed("go", "off", "on", distribution=Erlang(k=2, rate=2.0))
     return b
 
 
@@ -169,7 +169,7 @@ def test_nearly_constant_work_repeated_is_constant_work_begun_anew(seed: int) ->
     near = Empirical(values=(F(1), 1 + F(1, 10**10)))
     asked = {"work": X("work"), "on": E("on"), "job": E("job"), "p0": E("p0"), "seen": X("t0")}
     one, other = (
-        solve(model(surroundings(seed, law, memory), **asked), method="mrp") for law, memory in ((near, "repeat"), (1, "restart"))
+        solve(model(surroundings(seed, distribution, memory), **asked), method="mrp") for distribution, memory in ((near, "repeat"), (1, "restart"))
     )
     assert one.converged and other.converged
     for name in asked:
@@ -177,9 +177,9 @@ def test_nearly_constant_work_repeated_is_constant_work_begun_anew(seed: int) ->
 
 
 def test_a_constant_work_repeated_leaves_room_for_other_clocks() -> None:
-    """While it is stopped nothing is remembered, so that the repair may have any law."""
+    """While it is stopped nothing is remembered, so that the repair may have any distribution."""
     b = job(1)
     net = b.build()
-    changed = tuple(replace(t, law=Uniform(low=0.25, high=0.75)) if t.name == "fix" else t for t in net.transitions)
+    changed = tuple(replace(t, distribution=Uniform(low=0.25, high=0.75)) if t.name == "fix" else t for t in net.transitions)
     result = solve(model(replace(net, transitions=changed), x=X("work")))
     assert result["x"] == pytest.approx(1 / ((math.exp(0.4) - 1) * (1 / 0.4 + 0.5)), rel=1e-12)

@@ -12,7 +12,7 @@ import pytest
 from scipy.integrate import quad
 from scipy.special import gammainc
 
-from spn.core.distributions.base import Law
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import (
     Deterministic,
     Empirical,
@@ -48,11 +48,11 @@ from tests.solvers.nets import E, P, X, model
 DET = Deterministic(value=Fraction(1))
 
 
-def queue(size: int, law: Law, rate: float = 0.8, **options) -> NetBuilder:
+def queue(size: int, distribution: Distribution, rate: float = 0.8, **options) -> NetBuilder:
     b = NetBuilder("queue")
     b.place("q", 0, capacity=size)
     b.timed("arrive", (), "q", rate=rate)
-    b.timed("serve", "q", (), law=law, **options)
+    b.timed("serve", "q", (), distribution=distribution, **options)
     return b
 
 
@@ -71,7 +71,7 @@ def exact(net: NetBuilder, **measures) -> Result:
 # --- queues -------------------------------------------------------------------------------------------------------------------------
 
 
-LAWS = [
+DISTRIBUTIONS = [
     pytest.param(DET, None, 1.0, 1.0, id="det"),
     pytest.param(Uniform(low=0.2, high=1.8), lambda x: 1 / 1.6, 0.2, 1.8, id="uniform"),
     pytest.param(Weibull(shape=2.0, scale=1.0), lambda x: 2 * x * math.exp(-x * x), 0.0, 8.0, id="weibull"),
@@ -92,11 +92,11 @@ LAWS = [
 ]
 
 
-@pytest.mark.parametrize(("law", "density", "low", "high"), LAWS)
+@pytest.mark.parametrize(("distribution", "density", "low", "high"), DISTRIBUTIONS)
 @pytest.mark.parametrize("size", [1, 4, 10])
-def test_a_single_server_queue_by_its_chain_at_departures(law, density, low, high, size) -> None:
-    right = mg1k(0.8, law.mean(), arrivals(0.8, density, 1.0, low, high, size), size)
-    result = exact(queue(size, law), served=X("serve"), busy=Utilisation("serve"), **shares("q", size))
+def test_a_single_server_queue_by_its_chain_at_departures(distribution, density, low, high, size) -> None:
+    right = mg1k(0.8, distribution.mean(), arrivals(0.8, density, 1.0, low, high, size), size)
+    result = exact(queue(size, distribution), served=X("serve"), busy=Utilisation("serve"), **shares("q", size))
     for k, p in enumerate(right):
         assert result[f"p{k}"] == pytest.approx(p, rel=1e-9, abs=1e-12)
     assert result["served"] == pytest.approx(0.8 * (1 - right[-1]), rel=1e-10)
@@ -114,7 +114,7 @@ def test_constant_times_between_arrivals(size: int) -> None:
     b = NetBuilder("dm1k")
     b.place("q")
     b.timed("serve", "q", (), rate=1.1)
-    b.timed("arrive", (), "here", law=Deterministic(value=Fraction(3, 4)))
+    b.timed("arrive", (), "here", distribution=Deterministic(value=Fraction(3, 4)))
     b.place("here")
     b.immediate("enter", "here", "q", when=tokens("q") < size)
     b.immediate("lose", "here", (), when=tokens("q") >= size)
@@ -138,44 +138,44 @@ EVERY = [
     TruncatedNormal(mu=0.5, sigma=0.5),
     Gamma(shape=0.6, scale=1.5),
     Empirical(values=(Fraction(1, 2), 2.0, 7.0), weights=(1, 5, 2)),
-    Shifted(law=Gamma(shape=1.5, scale=1.0), by=0.25),
+    Shifted(distribution=Gamma(shape=1.5, scale=1.0), by=0.25),
     Mixture(parts=((0.2, DET), (0.8, Uniform(low=2.0, high=3.0)))),
 ]
 
 
-def test_a_cycle_of_every_law_turns_at_the_sum_of_the_means() -> None:
+def test_a_cycle_of_every_distribution_turns_at_the_sum_of_the_means() -> None:
     b = NetBuilder("cycle")
     for k in range(len(EVERY)):
         b.place(f"s{k}", int(k == 0))
-    for k, law in enumerate(EVERY):
-        b.timed(f"t{k}", f"s{k}", f"s{(k + 1) % len(EVERY)}", law=law)
+    for k, distribution in enumerate(EVERY):
+        b.timed(f"t{k}", f"s{k}", f"s{(k + 1) % len(EVERY)}", distribution=distribution)
     result = exact(b, x=X("t0"), **{f"e{k}": E(f"s{k}") for k in range(len(EVERY))})
-    total = math.fsum(law.mean() for law in EVERY)
+    total = math.fsum(distribution.mean() for distribution in EVERY)
     assert result["x"] == pytest.approx(1 / total, rel=1e-12)
-    assert [result[f"e{k}"] for k in range(len(EVERY))] == pytest.approx([law.mean() / total for law in EVERY], rel=1e-12)
+    assert [result[f"e{k}"] for k in range(len(EVERY))] == pytest.approx([distribution.mean() / total for distribution in EVERY], rel=1e-12)
 
 
-@pytest.mark.parametrize("law", EVERY, ids=lambda law: law.describe())
-def test_a_race_against_an_exponential_clock_gives_the_laplace_transform(law: Law) -> None:
-    """P(law first) = E[exp(-X)], by an independent rule: the mean of exp(-x) over the quantiles, or over the atoms."""
+@pytest.mark.parametrize("distribution", EVERY, ids=lambda distribution: distribution.describe())
+def test_a_race_against_an_exponential_clock_gives_the_laplace_transform(distribution: Distribution) -> None:
+    """P(distribution first) = E[exp(-X)], by an independent rule: the mean of exp(-x) over the quantiles, or over the atoms."""
     from scipy.integrate import quad
 
-    if law.atoms() is not None:
-        right = math.fsum(p * math.exp(-float(v)) for v, p in law.atoms())
+    if distribution.atoms() is not None:
+        right = math.fsum(p * math.exp(-float(v)) for v, p in distribution.atoms())
     else:
-        edges = [0.0, *(float(law.quantile(p)) for p in (0.0, 0.2, 0.5, 0.8, 0.99, 0.999999)), 60.0]
-        inner = [1.0, 2.0, 3.0, 0.3]  # where a law above jumps or bends
+        edges = [0.0, *(float(distribution.quantile(p)) for p in (0.0, 0.2, 0.5, 0.8, 0.99, 0.999999)), 60.0]
+        inner = [1.0, 2.0, 3.0, 0.3]  # where a distribution above jumps or bends
         parts = sorted({*(e for e in edges if e <= 60), *inner})
-        right = math.fsum(quad(lambda x: math.exp(-x) * float(law.cdf(x)), a, b, epsabs=1e-13)[0] for a, b in pairwise(parts))
+        right = math.fsum(quad(lambda x: math.exp(-x) * float(distribution.cdf(x)), a, b, epsabs=1e-13)[0] for a, b in pairwise(parts))
     b = NetBuilder("race")
     b.place("a", 1)
     b.place("won")
     b.place("lost")
-    b.timed("law", "a", "won", law=law)
+    b.timed("distribution", "a", "won", distribution=distribution)
     b.timed("other", "a", "lost", rate=1)
     b.timed("back", "won", "a", rate=1)
     b.timed("again", "lost", "a", rate=1)
-    result = exact(b, won=X("law"), lost=X("other"))
+    result = exact(b, won=X("distribution"), lost=X("other"))
     assert result["won"] / (result["won"] + result["lost"]) == pytest.approx(right, rel=1e-9)
 
 
@@ -186,9 +186,9 @@ def test_reducible_nets_give_every_class_with_its_probability() -> None:
         b.place(p, int(p == "start"))
     b.immediate("left", "start", "a", weight=1)
     b.immediate("right", "start", "c", weight=3)
-    b.timed("work_a", "a", "b", law=DET)
+    b.timed("work_a", "a", "b", distribution=DET)
     b.timed("rest_a", "b", "a", rate=1)
-    b.timed("work_c", "c", "d", law=DET)
+    b.timed("work_c", "c", "d", distribution=DET)
     b.timed("rest_c", "d", "c", rate=3)
     result = exact(b, a=E("a"), c=E("c"))
     assert (result["a"], result["c"]) == (pytest.approx(0.125, rel=1e-14), pytest.approx(0.5625, rel=1e-14))
@@ -200,7 +200,7 @@ def test_an_absorbing_marking_is_named() -> None:
     b = NetBuilder("end")
     for p in ("a", "b", "c"):
         b.place(p, int(p == "a"))
-    b.timed("late", "a", "b", law=Deterministic(value=2))
+    b.timed("late", "a", "b", distribution=Deterministic(value=2))
     b.timed("soon", "a", "c", rate=0.5)
     result = exact(b, b=E("b"), c=E("c"))
     assert (result["b"], result["c"]) == (pytest.approx(math.exp(-1)), pytest.approx(1 - math.exp(-1)))
@@ -211,40 +211,40 @@ def test_an_absorbing_marking_is_named() -> None:
 # --- preemption ---------------------------------------------------------------------------------------------------------------------
 
 
-def interrupted(law: Law, memory: str, failing: float = 0.4, mending: float = 1.5) -> NetBuilder:
+def interrupted(distribution: Distribution, memory: str, failing: float = 0.4, mending: float = 1.5) -> NetBuilder:
     b = NetBuilder("interrupted")
     b.place("up", 1)
     b.place("down")
-    b.timed("work", "up", "up", law=law, memory=memory)
+    b.timed("work", "up", "up", distribution=distribution, memory=memory)
     b.timed("fail", "up", "down", rate=failing)
     b.timed("mend", "down", "up", rate=mending)
     return b
 
 
-@pytest.mark.parametrize("law", [DET, Uniform(low=0.5, high=2.5)], ids=["det", "uniform"])
-def test_work_that_is_begun_again_after_every_failure(law: Law) -> None:
+@pytest.mark.parametrize("distribution", [DET, Uniform(low=0.5, high=2.5)], ids=["det", "uniform"])
+def test_work_that_is_begun_again_after_every_failure(distribution: Distribution) -> None:
     """E[T] = (1 / phi(l) - 1) (1 / l + 1 / m) from the start of the work (V. F. Nicola, 1986)."""
     b = NetBuilder("restart")
     for p, k in (("job", 1), ("up", 1), ("down", 0)):
         b.place(p, k)
-    b.timed("work", ("job", "up"), ("job", "up"), law=law)
+    b.timed("work", ("job", "up"), ("job", "up"), distribution=distribution)
     b.timed("fail", "up", "down", rate=0.4)
     b.timed("mend", "down", "up", rate=1.5)
-    phi = math.exp(-0.4) if law is DET else (math.exp(-0.2) - math.exp(-1)) / (0.4 * 2)
+    phi = math.exp(-0.4) if distribution is DET else (math.exp(-0.2) - math.exp(-1)) / (0.4 * 2)
     mean = (1 / phi - 1) * (1 / 0.4 + 1 / 1.5)
     assert exact(b, x=X("work"))["x"] == pytest.approx(1 / mean, rel=1e-12)
 
 
-@pytest.mark.parametrize("law", [DET, Lognormal(mu=0.2, sigma=0.6)], ids=["det", "lognormal"])
-def test_work_that_is_resumed_loses_only_the_time_down(law: Law) -> None:
+@pytest.mark.parametrize("distribution", [DET, Lognormal(mu=0.2, sigma=0.6)], ids=["det", "lognormal"])
+def test_work_that_is_resumed_loses_only_the_time_down(distribution: Distribution) -> None:
     b = NetBuilder("resume")
     for p, k in (("job", 1), ("up", 1), ("down", 0)):
         b.place(p, k)
-    b.timed("work", ("job", "up"), ("job", "up"), law=law, memory="resume")
+    b.timed("work", ("job", "up"), ("job", "up"), distribution=distribution, memory="resume")
     b.timed("fail", "up", "down", rate=0.4)
     b.timed("mend", "down", "up", rate=1.5)
     result = exact(b, x=X("work"), down=E("down"))
-    assert result["x"] == pytest.approx(1.5 / 1.9 / law.mean(), rel=1e-12)
+    assert result["x"] == pytest.approx(1.5 / 1.9 / distribution.mean(), rel=1e-12)
     assert result["down"] == pytest.approx(0.4 / 1.9, rel=1e-12)
 
 
@@ -257,7 +257,7 @@ def test_a_clock_whose_speed_the_surroundings_change() -> None:
     b.place("slow")
     b.place("fast", 1)
     b.place("job", 1)
-    b.timed("work", "job", "job", law=DET, speed=0.5 * tokens("slow") + 3 * tokens("fast"))
+    b.timed("work", "job", "job", distribution=DET, speed=0.5 * tokens("slow") + 3 * tokens("fast"))
     b.timed("down", "fast", "slow", rate=0.7)
     b.timed("up", "slow", "fast", rate=0.3)
     speed = np.array([0.5, 3.0])
@@ -290,11 +290,11 @@ def test_one_transfer_at_the_rate_its_link_leaves_it() -> None:
 # --- against a phase-type twin ----------------------------------------------------------------------------------------------------------
 
 
-NEARLY = 1e-10  # added to the shape, so that Erlang's law is one of no phases
+NEARLY = 1e-10  # added to the shape, so that Erlang's distribution is one of no phases
 TWINS = 24
 
 
-def random_net(seed: int, law: Law) -> NetBuilder:
+def random_net(seed: int, distribution: Distribution) -> NetBuilder:
     """A few tokens on a ring, and one clock that everything may stop, reset, slow down or freeze."""
     rng = random.Random(seed)
     b = NetBuilder(f"random{seed}")
@@ -309,12 +309,12 @@ def random_net(seed: int, law: Law) -> NetBuilder:
         b.timed(f"t{k}", f"p{k}", f"p{(k + 1) % size}", rate=rng.choice([0.3, 1.0, 2.5]), servers=rng.choice([1, 2, "inf"]), resets=resets)
     kept = rng.choice([["on"], ["on", "p0"], ["p0"], ["p1"]])
     speed = rng.choice([1, 1 + tokens("p1"), tokens("p2"), tokens("on") + tokens("p1")])
-    b.timed("work", kept, [*kept[:-1], "passing"], law=law, memory=rng.choice(["restart", "resume"]), speed=speed, servers=1)
+    b.timed("work", kept, [*kept[:-1], "passing"], distribution=distribution, memory=rng.choice(["restart", "resume"]), speed=speed, servers=1)
     back = kept[-1]
     b.immediate("this", "passing", back, weight=2)
     b.immediate("that", "passing", back, weight=1, resets=["work"] if rng.random() < 0.3 else [])
     b.timed("stop", "on", "off", rate=0.6)
-    b.timed("go", "off", "on", law=Erlang(k=2, rate=2.0))
+    b.timed("go", "off", "on", distribution=Erlang(k=2, rate=2.0))
     return b
 
 
@@ -354,20 +354,20 @@ def test_random_nets_lie_in_the_intervals_of_the_simulator(seed: int) -> None:
 # --- rates far apart ---------------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("law", EVERY, ids=lambda law: law.describe())
-def test_fast_surroundings_leave_the_race_as_it_is(law: Law) -> None:
+@pytest.mark.parametrize("distribution", EVERY, ids=lambda distribution: distribution.describe())
+def test_fast_surroundings_leave_the_race_as_it_is(distribution: Distribution) -> None:
     """A place that changes 1e7 times a second beside a race against an exponential clock, and halves the rate of that."""
     found = []
     for fast in (False, True):
         b = NetBuilder("race")
         for p, k in (("a", 1), ("won", 0), ("x", 1), ("y", 0)):
             b.place(p, k)
-        b.timed("law", "a", "won", law=law)
-        b.timed("other", "a", "a", rate=2 * tokens("x") if fast else 1, resets=["law"])
+        b.timed("distribution", "a", "won", distribution=distribution)
+        b.timed("other", "a", "a", rate=2 * tokens("x") if fast else 1, resets=["distribution"])
         b.timed("back", "won", "a", rate=1)
         b.timed("there", "x", "y", rate=1e7 if fast else 1e-30)
         b.timed("here", "y", "x", rate=1e7 if fast else 1e-30)
-        found.append(exact(b, won=X("law"), a=E("a")))
+        found.append(exact(b, won=X("distribution"), a=E("a")))
     assert found[1]["won"] == pytest.approx(found[0]["won"], rel=1e-6)  # the limit of ever faster changes
     assert found[1]["a"] == pytest.approx(found[0]["a"], rel=1e-6)
 
@@ -395,7 +395,7 @@ def test_first_passages_have_means() -> None:
         b = NetBuilder("once")
         for p in ("up", "down", "done", "job"):
             b.place(p, int(p in ("up", "job")))
-        b.timed("work", ("job", "up"), ("done", "up"), law=Deterministic(value=2), memory=memory)
+        b.timed("work", ("job", "up"), ("done", "up"), distribution=Deterministic(value=2), memory=memory)
         b.timed("fail", "up", "down", rate=0.4)
         b.timed("mend", "down", "up", rate=1.5)
         result = mrp.compute(model(b, mean=Passage(condition)))
@@ -406,7 +406,7 @@ def test_a_first_passage_that_may_never_happen() -> None:
     b = NetBuilder("maybe")
     for p in ("a", "b", "c"):
         b.place(p, int(p == "a"))
-    b.timed("late", "a", "b", law=Deterministic(value=2))
+    b.timed("late", "a", "b", distribution=Deterministic(value=2))
     b.timed("soon", "a", "c", rate=0.5)
     result = mrp.compute(model(b, mean=Passage(Binary(BinaryOp.EQ, tokens("b"), as_node(1)))))
     assert result["mean"] == math.inf
@@ -445,7 +445,7 @@ def test_two_clocks_are_named_with_a_marking_and_their_line() -> None:
 
 def test_a_parked_clock_counts_as_alive() -> None:
     b = interrupted(DET, "resume")
-    b.timed("other", "down", "down", law=Uniform(low=1.0, high=2.0))
+    b.timed("other", "down", "down", distribution=Uniform(low=1.0, high=2.0))
     with pytest.raises(AnalysisError, match="work and other"):
         mrp.compute(model(b, x=X("work")))
 
@@ -633,7 +633,7 @@ def test_a_constant_work_stopped_and_resumed_is_done_by_a_time() -> None:
     "options", ["speed 1 + 2*#b", "speed 1.5 - #b", "memory resume when #b == 0", "memory resume speed 2 when #b == 0"]
 )
 def test_clocks_that_change_speed_or_are_parked_follow_the_chain_of_their_phases(options: str) -> None:
-    """A gamma law whose shape is next to a whole number is next to an Erlang law, which the chain takes."""
+    """A gamma distribution whose shape is next to a whole number is next to an Erlang distribution, which the chain takes."""
     text = """
         units none
         place a = 2, c, b
@@ -654,9 +654,9 @@ def test_clocks_that_change_speed_or_are_parked_follow_the_chain_of_their_phases
         assert abs(v.value - right[name]) <= v.half_width + 1e-9, name
 
 
-# --- values at a time where the law is continuous ---------------------------------------------------------------------------------
+# --- values at a time where the distribution is continuous ---------------------------------------------------------------------------------
 
-LAWS_IN_TIME = [
+DISTRIBUTIONS_IN_TIME = [
     Uniform(low=0.3, high=1.7),
     Lognormal(mu=-0.1, sigma=0.5),
     Weibull(shape=3.0, scale=1.0),
@@ -667,20 +667,20 @@ LAWS_IN_TIME = [
 ]
 
 
-@pytest.mark.parametrize("law", LAWS_IN_TIME, ids=lambda law: law.describe())
-def test_a_race_over_time_is_won_with_the_truncated_transform(law: Law) -> None:
-    """P(law first, by t) = E[exp(-X); X <= t] = exp(-t) F(t) + integral of exp(-x) F(x) up to t."""
+@pytest.mark.parametrize("distribution", DISTRIBUTIONS_IN_TIME, ids=lambda distribution: distribution.describe())
+def test_a_race_over_time_is_won_with_the_truncated_transform(distribution: Distribution) -> None:
+    """P(distribution first, by t) = E[exp(-X); X <= t] = exp(-t) F(t) + integral of exp(-x) F(x) up to t."""
     t, b = 1.3, NetBuilder("race")
     b.place("a", 1)
     b.place("b")
     b.place("c")
-    b.timed("work", "a", "b", law=law)
+    b.timed("work", "a", "b", distribution=distribution)
     b.timed("stop", "a", "c", rate=1.0)
     end = Fraction(13, 10)
     found = mrp.compute(model(b, a=Horizon(measure=E("a"), start=None, end=end), b=Horizon(measure=E("b"), start=None, end=end)))
-    cuts = np.unique(np.append(np.clip(breakpoints([law]), 0.0, t), t))
-    area, _ = integrate(lambda x: (np.exp(-x) * law.cdf(x))[None, :], cuts)
-    below = float(law.cdf(t))
+    cuts = np.unique(np.append(np.clip(breakpoints([distribution]), 0.0, t), t))
+    area, _ = integrate(lambda x: (np.exp(-x) * distribution.cdf(x))[None, :], cuts)
+    below = float(distribution.cdf(t))
     assert found["a"] == pytest.approx(math.exp(-t) * (1 - below), abs=1e-13)
     assert found["b"] == pytest.approx(math.exp(-t) * below + float(area[0]), abs=1e-12)
     assert found.residual is not None and found.residual < 1e-10
@@ -692,15 +692,15 @@ def test_a_queue_over_time_has_the_values_of_its_phases(t: str) -> None:
         units none
         place q = 0
         timed arrive : -> q ~ exp(rate = 0.8) when #q < 4
-        timed serve : q -> ~ {law}
+        timed serve : q -> ~ {distribution}
         measure e = E(#q) at {t}
         measure p = P(#q == 0) at {t}
         measure a = E(#q) over 0..{t}
         measure x = throughput(serve) at {t}
         measure first = P(time until #q == 3 <= {t})
     """
-    general = solve(parse(text.format(law="gamma(shape = 3.000000000001, scale = 0.3)", t=t)))
-    phases = solve(parse(text.format(law="erlang(3, mean = 0.9)", t=t)))
+    general = solve(parse(text.format(distribution="gamma(shape = 3.000000000001, scale = 0.3)", t=t)))
+    phases = solve(parse(text.format(distribution="erlang(3, mean = 0.9)", t=t)))
     assert (general.method, phases.method) == ("mrp", "ctmc")
     for name, value in general.measures.items():
         assert value.value == pytest.approx(phases[name], abs=3e-11), name

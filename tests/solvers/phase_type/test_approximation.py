@@ -1,4 +1,4 @@
-"""Laws near others: what they keep, and how near they are."""
+"""Distributions near others: what they keep, and how near they are."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from spn.core.distributions.families import (
     HyperExponential,
     Lognormal,
     Pareto,
-    PhaseTypeLaw,
+    PhaseTypeDistribution,
     Shifted,
     Uniform,
     Weibull,
 )
 from spn.solvers.phase_type.approximation import Unfit, converging, distance, third_moment, three_moments, two_moments
 
-LAWS = [
+DISTRIBUTIONS = [
     Deterministic(value=Fraction(3, 2)),
     Uniform(low=0.0, high=2.0),
     Lognormal(mu=0.0, sigma=0.08),
@@ -37,29 +37,29 @@ LAWS = [
     Gamma(shape=2.5, scale=0.4),
     Pareto(alpha=2.5, scale=1.0),
     Empirical(values=(Fraction(1), Fraction(2), Fraction(7))),
-    Shifted(law=Exponential(rate=2.0), by=Fraction(1)),
+    Shifted(distribution=Exponential(rate=2.0), by=Fraction(1)),
 ]
 
 
-@pytest.mark.parametrize("law", LAWS, ids=lambda law: law.describe())
+@pytest.mark.parametrize("distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.describe())
 @pytest.mark.parametrize("k", [2, 8])
-def test_mixtures_of_erlangs_keep_the_mean(law, k: int) -> None:
-    near = converging(law, k)
-    assert near.mean() == pytest.approx(law.mean(), rel=1e-12)
+def test_mixtures_of_erlangs_keep_the_mean(distribution, k: int) -> None:
+    near = converging(distribution, k)
+    assert near.mean() == pytest.approx(distribution.mean(), rel=1e-12)
 
 
-@pytest.mark.parametrize("law", [x for x in LAWS if not isinstance(x, Pareto)], ids=lambda law: law.describe())
-def test_mixtures_of_erlangs_come_nearer_as_one_over_k(law) -> None:
+@pytest.mark.parametrize("distribution", [x for x in DISTRIBUTIONS if not isinstance(x, Pareto)], ids=lambda distribution: distribution.describe())
+def test_mixtures_of_erlangs_come_nearer_as_one_over_k(distribution) -> None:
     """The area between the distribution functions shrinks at least as 1/sqrt(k) (jumps), the variance as 1/k: a stage has 1/k of it."""
-    areas = [distance(law, converging(law, k)).area for k in (4, 16)]
+    areas = [distance(distribution, converging(distribution, k)).area for k in (4, 16)]
     assert areas[1] < 0.6 * areas[0]
-    if isinstance(law, Weibull) and law.shape < 1:
+    if isinstance(distribution, Weibull) and distribution.shape < 1:
         return  # singular at 0, where all stages are too long: other powers of k take part
-    extra = [converging(law, k).variance() - law.variance() for k in (8, 16)]
+    extra = [converging(distribution, k).variance() - distribution.variance() for k in (8, 16)]
     assert extra[0] / extra[1] == pytest.approx(2.0, rel=0.2)
 
 
-def test_a_constant_becomes_an_erlang_law() -> None:
+def test_a_constant_becomes_an_erlang_distribution() -> None:
     near, right = converging(Deterministic(value=Fraction(3)), 5), Erlang(k=5, rate=5 / 3)
     x = np.linspace(0, 12, 25)
     assert near.cdf(x) == pytest.approx(right.cdf(x), abs=1e-12)
@@ -72,7 +72,7 @@ def test_the_distribution_function_of_a_chain(alpha: list[float], data: st.DataO
     total = math.fsum(alpha)
     chain = Acyclic(alpha=tuple(a / total for a in alpha), rates=tuple(rates))
     phases = chain.phase_type()
-    dense = PhaseTypeLaw(alpha=phases.alpha, generator=phases.generator)
+    dense = PhaseTypeDistribution(alpha=phases.alpha, generator=phases.generator)
     x = np.linspace(0.0, 3 * chain.mean(), 7)
     assert chain.cdf(x) == pytest.approx(dense.cdf(x), abs=1e-10)
     assert chain.mean() == pytest.approx(dense.mean(), rel=1e-10)
@@ -82,8 +82,8 @@ def test_the_distribution_function_of_a_chain(alpha: list[float], data: st.DataO
 @settings(max_examples=60, deadline=None)
 @given(st.floats(0.01, 100.0), st.floats(0.05, 5.0))
 def test_two_moments(mean: float, cv: float) -> None:
-    law = Gamma(shape=1 / cv**2, scale=mean * cv**2)
-    near = two_moments(law)
+    distribution = Gamma(shape=1 / cv**2, scale=mean * cv**2)
+    near = two_moments(distribution)
     assert (near.mean(), near.cv()) == pytest.approx((mean, cv), rel=1e-9)
     chain = near.phase_type()
     assert chain is not None
@@ -91,7 +91,7 @@ def test_two_moments(mean: float, cv: float) -> None:
 
 
 @pytest.mark.parametrize(
-    ("law", "third"),
+    ("distribution", "third"),
     [
         (Uniform(low=0.0, high=2.0), 2.0),
         (Gamma(shape=2.5, scale=0.4), 2.5 * 3.5 * 4.5 * 0.4**3),
@@ -102,18 +102,18 @@ def test_two_moments(mean: float, cv: float) -> None:
     ],
     ids=lambda x: x.describe() if hasattr(x, "describe") else "",
 )
-def test_three_moments(law, third: float) -> None:
-    assert third_moment(law) == pytest.approx(third, rel=1e-6)
-    near = three_moments(law)
-    assert (near.mean(), near.variance()) == pytest.approx((law.mean(), law.variance()), rel=1e-9)
+def test_three_moments(distribution, third: float) -> None:
+    assert third_moment(distribution) == pytest.approx(third, rel=1e-6)
+    near = three_moments(distribution)
+    assert (near.mean(), near.variance()) == pytest.approx((distribution.mean(), distribution.variance()), rel=1e-9)
     chain = near.phase_type()
     assert chain is not None
     back = np.linalg.inv(-np.array(chain.generator))
     assert 6 * np.array(chain.alpha) @ back @ back @ back @ np.ones(len(back)) == pytest.approx(third, rel=1e-6)
 
 
-def moments(law: Acyclic) -> tuple[float, float, float]:
-    chain = law.phase_type()
+def moments(distribution: Acyclic) -> tuple[float, float, float]:
+    chain = distribution.phase_type()
     assert chain is not None
     back, ones = np.linalg.inv(-np.array(chain.generator)), np.ones(len(chain.alpha))
     first = np.array(chain.alpha) @ back
@@ -127,39 +127,39 @@ def test_the_published_example_of_three_moments(monkeypatch: pytest.MonkeyPatch)
         def variance(self) -> float:
             return 25.0
 
-    monkeypatch.setattr("spn.solvers.phase_type.approximation.third_moment", lambda law: 8400.0)
+    monkeypatch.setattr("spn.solvers.phase_type.approximation.third_moment", lambda distribution: 8400.0)
     near = three_moments(Given(rate=0.1))
     assert near.alpha == pytest.approx((1.3212e-05, 0.99999, 0, 0, 0, 0), rel=1e-4)
     assert near.rates == pytest.approx((0.0022936, *(0.50029,) * 5), rel=1e-4)
 
 
 @pytest.mark.parametrize("n", [1, 2, 3, 5, 9])
-def test_three_moments_never_take_more_phases_than_a_law_that_has_them(n: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """That is what makes the form minimal: 40 random acyclic laws of n phases."""
+def test_three_moments_never_take_more_phases_than_a_distribution_that_has_them(n: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That is what makes the form minimal: 40 random acyclic distributions of n phases."""
     rng = np.random.default_rng(n)
     for _ in range(40):
         alpha = rng.dirichlet(np.full(n, 0.5))
-        law = Acyclic(alpha=tuple(alpha.tolist()), rates=tuple(np.exp(rng.normal(0, 1.5, n)).tolist()))
-        monkeypatch.setattr("spn.solvers.phase_type.approximation.third_moment", lambda law: moments(law)[2])
-        near = three_moments(law)
+        distribution = Acyclic(alpha=tuple(alpha.tolist()), rates=tuple(np.exp(rng.normal(0, 1.5, n)).tolist()))
+        monkeypatch.setattr("spn.solvers.phase_type.approximation.third_moment", lambda distribution: moments(distribution)[2])
+        near = three_moments(distribution)
         assert len(near.rates) <= n
-        assert moments(near) == pytest.approx(moments(law), rel=1e-7)
+        assert moments(near) == pytest.approx(moments(distribution), rel=1e-7)
 
 
 @pytest.mark.parametrize(
-    ("make", "law", "why"),
+    ("make", "distribution", "why"),
     [
         (two_moments, Deterministic(value=Fraction(1)), "phases"),
         (two_moments, Pareto(alpha=2.0, scale=1.0), "variance is infinite"),
         (three_moments, Pareto(alpha=3.0, scale=1.0), "third moment is infinite"),
         (three_moments, Deterministic(value=Fraction(1)), "constant"),
-        (lambda law: converging(law, 4), Pareto(alpha=1.0, scale=1.0), "mean is infinite"),
-        (lambda law: converging(law, 2000), Uniform(low=0.0, high=1.0), "phases"),
+        (lambda distribution: converging(distribution, 4), Pareto(alpha=1.0, scale=1.0), "mean is infinite"),
+        (lambda distribution: converging(distribution, 2000), Uniform(low=0.0, high=1.0), "phases"),
     ],
 )
-def test_out_of_reach(make, law, why: str) -> None:
+def test_out_of_reach(make, distribution, why: str) -> None:
     with pytest.raises(Unfit, match=why):
-        make(law)
+        make(distribution)
 
 
 def test_distances() -> None:

@@ -1,4 +1,4 @@
-"""General laws by phases against closed forms, the error that is stated, and the order of convergence measured."""
+"""General distributions by phases against closed forms, the error that is stated, and the order of convergence measured."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from spn.structural.bounds import Bounds
 from tests.solvers.nets import E, P, X, model
 
 
-def queue(law, room: int, rate: float = 0.8) -> Model:
+def queue(distribution, room: int, rate: float = 0.8) -> Model:
     b = NetBuilder("queue")
     b.place("free", room)
     b.place("q")
     b.timed("arrive", "free", "q", rate=rate)
-    b.timed("serve", "q", "free", law=law)
+    b.timed("serve", "q", "free", distribution=distribution)
     return model(b, **{f"p{k}": P(equal(tokens("q"), k)) for k in range(room + 1)}, mean=E("q"))
 
 
@@ -49,18 +49,18 @@ def test_m_d_1_3() -> None:
 
 
 @pytest.mark.parametrize(
-    "law", [Uniform(low=0.5, high=1.5), Gamma(shape=6.25, scale=0.16), Weibull(shape=2.0, scale=1.0), Lognormal(mu=-0.08, sigma=0.4)]
+    "distribution", [Uniform(low=0.5, high=1.5), Gamma(shape=6.25, scale=0.16), Weibull(shape=2.0, scale=1.0), Lognormal(mu=-0.08, sigma=0.4)]
 )
-def test_m_g_1_with_room_enough(law) -> None:
+def test_m_g_1_with_room_enough(distribution) -> None:
     """Pollaczek and Khinchine: L = rho + lambda^2 E S^2 / (2 (1 - rho)). At load 0.3 the 21st customer is never met (1e-10)."""
     rate = 0.3
-    rho, second = rate * law.mean(), law.variance() + law.mean() ** 2
-    result = solve(queue(law, 20, rate), method="phase-type", accuracy=1e-5)
+    rho, second = rate * distribution.mean(), distribution.variance() + distribution.mean() ** 2
+    result = solve(queue(distribution, 20, rate), method="phase-type", accuracy=1e-5)
     within(result, {"mean": rho + rate**2 * second / (2 * (1 - rho)), "p0": 1 - rho})
 
 
 def test_a_semi_markov_cycle_depends_on_means_alone() -> None:
-    laws = [
+    distributions = [
         Uniform(low=1, high=3),
         Weibull(shape=2, scale=1),
         Lognormal(mu=0, sigma=0.5),
@@ -68,20 +68,20 @@ def test_a_semi_markov_cycle_depends_on_means_alone() -> None:
         Deterministic(value=F(1)),
     ]
     b = NetBuilder()
-    for k in range(len(laws)):
+    for k in range(len(distributions)):
         b.place(f"s{k}", int(k == 0))
-    for k, law in enumerate(laws):
-        b.timed(f"t{k}", f"s{k}", f"s{(k + 1) % len(laws)}", law=law)
+    for k, distribution in enumerate(distributions):
+        b.timed(f"t{k}", f"s{k}", f"s{(k + 1) % len(distributions)}", distribution=distribution)
     result = solve(model(b, x=X("t0")), method="phase-type", order=2)
-    assert result["x"] == pytest.approx(1 / sum(law.mean() for law in laws), rel=1e-9)
+    assert result["x"] == pytest.approx(1 / sum(distribution.mean() for distribution in distributions), rel=1e-9)
 
 
-def race(law) -> Model:
-    """A law against exp(rate = 1): its chance is its Laplace transform at 1; each round takes a mean of (1 - L) and then 1 s."""
+def race(distribution) -> Model:
+    """A distribution against exp(rate = 1): its chance is its Laplace transform at 1; each round takes a mean of (1 - L) and then 1 s."""
     b = NetBuilder()
     for name in ("s", "won", "lost"):
         b.place(name, int(name == "s"))
-    b.timed("a", "s", "won", law=law)
+    b.timed("a", "s", "won", distribution=distribution)
     b.timed("other", "s", "lost", rate=1)
     b.timed("again", "won", "s", rate=1)
     b.timed("too", "lost", "s", rate=1)
@@ -89,13 +89,13 @@ def race(law) -> Model:
 
 
 @pytest.mark.parametrize(
-    "law", [Deterministic(value=F(1)), Uniform(low=0.5, high=1.5), Weibull(shape=3, scale=1), Lognormal(mu=0, sigma=0.3)]
+    "distribution", [Deterministic(value=F(1)), Uniform(low=0.5, high=1.5), Weibull(shape=3, scale=1), Lognormal(mu=0, sigma=0.3)]
 )
-def test_the_order_of_convergence_is_one_and_extrapolation_gains(law) -> None:
+def test_the_order_of_convergence_is_one_and_extrapolation_gains(distribution) -> None:
     u = (np.arange(400_000) + 0.5) / 400_000
-    right = float(np.mean(np.exp(-law.quantile(u))))
+    right = float(np.mean(np.exp(-distribution.quantile(u))))
     right = right / (1 - right + 1)
-    result = solve(race(law), method="phase-type", accuracy=1e-8)
+    result = solve(race(distribution), method="phase-type", accuracy=1e-8)
     course = [abs(v - right) for v in result.details["course"]["a"]]
     for k in range(2, len(course) - 1):
         assert math.log2(course[k] / course[k + 1]) == pytest.approx(1.0, abs=0.15)
@@ -108,8 +108,8 @@ def test_two_clocks_at_once_state_an_error_that_holds() -> None:
     b = NetBuilder()
     for name in ("s", "x", "y"):
         b.place(name, int(name == "s"))
-    b.timed("a", "s", "x", law=Uniform(low=0, high=2))
-    b.timed("b", "s", "y", law=Uniform(low=1, high=4))
+    b.timed("a", "s", "x", distribution=Uniform(low=0, high=2))
+    b.timed("b", "s", "y", distribution=Uniform(low=1, high=4))
     b.timed("rx", "x", "s", rate=1)
     b.timed("ry", "y", "s", rate=1)
     result = solve(model(b, s=E("s"), a=X("a"), b=X("b")), method="phase-type", accuracy=1e-3, max_states=10_000)
@@ -119,12 +119,12 @@ def test_two_clocks_at_once_state_an_error_that_holds() -> None:
 
 
 def test_a_barrier_of_constants_converges_as_one_over_the_root() -> None:
-    """Two constants of 1 s side by side: 1 round a second; Erlang laws apart give a mean maximum of 1 + c / sqrt(k)."""
+    """Two constants of 1 s side by side: 1 round a second; Erlang distributions apart give a mean maximum of 1 + c / sqrt(k)."""
     b = NetBuilder()
     for name in ("a", "b"):
         b.place(name, 1)
         b.place(f"{name}_done")
-        b.timed(f"work_{name}", name, f"{name}_done", law=1)
+        b.timed(f"work_{name}", name, f"{name}_done", distribution=1)
     b.immediate("join", ["a_done", "b_done"], ["a", "b"])
     result = solve(model(b, x=X("join")), method="phase-type", max_states=2_000)
     v = result.measures["x"]
@@ -151,11 +151,11 @@ def test_several_servers_and_resumed_work() -> None:
     b.place("free", 2)
     b.place("q")
     b.timed("arrive", "free", "q", rate=1)
-    b.timed("serve", "q", "free", law=Uniform(low=0.5, high=1.5), servers=2)
+    b.timed("serve", "q", "free", distribution=Uniform(low=0.5, high=1.5), servers=2)
     b.place("job", 1)
     b.place("up", 1)
     b.place("down")
-    b.timed("work", "job", "job", tests="up", law=2, memory="resume")
+    b.timed("work", "job", "job", tests="up", distribution=2, memory="resume")
     b.timed("fail", "up", "down", rate=1)
     b.timed("mend", "down", "up", rate=3)
     result = solve(model(b, lost=P(equal(tokens("q"), 2))), method="phase-type", max_states=40_000, accuracy=1e-4)
@@ -163,7 +163,7 @@ def test_several_servers_and_resumed_work() -> None:
     jobs = NetBuilder()
     for name, k in (("job", 1), ("up", 1), ("down", 0)):
         jobs.place(name, k)
-    jobs.timed("work", "job", "job", tests="up", law=2, memory="resume")
+    jobs.timed("work", "job", "job", tests="up", distribution=2, memory="resume")
     jobs.timed("fail", "up", "down", rate=1)
     jobs.timed("mend", "down", "up", rate=3)
     assert solve(model(jobs, x=X("work")), method="phase-type")["x"] == pytest.approx(3 / 4 / 2, rel=1e-9)
@@ -174,7 +174,7 @@ def test_at_a_time() -> None:
     b = NetBuilder()
     b.place("a", 1)
     b.place("b")
-    b.timed("t", "a", "b", law=1)
+    b.timed("t", "a", "b", distribution=1)
     m = model(b, early=Horizon(E("b"), None, F(1, 2)), late=Horizon(E("b"), None, F(2)), near=Horizon(E("b"), None, F("1.02")))
     result = solve(m, method="phase-type")
     assert result["early"] == pytest.approx(0, abs=1e-5)
@@ -191,9 +191,9 @@ def test_what_is_phase_type_is_exact() -> None:
 def test_refusals() -> None:
     b = NetBuilder()
     b.place("a", 1)
-    b.timed("t", "a", "a", law=Pareto(alpha=1.0, scale=1.0))
-    b.timed("u", "a", "a", law=0)
-    b.timed("v", "a", "a", law=1, memory="repeat")
+    b.timed("t", "a", "a", distribution=Pareto(alpha=1.0, scale=1.0))
+    b.timed("u", "a", "a", distribution=0)
+    b.timed("v", "a", "a", distribution=1, memory="repeat")
     with pytest.raises(AnalysisError) as error:
         solve(model(b, x=X("t")), method="phase-type")
     assert sorted(d.code for d in error.value.diagnostics) == ["E0611", "E0675", "E0675"]
@@ -228,7 +228,7 @@ def test_the_limit_of_little() -> None:
 
 
 def test_few_values_state_an_error_that_holds() -> None:
-    """What is missing from throughputs and means of nets with a gamma law of shape 0.4 and a Weibull law of shape 0.7, against `mrp`:
+    """What is missing from throughputs and means of nets with a gamma distribution of shape 0.4 and a Weibull distribution of shape 0.7, against `mrp`:
     2, 4, 8 (and 16) stages a mean, whose differences look more regular than they are."""
     for missing in (
         [2.8e-4, 1.58e-4, 7.18e-5, 2.68e-5],

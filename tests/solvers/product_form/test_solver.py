@@ -123,7 +123,7 @@ def test_a_fixed_size_on_a_shared_link():
     assert solve(load("models/basics/shared_link.spn"))["rate"] == pytest.approx(38 / 21, rel=1e-12)
 
 
-def test_laws_matter_by_their_means_alone():
+def test_distributions_matter_by_their_means_alone():
     text = """units none
 place think = 5, ask
 link wire(capacity = 2)
@@ -211,9 +211,9 @@ def test_random_networks_against_their_chains(seed):
     for k, p in enumerate(places):
         onto = {places[(k + 1) % n], *rng.sample(places, rng.randint(0, n - 1))}
         lines.append(f"place v{k}")
-        law = f"exp(mean = {rng.choice([0.3, 1, 2.5])})"
+        distribution = f"exp(mean = {rng.choice([0.3, 1, 2.5])})"
         how = rng.choice(["servers inf", "servers 2", "", "over wire", "over wire", "over wire latency 0"])
-        lines.append(f"timed t{k} : {p} -> v{k} ~ {law} {how}")
+        lines.append(f"timed t{k} : {p} -> v{k} ~ {distribution} {how}")
         lines += [f"immediate i{k}_{q} : v{k} -> {q} weight {rng.randint(1, 4)}" for q in sorted(onto)]
     lines += [f"measure m{k} = E(#{p})\nmeasure c{k} = throughput(t{k})\nmeasure z{k} = P(#{p} == 0)" for k, p in enumerate(places)]
     lines += [f"measure g = E(#{places[0]} | t{n - 1})", "measure u = utilisation(wire)"]
@@ -252,7 +252,7 @@ def test_what_is_no_such_network_is_refused(line, said):
         solve(parse(text), method="product-form")
 
 
-def test_bounded_laws_alone_are_refused():
+def test_bounded_distributions_alone_are_refused():
     """Two fixed times: the phase in which two tokens began stays for ever, and with it what they share."""
     text = (
         "units none\nlink w(capacity = 1)\nplace a = 2, b\ntimed x : a -> b ~ det(1) over w\ntimed y : b -> a ~ uniform(1, 2) servers inf\n"

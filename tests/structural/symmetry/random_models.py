@@ -32,8 +32,8 @@ def _component(r: random.Random, k: int, n: int, broken: str) -> list[str]:
     lines.append("component worker(pool : place, line : link, slow : number = 1, start : count = 1, urgent : count = 1) {")
     lines.append("  place p0 = start")
     lines += [f"  place p{i}" for i in range(1, k)]
-    law = "erlang(2, rate = slow * 2)" if r.random() < 0.15 else f"exp(rate = {_rate(r, n, True)})"
-    lines.append(f"  timed step0 : p0 -> p1 ~ {law}  servers 1")
+    distribution = "erlang(2, rate = slow * 2)" if r.random() < 0.15 else f"exp(rate = {_rate(r, n, True)})"
+    lines.append(f"  timed step0 : p0 -> p1 ~ {distribution}  servers 1")
     for i in range(1, k):
         target = f"p{(i + 1) % k}"
         form = r.randrange(5)
@@ -62,8 +62,8 @@ def _outside(r: random.Random, k: int, n: int, broken: str) -> list[str]:
     lines.append(f"timed give : done -> pool ~ exp(rate = {_rate(r, n, False)})")
     if r.random() < 0.4:
         kind = "immediate all_go : " if r.random() < 0.3 else "timed all_go : "
-        law = "" if kind.startswith("imm") else f" ~ exp(rate = {r.randint(1, 3)})"
-        lines.append(f"{kind} w[*].p1 -> w[*].p0{law}")
+        distribution = "" if kind.startswith("imm") else f" ~ exp(rate = {r.randint(1, 3)})"
+        lines.append(f"{kind} w[*].p1 -> w[*].p0{distribution}")
     if r.random() < 0.3:
         lines.append(f"timed extra[i in 1..{n}] : w[i].p1 -> w[i].p0 ~ exp(rate = {_rate(r, n, False)})")
     if broken == "arc":

@@ -41,7 +41,7 @@ def test_equal_workers_are_interchangeable():
 
 
 ODD = [
-    (2, "(free, up, slow = if(i == 2, 3, 1))", "the law of w[2].go (line 9)"),
+    (2, "(free, up, slow = if(i == 2, 3, 1))", "the distribution of w[2].go (line 9)"),
     (4, "(free, up, start = if(i == 4, 2, 1))", "the initial tokens of w[4].idle (line 7)"),
     (1, "(free, up, urgent = if(i == 1, 2, 1))", "the priority of w[1].take (line 11)"),
     (1, "timed odd : w[1].busy -> w[1].idle ~ exp(rate = 1)", "the input arc between w[1].busy and odd (line 14)"),
@@ -77,12 +77,12 @@ def test_another_link_breaks_it():
 def test_two_kinds_are_two_groups():
     groups, why = found(WORKERS.replace("(free, up)", "(free, up, slow = if(i <= 2, 1, 3))"))
     assert groups == [("w", labels(1, 2), 0), ("w", labels(3, 4), 0)]
-    assert why == ["w[3], w[4] break the symmetry of w: the law of w[3].go (line 9)"]
+    assert why == ["w[3], w[4] break the symmetry of w: the distribution of w[3].go (line 9)"]
 
 
 def test_all_different_leaves_nothing():
     groups, why = found(WORKERS.replace("(free, up)", "(free, up, slow = i)"))
-    assert groups == [] and len(why) == 3 and all("the law of" in w for w in why)
+    assert groups == [] and len(why) == 3 and all("the distribution of" in w for w in why)
 
 
 def test_many_reasons_are_cut_short():

@@ -70,7 +70,7 @@ measure pairs = E(sum(#w[i].sent for i in 1..n)^2)
 
 
 def test_independent_workers_are_multinomial():
-    """Each worker is in `fetched` for 1/2 of the time, in the others for 1/4, 1/8, 1/8: all follows from the multinomial law."""
+    """Each worker is in `fetched` for 1/2 of the time, in the others for 1/4, 1/8, 1/8: all follows from the multinomial distribution."""
     n = 30
     r = solve(parse(WORKERS, params={"n": n}), method="ctmc")
     assert r.details["states"] == math.comb(n + 3, 3) == 5456
@@ -219,7 +219,7 @@ FILES = [
 
 @pytest.mark.parametrize("path", [pytest.param(f, id=f"{f.parent.name}/{f.stem}") for f in FILES])
 def test_shipped_models(path: Path):
-    """Every model with replicas, as it is or with exponential laws of the same means."""
+    """Every model with replicas, as it is or with exponential distributions of the same means."""
     model = load(path)
     if any(p.name == "workers" and p.value > 6 for p in model.parameters):
         grouped = any(p.name == "per_node" for p in model.parameters)

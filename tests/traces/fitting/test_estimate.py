@@ -1,4 +1,4 @@
-"""Maximum-likelihood estimates against other implementations, the likelihood itself, and the laws that the samples came from."""
+"""Maximum-likelihood estimates against other implementations, the likelihood itself, and the distributions that the samples came from."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from scipy.integrate import quad
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.families import Erlang, Exponential, Gamma, HyperExponential, Lognormal, Weibull
 from spn.traces.fitting.density import log_density
 from spn.traces.fitting.errors import Unfit
@@ -43,9 +43,9 @@ def test_gamma_weibull_and_lognormal_agree_with_scipy(name: str) -> None:
     assert (lognormal(x).sigma, math.exp(lognormal(x).mu)) == (pytest.approx(sigma, rel=1e-6), pytest.approx(median, rel=1e-6))
 
 
-def perturbed(law: Law) -> list[Law]:
-    """The law with each parameter a little larger and smaller."""
-    match law:
+def perturbed(distribution: Distribution) -> list[Distribution]:
+    """The distribution with each parameter a little larger and smaller."""
+    match distribution:
         case Gamma(shape=a, scale=b):
             return [Gamma(shape=a * f, scale=b * g) for f, g in moves(2)]
         case Weibull(shape=a, scale=b):
@@ -56,7 +56,7 @@ def perturbed(law: Law) -> list[Law]:
             return [Exponential(rate=a * f) for (f,) in moves(1)]
         case HyperExponential(probs=(p, _), rates=(a, b)):
             return [HyperExponential(probs=(p * f, 1 - p * f), rates=(a * g, b * h)) for f, g, h in moves(3) if p * f < 1]
-    raise AssertionError(law)
+    raise AssertionError(distribution)
 
 
 def moves(n: int, by: float = 1e-4) -> list[tuple[float, ...]]:
@@ -65,39 +65,39 @@ def moves(n: int, by: float = 1e-4) -> list[tuple[float, ...]]:
 
 @pytest.mark.parametrize("name", SAMPLES)
 @pytest.mark.parametrize("estimate", [exponential, gamma, lognormal, weibull, hyperexponential], ids=lambda f: f.__name__)
-def test_no_neighbour_is_likelier(name: str, estimate: Callable[[Floats], Law]) -> None:
+def test_no_neighbour_is_likelier(name: str, estimate: Callable[[Floats], Distribution]) -> None:
     x = SAMPLES[name]
     try:
-        law = estimate(x)
+        distribution = estimate(x)
     except Unfit:
         assert estimate is hyperexponential
         assert x.std() <= x.mean()
         return
-    best = float(log_density(law, x).sum())
+    best = float(log_density(distribution, x).sum())
     slack = 1e-6 * len(x) if estimate is hyperexponential else 1e-9 * abs(best)  # EM comes near, the others meet the equation
-    assert all(float(log_density(other, x).sum()) <= best + slack for other in perturbed(law))
+    assert all(float(log_density(other, x).sum()) <= best + slack for other in perturbed(distribution))
 
 
 def test_the_lognormal_has_no_free_location() -> None:
-    """Twelve step times in ms: the values and the likelihood of the two-parameter law."""
-    law = lognormal(STEP_TIMES)
-    assert law.mu == pytest.approx(4.6563999159, abs=1e-10)
-    assert law.sigma == pytest.approx(0.0921812168108, abs=1e-12)
-    assert law.mean() == pytest.approx(105.704620395, rel=1e-11)
-    assert math.sqrt(law.variance()) == pytest.approx(9.76471678984, rel=1e-10)
-    assert float(log_density(law, STEP_TIMES).sum()) == pytest.approx(-44.2960746925, abs=1e-9)
+    """Twelve step times in ms: the values and the likelihood of the two-parameter distribution."""
+    distribution = lognormal(STEP_TIMES)
+    assert distribution.mu == pytest.approx(4.6563999159, abs=1e-10)
+    assert distribution.sigma == pytest.approx(0.0921812168108, abs=1e-12)
+    assert distribution.mean() == pytest.approx(105.704620395, rel=1e-11)
+    assert math.sqrt(distribution.variance()) == pytest.approx(9.76471678984, rel=1e-10)
+    assert float(log_density(distribution, STEP_TIMES).sum()) == pytest.approx(-44.2960746925, abs=1e-9)
 
 
-def test_symmetric_durations_give_a_law_without_negative_ones() -> None:
+def test_symmetric_durations_give_a_distribution_without_negative_ones() -> None:
     """Two hundred values at the quantiles of a normal of mean 47.55 and deviation 13.8, the positive ones."""
     x = scipy.stats.norm.ppf((np.arange(200) + 0.5) / 200, 47.55, 13.8)
-    law = lognormal(x[x > 0])
-    assert law.mu == pytest.approx(3.81272888997, abs=1e-10)
-    assert law.sigma == pytest.approx(0.332421923377, abs=1e-10)
-    assert float(law.cdf(0.0)) == 0.0
+    distribution = lognormal(x[x > 0])
+    assert distribution.mu == pytest.approx(3.81272888997, abs=1e-10)
+    assert distribution.sigma == pytest.approx(0.332421923377, abs=1e-10)
+    assert float(distribution.cdf(0.0)) == 0.0
 
 
-RECOVERED: list[tuple[Law, Callable[[Floats], Any], tuple[str, ...]]] = [
+RECOVERED: list[tuple[Distribution, Callable[[Floats], Any], tuple[str, ...]]] = [
     (Exponential(rate=5), exponential, ("rate",)),
     (Gamma(shape=2.53, scale=0.4), gamma, ("shape", "scale")),
     (Gamma(shape=0.2, scale=3), gamma, ("shape", "scale")),
@@ -110,18 +110,18 @@ RECOVERED: list[tuple[Law, Callable[[Floats], Any], tuple[str, ...]]] = [
 ]
 
 
-@pytest.mark.parametrize(("law", "estimate", "names"), RECOVERED, ids=lambda v: v.describe() if isinstance(v, Law) else "")
-def test_parameters_are_recovered(law: Law, estimate: Callable[[Floats], Any], names: tuple[str, ...]) -> None:
+@pytest.mark.parametrize(("distribution", "estimate", "names"), RECOVERED, ids=lambda v: v.describe() if isinstance(v, Distribution) else "")
+def test_parameters_are_recovered(distribution: Distribution, estimate: Callable[[Floats], Any], names: tuple[str, ...]) -> None:
     """Twenty thousand draws, fixed seed. Standard errors are near 1 % of a parameter (3 % for the small branch of a mixture); the bound
     is 5 of them, a false alarm in less than 1e-5."""
     rng = RNG(77)
-    found = estimate(np.array([law.draw(rng) for _ in range(20_000)]))
+    found = estimate(np.array([distribution.draw(rng) for _ in range(20_000)]))
     for name in names:
-        assert getattr(found, name) == pytest.approx(getattr(law, name), rel=0.15 if isinstance(law, HyperExponential) else 0.05)
+        assert getattr(found, name) == pytest.approx(getattr(distribution, name), rel=0.15 if isinstance(distribution, HyperExponential) else 0.05)
 
 
 @pytest.mark.parametrize(
-    "law",
+    "distribution",
     [
         Exponential(rate=5),
         Gamma(shape=2.53, scale=0.4),
@@ -133,9 +133,9 @@ def test_parameters_are_recovered(law: Law, estimate: Callable[[Floats], Any], n
     ],
     ids=lambda v: v.describe(),
 )
-def test_densities_integrate_to_the_distribution_function(law: Law) -> None:
-    low, high = (float(law.quantile(p)) for p in (0.2, 0.8))
-    area = quad(lambda x: math.exp(float(log_density(law, np.array([x]))[0])), low, high)[0]
+def test_densities_integrate_to_the_distribution_function(distribution: Distribution) -> None:
+    low, high = (float(distribution.quantile(p)) for p in (0.2, 0.8))
+    area = quad(lambda x: math.exp(float(log_density(distribution, np.array([x]))[0])), low, high)[0]
     assert area == pytest.approx(0.6, abs=1e-8)
 
 

@@ -1,4 +1,4 @@
-"""Maximum likelihood for every family: closed forms, other implementations, recovery of known parameters, and the text of each law."""
+"""Maximum likelihood for every family: closed forms, other implementations, recovery of known parameters, and the text of each distribution."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 import scipy.stats
 from scipy.integrate import quad
 
-from spn.core.distributions.base import Floats, Law
+from spn.core.distributions.base import Floats, Distribution
 from spn.core.distributions.families import (
     Beta,
     Coxian,
@@ -23,7 +23,7 @@ from spn.core.distributions.families import (
     Lognormal,
     Mixture,
     Pareto,
-    PhaseTypeLaw,
+    PhaseTypeDistribution,
     Shifted,
     Triangular,
     TruncatedNormal,
@@ -43,7 +43,7 @@ from spn.traces.fitting.method_of_moments import MOMENTS, by_moments
 
 RNG = np.random.default_rng
 
-LAWS: list[Law] = [
+DISTRIBUTIONS: list[Distribution] = [
     Uniform(low=1, high=3),
     Triangular(low=0.5, mode=1, high=3),
     Triangular(low=1, mode=1, high=3),
@@ -51,23 +51,23 @@ LAWS: list[Law] = [
     Beta(alpha=2, beta=3, low=1, high=4),
     Pareto(alpha=2.5, scale=1),
     TruncatedNormal(mu=1, sigma=0.8),
-    Shifted(law=Gamma(shape=2, scale=0.3), by=1),
+    Shifted(distribution=Gamma(shape=2, scale=0.3), by=1),
     Mixture(parts=((0.3, Erlang(k=3, rate=2)), (0.7, Lognormal(mu=1, sigma=0.3)))),
     HypoExponential(rates=(1.0, 2.0, 3.0)),
     Coxian(rates=(2.0, 1.0), completion=(0.4, 1.0)),
-    PhaseTypeLaw(alpha=(0.2, 0.8), generator=((-3.0, 1.0), (0.5, -1.0))),
+    PhaseTypeDistribution(alpha=(0.2, 0.8), generator=((-3.0, 1.0), (0.5, -1.0))),
 ]
 
 
-@pytest.mark.parametrize("law", LAWS, ids=lambda v: v.describe())
-def test_densities_and_survival_functions_are_those_of_the_law(law: Law) -> None:
-    low, high = (float(law.quantile(p)) for p in (0.1, 0.9))
-    inside = [float(law.quantile(p)) for p in (0.3, 0.5, 0.7)]
-    area = quad(lambda x: math.exp(float(log_density(law, np.array([x]))[0])), low, high, points=inside)[0]
-    assert area == pytest.approx(float(law.cdf(high)) - float(law.cdf(low)), abs=1e-7)
+@pytest.mark.parametrize("distribution", DISTRIBUTIONS, ids=lambda v: v.describe())
+def test_densities_and_survival_functions_are_those_of_the_distribution(distribution: Distribution) -> None:
+    low, high = (float(distribution.quantile(p)) for p in (0.1, 0.9))
+    inside = [float(distribution.quantile(p)) for p in (0.3, 0.5, 0.7)]
+    area = quad(lambda x: math.exp(float(log_density(distribution, np.array([x]))[0])), low, high, points=inside)[0]
+    assert area == pytest.approx(float(distribution.cdf(high)) - float(distribution.cdf(low)), abs=1e-7)
     x = np.array(inside)
-    assert np.exp(log_survival(law, x)) == pytest.approx(1 - law.cdf(x), rel=1e-9)
-    assert evaluate_cdf(law, x) == pytest.approx(law.cdf(x), rel=1e-9)
+    assert np.exp(log_survival(distribution, x)) == pytest.approx(1 - distribution.cdf(x), rel=1e-9)
+    assert evaluate_cdf(distribution, x) == pytest.approx(distribution.cdf(x), rel=1e-9)
 
 
 def test_chains_of_phases_keep_their_digits_over_many_steps_of_their_shortest_phase() -> None:
@@ -79,9 +79,9 @@ def test_chains_of_phases_keep_their_digits_over_many_steps_of_their_shortest_ph
         ends = [[w * (-a * Decimal(t)).exp() for w, a in zip(weight, rates, strict=True)] for t in x]
         survival = [float(sum(terms).ln()) for terms in ends]
         density = [float(sum(e * a for e, a in zip(terms, rates, strict=True)).ln()) for terms in ends]
-    law = HypoExponential(rates=tuple(map(float, rates)))
-    assert log_density(law, np.array(x)) == pytest.approx(density, abs=1e-8)
-    assert log_survival(law, np.array(x)) == pytest.approx(survival, abs=1e-8)
+    distribution = HypoExponential(rates=tuple(map(float, rates)))
+    assert log_density(distribution, np.array(x)) == pytest.approx(density, abs=1e-8)
+    assert log_survival(distribution, np.array(x)) == pytest.approx(survival, abs=1e-8)
     with pytest.raises(Unfit, match="times the mean of its shortest phase"):
         log_survival(HypoExponential(rates=(1.0, 1e15)), np.array([1.0]))
 
@@ -89,7 +89,7 @@ def test_chains_of_phases_keep_their_digits_over_many_steps_of_their_shortest_ph
 def test_survival_functions_keep_the_far_tail() -> None:
     assert float(log_survival(Lognormal(mu=0, sigma=0.1), np.array([10.0]))[0]) == pytest.approx(scipy.stats.norm.logsf(math.log(10) / 0.1))
     assert float(log_survival(HypoExponential(rates=(1.0, 2.0)), np.array([50.0]))[0]) == pytest.approx(math.log(2) - 50, rel=1e-9)
-    assert float(log_density(Shifted(law=Exponential(rate=1), by=1), np.array([0.5]))[0]) == -math.inf
+    assert float(log_density(Shifted(distribution=Exponential(rate=1), by=1), np.array([0.5]))[0]) == -math.inf
 
 
 def test_closed_forms() -> None:
@@ -98,13 +98,13 @@ def test_closed_forms() -> None:
     found = pareto(x)
     assert found.scale == x.min()
     assert found.alpha == pytest.approx(50 / np.log(x / x.min()).sum(), rel=1e-14)
-    floor = fit(x, "shifted_exp", samples=0).law
+    floor = fit(x, "shifted_exp", samples=0).distribution
     assert isinstance(floor, Shifted)
     assert float(floor.by) == pytest.approx((50 * x.min() - x.mean()) / 49, rel=1e-12)  # unbiased: Lawless 2003, section 4.1
     assert floor.mean() == pytest.approx(x.mean(), rel=1e-12)
 
 
-def test_the_normal_law_cut_at_0_agrees_with_a_search_of_the_likelihood() -> None:
+def test_the_normal_distribution_cut_at_0_agrees_with_a_search_of_the_likelihood() -> None:
     """scipy's truncated normal with the cut at 0 in the units of each trial."""
     x = draws(TruncatedNormal(mu=0.5, sigma=1.0), 800, RNG(2))
     found = normal(x)
@@ -117,14 +117,14 @@ def test_the_normal_law_cut_at_0_agrees_with_a_search_of_the_likelihood() -> Non
         normal(RNG(1).exponential(1, 500) ** 1.5)
 
 
-def test_the_beta_law_agrees_with_scipy_at_the_same_ends() -> None:
+def test_the_beta_distribution_agrees_with_scipy_at_the_same_ends() -> None:
     found = beta(RNG(3).beta(2, 5, 400) * 3 + 1)
     x = RNG(3).beta(2, 5, 400) * 3 + 1
     a, b, _, _ = scipy.stats.beta.fit(x, floc=found.low, fscale=found.high - found.low)
     assert (found.alpha, found.beta) == (pytest.approx(a, rel=1e-5), pytest.approx(b, rel=1e-5))
 
 
-def test_the_triangular_law_is_the_best_of_its_neighbours() -> None:
+def test_the_triangular_distribution_is_the_best_of_its_neighbours() -> None:
     x = draws(Triangular(low=1, mode=1.5, high=4), 300, RNG(4))
     found = triangular(x)
     best = log_density(found, x).sum()
@@ -133,12 +133,12 @@ def test_the_triangular_law_is_the_best_of_its_neighbours() -> None:
         assert log_density(moved, x).sum() <= best + 1e-6
 
 
-RECOVERED: list[tuple[str, Law, int]] = [
-    ("shifted_exp", Shifted(law=Exponential(rate=20), by=1), 2000),
-    ("shifted_gamma", Shifted(law=Gamma(shape=2.5, scale=0.05), by=1), 4000),
-    ("shifted_lognormal", Shifted(law=Lognormal(mu=-2, sigma=0.6), by=1), 4000),
-    ("shifted_weibull", Shifted(law=Weibull(shape=1.6, scale=0.2), by=1), 4000),
-    ("shifted_weibull", Shifted(law=Weibull(shape=0.7, scale=0.2), by=1), 4000),
+RECOVERED: list[tuple[str, Distribution, int]] = [
+    ("shifted_exp", Shifted(distribution=Exponential(rate=20), by=1), 2000),
+    ("shifted_gamma", Shifted(distribution=Gamma(shape=2.5, scale=0.05), by=1), 4000),
+    ("shifted_lognormal", Shifted(distribution=Lognormal(mu=-2, sigma=0.6), by=1), 4000),
+    ("shifted_weibull", Shifted(distribution=Weibull(shape=1.6, scale=0.2), by=1), 4000),
+    ("shifted_weibull", Shifted(distribution=Weibull(shape=0.7, scale=0.2), by=1), 4000),
     ("normal", TruncatedNormal(mu=1, sigma=0.7), 4000),
     ("triangular", Triangular(low=1, mode=1.5, high=4), 4000),
     ("hypoexp", HypoExponential(rates=(2.0, 5.0)), 4000),
@@ -148,36 +148,36 @@ RECOVERED: list[tuple[str, Law, int]] = [
 ]
 
 
-@pytest.mark.parametrize(("name", "law", "n"), RECOVERED, ids=[f"{i}-{r[0]}" for i, r in enumerate(RECOVERED)])
-def test_the_law_is_recovered(name: str, law: Law, n: int) -> None:
-    """Mean within 4 standard errors (6e-5 for each, fixed seeds), a likelihood not 2 below that of the law the durations come from (an
+@pytest.mark.parametrize(("name", "distribution", "n"), RECOVERED, ids=[f"{i}-{r[0]}" for i, r in enumerate(RECOVERED)])
+def test_the_distribution_is_recovered(name: str, distribution: Distribution, n: int) -> None:
+    """Mean within 4 standard errors (6e-5 for each, fixed seeds), a likelihood not 2 below that of the distribution the durations come from (an
     unbiased floor costs about 1), and a
     distance below the 1e-6 quantile of the distribution-free bound."""
-    x = draws(law, n, RNG(5))
-    found = fit(x, name, samples=0).law
+    x = draws(distribution, n, RNG(5))
+    found = fit(x, name, samples=0).distribution
     assert found.mean() == pytest.approx(x.mean(), rel=0.02)
-    assert abs(found.mean() - law.mean()) < 4 * math.sqrt(law.variance() / n) + 0.01 * law.cv() * law.mean()
-    assert log_density(found, x).sum() > log_density(law, x).sum() - 2
+    assert abs(found.mean() - distribution.mean()) < 4 * math.sqrt(distribution.variance() / n) + 0.01 * distribution.cv() * distribution.mean()
+    assert log_density(found, x).sum() > log_density(distribution, x).sum() - 2
     grid = np.quantile(x, np.linspace(0.01, 0.99, 99))
-    assert np.abs(evaluate_cdf(found, grid) - law.cdf(grid)).max() < math.sqrt(math.log(2 / 1e-6) / (2 * n))
+    assert np.abs(evaluate_cdf(found, grid) - distribution.cdf(grid)).max() < math.sqrt(math.log(2 / 1e-6) / (2 * n))
 
 
 def test_the_floor_is_found_within_its_rate() -> None:
     """For shape 0.7 the least duration comes within n^(-1/0.7) of the floor: the bound (mean - least) / (n - 1) below it is what tells."""
-    x = draws(Shifted(law=Weibull(shape=0.7, scale=0.2), by=1), 4000, RNG(5))
-    found = fit(x, "shifted_weibull", samples=0).law
+    x = draws(Shifted(distribution=Weibull(shape=0.7, scale=0.2), by=1), 4000, RNG(5))
+    found = fit(x, "shifted_weibull", samples=0).distribution
     assert isinstance(found, Shifted)
-    assert isinstance(found.law, Weibull)
+    assert isinstance(found.distribution, Weibull)
     assert 1 - 1e-3 < float(found.by) < x.min()
-    assert found.law.shape == pytest.approx(0.7, abs=4 * 0.7 * 0.78 / math.sqrt(4000))  # its standard error: 0.78 shape / sqrt(n)
+    assert found.distribution.shape == pytest.approx(0.7, abs=4 * 0.7 * 0.78 / math.sqrt(4000))  # its standard error: 0.78 shape / sqrt(n)
 
 
 def test_a_floor_never_makes_durations_negative_and_is_not_free_by_default() -> None:
     """Twelve step times of lognormal shape: location 0 for the family itself, and `auto` does not try floors on so few."""
     x = np.array([102.1, 98.7, 105.4, 110.2, 99.9, 97.3, 120.8, 101.5, 103.3, 96.1, 133.0, 100.4])
-    law = fit(x, "lognormal", samples=0).law
-    assert isinstance(law, Lognormal)
-    assert (law.mu, law.sigma) == (pytest.approx(4.6563999159, abs=1e-9), pytest.approx(0.0921812168108, abs=1e-12))
+    distribution = fit(x, "lognormal", samples=0).distribution
+    assert isinstance(distribution, Lognormal)
+    assert (distribution.mu, distribution.sigma) == (pytest.approx(4.6563999159, abs=1e-9), pytest.approx(0.0921812168108, abs=1e-12))
     assert "shift" not in fit(x, samples=0).family
     symmetric = scipy.stats.norm.ppf((np.arange(200) + 0.5) / 200, 47.55, 13.8)
     with pytest.raises(DataError, match="the best floor is 0"):
@@ -186,9 +186,9 @@ def test_a_floor_never_makes_durations_negative_and_is_not_free_by_default() -> 
 
 def test_the_number_of_branches_is_chosen() -> None:
     two = draws(Mixture(parts=((0.3, Lognormal(mu=-1, sigma=0.1)), (0.7, Lognormal(mu=1, sigma=0.2)))), 2000, RNG(6))
-    assert len(fit(two, "mix_lognormal", "bic", samples=0).law.parts) == 2  # type: ignore[attr-defined]
+    assert len(fit(two, "mix_lognormal", "bic", samples=0).distribution.parts) == 2  # type: ignore[attr-defined]
     three = draws(Mixture(parts=tuple((1 / 3, Lognormal(mu=m, sigma=0.1)) for m in (-1.0, 0.0, 1.0))), 2000, RNG(6))
-    assert len(fit(three, "mix_lognormal", "bic", samples=0).law.parts) == 3  # type: ignore[attr-defined]
+    assert len(fit(three, "mix_lognormal", "bic", samples=0).distribution.parts) == 3  # type: ignore[attr-defined]
 
 
 def test_em_is_not_below_a_direct_search() -> None:
@@ -198,13 +198,13 @@ def test_em_is_not_below_a_direct_search() -> None:
     truth = Mixture(parts=((0.4, Lognormal(mu=0, sigma=0.5)), (0.6, Lognormal(mu=1.2, sigma=0.4))))
     x = draws(truth, 1500, RNG(7))
 
-    def build(t: Floats) -> Law:
+    def build(t: Floats) -> Distribution:
         p = 1 / (1 + math.exp(-t[0]))
         return Mixture(parts=((p, Lognormal(mu=t[1], sigma=math.exp(t[2]))), (1 - p, Lognormal(mu=t[3], sigma=math.exp(t[4])))))
 
     start = np.array([-0.4, 0, math.log(0.5), 1.2, math.log(0.4)])
     best = -minimize(lambda t: -log_density(build(t), x).sum(), start, method="BFGS").fun
-    assert log_density(fit(x, "mix_lognormal", "bic", samples=0).law, x).sum() > best - 0.01
+    assert log_density(fit(x, "mix_lognormal", "bic", samples=0).distribution, x).sum() > best - 0.01
 
 
 def test_groups_keep_the_sum_and_do_not_cross_gaps() -> None:
@@ -224,17 +224,17 @@ def _wide(n: int) -> Floats:
 
 
 @pytest.mark.parametrize("name", [*ESTIMATED, "det", "empirical", "smooth"])
-def test_every_fitted_law_reads_back_from_its_text(name: str) -> None:
+def test_every_fitted_distribution_reads_back_from_its_text(name: str) -> None:
     """The distribution functions agree to rounding: a mean and a cv in the text give the parameters back but for the last bit."""
     sample: Callable[[int], Floats] = _wide if name == "hyperexp" else lambda n: 0.05 + RNG(10).gamma(2.5, 0.1, n)
     x = sample(300) if name != "shifted_lognormal" else 0.5 + RNG(10).lognormal(-2, 0.5, 300)
-    law = fit(x, name, samples=0).law
-    (read,) = parse(f"place a = 1\ntimed t : a -> a ~ {law.literal('s')}\n").net.transitions
-    back = read.law  # type: ignore[union-attr]
+    distribution = fit(x, name, samples=0).distribution
+    (read,) = parse(f"place a = 1\ntimed t : a -> a ~ {distribution.literal('s')}\n").net.transitions
+    back = read.distribution  # type: ignore[union-attr]
     grid = np.quantile(x, np.linspace(0.02, 0.98, 25))
-    assert type(back) is type(law)
-    assert back.mean() == pytest.approx(law.mean(), rel=1e-13)
-    assert back.cdf(grid) == pytest.approx(law.cdf(grid), rel=1e-9, abs=1e-14)
+    assert type(back) is type(distribution)
+    assert back.mean() == pytest.approx(distribution.mean(), rel=1e-13)
+    assert back.cdf(grid) == pytest.approx(distribution.cdf(grid), rel=1e-9, abs=1e-14)
 
 
 @pytest.mark.parametrize("name", MOMENTS)
@@ -250,17 +250,17 @@ def test_moments_are_those_of_the_durations(name: str) -> None:
         "shifted_weibull": 0.5 + RNG(1).weibull(2, 500),
     }
     x = samples.get(name, 0.5 + RNG(1).gamma(2.5, 0.1, 500))
-    law = by_moments(name, x)
-    assert law.mean() == pytest.approx(x.mean(), rel=1e-9)
+    distribution = by_moments(name, x)
+    assert distribution.mean() == pytest.approx(x.mean(), rel=1e-9)
     if name not in ("exp", "erlang"):
-        assert law.cv() == pytest.approx(x.std() / x.mean(), rel=1e-7)
+        assert distribution.cv() == pytest.approx(x.std() / x.mean(), rel=1e-7)
     if name in ("triangular", "shifted_gamma", "shifted_lognormal", "shifted_weibull"):
         p = (np.arange(400_000) + 0.5) / 400_000
-        z = (law.quantile(p) - x.mean()) / x.std()
+        z = (distribution.quantile(p) - x.mean()) / x.std()
         assert float((z**3).mean()) == pytest.approx(scipy.stats.skew(x), abs=0.02)
 
 
-def test_moments_that_no_law_of_the_family_has() -> None:
+def test_moments_that_no_distribution_of_the_family_has() -> None:
     x = 10 + RNG(1).normal(0, 1, 200)
     for name, text in (("hypoexp", "two stages"), ("hyperexp", "at least 1"), ("shifted_gamma", "right")):
         with pytest.raises(ValueError, match=text):
@@ -270,8 +270,8 @@ def test_moments_that_no_law_of_the_family_has() -> None:
 
 
 def test_hyperexponential_recovers_and_needs_no_third_party() -> None:
-    law = HyperExponential(probs=(0.9, 0.1), rates=(2.0, 0.2))
-    x = draws(law, 20_000, RNG(11))
-    found = fit(x, "hyperexp", samples=0).law
+    distribution = HyperExponential(probs=(0.9, 0.1), rates=(2.0, 0.2))
+    x = draws(distribution, 20_000, RNG(11))
+    found = fit(x, "hyperexp", samples=0).distribution
     assert isinstance(found, HyperExponential)
     assert found.rates == (pytest.approx(2, rel=0.05), pytest.approx(0.2, rel=0.1))

@@ -40,7 +40,7 @@ def test_phases_of_the_steps(tmp_path: Path) -> None:
     assert compute.source == "compute per step in trace.json"
     assert step.mean == pytest.approx(compute.mean + 25e-6, rel=1e-3)
     assert update.family == "det"  # all equal but for the rounding of the edges
-    assert update.law.mean() == pytest.approx(5e-6, abs=2e-9)
+    assert update.distribution.mean() == pytest.approx(5e-6, abs=2e-9)
     assert fit_file(path, "exposed").mean == pytest.approx(20e-6, rel=1e-3)
     assert fit_file(path, "local").mean == pytest.approx(compute.mean + 5e-6, rel=1e-3)
     assert fit_file(path) is fit_file(path, None, "auto")
@@ -49,7 +49,7 @@ def test_phases_of_the_steps(tmp_path: Path) -> None:
 
 def test_an_operation_by_its_exact_name(tmp_path: Path) -> None:
     found = fit_file(training(tmp_path), "gloo:all_reduce", "det")
-    assert (found.n, found.law.mean()) == (40, pytest.approx(20e-6))
+    assert (found.n, found.distribution.mean()) == (40, pytest.approx(20e-6))
     assert found.source == "gloo:all_reduce in trace.json"
 
 
@@ -86,7 +86,7 @@ def test_csv_with_options(tmp_path: Path) -> None:
     path = tmp_path / "times.csv.gz"
     path.write_bytes(gzip.compress(("op,wait,run\n" + "".join(f"f,{i},{2 + i % 2}\n" for i in range(1, 31))).encode()))
     found = fit_file(path, "f", "empirical", column="run", unit="ms")
-    assert found.law.mean() == pytest.approx(2.5e-3)
+    assert found.distribution.mean() == pytest.approx(2.5e-3)
     with pytest.raises(DataError, match="holds the durations"):
         fit_file(path, "f")
 
@@ -113,7 +113,7 @@ def test_the_shipped_trace() -> None:
     for name in ("compute", "update", "local", "step"):
         fitted = fit_file(EXAMPLE, name)
         assert fitted.n == len(found)
-        assert fitted.law.mean() == pytest.approx(fitted.mean, rel=0.05)
+        assert fitted.distribution.mean() == pytest.approx(fitted.mean, rel=0.05)
     assert EXAMPLE.stat().st_size < 300_000
 
 
@@ -123,10 +123,10 @@ def test_slept_compute_times_are_fitted_as_slept() -> None:
     tf1_ps: gamma of shape 16 (cv 0.25), means 0.01 and 0.02 s; 60 durations: 5 standard errors are 16 % and 46 %."""
     for mechanism in ("async-ps", "sync-ps", "allreduce", "ssp"):
         found = fit_file(SHARED / f"own_cluster/{mechanism}-n1.json", "compute", "lognormal")
-        assert found.law.mean() == pytest.approx(0.3, rel=0.07)
-        assert found.law.cv() == pytest.approx(0.15, rel=0.35)
+        assert found.distribution.mean() == pytest.approx(0.3, rel=0.07)
+        assert found.distribution.cv() == pytest.approx(0.15, rel=0.35)
     for layer in range(4):
         for operation, mean in ((f"fw{layer}", 0.01), (f"bw{layer}", 0.02)):
             found = fit_file(SHARED / "tf1_ps/n1_200mbit_truth.csv", operation, "gamma", column="sampled_s")
-            assert found.law.mean() == pytest.approx(mean, rel=0.16)
-            assert found.law.cv() == pytest.approx(0.25, rel=0.46)
+            assert found.distribution.mean() == pytest.approx(mean, rel=0.16)
+            assert found.distribution.cv() == pytest.approx(0.25, rel=0.46)

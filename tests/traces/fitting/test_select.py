@@ -31,7 +31,7 @@ DRAWN: dict[str, Floats] = {
 @pytest.mark.parametrize("criterion", ["aicc", "bic"])
 @pytest.mark.parametrize("family", DRAWN)
 def test_the_family_is_found(family: str, criterion: str) -> None:
-    """Fixed seeds; samples so large that another family's likelihood is lower by tens (for the exponential law a family with one more
+    """Fixed seeds; samples so large that another family's likelihood is lower by tens (for the exponential distribution a family with one more
     parameter wins in a sixth of all samples by AICc: this seed is not one of them)."""
     found = fit(DRAWN[family], criterion=criterion)
     assert found.family == family
@@ -44,8 +44,8 @@ def test_the_family_is_found(family: str, criterion: str) -> None:
 
 
 def test_of_equals_the_one_that_solvers_can_take_is_chosen() -> None:
-    """A gamma law of whole shape is an Erlang law: the likelihoods nearly agree. One of many stages helps no solver."""
-    found = fit(spn.law("erlang", 4, mean=0.4).quantile((np.arange(3000) + 0.5) / 3000))
+    """A gamma distribution of whole shape is an Erlang distribution: the likelihoods nearly agree. One of many stages helps no solver."""
+    found = fit(spn.distribution("erlang", 4, mean=0.4).quantile((np.arange(3000) + 0.5) / 3000))
     assert (found.family, found.parameters["k"]) == ("erlang", 4)
     assert "exact solvers can take it (4 phases)" in found.reason or found.reason.startswith("lowest")
     assert found.aicc - min(a.aicc for a in found.alternatives) < 2
@@ -69,14 +69,14 @@ def test_figures_are_those_of_the_sample() -> None:
 def test_the_distance_is_kolmogorovs() -> None:
     import scipy.stats
 
-    x, law = RNG(9).exponential(1.1, 200), Exponential(rate=1)
-    assert distance(law, x) == pytest.approx(scipy.stats.kstest(x, "expon").statistic, abs=1e-12)
+    x, distribution = RNG(9).exponential(1.1, 200), Exponential(rate=1)
+    assert distance(distribution, x) == pytest.approx(scipy.stats.kstest(x, "expon").statistic, abs=1e-12)
     tied = np.array([1.0, 1.0, 2.0])
-    assert distance(law, tied) == pytest.approx(max(1 - math.exp(-1), abs(1 - math.exp(-2) - 2 / 3), 2 / 3 - (1 - math.exp(-1))))
+    assert distance(distribution, tied) == pytest.approx(max(1 - math.exp(-1), abs(1 - math.exp(-2) - 2 / 3), 2 / 3 - (1 - math.exp(-1))))
 
 
-def test_p_values_are_uniform_where_the_law_is_true() -> None:
-    """Sixty samples from an exponential law: each p-value is nearly uniform, so at most 13 below 0.1 (binomial: P(> 13) < 2e-3 at 0.1;
+def test_p_values_are_uniform_where_the_distribution_is_true() -> None:
+    """Sixty samples from an exponential distribution: each p-value is nearly uniform, so at most 13 below 0.1 (binomial: P(> 13) < 2e-3 at 0.1;
     the seed is fixed) and at least 18 above one half."""
     from spn.traces.fitting.estimate import exponential
 
@@ -84,8 +84,8 @@ def test_p_values_are_uniform_where_the_law_is_true() -> None:
     found: list[tuple[float, float]] = []
     for _ in range(60):
         x = rng.exponential(2.0, 40)
-        law = exponential(x)
-        good = assess(law, x, exponential, rng, samples=60)
+        distribution = exponential(x)
+        good = assess(distribution, x, exponential, rng, samples=60)
         assert good.ks_p is not None
         assert good.ad_p is not None
         found.append((good.ks_p, good.ad_p))
@@ -95,17 +95,17 @@ def test_p_values_are_uniform_where_the_law_is_true() -> None:
 
 
 def test_a_tabulated_p_value_would_be_far_too_kind() -> None:
-    """For an exponential law whose mean is estimated the distance is smaller than the tables think: p falls to a fraction of theirs."""
+    """For an exponential distribution whose mean is estimated the distance is smaller than the tables think: p falls to a fraction of theirs."""
     import scipy.stats
 
     from spn.traces.fitting.estimate import exponential
 
     x = RNG(12).gamma(1.5, 1.0, 40)
-    law = exponential(x)
-    found = distance(law, x)
+    distribution = exponential(x)
+    found = distance(distribution, x)
     table = scipy.stats.kstwo.sf(found, 40)
     assert table > 0.04
-    p = assess(law, x, exponential, RNG(1)).ks_p
+    p = assess(distribution, x, exponential, RNG(1)).ks_p
     assert p is not None
     assert p < 0.5 * table
 
@@ -115,26 +115,26 @@ def test_no_p_value_where_the_family_hardly_fits_its_own_samples() -> None:
     from spn.core.distributions.hyperexponential import balanced
     from spn.traces.fitting.estimate import hyperexponential
 
-    law = balanced(1.0, 1.01)
-    good = assess(law, np.array([0.1, 0.2, 0.3, 3.0]), hyperexponential, RNG(1))
+    distribution = balanced(1.0, 1.01)
+    good = assess(distribution, np.array([0.1, 0.2, 0.3, 3.0]), hyperexponential, RNG(1))
     assert good.ks_p is None
     assert good.ad_p is None
 
 
-def test_draws_at_once_follow_the_law() -> None:
-    for law in (Lognormal(mu=0, sigma=0.5), fit(DRAWN["hyperexp"], "hyperexp", samples=0).law):
-        assert distance(law, draws(law, 5000, RNG(13))) < math.sqrt(math.log(2 / 1e-6) / 10000)
+def test_draws_at_once_follow_the_distribution() -> None:
+    for distribution in (Lognormal(mu=0, sigma=0.5), fit(DRAWN["hyperexp"], "hyperexp", samples=0).distribution):
+        assert distance(distribution, draws(distribution, 5000, RNG(13))) < math.sqrt(math.log(2 / 1e-6) / 10000)
 
 
 def test_the_same_seed_gives_the_same_fit() -> None:
     x = DRAWN["gamma"][:300]
     assert fit(x, seed=4).to_dict() == fit(x, seed=4).to_dict()
-    assert fit(x, seed=4).law == fit(x, seed=5).law
+    assert fit(x, seed=4).distribution == fit(x, seed=5).distribution
 
 
 def test_constants_are_constants() -> None:
     found = fit([0.1] * 40)
-    assert found.law == Deterministic(value=found.law.value)  # type: ignore[attr-defined]
+    assert found.distribution == Deterministic(value=found.distribution.value)  # type: ignore[attr-defined]
     assert found.literal() == "det(0.1 s)"
     assert (found.ks, found.cv, found.warnings) == (0.0, 0.0, ())
     assert found.reason == "all durations are equal"
@@ -144,31 +144,31 @@ def test_constants_are_constants() -> None:
 
 def test_a_constant_asked_for_is_the_mean_and_says_what_it_leaves_out() -> None:
     found = fit([1.0, 2.0, 3.0, 6.0], "deterministic")
-    assert found.law.mean() == 3
-    assert found.ks == 0.5  # just below 3 lies half of them, and none of the law
+    assert found.distribution.mean() == 3
+    assert found.ks == 0.5  # just below 3 lies half of them, and none of the distribution
     assert any("leaves out the variation" in w for w in found.warnings)
 
 
-def test_the_empirical_law_asked_for_is_the_durations() -> None:
+def test_the_empirical_distribution_asked_for_is_the_durations() -> None:
     found = fit([0.3, 0.1, 0.3], "empirical")
-    assert isinstance(found.law, Empirical)
-    assert [float(v) for v in found.law.values] == [0.1, 0.3]
-    assert found.law.weights == pytest.approx((1 / 3, 2 / 3))
+    assert isinstance(found.distribution, Empirical)
+    assert [float(v) for v in found.distribution.values] == [0.1, 0.3]
+    assert found.distribution.weights == pytest.approx((1 / 3, 2 / 3))
     assert math.isnan(found.aicc)
     assert found.ks == pytest.approx(0, abs=1e-15)
 
 
 def test_where_no_family_comes_near_the_durations_themselves_are_used() -> None:
-    """Two values, each of half: a law with a density comes no nearer than to a distance of a quarter."""
+    """Two values, each of half: a distribution with a density comes no nearer than to a distance of a quarter."""
     x = np.where(RNG(14).random(400) < 0.5, 5.0, 1.0)
     found = fit(x)
     assert found.family == "empirical"
     assert any("no family comes near" in w and "exact solvers" in w for w in found.warnings)
     assert found.alternatives[0].ks > 0.2
-    assert fit(x, found.alternatives[0].family).law == found.alternatives[0].law
+    assert fit(x, found.alternatives[0].family).distribution == found.alternatives[0].distribution
 
 
-def test_a_nearly_constant_sample_keeps_a_simple_law() -> None:
+def test_a_nearly_constant_sample_keeps_a_simple_distribution() -> None:
     """Two values a thousandth apart: no family fits, but the shape does not matter either."""
     found = fit([0.01, 0.01001] * 50)
     assert found.family != "empirical"
@@ -221,13 +221,13 @@ def test_refusals(durations: Any, options: dict[str, Any], code: str, text: str)
 
 def test_reports() -> None:
     found: Fit = fit(RNG(22).lognormal(-1.7, 0.08, 400), source="compute in trace.json.gz")
-    assert found.describe().startswith(f"{found.law.spelling(Style(unit='s'))} from 400 durations of compute in trace.json.gz: mean 0.18")
+    assert found.describe().startswith(f"{found.distribution.spelling(Style(unit='s'))} from 400 durations of compute in trace.json.gz: mean 0.18")
     assert "by parametric bootstrap" in found.describe()
     assert found.literal().endswith(")")
     assert " s" in found.literal()
     plain = json.loads(json.dumps(found.to_dict(), allow_nan=False))
     assert plain["family"] == found.family
-    assert plain["law_mean"] == pytest.approx(found.mean, rel=1e-3)
+    assert plain["distribution_mean"] == pytest.approx(found.mean, rel=1e-3)
     assert len(plain["alternatives"]) == len(AUTO)
     assert json.dumps(fit([0.1] * 9).to_dict(), allow_nan=False)
     text = repr(found)
@@ -248,21 +248,21 @@ MOMENTS = [  # mean, squared cv, stages of the longer branch, p of the shorter, 
 
 @pytest.mark.parametrize(("mean", "square", "k", "p", "rate", "third"), MOMENTS)
 def test_two_erlangs_meet_a_mean_and_a_low_cv(mean: float, square: float, k: int, p: float, rate: float, third: float) -> None:
-    law: Any = match_moments(mean, math.sqrt(square)).law
-    parts = law.parts if p > 0 else ((1.0, law),)
+    distribution: Any = match_moments(mean, math.sqrt(square)).distribution
+    parts = distribution.parts if p > 0 else ((1.0, distribution),)
     assert (parts[-1][1].k, parts[-1][1].rate) == (k, pytest.approx(rate, rel=1e-11))
     assert [q for q, _ in parts] == pytest.approx([p, 1 - p] if p > 0 else [1.0], abs=1e-11)
-    assert law.mean() == pytest.approx(mean, rel=1e-12)
-    assert law.cv() ** 2 == pytest.approx(square, rel=1e-9)
+    assert distribution.mean() == pytest.approx(mean, rel=1e-12)
+    assert distribution.cv() ** 2 == pytest.approx(square, rel=1e-9)
     cubes = math.fsum(q * e.k * (e.k + 1) * (e.k + 2) / e.rate**3 for q, e in parts)
     assert cubes == pytest.approx(third, rel=1e-9)
 
 
 def test_other_moments() -> None:
-    assert match_moments(2, 0).law == Deterministic(value=match_moments(2, 0).law.value)  # type: ignore[attr-defined]
-    assert match_moments(2, 1).law == Exponential(rate=0.5)
+    assert match_moments(2, 0).distribution == Deterministic(value=match_moments(2, 0).distribution.value)  # type: ignore[attr-defined]
+    assert match_moments(2, 1).distribution == Exponential(rate=0.5)
     wide = match_moments(2, 3)
-    assert (wide.law.mean(), wide.law.cv(), wide.stages) == (pytest.approx(2), pytest.approx(3), 2)
+    assert (wide.distribution.mean(), wide.distribution.cv(), wide.stages) == (pytest.approx(2), pytest.approx(3), 2)
     many = match_moments(1, 0.01)
     assert many.stages == 10000
     assert "10000 stages" in many.warning
@@ -278,11 +278,11 @@ def test_ties_are_not_correlation() -> None:
     assert not any("correlated" in w for w in found.warnings)
 
 
-def test_a_cv_of_one_over_a_root_is_a_single_erlang_law_whatever_the_rounding() -> None:
+def test_a_cv_of_one_over_a_root_is_a_single_erlang_distribution_whatever_the_rounding() -> None:
     for k in range(2, 80):
-        law = match_moments(3, math.sqrt(1 / k)).law
-        assert isinstance(law, Erlang)
-        assert law.k == k
+        distribution = match_moments(3, math.sqrt(1 / k)).distribution
+        assert isinstance(distribution, Erlang)
+        assert distribution.k == k
 
 
 def test_many_durations_tell_a_wrong_family() -> None:
@@ -293,12 +293,12 @@ def test_many_durations_tell_a_wrong_family() -> None:
     assert found.p_value < 0.01
 
 
-def test_a_law_without_a_variance_is_not_chosen():
-    """500 durations of a Pareto law with alpha 1.5: it comes first by AICc, and no mean of a queue would exist."""
+def test_a_distribution_without_a_variance_is_not_chosen():
+    """500 durations of a Pareto distribution with alpha 1.5: it comes first by AICc, and no mean of a queue would exist."""
     durations = 1e-3 * (1 + np.random.default_rng(3).pareto(1.5, 500))
     found = fit(durations, samples=0)
     assert found.alternatives[0].family == "pareto" and found.family != "pareto"
-    assert math.isfinite(found.law.cv()) and "pareto" in found.reason and "no variance" in found.reason
+    assert math.isfinite(found.distribution.cv()) and "pareto" in found.reason and "no variance" in found.reason
     assert fit(durations, "pareto", samples=0).family == "pareto"
 
 
@@ -308,16 +308,16 @@ def test_durations_that_hardly_vary_get_two_parameters():
     durations = np.concatenate([generator.normal(0.01, 1e-6, 150), generator.normal(0.01005, 1e-6, 50)])
     found = fit(durations)
     assert found.alternatives[0].parameters > 2 >= next(a.parameters for a in found.alternatives if a.family == found.family)
-    assert found.law.mean() == pytest.approx(durations.mean(), rel=1e-5)
+    assert found.distribution.mean() == pytest.approx(durations.mean(), rel=1e-5)
 
 
 @pytest.mark.parametrize("mean", [1, 5])
-def test_a_coarse_clock_hides_no_law(mean: float):
+def test_a_coarse_clock_hides_no_distribution(mean: float):
     """Exponential durations of some microseconds, told in whole ones and rounded up: half a microsecond longer on average. Their ties make
     the likelihood of densities grow without limit, and so did floors and mixtures that closed in on them."""
     durations = np.ceil(np.random.default_rng(0).exponential(mean, 2000)) * 1e-6
     found = fit(durations, samples=0)
-    assert found.law.mean() == pytest.approx(durations.mean(), rel=0.01)
-    assert found.law.cv() == pytest.approx(durations.std() / durations.mean(), rel=0.05)
+    assert found.distribution.mean() == pytest.approx(durations.mean(), rel=0.01)
+    assert found.distribution.cv() == pytest.approx(durations.std() / durations.mean(), rel=0.05)
     best = found.alternatives[0]  # it is skipped where rounding changes the expected maxima
-    assert best.family.startswith("shifted") and float(best.law.by) == pytest.approx(0.5e-6, rel=0.01)
+    assert best.family.startswith("shifted") and float(best.distribution.by) == pytest.approx(0.5e-6, rel=0.01)

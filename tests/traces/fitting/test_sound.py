@@ -36,14 +36,14 @@ CUT = np.array([False] * 9 + [True] * 12)
 @pytest.mark.filterwarnings("ignore::FutureWarning")
 def test_the_anderson_darling_statistic_is_scipys() -> None:
     x = RNG(1).gamma(1.5, 1, 80)
-    law = exponential(x)
-    ks, ad = statistics(law, steps_of(x))
+    distribution = exponential(x)
+    ks, ad = statistics(distribution, steps_of(x))
     assert ad == pytest.approx(scipy.stats.anderson(x, "expon").statistic, rel=1e-10)
-    assert ks == pytest.approx(scipy.stats.kstest(x, law.cdf).statistic, rel=1e-10)
+    assert ks == pytest.approx(scipy.stats.kstest(x, distribution.cdf).statistic, rel=1e-10)
 
 
-def test_the_p_value_of_anderson_darling_is_stephens_for_the_exponential_law() -> None:
-    """Stephens' (1974) points for an exponential law of estimated mean, A^2 (1 + 0.6/n): 1.321 at 5 %, 1.591 at 2.5 %. Of 2,000 samples
+def test_the_p_value_of_anderson_darling_is_stephens_for_the_exponential_distribution() -> None:
+    """Stephens' (1974) points for an exponential distribution of estimated mean, A^2 (1 + 0.6/n): 1.321 at 5 %, 1.591 at 2.5 %. Of 2,000 samples
     of 60 the share above each stays within 4 standard errors."""
     rng = RNG(2)
     found = []
@@ -58,9 +58,9 @@ def test_rounded_durations_are_compared_with_rounded_samples() -> None:
     """Exponential durations rounded to a third of their mean: as steps they lie far from any density, and yet nothing is wrong."""
     x = rounded(RNG(3).exponential(3e-6, 2000), 1e-6)
     assert grid_of(x) == 1e-6
-    law = exponential(x)
-    assert assess(law, x, exponential, RNG(4), 100).ks_p == pytest.approx(1 / 101)
-    honest = assess(law, x, exponential, RNG(4), 100, grid_of(x))
+    distribution = exponential(x)
+    assert assess(distribution, x, exponential, RNG(4), 100).ks_p == pytest.approx(1 / 101)
+    honest = assess(distribution, x, exponential, RNG(4), 100, grid_of(x))
     assert honest.ks_p is not None
     assert honest.ks_p > 0.05
     wrong = rounded(RNG(3).gamma(4, 1e-6, 2000), 1e-6)
@@ -121,7 +121,7 @@ def test_a_period_is_found_at_its_lag() -> None:
 
 def test_censored_exponential_and_product_limit_are_the_published_ones() -> None:
     found = fit(WEEKS, "exp", censored=CUT)
-    assert found.law == Exponential(rate=9 / 359)
+    assert found.distribution == Exponential(rate=9 / 359)
     assert (found.censored, found.n, found.p_value) == (12, 21, None)
     values, after = kaplan_meier(WEEKS, CUT)
     assert values.tolist() == [6, 7, 10, 13, 16, 22, 23]
@@ -130,15 +130,15 @@ def test_censored_exponential_and_product_limit_are_the_published_ones() -> None
 
 @pytest.mark.parametrize("name", ["weibull", "gamma", "lognormal"])
 def test_censored_fits_agree_with_scipy(name: str) -> None:
-    law = fit(WEEKS, name, censored=CUT).law
+    distribution = fit(WEEKS, name, censored=CUT).distribution
     data = scipy.stats.CensoredData.right_censored(WEEKS, CUT)
     other = {"weibull": scipy.stats.weibull_min, "gamma": scipy.stats.gamma, "lognormal": scipy.stats.lognorm}[name]
     shape, _, scale = other.fit(data, floc=0)
     own = {
-        Weibull: lambda: (law.shape, law.scale),  # type: ignore[attr-defined]
-        Gamma: lambda: (law.shape, law.scale),  # type: ignore[attr-defined]
-        Lognormal: lambda: (law.sigma, math.exp(law.mu)),  # type: ignore[attr-defined]
-    }[type(law)]()
+        Weibull: lambda: (distribution.shape, distribution.scale),  # type: ignore[attr-defined]
+        Gamma: lambda: (distribution.shape, distribution.scale),  # type: ignore[attr-defined]
+        Lognormal: lambda: (distribution.sigma, math.exp(distribution.mu)),  # type: ignore[attr-defined]
+    }[type(distribution)]()
     assert own == (pytest.approx(shape, rel=2e-3), pytest.approx(scale, rel=2e-3))
 
 
@@ -146,9 +146,9 @@ def test_no_censoring_is_the_plain_likelihood() -> None:
     x = RNG(8).gamma(2.5, 1, 300)
     cut = np.zeros(300, dtype=bool)
     cut[0] = True
-    almost, plain = fit(x, "gamma", censored=cut).law, fit(x, "gamma", samples=0).law
+    almost, plain = fit(x, "gamma", censored=cut).distribution, fit(x, "gamma", samples=0).distribution
     assert almost.mean() == pytest.approx(plain.mean(), rel=0.02)
-    assert fit(x, "gamma", censored=np.zeros(300, dtype=bool), samples=0).law == plain
+    assert fit(x, "gamma", censored=np.zeros(300, dtype=bool), samples=0).distribution == plain
     assert censored_likelihood(almost, x, cut) >= censored_likelihood(plain, x, cut)
 
 
@@ -156,24 +156,24 @@ def test_censoring_does_not_bias() -> None:
     """Weibull durations cut at independent times, four in ten of them: 4 standard errors of a shape from 1,200 complete ones are 9 %."""
     x, c = 2 * RNG(9).weibull(1.5, 2000), RNG(10).exponential(3, 2000)
     found = fit(np.minimum(x, c), "weibull", censored=c < x)
-    assert isinstance(found.law, Weibull)
-    assert found.law.shape == pytest.approx(1.5, rel=0.09)
-    assert found.law.scale == pytest.approx(2, rel=0.09)
+    assert isinstance(found.distribution, Weibull)
+    assert found.distribution.shape == pytest.approx(1.5, rel=0.09)
+    assert found.distribution.scale == pytest.approx(2, rel=0.09)
     assert any("were cut short" in w for w in found.warnings)
 
 
 def test_zeros_are_a_mass_or_refused_or_dropped() -> None:
     x = np.concatenate((np.zeros(25), RNG(11).gamma(4, 0.1, 75)))
     found = fit(x, "gamma", samples=0)
-    assert isinstance(found.law, Mixture)
-    assert [type(part) for _, part in found.law.parts] == [Deterministic, Gamma]
-    assert found.law.parts[0][0] == pytest.approx(0.25)
+    assert isinstance(found.distribution, Mixture)
+    assert [type(part) for _, part in found.distribution.parts] == [Deterministic, Gamma]
+    assert found.distribution.parts[0][0] == pytest.approx(0.25)
     assert (found.zeros, found.n) == (25, 100)
     assert found.mean == pytest.approx(x.mean())
     assert found.cv == pytest.approx(x.std() / x.mean())
-    assert found.law.mean() == pytest.approx(x.mean(), rel=1e-9)
-    assert found.law == fit(RNG(1).permutation(x), "gamma", samples=0).law
-    assert isinstance(fit(x, "gamma", zeros="drop", samples=0).law, Gamma)
+    assert found.distribution.mean() == pytest.approx(x.mean(), rel=1e-9)
+    assert found.distribution == fit(RNG(1).permutation(x), "gamma", samples=0).distribution
+    assert isinstance(fit(x, "gamma", zeros="drop", samples=0).distribution, Gamma)
     with pytest.raises(DataError, match="25 of 100 durations are 0"):
         fit(x, "gamma", zeros="refuse")
 
@@ -191,20 +191,20 @@ def test_outliers_are_called_by_their_number() -> None:
 @given(st.lists(st.floats(1e-6, 1e3), min_size=2, max_size=60), st.integers(1, 12))
 def test_smoothing_keeps_mean_and_variance(values: list[float], cells: int) -> None:
     x = np.array(values)
-    law = smooth(x, cells)
-    assert law.mean() == pytest.approx(x.mean(), rel=1e-9)
-    assert law.variance() == pytest.approx(x.var(), rel=1e-6, abs=1e-9 * x.mean() ** 2)
-    assert float(law.quantile(0.0)) >= 0
+    distribution = smooth(x, cells)
+    assert distribution.mean() == pytest.approx(x.mean(), rel=1e-9)
+    assert distribution.variance() == pytest.approx(x.var(), rel=1e-6, abs=1e-9 * x.mean() ** 2)
+    assert float(distribution.quantile(0.0)) >= 0
 
 
 def test_smoothing_follows_the_durations() -> None:
     x = RNG(13).gamma(3, 1, 2500)
     found = fit(x, "smooth")
     assert found.ks < 0.02
-    assert len(found.law.parts) == 50  # type: ignore[attr-defined]
+    assert len(found.distribution.parts) == 50  # type: ignore[attr-defined]
 
 
-def test_cross_validation_prefers_the_law_and_sees_an_end_of_the_support() -> None:
+def test_cross_validation_prefers_the_distribution_and_sees_an_end_of_the_support() -> None:
     x = RNG(14).gamma(3, 1, 1000)
     score = {
         name: cross_validated(lambda part, n=name: ESTIMATED[n].estimate(part, "aicc"), x, RNG(1)) for name in ("gamma", "exp", "uniform")
@@ -216,29 +216,29 @@ def test_cross_validation_prefers_the_law_and_sees_an_end_of_the_support() -> No
 
 
 def test_the_bootstrap_has_the_asymptotic_spread() -> None:
-    """Of the gamma law: var(mean) = cv^2 mean^2 / n, var(ln shape) = (trigamma(k) - 1/k)^-1 / (n k^2); 300 replicates tell them to 4 %,
+    """Of the gamma distribution: var(mean) = cv^2 mean^2 / n, var(ln shape) = (trigamma(k) - 1/k)^-1 / (n k^2); 300 replicates tell them to 4 %,
     so 20 % is more than 4 of its standard errors."""
     x = RNG(15).gamma(4, 0.25, 800)
     found = fit(x, "gamma", samples=0)
     drawn = bootstrap(found, x, 300, seed=1)
-    assert isinstance(found.law, Gamma)
-    k = found.law.shape
+    assert isinstance(found.distribution, Gamma)
+    k = found.distribution.shape
     values = drawn.values()
     assert values["mean"].std() == pytest.approx(x.std() / math.sqrt(800), rel=0.2)
     assert np.log(values["shape"]).std() == pytest.approx(1 / math.sqrt(800 * k * k * (scipy.special.polygamma(1, k) - 1 / k)), rel=0.2)
     low, high = drawn.intervals()["shape"]
     assert low < k < high
-    assert drawn.laws == bootstrap(found, x, 300, seed=1).laws
-    assert drawn.laws != bootstrap(found, x, 300, seed=2).laws
+    assert drawn.distributions == bootstrap(found, x, 300, seed=1).distributions
+    assert drawn.distributions != bootstrap(found, x, 300, seed=2).distributions
 
 
 @pytest.mark.parametrize("name", ["coxian", "hyper_erlang", "mix_lognormal", "shifted_exp", "smooth", "empirical"])
-def test_every_kind_of_law_is_drawn_again(name: str) -> None:
+def test_every_kind_of_distribution_is_drawn_again(name: str) -> None:
     x = 0.1 + RNG(16).gamma(2, 0.5, 200)
     drawn = bootstrap(fit(x, name, samples=0), x, 20)
     assert len(drawn) == 20
-    assert len({law.mean() for law in drawn.laws}) > 10
-    assert all(type(law) is type(drawn.fitted.law) for law in drawn.laws)
+    assert len({distribution.mean() for distribution in drawn.distributions}) > 10
+    assert all(type(distribution) is type(drawn.fitted.distribution) for distribution in drawn.distributions)
 
 
 def test_dependent_durations_are_drawn_in_blocks() -> None:
@@ -298,11 +298,11 @@ def test_refusals(durations: Any, options: dict[str, Any], code: str, text: str)
 @pytest.mark.parametrize("name", [*ESTIMATED, "det", "empirical", "smooth"])
 @pytest.mark.parametrize("values", [[1.0], [2.0, 2.0, 2.0], [1e-90, 1.0, 1e90], [1.0, 1.0 + 1e-15], [1e-9] * 30 + [1.0]], ids=str)
 def test_every_family_answers_or_says_why(name: str, values: list[float]) -> None:
-    """A law with finite figures of fit, or a refusal that names the family: nothing else, whatever the durations."""
+    """A distribution with finite figures of fit, or a refusal that names the family: nothing else, whatever the durations."""
     try:
         found = fit(values, name, samples=0)
     except DataError as error:
         assert error.diagnostics[0].code in ("E0810", "E0812")
         return
-    assert found.law.mean() > 0
+    assert found.distribution.mean() > 0
     assert found.n == len(values)

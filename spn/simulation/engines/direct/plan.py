@@ -40,7 +40,7 @@ class Plan:
 def obstacle(net: Net) -> str:
     """Why the direct method is not for this net; empty where it is.
 
-    It needs what makes a clock's past irrelevant: every timed law exponential, its scale a constant, no repetition of the same work (memory
+    It needs what makes a clock's past irrelevant: every timed distribution exponential, its scale a constant, no repetition of the same work (memory
     ``repeat``), no transfers."""
     found = list(timed(net))
     if not found:
@@ -51,7 +51,7 @@ def obstacle(net: Net) -> str:
 def obstacle_of(t: Timed) -> str:
     """Why the direct method does not take a transition; empty where it does."""
     if _leaf(t) is None:
-        return f"the law of {t.name} is not exponential"
+        return f"the distribution of {t.name} is not exponential"
     if t.transfer is not None:
         return f"{t.name} is a transfer"
     if t.memory is Memory.REPEAT:
@@ -73,11 +73,11 @@ def slower(net: Net) -> str:
 
 
 def _leaf(t: Timed) -> Leaf | None:
-    """The one leaf of an exponential law."""
-    found = leaves(t.law)
+    """The one leaf of an exponential distribution."""
+    found = leaves(t.distribution)
     leaf = found[0]
     plain = len(found) == 1 and leaf.shift == 0 and is_positive(leaf.scale)
-    return leaf if plain and isinstance(leaf.law, Exponential) and 0 < leaf.law.rate < math.inf else None
+    return leaf if plain and isinstance(leaf.distribution, Exponential) and 0 < leaf.distribution.rate < math.inf else None
 
 
 def plan(compiled: CompiledNet) -> Plan:
@@ -95,8 +95,8 @@ def plan(compiled: CompiledNet) -> Plan:
 def _rate(compiled: CompiledNet, t: int) -> float:
     transition = compiled.net.transitions[t]
     leaf = _leaf(transition) if isinstance(transition, Timed) else None
-    assert leaf is not None and isinstance(leaf.law, Exponential)
-    return leaf.law.rate / (float(leaf.scale) * compiled.clockwork.factors[t])
+    assert leaf is not None and isinstance(leaf.distribution, Exponential)
+    return leaf.distribution.rate / (float(leaf.scale) * compiled.clockwork.factors[t])
 
 
 def _words(

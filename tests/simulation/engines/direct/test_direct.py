@@ -31,11 +31,11 @@ ERRORS = 4  # standard errors; with the seeds fixed, a false alarm has probabili
 
 
 def exponential_twin(net: Net) -> Net:
-    """The same net with exponential laws, and without what the direct method does not take."""
+    """The same net with exponential distributions, and without what the direct method does not take."""
 
     def twin(k: int, t: Timed) -> Timed:
         memory = Memory.RESTART if t.memory is Memory.REPEAT else t.memory
-        return replace(t, law=exp([0.5, 1.0, 3.0][k % 3]), scale=Number(Fraction(1 + k % 2)), transfer=None, memory=memory)
+        return replace(t, distribution=exp([0.5, 1.0, 3.0][k % 3]), scale=Number(Fraction(1 + k % 2)), transfer=None, memory=memory)
 
     transitions = tuple(twin(k, t) if isinstance(t, Timed) else t for k, t in enumerate(net.transitions))
     return replace(net, transitions=transitions)
@@ -116,7 +116,7 @@ def test_direct_method_and_clocks_have_equal_statistics(net: Net, seed: int) -> 
 def queue(rho: float, room: int) -> Net:
     return Net(
         places=(Place(name="q", capacity=room),),
-        transitions=(Timed(name="arrive", law=exp(rho), arcs=(gives("q"),)), Timed(name="serve", law=exp(1.0), arcs=(takes("q"),))),
+        transitions=(Timed(name="arrive", distribution=exp(rho), arcs=(gives("q"),)), Timed(name="serve", distribution=exp(1.0), arcs=(takes("q"),))),
     )
 
 
@@ -143,20 +143,20 @@ def test_many_servers_and_a_speed_that_becomes_zero() -> None:
     net = Net(
         places=(Place(name="a", initial=10**9), Place(name="b")),
         transitions=(
-            Timed(name="go", law=exp(1.0), arcs=(takes("a"), gives("b")), servers=INFINITE),
-            Timed(name="back", law=exp(3.0), arcs=(takes("b"), gives("a")), servers=INFINITE),
-            Timed(name="never", law=exp(5.0), arcs=(takes("a"),), speed=conditional(tokens("a") > 0, 0, 1)),
+            Timed(name="go", distribution=exp(1.0), arcs=(takes("a"), gives("b")), servers=INFINITE),
+            Timed(name="back", distribution=exp(3.0), arcs=(takes("b"), gives("a")), servers=INFINITE),
+            Timed(name="never", distribution=exp(5.0), arcs=(takes("a"),), speed=conditional(tokens("a") > 0, 0, 1)),
         ),
     )
     found = compiled_run(net, (RunningClocks("go"), FiringRate("never")), 1000)
     assert found[0] == pytest.approx(1e9, rel=1e-5) and found[1] == 0
 
 
-@pytest.mark.parametrize("change", ["law", "repeat", "scale", "none"])
+@pytest.mark.parametrize("change", ["distribution", "repeat", "scale", "none"])
 def test_obstacles_are_told(change: str) -> None:
-    t = Timed(name="t", law=exp(1.0), arcs=(takes("a"),))
+    t = Timed(name="t", distribution=exp(1.0), arcs=(takes("a"),))
     changed = {
-        "law": replace(t, law=det(1)),
+        "distribution": replace(t, distribution=det(1)),
         "repeat": replace(t, memory=Memory.REPEAT),
         "scale": replace(t, scale=tokens("a") + 1),
         "none": Immediate(name="t", arcs=(takes("a"),)),
@@ -170,7 +170,7 @@ def test_rates_of_very_different_size_keep_their_sum() -> None:
     """Once a transition 10^20 times as fast has stopped, what is left of the sum is the slow one's rate to the last digit."""
     net = Net(
         places=(Place(name="fast", initial=1000), Place(name="slow", initial=1)),
-        transitions=(Timed(name="quick", law=exp(1e10), arcs=(takes("fast"),)), Timed(name="rare", law=exp(1e-10), arcs=(takes("slow"),))),
+        transitions=(Timed(name="quick", distribution=exp(1e10), arcs=(takes("fast"),)), Timed(name="rare", distribution=exp(1e-10), arcs=(takes("slow"),))),
     )
     slow, fast = pair_of(net)
     for engine in (slow, fast):
@@ -190,7 +190,7 @@ def test_sums_do_not_drift() -> None:
     """After a million firings with rates over twelve decades every sum is that of the rates in the marking, to the last bit."""
     places = tuple(Place(name=p, initial=k) for p, k in zip("abcde", (7, 0, 3, 0, 5), strict=True))
     transitions = tuple(
-        Timed(name=f"t{i}", law=exp(0.1 * 300.0**i), arcs=(takes(p), gives(q)), servers=INFINITE if i % 2 else 2)
+        Timed(name=f"t{i}", distribution=exp(0.1 * 300.0**i), arcs=(takes(p), gives(q)), servers=INFINITE if i % 2 else 2)
         for i, (p, q) in enumerate(zip("abcde", "bcdea", strict=True))
     )
     slow, fast = pair_of(Net(places=places, transitions=transitions))
@@ -208,7 +208,7 @@ def refused(engine: DirectTrajectory | CompiledDirect) -> list[str]:
 
 
 def test_a_sum_of_rates_beyond_double_precision_is_an_error() -> None:
-    t = Timed(name="t", law=exp(1e308), arcs=(takes("a"), gives("a")), servers=INFINITE)
+    t = Timed(name="t", distribution=exp(1e308), arcs=(takes("a"), gives("a")), servers=INFINITE)
     for engine in pair_of(Net(places=(Place(name="a", initial=100),), transitions=(t,))):
         assert refused(engine) == ["E0703"]
 
@@ -219,7 +219,7 @@ def test_a_loop_of_immediates_is_an_error(at_once: bool) -> None:
     net = Net(
         places=(Place(name="a", initial=1), Place(name="b", initial=int(at_once)), Place(name="c")),
         transitions=(
-            Timed(name="t", law=exp(1.0), arcs=(takes("a"), gives("b"))),
+            Timed(name="t", distribution=exp(1.0), arcs=(takes("a"), gives("b"))),
             Immediate(name="there", arcs=(takes("b"), gives("c"))),
             Immediate(name="back", arcs=(takes("c"), gives("b"))),
         ),
@@ -233,9 +233,9 @@ def test_a_long_chain_of_immediates_reads_every_rate_again() -> None:
     net = Net(
         places=(Place(name="a", initial=2), Place(name="b"), Place(name="c")),
         transitions=(
-            Timed(name="t", law=exp(1.0), arcs=(takes("a"), gives("b", 40))),
+            Timed(name="t", distribution=exp(1.0), arcs=(takes("a"), gives("b", 40))),
             Immediate(name="pass", arcs=(takes("b"), gives("c"))),
-            Timed(name="u", law=exp(0.01), arcs=(takes("c"),), servers=INFINITE),
+            Timed(name="u", distribution=exp(0.01), arcs=(takes("c"),), servers=INFINITE),
         ),
     )
     slow, fast = pair(net_with_places(net), 2)
@@ -262,7 +262,7 @@ def test_every_firing_can_be_listened_to() -> None:
 
 
 def test_nothing_is_drawn_in_a_dead_net() -> None:
-    net = Net(places=(Place(name="a"),), transitions=(Timed(name="t", law=exp(1.0), arcs=(takes("a"),)),))
+    net = Net(places=(Place(name="a"),), transitions=(Timed(name="t", distribution=exp(1.0), arcs=(takes("a"),)),))
     for engine in pair_of(net):
         assert engine.run(10, 5.0) is Ending.STILL
         assert engine.time == 5.0 and not engine.drew
