@@ -30,7 +30,7 @@ from spn.simulation.estimators.intervals import Function, measure_function
 from spn.simulation.estimators.transient import LONG_RUN, sorts_of
 from spn.simulation.options import check_types
 from spn.simulation.recorded import RanOut, Recorded, Recorder, recordable
-from spn.simulation.streams import KERNELS, Crew
+from spn.simulation.streams import KERNELS, Simulator
 
 FIRST_BLOCK, LARGEST_BLOCK = 16, 1024  # numbers that a stream makes at a time: ever more, so that inversion is cheap in long runs
 LEAST, MOST = 2.0**-54, 1 - 2.0**-53  # 0 and 1 are no numbers to invert at
@@ -141,8 +141,8 @@ class Runs:
 
     def __init__(self, model: Model, measures: Sequence[Measure], wanted: Sequence[Primitive], span: Span, control: Control) -> None:
         self.span = span
-        self.crew = Crew(model.net, wanted, span.seed, control)
-        self.crew.kernels = KERNELS  # works are recorded for clocks, whatever the distributions
+        self.simulator = Simulator(model.net, wanted, span.seed, control)
+        self.simulator.kernels = KERNELS  # works are recorded for clocks, whatever the distributions
         self.wanted = tuple(wanted)
         self.functions: tuple[Function, ...] = tuple(measure_function(m.body, model.net, self.wanted) for m in measures)
         self.firings = 0
@@ -175,12 +175,12 @@ class Runs:
         return np.array([[1.0, *self.row(first + k)] for k in range(count)])
 
     def _made(self, key: Key) -> Floats:
-        crew = self.crew
+        simulator = self.simulator
         long = self._recorder is not None and self._recorder.works() > MOST_WORKS
-        if long or not (recordable(crew.net, crew.compiled) and crew.use_kernel(crew.control.firings)):
-            return self._run(Synchronised(crew.compiled, self.wanted, key))
+        if long or not (recordable(simulator.net, simulator.compiled) and simulator.use_kernel(simulator.control.firings)):
+            return self._run(Synchronised(simulator.compiled, self.wanted, key))
         if self._recorder is None:
-            self._recorder = Recorder(crew.compiled, self.wanted)
+            self._recorder = Recorder(simulator.compiled, self.wanted)
         while True:
             engine = self._recorder.trajectory(
                 lambda name: uniform_source(key, work_name(name)),
@@ -192,7 +192,7 @@ class Runs:
             except RanOut:
                 self._recorder.lengthen(engine)
                 if self._recorder.works() > MOST_WORKS:
-                    return self._run(Synchronised(crew.compiled, self.wanted, key))
+                    return self._run(Synchronised(simulator.compiled, self.wanted, key))
                 continue
             self._recorder.learn(engine)
             return row
@@ -210,7 +210,7 @@ class Runs:
 
     def _until(self, engine: Synchronised | Recorded, time: float) -> None:
         try:
-            while self.crew.run(engine, LOOK, time) is Ending.FIRINGS:
+            while self.simulator.run(engine, LOOK, time) is Ending.FIRINGS:
                 _whole(engine)
         except SpnError:
             _whole(engine)  # an error that works led to which ran out means nothing
@@ -226,7 +226,7 @@ def _whole(engine: Synchronised | Recorded) -> None:
 def all_done(runs: Sequence[Runs], count: int, *, offsets: Sequence[int] | None = None) -> int:
     """Make ``count`` replications of all runs, replication by replication, as far as the limits allow: how many there are of each."""
     begins = offsets or [0] * len(runs)
-    crew = runs[0].crew
+    simulator = runs[0].simulator
 
     def one(k: int) -> None:
         for r, begin in zip(runs, begins, strict=True):
@@ -237,12 +237,12 @@ def all_done(runs: Sequence[Runs], count: int, *, offsets: Sequence[int] | None 
         while done < count:
             threads = all(r.compiled for r in runs)
             lot = range(done, min(count, done + (LOT if threads else 1)))
-            crew.each(one, lot, kernel=threads)
+            simulator.each(one, lot, kernel=threads)
             done = lot.stop
     except Stopped:
         pass
     except KeyboardInterrupt:
-        crew.control.interrupt()
+        simulator.control.interrupt()
     return next((k for k in range(done, count) if not all(r.has(b + k) for r, b in zip(runs, begins, strict=True))), count)
 
 

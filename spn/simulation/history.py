@@ -26,7 +26,7 @@ from spn.simulation.engines.direct.reference import DirectTrajectory
 from spn.simulation.engines.protocol import Ending, Engine, Floats
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.options import check_engine
-from spn.simulation.streams import Choice, Crew, fresh_seed
+from spn.simulation.streams import Choice, Simulator, fresh_seed
 
 Ints = NDArray[np.int64]
 LOT = 4096  # firings handed on at a time
@@ -98,11 +98,11 @@ class _Follower:
 
     def __init__(self, model: Model, horizon: float, seed: int, control: Control, engine: Choice) -> None:
         self.horizon = horizon
-        self.crew = Crew(model.net, (), seed, control, engine)
+        self.simulator = Simulator(model.net, (), seed, control, engine)
         immediate = any(isinstance(t, Immediate) for t in model.net.transitions)
         wanted = engine == "compiled" or (engine == "auto" and len(model.net.transitions) > LARGE)
-        kernel = wanted and not immediate and self.crew.use_kernel(2**62)
-        self.engine: Engine = self.crew.trajectory(0, kernel=kernel)
+        kernel = wanted and not immediate and self.simulator.use_kernel(2**62)
+        self.engine: Engine = self.simulator.trajectory(0, kernel=kernel)
         self.engine.run(0, horizon)
         self.initial = self.engine.marking
         self.ending = Ending.FIRINGS
@@ -125,7 +125,7 @@ class _Follower:
             return
         before = self._counts().copy()
         for _ in range(count):
-            self.ending = self.crew.run(self.engine, 1, self.horizon)
+            self.ending = self.simulator.run(self.engine, 1, self.horizon)
             if self.ending is not Ending.FIRINGS:
                 return
             now = self._counts()
@@ -148,7 +148,7 @@ class _Follower:
             lot.markings.append(marking)
 
         engine.on_firing = on_firing
-        self.ending = self.crew.run(engine, count, self.horizon)
+        self.ending = self.simulator.run(engine, count, self.horizon)
         engine.forget(MOST_KNOWN)
 
 

@@ -8,27 +8,27 @@ from threading import Lock
 from spn.simulation.executors import Unit, do_all
 from spn.simulation.record import Finished, Track
 from spn.simulation.remote import Stretch, Task, limits, recipe, replication, replications, stretch
-from spn.simulation.streams import CHUNK, Crew, Stream
+from spn.simulation.streams import CHUNK, Simulator, Stream
 
 LOTS = 4  # of replications a worker: so that none waits long for the last
 
 
-def extend(crew: Crew, streams: Sequence[Stream], count: int, *, kernel: bool) -> None:
+def extend(simulator: Simulator, streams: Sequence[Stream], count: int, *, kernel: bool) -> None:
     """Bring long runs to ``count`` batches each."""
     for s in streams:
         if kernel and not s.kernel:
             s.switch()
         s.extend(count, simulate=False)
     waiting = [s for s in streams if not s.still and len(s.rows) < count]
-    if kernel and crew.control.site is not None and all(s.TRACED for s in waiting):
-        _extend_elsewhere(crew, waiting, count)
-    elif kernel and 1 < crew.control.n_jobs < len(waiting):
-        _take_turns(crew, waiting, count)
+    if kernel and simulator.control.site is not None and all(s.TRACED for s in waiting):
+        _extend_elsewhere(simulator, waiting, count)
+    elif kernel and 1 < simulator.control.n_jobs < len(waiting):
+        _take_turns(simulator, waiting, count)
     else:
-        crew.each(lambda k: waiting[k].extend(count), range(len(waiting)), kernel=kernel)
+        simulator.each(lambda k: waiting[k].extend(count), range(len(waiting)), kernel=kernel)
 
 
-def _take_turns(crew: Crew, streams: Sequence[Stream], count: int) -> None:
+def _take_turns(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
     """Fewer threads than runs: whichever thread is free goes on with the run that is furthest behind, so that all end together."""
     free, lock = list(streams), Lock()
 
@@ -44,12 +44,12 @@ def _take_turns(crew: Crew, streams: Sequence[Stream], count: int) -> None:
                 with lock:
                     free.append(s)
 
-    crew.each(work, range(crew.control.n_jobs), kernel=True)
+    simulator.each(work, range(simulator.control.n_jobs), kernel=True)
 
 
-def _extend_elsewhere(crew: Crew, streams: Sequence[Stream], count: int) -> None:
+def _extend_elsewhere(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
     def unit(s: Stream) -> Unit:
-        return Unit(stretch, (recipe(s.crew), _asked(s, count), limits(crew.control)))
+        return Unit(stretch, (recipe(s.simulator), _asked(s, count), limits(simulator.control)))
 
     def take(k: int, found: Track) -> Unit | None:
         s = streams[k]
@@ -58,8 +58,8 @@ def _extend_elsewhere(crew: Crew, streams: Sequence[Stream], count: int) -> None
         s.extend(count, simulate=False)
         return None if s.still or len(s.rows) >= count else unit(s)
 
-    assert crew.control.site is not None
-    do_all(crew.control.site, [unit(s) for s in streams], crew.control, take)
+    assert simulator.control.site is not None
+    do_all(simulator.control.site, [unit(s) for s in streams], simulator.control, take)
 
 
 def _asked(s: Stream, count: int) -> Stretch:
@@ -77,12 +77,12 @@ def _asked(s: Stream, count: int) -> Stretch:
 class Runs:
     """Replications of one kind, by number in ``done``; those that a record has are not run again."""
 
-    def __init__(self, crew: Crew, task: Task, repeats: int = 1) -> None:
+    def __init__(self, simulator: Simulator, task: Task, repeats: int = 1) -> None:
         self.repeats = repeats
-        self.crew = crew
+        self.simulator = simulator
         self.task = task
         self.done: dict[int, Finished] = {}
-        record = crew.control.record
+        record = simulator.control.record
         self._kept: dict[int, Finished] | None = record.section() if record is not None else None
 
     def run(self, numbers: Sequence[int], *, kernel: bool) -> None:
@@ -90,15 +90,15 @@ class Runs:
         kept = self._kept or {}
         for k in [k for k in numbers if k in kept and k not in self.done]:
             self._take(k, kept[k])
-            self.crew.control.count(kept[k].firings)
+            self.simulator.control.count(kept[k].firings)
         missing = [k for k in numbers if k not in self.done]
-        if kernel and self.crew.control.site is not None and len(missing) > 1:
+        if kernel and self.simulator.control.site is not None and len(missing) > 1:
             self._elsewhere(missing)
             return
-        one = self.task(self.crew)
+        one = self.task(self.simulator)
         threaded = kernel and self.repeats == 1  # threads would only compete for the GIL on short trajectories
-        self.crew.each(
-            lambda k: self._take(k, replication(self.crew, one, k, kernel=kernel, repeats=self.repeats)), missing, kernel=threaded
+        self.simulator.each(
+            lambda k: self._take(k, replication(self.simulator, one, k, kernel=kernel, repeats=self.repeats)), missing, kernel=threaded
         )
 
     def _take(self, k: int, found: Finished) -> None:
@@ -107,13 +107,13 @@ class Runs:
             self._kept[k] = found
 
     def _elsewhere(self, numbers: Sequence[int]) -> None:
-        control = self.crew.control
+        control = self.simulator.control
         assert control.site is not None
         size = -(-len(numbers) // (LOTS * control.site.size))
         lots = [list(numbers[k : k + size]) for k in range(0, len(numbers), size)]
 
         def unit(k: int) -> Unit:
-            return Unit(replications, (recipe(self.crew), self.task, tuple(lots[k]), limits(control), self.repeats))
+            return Unit(replications, (recipe(self.simulator), self.task, tuple(lots[k]), limits(control), self.repeats))
 
         def take(k: int, found: dict[int, Finished]) -> Unit | None:
             for number, finished in found.items():

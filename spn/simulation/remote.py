@@ -21,7 +21,7 @@ from spn.simulation.control import Control, Stopped
 from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.record import Finished, Track
-from spn.simulation.streams import Crew, Stream
+from spn.simulation.streams import Simulator, Stream
 
 if TYPE_CHECKING:
     from spn.simulation.estimators.batch_means import Ended
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 OBSERVED = 64  # replications whose activity is kept for the convergence checks
 LONGEST = 2.0  # seconds of a unit, as far as its parts allow
 One = Callable[[Engine], "tuple[Floats, Ended]"]
-Task = Callable[[Crew], One]  # how replications are run: of a crew, what makes one of a trajectory. Can be pickled.
+Task = Callable[[Simulator], One]  # how replications are run: of a simulator, what makes one of a trajectory. Can be pickled.
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Stretch:
     """A part of a long run that ``maker`` makes: ``missing`` batches after ``firings``, where time and totals were ``last``. ``snapshot``
     is of it at or after that point, if anything is known."""
 
-    maker: Callable[[Crew, int, Engine, Track], Stream]
+    maker: Callable[[Simulator, int, Engine, Track], Stream]
     number: int
     batch: int
     missing: int
@@ -59,38 +59,38 @@ def limits(control: Control) -> Limits:
     return Limits(control.max_seconds - control.seconds(), control.max_firings - control.firings)
 
 
-def recipe(crew: Crew) -> bytes:
-    """All that makes a crew, for :func:`crew_of`."""
-    if crew.pickled is None:
-        crew.pickled = pickle.dumps((crew.net, crew.primitives, crew.seed))
-    return crew.pickled
+def recipe(simulator: Simulator) -> bytes:
+    """All that makes a simulator, for :func:`simulator_of`."""
+    if simulator.pickled is None:
+        simulator.pickled = pickle.dumps((simulator.net, simulator.primitives, simulator.seed))
+    return simulator.pickled
 
 
 @lru_cache(maxsize=4)
-def _made(made_of: bytes) -> Crew:
+def _made(made_of: bytes) -> Simulator:
     net, primitives, seed = pickle.loads(made_of)
-    return Crew(net, primitives, seed, Control(n_jobs=1, max_seconds=0.0, max_firings=0.0), "compiled")
+    return Simulator(net, primitives, seed, Control(n_jobs=1, max_seconds=0.0, max_firings=0.0), "compiled")
 
 
-def crew_of(made_of: bytes, left: Limits) -> Crew:
-    """The crew of a recipe, with its kernel loaded and the limits of a unit."""
+def simulator_of(made_of: bytes, left: Limits) -> Simulator:
+    """The simulator of a recipe, with its kernel loaded and the limits of a unit."""
     made = _made(made_of)
     made.load()
     if not made.begun:
         made.trajectory(0, kernel=True)  # what all trajectories share is made once
-    crew = copy(made)
-    crew.control = Control(n_jobs=1, max_seconds=left.seconds, max_firings=left.firings)
-    return crew
+    simulator = copy(made)
+    simulator.control = Control(n_jobs=1, max_seconds=left.seconds, max_firings=left.firings)
+    return simulator
 
 
 def stretch(made_of: bytes, asked: Stretch, left: Limits) -> Track:
     """Go on with a long run, as far as a unit may: the points reached, and where it is at the end."""
-    crew = crew_of(made_of, Limits(min(LONGEST, left.seconds), left.firings))
+    simulator = simulator_of(made_of, Limits(min(LONGEST, left.seconds), left.firings))
     track = Track(snapshot=asked.snapshot)
-    stream = asked.maker(crew, asked.number, crew.trajectory(asked.number, kernel=True), track)
+    stream = asked.maker(simulator, asked.number, simulator.trajectory(asked.number, kernel=True), track)
     stream.batch, stream.firings, stream.last = asked.batch, asked.firings, asked.last
     stream.catch_up()
-    crew.control.started = time.monotonic()  # catching up is not the run's time
+    simulator.control.started = time.monotonic()  # catching up is not the run's time
     with suppress(Stopped):
         stream.extend(asked.missing)
         track.take(stream.engine)
@@ -99,20 +99,20 @@ def stretch(made_of: bytes, asked: Stretch, left: Limits) -> Track:
 
 def replications(made_of: bytes, task: Task, numbers: Sequence[int], left: Limits, repeats: int = 1) -> dict[int, Finished]:
     """The first of some replications, as many as a unit may do."""
-    crew = crew_of(made_of, left)
-    one = task(crew)
+    simulator = simulator_of(made_of, left)
+    one = task(simulator)
     done: dict[int, Finished] = {}
     with suppress(Stopped):
         for k in numbers:
-            done[k] = replication(crew, one, k, kernel=True, repeats=repeats)
-            if crew.control.seconds() > LONGEST:
+            done[k] = replication(simulator, one, k, kernel=True, repeats=repeats)
+            if simulator.control.seconds() > LONGEST:
                 break
     return done
 
 
-def replication(crew: Crew, one: One, number: int, *, kernel: bool, repeats: int = 1) -> Finished:
+def replication(simulator: Simulator, one: One, number: int, *, kernel: bool, repeats: int = 1) -> Finished:
     """Run ``repeats`` consecutive trajectories from one random stream and average their rows."""
-    engine = crew.trajectory(number, kernel=kernel)
+    engine = simulator.trajectory(number, kernel=kernel)
     restarts = [engine.snapshot()] * (repeats - 1) if repeats > 1 else []
     row, end = one(engine)
     firings = engine.firings
@@ -121,4 +121,4 @@ def replication(crew: Crew, one: One, number: int, *, kernel: bool, repeats: int
         engine.restore(start, draws=False)
         row = row + one(engine)[0]
         firings += engine.firings
-    return Finished(row=row / repeats, end=end, firings=firings, drew=crew.drew(engine, number), activity=activity)
+    return Finished(row=row / repeats, end=end, firings=firings, drew=simulator.drew(engine, number), activity=activity)

@@ -75,7 +75,7 @@ from spn.simulation.estimators.value_ranges import FEW, Proofs
 from spn.simulation.executors import site_of
 from spn.simulation.options import check_engine, check_types
 from spn.simulation.record import in_memory
-from spn.simulation.streams import ALL_KERNELS, Choice, Crew, Stream, fresh_seed
+from spn.simulation.streams import ALL_KERNELS, Choice, Simulator, Stream, fresh_seed
 from spn.structural.token_delay import with_means
 
 PRECISION = 0.01  # relative half-width, where nothing else is asked for
@@ -348,15 +348,15 @@ class _Run:
         self.reason = ""
         self.graph = marking_graph(model.net)
         self.proofs = Proofs(self.graph, closed=options.horizon is None)
-        self.crew = self._crew(engine)
+        self.simulator = self._simulator(engine)
         self.unseen: dict[str, tuple[Primitive, ...]] = {}  # by measure: what was the same all the time, yet might not be
 
-    def _crew(self, engine: Choice) -> Crew:
-        return Crew(self.model.net, self.wanted, self.options.seed, self.control, engine)
+    def _simulator(self, engine: Choice) -> Simulator:
+        return Simulator(self.model.net, self.wanted, self.options.seed, self.control, engine)
 
     @cached_property
     def checker(self) -> ConvergenceChecker:
-        return ConvergenceChecker(self.crew.compiled, self.model.measures, self.options.precision or PRECISION)
+        return ConvergenceChecker(self.simulator.compiled, self.model.measures, self.options.precision or PRECISION)
 
     def result(self) -> Result:
         started = time.monotonic()
@@ -384,7 +384,7 @@ class _Run:
             self.reason = f"averages over {o.warmup or 0:g} s to {o.horizon:g} s, by independent replications"
             span = o.horizon - (o.warmup or 0.0)
             task = partial(over_horizon, horizon=o.horizon, start=o.warmup or 0.0)
-            return self._collect(Replications(self.crew, task, o.replications, span=span))
+            return self._collect(Replications(self.simulator, task, o.replications, span=span))
         one_long_run = self.graph is None or self.graph.one_long_run
         if o.replications is None:
             try:
@@ -416,7 +416,7 @@ class _Run:
         sample = None
         while True:
             task = partial(until_settled, classes=classes, warmup=self.options.warmup, length=length)
-            sample = collect(Replications(self.crew, task, self.options.replications), judge, self.control) or sample
+            sample = collect(Replications(self.simulator, task, self.options.replications), judge, self.control) or sample
             if required <= length or self.control.exhausted():
                 return sample
             length, verified = required, []
@@ -426,7 +426,7 @@ class _Run:
 
         Sets ``settling_problems`` unless ``length`` is enough.
         """
-        streams = [Stream(self.crew, k, FIRST_BATCH) for k in numbers]
+        streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
         too_short = Problem(Severity.UNSAMPLED, "the replications end before they reach a steady state", frozenset(self.functions))
         self.settling_problems = [too_short]
         required = length
@@ -445,7 +445,7 @@ class _Run:
             return [1.0]
 
         try:
-            collect(Batches(self.crew, self.options.warmup, streams, self._watched), judge, self.control)
+            collect(Batches(self.simulator, self.options.warmup, streams, self._watched), judge, self.control)
         except Irregular:  # one of them is absorbed later
             return 4 * max(length, *(s.firings for s in streams if s.still))
         return length if self._blocked(Severity.UNSAMPLED) else required
@@ -470,7 +470,7 @@ class _Run:
             return self._one_long_run()
         if sum(not c.absorbing for c in self.graph.closed) > MOST_CLASSES:
             raise Irregular(self._ends())
-        collector = ByClass(self.crew, self.graph, self.options.warmup)
+        collector = ByClass(self.simulator, self.graph, self.options.warmup)
         how = "the exact chances of ending in each" if collector.exact is not None else "the chances of ending in each by many short runs"
         every = "by long runs in each class, " + how if len(self.graph.closed) > 1 else "in the marking in which every run comes to rest"
         self.reason = f"long-run averages, {every}"
@@ -485,14 +485,14 @@ class _Run:
         if asked or (self.options.estimator == "auto" and self.options.warmup is None):
             try:
                 entries = Entries(self.model.net)
-                point = find_point(self.crew, entries, asked=asked)
+                point = find_point(self.simulator, entries, asked=asked)
                 self.reason = f"long-run averages, by regenerative cycles: {described(self.model.net, point)}"
-                return self._collect(Regenerative(self.crew, entries, point))
+                return self._collect(Regenerative(self.simulator, entries, point))
             except Unregenerative as why:
                 if asked:
                     raise unregenerative(why) from None
         self.reason = "long-run averages, by batches of independent long runs"
-        return self._collect(Batches(self.crew, self.options.warmup, watched=self._watched))
+        return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
 
     def _watched(self) -> list[list[int]]:
         """Return the groups of primitives whose sums must be stationary."""
@@ -585,7 +585,7 @@ class _Run:
             return [Problem(Severity.UNSAMPLED, message, frozenset(self.functions))]
         if not isinstance(sample, Sample) or sample.mean_activity is None or not sample.random:
             return []
-        duration, counters = float(sample.mean_activity[0]), sample.mean_activity[1:].reshape(len(Counter), len(self.crew.net.transitions))
+        duration, counters = float(sample.mean_activity[0]), sample.mean_activity[1:].reshape(len(Counter), len(self.simulator.net.transitions))
         mean_time = any(isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.wanted)
         return self.checker.check_replications(counters, duration, sample.replications, open_ended=mean_time)
 
@@ -736,7 +736,7 @@ class _Run:
             "warm_up": sample.warm_up,
             "halves": sample.halves,
             "n_jobs": self.control.n_jobs,
-            "method": self.crew.method,
+            "method": self.simulator.method,
             "interrupted": self.control.interrupted,
         }
 
@@ -758,8 +758,8 @@ class _Run:
                 f"{', '.join(self.unseen)}: never seen to vary in {self.control.firings:,} firings, though it may be possible; "
                 "the interval is that of events at random, inf where there is none"
             )
-        if self.crew.compiled.inexact:
-            names = ", ".join(self.crew.compiled.inexact)
+        if self.simulator.compiled.inexact:
+            names = ", ".join(self.simulator.compiled.inexact)
             yield f"the discrete delays of {names} have no common tick with the others; ties between them are up to rounding"
         if len(self._classes(sample)) > 1:
             yield "runs end in different classes; the values are mixed with the probabilities of ending in each"
@@ -782,17 +782,17 @@ class _Run:
 class _Times(_Run):
     """Values at times and over times."""
 
-    def _crew(self, engine: Choice) -> Crew:
+    def _simulator(self, engine: Choice) -> Simulator:
         self.proofs = Proofs(self.graph, closed=False)
-        return Crew(self.model.net, read_along(self.wanted, self.model.net), self.options.seed, self.control, engine)
+        return Simulator(self.model.net, read_along(self.wanted, self.model.net), self.options.seed, self.control, engine)
 
     def _sample(self) -> Outcome | None:
         self.reason = "values at times, by independent replications"
         task = partial(at_times, questions=self.wanted, net=self.model.net)
         end = max(float(p.end) for p in self.wanted if isinstance(p, Horizon))
-        trial = self.crew.trajectory(0, kernel=self.crew.use_kernel(0))
+        trial = self.simulator.trajectory(0, kernel=self.simulator.use_kernel(0))
         short = self.options.replications is None and trial.run(SHORT_TRAJECTORY, end) is not Ending.FIRINGS
-        return self._collect(Replications(self.crew, task, self.options.replications, repeats=REPEATS if short else 1))
+        return self._collect(Replications(self.simulator, task, self.options.replications, repeats=REPEATS if short else 1))
 
     def _may_vary(self, p: Primitive, value: float) -> bool:
         assert isinstance(p, Horizon)
@@ -817,15 +817,15 @@ class _Times(_Run):
 class _Passages(_Times):
     """The time until a condition holds, one and the same for all measures."""
 
-    def _crew(self, engine: Choice) -> Crew:
+    def _simulator(self, engine: Choice) -> Simulator:
         self.condition = next(p.condition for p in self.wanted if isinstance(p, Passage))
         self.stopped = stopped_when(self.model.net, self.condition)
-        return Crew(self.stopped, (), self.options.seed, self.control, engine)
+        return Simulator(self.stopped, (), self.options.seed, self.control, engine)
 
     def _sample(self) -> Outcome | None:
         self.reason = "first passages, by independent replications"
         task = partial(until_met, questions=self.wanted, condition=self.condition, stopped=self.stopped)
-        return self._collect(Replications(self.crew, task, self.options.replications))
+        return self._collect(Replications(self.simulator, task, self.options.replications))
 
     def _estimate(self, sample: Outcome) -> None:
         """Where a replication shows that the condition may never be met the mean is infinite, beyond estimation."""
@@ -890,12 +890,12 @@ def trajectory(model: Model, horizon: float, seed: int, *, engine: Choice = "aut
     ``averages`` has the time averages, or firings per second, of the primitives of the measures and of ``extra``."""
     wanted = tuple(dict.fromkeys((*questions([m.body for m in model.measures], model), *extra)))
     control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
-    crew = Crew(model.net, wanted, seed, control, engine)
-    followed = crew.trajectory(0, kernel=engine == "compiled")
-    ending = crew.run(followed, 2**62 if engine == "python" else 20_000, horizon)
+    simulator = Simulator(model.net, wanted, seed, control, engine)
+    followed = simulator.trajectory(0, kernel=engine == "compiled")
+    ending = simulator.run(followed, 2**62 if engine == "python" else 20_000, horizon)
     if ending is Ending.FIRINGS:
-        followed = crew.trajectory(0, kernel=True)
-        ending = crew.run(followed, 2**62, horizon)
+        followed = simulator.trajectory(0, kernel=True)
+        ending = simulator.run(followed, 2**62, horizon)
     known = followed.totals() / horizon
     functions = {m.name: measure_function(m.body, model.net, wanted) for m in model.measures}
     return Path(

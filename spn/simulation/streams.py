@@ -38,7 +38,7 @@ CHUNK = 500_000  # firings between two looks at the clock and for an interruptio
 
 
 class TooLongError(Exception):
-    """A job in plain Python has become so long that the kernel is worth its loading; internal, see :meth:`Crew.trial`."""
+    """A job in plain Python has become so long that the kernel is worth its loading; internal, see :meth:`Simulator.trial`."""
 
 
 def generator(seed: int, stream: int) -> np.random.Generator:
@@ -57,7 +57,7 @@ def _clocks(net: Net) -> int:
     return sum(tokens if t.servers == INFINITE else min(tokens, t.servers) for t in timed(net))
 
 
-class Crew:
+class Simulator:
     """Makes trajectories: by the direct method where the net allows it and it is the quicker, else by clocks; in plain Python while the job
     is small and by the kernel once it is not. Python and kernel give the same draws and the method depends on the net alone, so that the
     answer does not depend on who computes it. ``method`` says which it is and why."""
@@ -91,10 +91,10 @@ class Crew:
             return self.control.record.track()
         return Track() if self.control.site is not None else None
 
-    def starting_in(self, marking: Marking) -> Crew:
-        """A crew for the same net with another initial marking."""
+    def starting_in(self, marking: Marking) -> Simulator:
+        """A simulator for the same net with another initial marking."""
         places = tuple(replace(p, initial=k) for p, k in zip(self.net.places, marking, strict=True))
-        return Crew(replace(self.net, places=places), self.primitives, self.seed, self.control, self.engine)
+        return Simulator(replace(self.net, places=places), self.primitives, self.seed, self.control, self.engine)
 
     def use_kernel(self, firings: int) -> bool:
         """Whether a job of so many firings in all goes to the kernel: always once it is loaded, for it then costs nothing to use."""
@@ -213,42 +213,42 @@ class Crew:
 
 class Stream:
     """One long run cut into batches of equally many firings; ``rows`` are (time, sums) per batch, ``firings`` is how far they reach. It
-    begins anew, or goes on where ``engine``, the crew's trajectory of that number, has arrived. Points that its ``track`` knows are not
+    begins anew, or goes on where ``engine``, the simulator's trajectory of that number, has arrived. Points that its ``track`` knows are not
     simulated again; the engine follows when it is needed. A kind of stream that keeps more than that is not ``TRACED``: it is simulated
     here, from the beginning."""
 
     TRACED: ClassVar[bool] = True
 
-    def __init__(self, crew: Crew, number: int, batch: int, engine: Engine | None = None, track: Track | None = None) -> None:
-        self.crew = crew
+    def __init__(self, simulator: Simulator, number: int, batch: int, engine: Engine | None = None, track: Track | None = None) -> None:
+        self.simulator = simulator
         self.number = number
         self.batch = batch
-        self.engine = engine or crew.trajectory(number, kernel=False)
+        self.engine = engine or simulator.trajectory(number, kernel=False)
         self.kernel = not isinstance(self.engine, IN_PYTHON)
-        self.track = track if track is not None or not self.TRACED else crew.track()
+        self.track = track if track is not None or not self.TRACED else simulator.track()
         self.rows: list[Floats] = []
-        self.log = ActivityLog(crew.net)
+        self.log = ActivityLog(simulator.net)
         self.still = False
         self.firings = self.engine.firings
         self.last = now_of(self.engine)
         self._drew = False
 
     @property
-    def maker(self) -> Callable[[Crew, int, Engine, Track], Stream]:
-        """What makes such a stream of its crew, number, engine and track, elsewhere. Can be pickled."""
+    def maker(self) -> Callable[[Simulator, int, Engine, Track], Stream]:
+        """What makes such a stream of its simulator, number, engine and track, elsewhere. Can be pickled."""
         return _plain
 
     @property
     def drew(self) -> bool:
         """Whether anything was drawn so far."""
         known = self.track is not None and self.track.drew is not None and self.track.drew <= self.firings
-        self._drew = self._drew or known or self.crew.drew(self.engine, self.number)
+        self._drew = self._drew or known or self.simulator.drew(self.engine, self.number)
         return self._drew
 
     def switch(self) -> None:
         """Go on with the kernel: it makes the same draws, so it is brought to the same point and takes over."""
         self._drew, done = self.drew, self.engine.firings
-        self.engine, self.kernel = self.crew.trajectory(self.number, kernel=True), True
+        self.engine, self.kernel = self.simulator.trajectory(self.number, kernel=True), True
         if not self.TRACED and done:
             self.engine.run(done, np.inf)
 
@@ -269,7 +269,7 @@ class Stream:
         allow to find out."""
         known = self.track.points.get(target) if self.track is not None else None
         if known is not None:
-            self.crew.control.count(known.firings - self.firings)
+            self.simulator.control.count(known.firings - self.firings)
         elif simulate:
             known = self._simulated(target)
         else:
@@ -287,7 +287,7 @@ class Stream:
         still = False
         try:
             while engine.firings < target and not still:
-                still = self.crew.run(engine, min(CHUNK, target - engine.firings), np.inf) is Ending.STILL
+                still = self.simulator.run(engine, min(CHUNK, target - engine.firings), np.inf) is Ending.STILL
                 self._trace(engine)
         except Stopped:
             if self.track is not None:
@@ -296,12 +296,12 @@ class Stream:
         still = still or not self.complete(engine)
         found = Reached(engine.firings, now_of(engine), still)
         if self.track is not None:
-            self.track.add(target, found, drew=self.track.drew is not None or self.crew.drew(engine, self.number))
+            self.track.add(target, found, drew=self.track.drew is not None or self.simulator.drew(engine, self.number))
         return found
 
     def _trace(self, engine: Engine) -> None:
         """Keep where it is, now and then."""
-        if self.crew.control.record is not None and self.track is not None and self.track.old():
+        if self.simulator.control.record is not None and self.track is not None and self.track.old():
             self.track.take(engine)
 
     def catch_up(self) -> None:
@@ -313,9 +313,9 @@ class Stream:
         if self.track is not None and self.track.usable(self.engine, target):
             assert self.track.snapshot is not None
             self.engine.restore(self.track.snapshot)
-            self.crew.control.count(max(0, self.engine.firings - self.firings))
+            self.simulator.control.count(max(0, self.engine.firings - self.firings))
         if self.engine.firings > target:
-            self.engine = self.crew.trajectory(self.number, kernel=self.kernel)
+            self.engine = self.simulator.trajectory(self.number, kernel=self.kernel)
         if self.engine.firings < self.firings:
             self.engine.run(self.firings - self.engine.firings, np.inf)
         return self.engine
@@ -328,8 +328,8 @@ class Stream:
         self.batch *= 2
 
 
-def _plain(crew: Crew, number: int, engine: Engine, track: Track) -> Stream:
-    return Stream(crew, number, 1, engine, track)
+def _plain(simulator: Simulator, number: int, engine: Engine, track: Track) -> Stream:
+    return Stream(simulator, number, 1, engine, track)
 
 
 def refuse_equal(generators: Sequence[np.random.Generator]) -> None:

@@ -34,7 +34,7 @@ from spn.simulation.control import Control, Stopped
 from spn.simulation.engines.protocol import Ending
 from spn.simulation.engines.reference import Station, Trajectory
 from spn.simulation.history import MOST_KNOWN, Written, checked_run
-from spn.simulation.streams import Crew, generator
+from spn.simulation.streams import Simulator, generator
 from spn.traces.classify import SENT, SIMULATED, TIMELINE
 
 LOT = 4096  # firings between two looks at the limits
@@ -289,15 +289,15 @@ def write_timeline(
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     number = {t.name: i for i, t in enumerate(model.net.transitions)}
     tracks = Tracks(model.net, model.name or "model")
-    crew = Crew(model.net, (), seed, control)
-    engine = Recording(crew.compiled, generator(seed, 0), tracks, (number[name] for name in steps))
+    simulator = Simulator(model.net, (), seed, control)
+    engine = Recording(simulator.compiled, generator(seed, 0), tracks, (number[name] for name in steps))
     stopped, ending = "", Ending.FIRINGS
     about = {"writer": TIMELINE, "model": model.name, "seed": seed, "steps": list(steps)}
     try:
         out = _File(target, about)
         try:
             while ending is Ending.FIRINGS and engine.firings < max_firings:
-                ending = crew.run(engine, int(min(LOT, max_firings - engine.firings)), float(horizon))
+                ending = simulator.run(engine, int(min(LOT, max_firings - engine.firings)), float(horizon))
                 engine.forget(MOST_KNOWN)
                 out.put(engine.taken())
             stopped = control.exhausted() if ending is Ending.FIRINGS else ""

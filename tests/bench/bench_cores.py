@@ -18,7 +18,7 @@ from typing import Any
 
 import spn
 from spn.simulation import load_kernels
-from spn.simulation.streams import Crew
+from spn.simulation.streams import Simulator
 
 NETS = {"async_ps, 16 workers": ("models/sgd/async_ps.spn", {"workers": 16}), "mm1k": ("models/basics/mm1k.spn", {})}
 ROUNDS = 3
@@ -34,9 +34,9 @@ def speed(path: str, parameters: dict[str, int], workers: int, seconds: float) -
 
 def by_cpu(path: str, parameters: dict[str, int], seconds: float) -> float:
     """The CPU time of a run by two threads, over that of its longest way."""
-    each, shared, longest = Crew.each, [0.0], [0.0]
+    each, shared, longest = Simulator.each, [0.0], [0.0]
 
-    def measured(self: Crew, work: Callable[[int], Any], items: Sequence[int], *, kernel: bool) -> list[Any]:
+    def measured(self: Simulator, work: Callable[[int], Any], items: Sequence[int], *, kernel: bool) -> list[Any]:
         spent: defaultdict[int, float] = defaultdict(float)
 
         def timed(i: int) -> Any:
@@ -52,13 +52,13 @@ def by_cpu(path: str, parameters: dict[str, int], seconds: float) -> float:
             shared[0] += sum(spent.values())
             longest[0] += max(spent.values(), default=0.0)
 
-    Crew.each = measured  # type: ignore[method-assign]
+    Simulator.each = measured  # type: ignore[method-assign]
     try:
         began = time.process_time()
         speed(path, parameters, 2, seconds)
         total = time.process_time() - began
     finally:
-        Crew.each = each  # type: ignore[method-assign]
+        Simulator.each = each  # type: ignore[method-assign]
     return total / (total - shared[0] + longest[0])
 
 

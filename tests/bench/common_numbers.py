@@ -32,7 +32,7 @@ def speed(model: Model, engine: Choice, horizon: float) -> float:
     span = Span(horizon=horizon, warmup=0.0, seed=1)
     control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
     runs = Runs(model, measures, questions([m.body for m in measures], model), span, control)
-    runs.crew.engine = engine
+    runs.simulator.engine = engine
     runs.row(0)
     best = 0.0
     for k in range(1, TURNS + 1):

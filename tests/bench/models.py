@@ -10,7 +10,7 @@ import time
 from spn.core.measure import primitives
 from spn.io.loading import load
 from spn.simulation.control import Control
-from spn.simulation.streams import Crew
+from spn.simulation.streams import Simulator
 
 TURNS = 12
 FIRINGS = 200_000
@@ -30,8 +30,8 @@ def speed(name: str, parameters: dict[str, int]) -> float:
     """The best of several turns, since the load of a shared machine only ever slows one down."""
     model = load(f"{name}.spn", params=dict(parameters))
     wanted = primitives(model.measures[0].body, model.net)
-    crew = Crew(model.net, wanted, 1, Control(n_jobs=1, max_seconds=3600, max_firings=1e12))
-    engine = crew.trajectory(0, kernel=True)
+    simulator = Simulator(model.net, wanted, 1, Control(n_jobs=1, max_seconds=3600, max_firings=1e12))
+    engine = simulator.trajectory(0, kernel=True)
     engine.run(1000, float("inf"))
     best = 0.0
     for _ in range(TURNS):

@@ -12,7 +12,7 @@ from spn.core.errors import SpnError
 from spn.core.model import Model
 from spn.simulation.common_random_numbers import Key, Runs
 from spn.simulation.engines.protocol import Floats
-from spn.simulation.streams import Crew
+from spn.simulation.streams import Simulator
 
 HORIZON, WARMUP = 40.0, 4.0
 
@@ -118,7 +118,7 @@ def test_an_interruption_keeps_what_was_done(monkeypatch: pytest.MonkeyPatch) ->
         return made(self, key)
 
     monkeypatch.setattr(Runs, "_made", interrupted)
-    monkeypatch.setattr(Crew, "use_kernel", lambda self, firings: False)
+    monkeypatch.setattr(Simulator, "use_kernel", lambda self, firings: False)
     found = spn.difference([queue(1.0), queue(1.1)], "n", horizon=HORIZON, seed=1, replications=8)
     assert found.interrupted and found.rows == whole.rows and found.notes == ("interrupted, with 4 replications",)
     best = spn.select_best([queue(1.0), queue(1.1)], "n", horizon=HORIZON, indifference=0.1, seed=1)

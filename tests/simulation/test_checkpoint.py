@@ -18,7 +18,7 @@ from spn.core.model import Model
 from spn.core.result import Result
 from spn.simulation import checkpoint, load_kernels, record
 from spn.simulation.progress import Progress
-from spn.simulation.streams import Crew
+from spn.simulation.streams import Simulator
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -130,7 +130,7 @@ def test_nothing_is_simulated_twice(tmp_path: Path) -> None:
     options: dict[str, Any] = {"seed": 1, "precision": 0.1, "estimator": "batches", "checkpoint": path}
     first = spn.simulate(model, **options)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Crew, "run", None)
+        patch.setattr(Simulator, "run", None)
         assert told(spn.simulate(model, **options)) == told(first)
 
 

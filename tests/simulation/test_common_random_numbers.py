@@ -47,7 +47,7 @@ def test_the_kernel_makes_the_same_runs() -> None:
     load_kernels()
     model = spn.parse(MANY)
     compiled, python = runs(model, 1), runs(model, 1)
-    python.crew.engine, compiled.crew.engine = "python", "compiled"
+    python.simulator.engine, compiled.simulator.engine = "python", "compiled"
     for k in range(12):
         assert python.row(k) == pytest.approx(compiled.row(k), rel=1e-12)  # integrals are summed in another order
     assert python.firings == compiled.firings > 3000
@@ -59,7 +59,7 @@ def test_what_is_not_recorded() -> None:
     model = spn.parse("place p = 1\ntimed t : p -> p ~ mix(0.5: det(1 s), 0.5: exp(mean = 1 s))\nmeasure r = throughput(t)")
     assert not recordable(model.net, compile_net(model.net))
     asked = runs(model, 2)
-    asked.crew.engine = "compiled"
+    asked.simulator.engine = "compiled"
     assert 30 < asked.row(0)[0] * 55 < 90 and asked._recorder is None
 
 
@@ -80,7 +80,7 @@ def test_threads_make_the_same_runs_and_limits_end_them(monkeypatch: pytest.Monk
     load_kernels()
     model = spn.parse(MANY)
     one, two = runs(model, 5, horizon=20.0), runs(model, 5, horizon=20.0)
-    two.crew.control.n_jobs = 2
+    two.simulator.control.n_jobs = 2
     assert all_done([one], 40) == all_done([two], 40) == 40
     assert one.rows(40).tolist() == two.rows(40).tolist()
     broken, made = runs(model, 5, horizon=20.0), Runs._made
@@ -91,7 +91,7 @@ def test_threads_make_the_same_runs_and_limits_end_them(monkeypatch: pytest.Monk
         return made(self, key)
 
     monkeypatch.setattr(Runs, "_made", interrupted)
-    assert 1 <= all_done([broken], 40) <= 7 and broken.crew.control.interrupted
+    assert 1 <= all_done([broken], 40) <= 7 and broken.simulator.control.interrupted
 
 
 def test_too_many_works_are_not_recorded(monkeypatch: pytest.MonkeyPatch) -> None:

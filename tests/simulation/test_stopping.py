@@ -25,7 +25,7 @@ from spn.simulation.estimators.intervals import NEARBY, Part, combined, interval
 from spn.simulation.estimators.magnitude import magnitude
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import FEW
-from spn.simulation.streams import Crew
+from spn.simulation.streams import Simulator
 
 RENEWAL = """
     units none
@@ -323,8 +323,8 @@ def test_compiling_a_kernel_costs_the_run_no_time(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(streams, "import_module", lambda name: clock.__setitem__(0, clock[0] + 50.0))
     monkeypatch.delitem(sys.modules, streams.DIRECT_KERNELS, raising=False)
     control = Control(n_jobs=1, max_seconds=1.0, max_firings=1e9, started=0.0)
-    crew = streams.Crew(spn.load("basics/mm1k.spn").net, (), 1, control)
-    assert crew.use_kernel(10**9)
+    simulator = streams.Simulator(spn.load("basics/mm1k.spn").net, (), 1, control)
+    assert simulator.use_kernel(10**9)
     assert (clock[0], control.seconds(), control.exhausted()) == (50.0, 0.0, "")
 
 
@@ -334,14 +334,14 @@ def test_a_first_replication_too_long_for_python_is_run_by_the_kernel(monkeypatc
 
     asked: list[int] = []
 
-    def use_kernel(crew: streams.Crew, firings: int) -> bool:
+    def use_kernel(simulator: streams.Simulator, firings: int) -> bool:
         asked.append(firings)
         return firings > 10**9
 
     model = spn.load("basics/mm1k.spn")
     expected = simulate(model, seed=1, horizon=2000.0, replications=3, engine="compiled")
     monkeypatch.setattr(streams, "PYTHON_BUDGET", 100)
-    monkeypatch.setattr(streams.Crew, "use_kernel", use_kernel)
+    monkeypatch.setattr(streams.Simulator, "use_kernel", use_kernel)
     result = simulate(model, seed=1, horizon=2000.0, replications=3)
     assert asked == [0, 2**62]
     assert result.measures == expected.measures
@@ -420,7 +420,7 @@ def test_waiting_for_the_kernel_costs_no_seconds(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(Control, "uncounted", uncounted)
     monkeypatch.setattr(CompiledTrajectory, "run", run)
-    monkeypatch.setattr(Crew, "_compiled", lambda self: bool(counted))
+    monkeypatch.setattr(Simulator, "_compiled", lambda self: bool(counted))
     net = f"units none place a = 1 place b timed t : a -> b ~ {distribution} timed u : b -> a ~ exp(mean = 1) measure x = throughput(t)"
     simulate(spn.parse(net), seed=1, precision=0.1, n_jobs=1, engine="compiled", **options)
     assert counted[0] is False and counted.count(False) == 1

@@ -26,7 +26,7 @@ from spn.simulation.estimators.recurrent_classes import ClosedClass
 from spn.simulation.executors import Signal
 from spn.simulation.parallel import Runs, extend
 from spn.simulation.remote import Task
-from spn.simulation.streams import Crew, Stream, TooLongError, generator, refuse_equal
+from spn.simulation.streams import Simulator, Stream, TooLongError, generator, refuse_equal
 
 STREAMS = 4
 BATCHES = 64
@@ -169,17 +169,17 @@ class Batches:
 
     def __init__(
         self,
-        crew: Crew,
+        simulator: Simulator,
         warmup: float | None,
         streams: Sequence[Stream] | None = None,
         watched: Callable[[], list[list[int]]] | None = None,
     ) -> None:
         """``watched`` returns the groups of primitives, by index, whose sums must be stationary. The default is every primitive."""
-        self.crew = crew
+        self.simulator = simulator
         self.watched = watched
         self.warmup = warmup
-        self.streams = list(streams) if streams is not None else [Stream(crew, k, FIRST_BATCH) for k in range(STREAMS)]
-        refuse_equal([generator(crew.seed, s.number) for s in self.streams])
+        self.streams = list(streams) if streams is not None else [Stream(simulator, k, FIRST_BATCH) for k in range(STREAMS)]
+        refuse_equal([generator(simulator.seed, s.number) for s in self.streams])
         self.count = BATCHES
         self._disagreed = 0
 
@@ -189,7 +189,7 @@ class Batches:
 
     def grow(self, factors: Sequence[float]) -> bool:
         """Make the runs longer by a factor; False where the limit on firings does not allow any more."""
-        factor = min(factors[0], self.crew.control.max_firings / self.planned())
+        factor = min(factors[0], self.simulator.control.max_firings / self.planned())
         self.count = int(self.count * factor)
         if factor < 1.02:
             return False
@@ -201,8 +201,8 @@ class Batches:
 
     def extend(self) -> None:
         """Run until every stream has its batches."""
-        kernel = self.streams[0].kernel or self.crew.use_kernel(self.planned())
-        extend(self.crew, self.streams, self.count, kernel=kernel)
+        kernel = self.streams[0].kernel or self.simulator.use_kernel(self.planned())
+        extend(self.simulator, self.streams, self.count, kernel=kernel)
         if any(s.still for s in self.streams):
             raise Irregular("a run came to rest in a marking in which nothing happens any more")
 
@@ -259,27 +259,27 @@ def _later(runs: Sequence[Floats], cut: int) -> Floats:
 
 
 class Replications:
-    """Independent replications, ever more of them. ``task`` makes of a crew what runs a replication and gives its row (1, averages) and
+    """Independent replications, ever more of them. ``task`` makes of a simulator what runs a replication and gives its row (1, averages) and
     where it ended; ``span`` is the time that each averages over, 0 where they differ. Each row is the mean of ``repeats``
     trajectories."""
 
-    def __init__(self, crew: Crew, task: Task, fixed: int | None, *, span: float = 0.0, repeats: int = 1) -> None:
-        self.crew = crew
-        self.runs = Runs(crew, task, repeats)
+    def __init__(self, simulator: Simulator, task: Task, fixed: int | None, *, span: float = 0.0, repeats: int = 1) -> None:
+        self.simulator = simulator
+        self.runs = Runs(simulator, task, repeats)
         self.fixed = fixed
         self.span = span
         self.count = fixed or REPLICATIONS
         self.done = self.runs.done
-        self.kernel = crew.use_kernel(0)
+        self.kernel = simulator.use_kernel(0)
         if fixed is not None:
-            crew.control.reporter.goal = lambda: (len(self.done), fixed)
+            simulator.control.reporter.goal = lambda: (len(self.done), fixed)
 
     def planned(self) -> int:
         return self.count
 
     def grow(self, factors: Sequence[float]) -> bool:
         """Ask for more replications, by a factor; False where their number is fixed or the limit on firings is reached."""
-        control = self.crew.control
+        control = self.simulator.control
         factor = min(factors[0], control.max_firings / max(1, control.firings))
         if self.fixed is not None or factor < 1.02:
             return False
@@ -291,13 +291,13 @@ class Replications:
         plain Python."""
         if not self.done:
             try:
-                with self.crew.trial():
+                with self.simulator.trial():
                     self.runs.run([0], kernel=self.kernel)
             except TooLongError:
-                self.kernel = self.crew.use_kernel(2**62)
+                self.kernel = self.simulator.use_kernel(2**62)
                 self.runs.run([0], kernel=self.kernel)
-        made = self.crew.control.firings + len(self.done) * self.runs.repeats
-        self.kernel = self.kernel or self.crew.use_kernel(made * self.count // max(1, len(self.done)))
+        made = self.simulator.control.firings + len(self.done) * self.runs.repeats
+        self.kernel = self.kernel or self.simulator.use_kernel(made * self.count // max(1, len(self.done)))
         self.runs.run([k for k in range(self.count) if k not in self.done], kernel=self.kernel)
 
     def sample(self) -> Sample | None:
@@ -318,15 +318,15 @@ class Replications:
         )
 
 
-def over_horizon(crew: Crew, horizon: float, start: float) -> Callable[[Engine], tuple[Floats, Ended]]:
+def over_horizon(simulator: Simulator, horizon: float, start: float) -> Callable[[Engine], tuple[Floats, Ended]]:
     """Replications averaged over the time from ``start`` to ``horizon``."""
 
     def one(engine: Engine) -> tuple[Floats, Ended]:
-        before = np.zeros(len(crew.primitives))
+        before = np.zeros(len(simulator.primitives))
         if start > 0:
-            crew.run(engine, 2**62, start)
+            simulator.run(engine, 2**62, start)
             before = engine.totals()
-        ending = crew.run(engine, 2**62, horizon)
+        ending = simulator.run(engine, 2**62, horizon)
         rates = (engine.totals() - before) / (horizon - start)
         return np.array([1.0, *rates]), Ended(key=None, marking=engine.marking, still=ending is Ending.STILL, size=0)
 
@@ -340,16 +340,16 @@ def settling_length(classes: Sequence[ClosedClass] | None) -> int:
 
 
 def until_settled(
-    crew: Crew, classes: Sequence[ClosedClass] | None, warmup: float | None, length: int
+    simulator: Simulator, classes: Sequence[ClosedClass] | None, warmup: float | None, length: int
 ) -> Callable[[Engine], tuple[Floats, Ended]]:
     """Return a task that discards a warm-up of ``length`` firings and averages over as many more."""
 
     def settle(engine: Engine) -> bool:
         """Whether the engine came to rest."""
         if warmup is not None:
-            return crew.run(engine, 2**62, warmup) is Ending.STILL
+            return simulator.run(engine, 2**62, warmup) is Ending.STILL
         for _ in range(NEVER_SETTLES):
-            if crew.run(engine, length, np.inf) is Ending.STILL:
+            if simulator.run(engine, length, np.inf) is Ending.STILL:
                 return True
             if classes is None or _class_of(classes, engine.marking) is not None:
                 break
@@ -358,9 +358,9 @@ def until_settled(
     def one(engine: Engine) -> tuple[Floats, Ended]:
         if not settle(engine):
             time, before = engine.time, engine.totals()
-            ending = crew.run(engine, length, np.inf)
+            ending = simulator.run(engine, length, np.inf)
             while ending is not Ending.STILL and engine.time == time:
-                ending = crew.run(engine, length, np.inf)  # until time passes, or the engine says that it never does
+                ending = simulator.run(engine, length, np.inf)  # until time passes, or the engine says that it never does
             if ending is not Ending.STILL:
                 row = np.array([1.0, *(engine.totals() - before) / (engine.time - time)])
                 return row, _ended(classes, engine.marking, still=False)

@@ -26,7 +26,7 @@ from spn.simulation.estimators.intervals import Function, Interval, regroup, uns
 from spn.simulation.estimators.quantiles import QuantileInterval, between
 from spn.simulation.record import now_of
 from spn.simulation.run import Estimates, Options, _Run
-from spn.simulation.streams import Choice, Crew, Stream
+from spn.simulation.streams import Choice, Simulator, Stream
 from spn.structural.token_path import Way, way
 
 LOOK = 1000  # firings between two looks at the limits
@@ -60,10 +60,10 @@ class TokenStream(Stream):
 
     TRACED: ClassVar[bool] = False
 
-    def __init__(self, crew: Crew, number: int, batch: int, found: Way, tell: Callable[[Floats], Floats]) -> None:
-        super().__init__(crew, number, batch)
+    def __init__(self, simulator: Simulator, number: int, batch: int, found: Way, tell: Callable[[Floats], Floats]) -> None:
+        super().__init__(simulator, number, batch)
         self.tell = tell
-        self.tokens = Tokens(crew.net, found, self.engine)
+        self.tokens = Tokens(simulator.net, found, self.engine)
         self.times: list[Floats] = []  # of each batch
         self.open: list[float] = []
 
@@ -79,7 +79,7 @@ class TokenStream(Stream):
 
     def _some(self) -> None:
         """Step on till a batch is full, or to the next look at the limits."""
-        self.crew.control.check()
+        self.simulator.control.check()
         engine, begin = self.engine, self.engine.firings
         for _ in range(LOOK):
             if engine.run(1, np.inf) is Ending.STILL:
@@ -88,7 +88,7 @@ class TokenStream(Stream):
             self.open.extend(self.tokens.step(engine))
             if len(self.open) >= self.batch:
                 break
-        self.crew.control.count(engine.firings - begin)
+        self.simulator.control.count(engine.firings - begin)
 
     def merge(self) -> None:
         """See :meth:`Stream.merge`."""
@@ -99,9 +99,9 @@ class TokenStream(Stream):
 class TokenBatches(Batches):
     """Long runs with the times of all their tokens."""
 
-    def __init__(self, crew: Crew, warmup: float | None, found: Way, tell: Callable[[Floats], Floats]) -> None:
-        self.of_tokens = [TokenStream(crew, k, FIRST_BATCH, found, tell) for k in range(STREAMS)]
-        super().__init__(crew, None if warmup is None else 0.0, self.of_tokens)
+    def __init__(self, simulator: Simulator, warmup: float | None, found: Way, tell: Callable[[Floats], Floats]) -> None:
+        self.of_tokens = [TokenStream(simulator, k, FIRST_BATCH, found, tell) for k in range(STREAMS)]
+        super().__init__(simulator, None if warmup is None else 0.0, self.of_tokens)
 
     def pooled(self, sample: Sample) -> list[list[Floats]]:
         """Of each run, the times in the batches that the sample keeps."""
@@ -123,10 +123,10 @@ class Delays(_Run):
     def _asked_for(self) -> Delay:
         return next(p for p in self.wanted if isinstance(p, Delay))
 
-    def _crew(self, engine: Choice) -> Crew:
+    def _simulator(self, engine: Choice) -> Simulator:
         about = self._asked_for()
         self.found = way(self.model.net, about.first, about.second)
-        return Crew(self.model.net, (FiringRate(about.first), FiringRate(about.second)), self.options.seed, self.control, engine)
+        return Simulator(self.model.net, (FiringRate(about.first), FiringRate(about.second)), self.options.seed, self.control, engine)
 
     def _tell(self, times: Floats) -> Floats:
         """For each question the sum of what it asks of the times; of a quantile the times themselves, for the warm-up."""
@@ -139,7 +139,7 @@ class Delays(_Run):
 
     def _sample(self) -> Outcome | None:
         self.reason = "times of tokens, by batches of equally many tokens of independent long runs"
-        self.runs = TokenBatches(self.crew, self.options.warmup, self.found, self._tell)
+        self.runs = TokenBatches(self.simulator, self.options.warmup, self.found, self._tell)
         try:
             return self._collect(self.runs)
         except Irregular as why:

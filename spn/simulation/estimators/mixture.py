@@ -27,7 +27,7 @@ from spn.simulation.estimators.batch_means import FIRST_BATCH, REPLICATIONS, STR
 from spn.simulation.estimators.intervals import Function, Interval, Part, averages, combined, jackknife
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.parallel import Runs
-from spn.simulation.streams import Crew, Stream
+from spn.simulation.streams import Simulator, Stream
 
 MOST_CLASSES = 16  # with long runs inside; more are left to replications
 EVADED = 2**14  # firings without a class, after which runs that times may keep out of all of them are left to replications
@@ -121,17 +121,17 @@ class Mixture:
 class ByClass:
     """The collector of a :class:`Mixture`. Its sources of variance, in order: the chances where they are estimated, then the classes."""
 
-    def __init__(self, crew: Crew, graph: MarkingGraph, warmup: float | None) -> None:
-        self.crew = crew
+    def __init__(self, simulator: Simulator, graph: MarkingGraph, warmup: float | None) -> None:
+        self.simulator = simulator
         self.graph = graph
         self.warmup = warmup
         self.home = graph.class_of()
         self.exact = chances(graph)
         self.ends: dict[int, int] = {}  # of each run, its class
-        self.arrivals = Runs(crew, partial(until_inside, home=self.home, most=EVADED if graph.evadable else None))
+        self.arrivals = Runs(simulator, partial(until_inside, home=self.home, most=EVADED if graph.evadable else None))
         self.count = REPLICATIONS
         self.inside: dict[int, Batches] = {}
-        self.resting = {c: resting(crew.net, crew.primitives, next(iter(k.markings))) for c, k in enumerate(graph.closed) if k.absorbing}
+        self.resting = {c: resting(simulator.net, simulator.primitives, next(iter(k.markings))) for c, k in enumerate(graph.closed) if k.absorbing}
 
     def extend(self) -> None:
         """Bring every part to the size that is planned for it."""
@@ -191,22 +191,22 @@ class ByClass:
             if c in self.inside or c in self.resting:
                 continue
             doors = entries(self.graph, c)
-            crews = [self.crew.starting_in(m) for m in doors[:STREAMS]]
-            streams = [Stream(crews[k % len(crews)], c * STREAMS + k, FIRST_BATCH) for k in range(STREAMS)]
-            self.inside[c] = Batches(self.crew, self.warmup, streams)
+            simulators = [self.simulator.starting_in(m) for m in doors[:STREAMS]]
+            streams = [Stream(simulators[k % len(simulators)], c * STREAMS + k, FIRST_BATCH) for k in range(STREAMS)]
+            self.inside[c] = Batches(self.simulator, self.warmup, streams)
 
     # --- estimated chances: many runs into a class ---------------------------------------------------------------------
 
     def _arrive(self) -> None:
         if not self.ends:
             self._run([0])  # alone, to see how long it is
-        firings = self.crew.control.firings
-        kernel = self.crew.use_kernel(firings * self.count // max(1, len(self.ends)))
+        firings = self.simulator.control.firings
+        kernel = self.simulator.use_kernel(firings * self.count // max(1, len(self.ends)))
         self._run([k for k in range(self.count) if k not in self.ends], kernel=kernel)
         for c in sorted(set(self.ends.values()) - set(self.inside) - set(self.resting)):
             first = [k for k in sorted(self.ends) if self.ends[k] == c][:STREAMS]
-            streams = [Stream(self.crew, k, FIRST_BATCH, self._arrived(k, kernel=kernel)) for k in first]
-            self.inside[c] = Batches(self.crew, self.warmup, streams)
+            streams = [Stream(self.simulator, k, FIRST_BATCH, self._arrived(k, kernel=kernel)) for k in first]
+            self.inside[c] = Batches(self.simulator, self.warmup, streams)
 
     def _run(self, numbers: Sequence[int], *, kernel: bool = False) -> None:
         self.arrivals.run(numbers, kernel=kernel)
@@ -214,19 +214,19 @@ class ByClass:
 
     def _arrived(self, k: int, *, kernel: bool) -> Engine:
         """The trajectory of a run that has come to its class."""
-        engine = self.crew.trajectory(k, kernel=kernel)
+        engine = self.simulator.trajectory(k, kernel=kernel)
         engine.run(self.arrivals.done[k].firings, math.inf)
         return engine
 
 
-def until_inside(crew: Crew, home: Mapping[Marking, int], most: int | None = None) -> Callable[[Engine], tuple[Floats, Ended]]:
+def until_inside(simulator: Simulator, home: Mapping[Marking, int], most: int | None = None) -> Callable[[Engine], tuple[Floats, Ended]]:
     """Runs until in a class: the row is its index in ``home``, which gives the class of markings. They look ever more rarely whether they
     are: a class is never left. After more than ``most`` firings without one they are taken never to get there."""
 
     def one(engine: Engine) -> tuple[Floats, Ended]:
         firings = 1
         while True:
-            still = crew.run(engine, firings, math.inf) is Ending.STILL
+            still = simulator.run(engine, firings, math.inf) is Ending.STILL
             c = home.get(engine.marking)
             if c is not None:
                 return np.array([float(c)]), Ended(key=c, marking=engine.marking, still=still, size=0)

@@ -41,7 +41,7 @@ from spn.simulation.estimators.batch_means import FIRST_BATCH, STREAMS, Batches,
 from spn.simulation.estimators.intervals import regroup
 from spn.simulation.executors import Signal
 from spn.simulation.record import Track
-from spn.simulation.streams import Crew, Stream
+from spn.simulation.streams import Simulator, Stream
 
 Estimator = Literal["auto", "batches", "regenerative"]
 REGENERATIVE = "regenerative"
@@ -166,16 +166,16 @@ class Point:
     every: float
 
 
-def find_point(crew: Crew, entries: Entries, *, asked: bool = False) -> Point:
+def find_point(simulator: Simulator, entries: Entries, *, asked: bool = False) -> Point:
     """The marking in which a trial run regenerates most often after its first quarter. Raises :class:`Unregenerative` where that is less
     than once in ``FREQUENT`` firings (``RARE`` where it is asked for)."""
     if entries.row:
         raise Unregenerative(f"the current row of {entries.row} is not in the marking")
-    size = len(crew.net.places) + len(crew.net.transitions)
+    size = len(simulator.net.places) + len(simulator.net.transitions)
     length = 10 * TRIAL if asked else min(TRIAL, TRIAL_WORK // max(1, size))
     if length < LEAST_TRIAL:
         raise Unregenerative("the net is too large for a short trial run to tell")
-    counts, culprits = _trial(crew, entries, length)
+    counts, culprits = _trial(simulator, entries, length)
     if not counts:
         why = f" (clocks of {culprits.most_common(1)[0][0]} carry their age on)" if culprits else ""
         raise Unregenerative(f"no marking was seen to be entered with every clock new or memoryless{why}")
@@ -203,12 +203,12 @@ def unregenerative(why: Unregenerative) -> SpnError:
     )
 
 
-def _trial(crew: Crew, entries: Entries, length: int) -> tuple[Counter[Marking], Counter[str]]:
+def _trial(simulator: Simulator, entries: Entries, length: int) -> tuple[Counter[Marking], Counter[str]]:
     """How often each marking was entered at a regeneration point after the first quarter of a run; and whose clocks carried age else."""
-    engine = crew.trajectory(STREAMS, kernel=crew.use_kernel(0))
+    engine = simulator.trajectory(STREAMS, kernel=simulator.use_kernel(0))
     counts: Counter[Marking] = Counter()
     culprits: Counter[str] = Counter()
-    if crew.run(engine, length // 4, np.inf) is Ending.STILL:
+    if simulator.run(engine, length // 4, np.inf) is Ending.STILL:
         return counts, culprits
     done = engine.firings
     before = engine.marking
@@ -219,7 +219,7 @@ def _trial(crew: Crew, entries: Entries, length: int) -> tuple[Counter[Marking],
         elif entries.tangible(before) and entries.tangible(after) and (name := entries.carrier(before, after)):
             culprits[name] += 1
         before = after
-    crew.control.count(engine.firings - done)
+    simulator.control.count(engine.firings - done)
     return counts, culprits
 
 
@@ -227,15 +227,15 @@ class RegenerativeStream(Stream):
     """A long run cut into blocks of whole cycles: at least so many firings, and on to the next regeneration point."""
 
     def __init__(
-        self, crew: Crew, number: int, batch: int, entries: Entries, point: Point, engine: Engine | None = None, track: Track | None = None
+        self, simulator: Simulator, number: int, batch: int, entries: Entries, point: Point, engine: Engine | None = None, track: Track | None = None
     ) -> None:
-        super().__init__(crew, number, batch, engine, track)
+        super().__init__(simulator, number, batch, engine, track)
         self.entries = entries
         self.point = point
         self.begun = 0.0  # time of the first regeneration point
 
     @property
-    def maker(self) -> Callable[[Crew, int, Engine, Track], Stream]:
+    def maker(self) -> Callable[[Simulator, int, Engine, Track], Stream]:
         return partial(_regenerative, point=self.point)
 
     def extend(self, count: int, *, simulate: bool = True) -> None:
@@ -251,12 +251,12 @@ class RegenerativeStream(Stream):
         """Step by step to the next regeneration point."""
         done = engine.firings
         found = _reach(engine, self.entries, self.point)
-        self.crew.control.count(engine.firings - done)
+        self.simulator.control.count(engine.firings - done)
         return found
 
 
-def _regenerative(crew: Crew, number: int, engine: Engine, track: Track, *, point: Point) -> Stream:
-    return RegenerativeStream(crew, number, 1, Entries(crew.net), point, engine, track)
+def _regenerative(simulator: Simulator, number: int, engine: Engine, track: Track, *, point: Point) -> Stream:
+    return RegenerativeStream(simulator, number, 1, Entries(simulator.net), point, engine, track)
 
 
 def _reach(engine: Engine, entries: Entries, point: Point) -> bool:
@@ -275,13 +275,13 @@ def _reach(engine: Engine, entries: Entries, point: Point) -> bool:
 class Regenerative(Batches):
     """Long runs in blocks of whole cycles, that grow until the sample is good enough."""
 
-    def __init__(self, crew: Crew, entries: Entries, point: Point) -> None:
-        self.blocks = [RegenerativeStream(crew, k, FIRST_BATCH, entries, point) for k in range(STREAMS)]
-        super().__init__(crew, None, self.blocks)
+    def __init__(self, simulator: Simulator, entries: Entries, point: Point) -> None:
+        self.blocks = [RegenerativeStream(simulator, k, FIRST_BATCH, entries, point) for k in range(STREAMS)]
+        super().__init__(simulator, None, self.blocks)
 
     def planned(self) -> int:
         """Firings of the runs once they have their blocks: what was made before, and the ways to regeneration points, count too."""
-        return max(super().planned(), int(1.02 * self.crew.control.firings))
+        return max(super().planned(), int(1.02 * self.simulator.control.firings))
 
     def sample(self) -> Sample | None:
         """The rows so far; None while there are too few."""

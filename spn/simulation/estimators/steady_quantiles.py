@@ -22,7 +22,7 @@ from spn.simulation.estimators.quantiles import Crossing, QuantileInterval, betw
 from spn.simulation.estimators.support import Trial
 from spn.simulation.estimators.value_ranges import FEW
 from spn.simulation.run import _Run, questions
-from spn.simulation.streams import Choice, Crew
+from spn.simulation.streams import Choice, Simulator
 
 ROUNDS = 40  # at most so many beginnings
 NEIGHBOURS = 6  # cuts kept on either side of those that are looked at more closely
@@ -57,7 +57,7 @@ def _share(body: Average, net: Net, wanted: Sequence[Primitive]) -> Function:
 class SteadyStateQuantiles(_Run):
     """Measures that are quantiles of one expression, over time or over the firings of one transition."""
 
-    def _crew(self, engine: Choice) -> Crew:
+    def _simulator(self, engine: Choice) -> Simulator:
         self.quantiles = {m.name: q for m in self.model.measures for q in atoms(m.body) if isinstance(q, Quantile)}
         one = next(iter(self.quantiles.values()))
         self.expression, self.given = one.value, one.given
@@ -75,15 +75,15 @@ class SteadyStateQuantiles(_Run):
         least = self.support.values[0] - 1
         return [least, *self.support.inside(least, math.inf)]
 
-    def _with_cuts(self, at: list[float]) -> Crew:
-        """A crew that follows the distribution function at these cuts; the measures are read off it."""
+    def _with_cuts(self, at: list[float]) -> Simulator:
+        """A simulator that follows the distribution function at these cuts; the measures are read off it."""
         net = self.model.net
         bodies = [at_most(self.expression, x, self.given) for x in at]
         self.wanted = questions(bodies, Model(name=self.model.name, net=net))
         self.cuts = Cuts(at=tuple(at), shares=tuple(_share(b, net, self.wanted) for b in bodies))
         self.functions = {m.name: self._function(m) for m in self.model.measures}
         self.magnitudes = {}
-        return Crew(net, self.wanted, self.options.seed, self.control, self.trial.engine)
+        return Simulator(net, self.wanted, self.options.seed, self.control, self.trial.engine)
 
     def _of(self, m: Measure) -> Callable[[float], float]:
         """A measure as a function of its quantile."""
@@ -107,7 +107,7 @@ class SteadyStateQuantiles(_Run):
             outcome = super()._sample()
             if outcome is None or not self.finer or self.control.exhausted():
                 break
-            self.crew = self._with_cuts(sorted(self.finer))
+            self.simulator = self._with_cuts(sorted(self.finer))
         over = "time" if self.given is None else f"the firings of {self.given}"
         self.reason += f"; quantiles from the distribution over {over} at {len(self.cuts.at)} values"
         return outcome

@@ -17,7 +17,7 @@ from spn.simulation.engines.protocol import Ending, Floats
 from spn.simulation.engines.rewards import measured
 from spn.simulation.estimators.quantiles import Support, integral
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
-from spn.simulation.streams import Choice, Crew
+from spn.simulation.streams import Choice, Simulator
 
 TRIAL = 4_000  # firings of each trial run; twice as many when more values are looked for
 TRIALS = 2
@@ -59,13 +59,13 @@ class Trial:
         """The values in trial runs, each with its own random numbers."""
         of, given = self.expression, self.given
         wanted: Sequence[Primitive] = (TimeAverage(of),) if given is None else (FiringRate(given), FiringRate(given, of))
-        crew = Crew(self.net, wanted, self.seed, self.control, self.engine)
-        kernel = crew.use_kernel(TRIALS * self.firings)
+        simulator = Simulator(self.net, wanted, self.seed, self.control, self.engine)
+        kernel = simulator.use_kernel(TRIALS * self.firings)
         for k in range(TRIALS):
-            engine = crew.trajectory(FIRST + k, kernel=kernel)
+            engine = simulator.trajectory(FIRST + k, kernel=kernel)
             last: Floats = np.zeros(len(wanted))
             for _ in range(self.firings):
-                ending = crew.run(engine, 1, self.horizon or np.inf)
+                ending = simulator.run(engine, 1, self.horizon or np.inf)
                 self.seen |= self._read(engine.rates(), engine.totals() - last)
                 last = engine.totals()
                 if ending is not Ending.FIRINGS:

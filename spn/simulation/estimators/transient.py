@@ -22,7 +22,7 @@ from spn.core.net.model import Net
 from spn.simulation.engines.protocol import Ending, Engine, Floats
 from spn.simulation.estimators.batch_means import Ended
 from spn.simulation.estimators.recurrent_classes import closed_classes
-from spn.simulation.streams import Crew
+from spn.simulation.streams import Simulator
 from spn.structural.token_delay import refusals as untold
 
 LONG_RUN = "long run"
@@ -111,11 +111,11 @@ def read_along(questions: tuple[Primitive, ...], net: Net) -> tuple[Primitive, .
     return tuple(dict.fromkeys(inner))
 
 
-def at_times(crew: Crew, questions: tuple[Primitive, ...], net: Net) -> Callable[[Engine], tuple[Floats, Ended]]:
+def at_times(simulator: Simulator, questions: tuple[Primitive, ...], net: Net) -> Callable[[Engine], tuple[Floats, Ended]]:
     """Replications that read the questions off one trajectory."""
     asked = [q for q in questions if isinstance(q, Horizon)]
     times = sorted({float(t) for q in asked for t in (q.start, q.end) if t is not None})
-    columns = [crew.primitives.index(ratio(q.measure, net).numerators[0]) for q in asked]
+    columns = [simulator.primitives.index(ratio(q.measure, net).numerators[0]) for q in asked]
     integrates = any(q.start is not None for q in asked)
 
     def one(engine: Engine) -> tuple[Floats, Ended]:
@@ -123,7 +123,7 @@ def at_times(crew: Crew, questions: tuple[Primitive, ...], net: Net) -> Callable
         rates: dict[float, Floats] = {}
         ending = Ending.HORIZON
         for time in times:
-            ending = crew.run(engine, 2**62, time)
+            ending = simulator.run(engine, 2**62, time)
             rates[time] = engine.rates()
             if integrates:
                 totals[time] = engine.totals()
@@ -146,7 +146,7 @@ def _read(q: Horizon, totals: dict[float, Floats], rates: dict[float, Floats], c
     return grown if q.total else grown / length(q)
 
 
-def until(crew: Crew, questions: tuple[Primitive, ...], condition: Node, stopped: Net) -> Callable[[Engine], tuple[Floats, Ended]]:
+def until(simulator: Simulator, questions: tuple[Primitive, ...], condition: Node, stopped: Net) -> Callable[[Engine], tuple[Floats, Ended]]:
     """Replications of the net stopped where the condition holds; a time is infinite where it can hold no more."""
     r = semantics.rules(stopped)
     lost = [c for c in closed_classes(stopped) or () if not c.absorbing]
@@ -154,10 +154,10 @@ def until(crew: Crew, questions: tuple[Primitive, ...], condition: Node, stopped
 
     def one(engine: Engine) -> tuple[Floats, Ended]:
         look = LOOK
-        still = crew.run(engine, look, np.inf) is Ending.STILL
+        still = simulator.run(engine, look, np.inf) is Ending.STILL
         while not still and not any(engine.marking in c.markings for c in lost):
             look *= 2
-            still = crew.run(engine, look, np.inf) is Ending.STILL
+            still = simulator.run(engine, look, np.inf) is Ending.STILL
         met = still and semantics.value(r, condition, engine.marking) != 0
         time = engine.time if met else math.inf
         row = [time if q.within is None else float(time <= float(q.within)) for q in asked]

@@ -20,7 +20,7 @@ from spn.simulation.control import Stopped
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.splitting.path import Kept, Path, Stop
 from spn.simulation.splitting.restart import Levels
-from spn.simulation.splitting.simulator import SplittingCrew
+from spn.simulation.splitting.simulator import SplittingSimulator
 
 SHARE = 0.15  # of excursions that reach the next threshold
 FEWEST = 5  # excursions that must have, for a threshold to be set
@@ -50,12 +50,12 @@ class _Enough(Exception):
 
 
 class Pilot:
-    """Finds levels for a crew. ``horizon`` is that of its runs, inf for the long run; ``notes`` say what went wrong."""
+    """Finds levels for a simulator. ``horizon`` is that of its runs, inf for the long run; ``notes`` say what went wrong."""
 
-    def __init__(self, crew: SplittingCrew, horizon: float) -> None:
-        self.crew, self.horizon = crew, horizon
+    def __init__(self, simulator: SplittingSimulator, horizon: float) -> None:
+        self.simulator, self.horizon = simulator, horizon
         self.notes: list[str] = []
-        self.random = np.random.default_rng(np.random.SeedSequence(crew.seed, spawn_key=(FIRST,)))
+        self.random = np.random.default_rng(np.random.SeedSequence(simulator.seed, spawn_key=(FIRST,)))
         self.firings = 0
         self._streams = FIRST
 
@@ -68,7 +68,7 @@ class Pilot:
 
     def _path(self) -> Path:
         self._streams += 1
-        return self.crew.path(self._streams)
+        return self.simulator.path(self._streams)
 
     # --- stages -----------------------------------------------------------------------------------------------------------------
 
@@ -139,7 +139,7 @@ class Pilot:
         """One path from a beginning until it falls below ``low``."""
         path, firings = self._begun(path, entrances)
         highest = path.value
-        before = path.engine.totals()[: self.crew.width]
+        before = path.engine.totals()[: self.simulator.width]
         until = path.engine.firings + firings
         while (left := until - path.engine.firings) > 0:
             stop = self._advance(path, low, float(np.nextafter(highest, math.inf)), left)
@@ -149,13 +149,13 @@ class Pilot:
         return Excursion(highest, self._met(path, before))
 
     def _met(self, path: Path, before: Floats) -> bool:
-        return bool((path.engine.totals()[: self.crew.width] != before).all())
+        return bool((path.engine.totals()[: self.simulator.width] != before).all())
 
     def _advance(self, path: Path, low: float, high: float, firings: int) -> Stop:
         before = path.engine.firings
         stop = path.advance(low, high, firings, self.horizon)
         self.firings += path.engine.firings - before
-        self.crew.made(path.engine.firings - before)
+        self.simulator.made(path.engine.firings - before)
         return stop
 
     # --- trials -----------------------------------------------------------------------------------------------------------------
@@ -173,12 +173,12 @@ class Pilot:
 
     def _trial(self, levels: Levels) -> list[int]:
         """How often each threshold was crossed upwards from ``TRIAL`` roots, or until the firings are used up."""
-        kept = self.crew.levels
-        self.crew.set_levels(levels)
-        tally, limit = self.crew.tally, TRIAL_FIRINGS // (100 if self.crew.engine == "python" else 1)
+        kept = self.simulator.levels
+        self.simulator.set_levels(levels)
+        tally, limit = self.simulator.tally, TRIAL_FIRINGS // (100 if self.simulator.engine == "python" else 1)
 
         def watched(firings: int) -> None:
-            self.crew.made(firings)
+            self.simulator.made(firings)
             self.firings += firings
             if tally.made > limit or tally.roots[0] >= TRIAL:
                 raise _Enough
@@ -186,20 +186,20 @@ class Pilot:
         try:
             while True:
                 self._streams += 1
-                engine = self.crew.restart(self._streams, watched)
+                engine = self.simulator.restart(self._streams, watched)
                 if math.isinf(self.horizon):
                     engine.run(2**62, math.inf)
                 else:
                     engine.run(2**62, self.horizon)
-                    tally.root(np.zeros(self.crew.width), engine.reached)
+                    tally.root(np.zeros(self.simulator.width), engine.reached)
                     if tally.count >= 20 * TRIAL:
                         break
         except _Enough:
             pass
         except Stopped:
-            self.crew.set_levels(kept)
+            self.simulator.set_levels(kept)
             raise
-        self.crew.set_levels(kept)
+        self.simulator.set_levels(kept)
         return tally.hits.tolist()
 
 

@@ -30,7 +30,7 @@ from spn.simulation.splitting import layout as at
 from spn.simulation.splitting.importance import Importance, derived, given
 from spn.simulation.splitting.pilot import MOST_LEVELS, Pilot
 from spn.simulation.splitting.restart import Restart, Tally
-from spn.simulation.splitting.simulator import SplittingCrew
+from spn.simulation.splitting.simulator import SplittingSimulator
 from spn.simulation.streams import Choice, fresh_seed
 from spn.structural.token_delay import with_means
 
@@ -199,17 +199,17 @@ class _Split(_Run):
         self.remarks: list[str] = []
         super().__init__(model, options, control, None, engine)
 
-    def _split_crew(self) -> SplittingCrew:
-        assert isinstance(self.crew, SplittingCrew)
-        return self.crew
+    def _split_simulator(self) -> SplittingSimulator:
+        assert isinstance(self.simulator, SplittingSimulator)
+        return self.simulator
 
     def _prepare(self) -> bool:
         """Find the levels; False where a limit was reached on the way."""
-        crew = self._split_crew()
-        crew.compile()
-        pilot = Pilot(crew, self.sort.horizon)
+        simulator = self._split_simulator()
+        simulator.compile()
+        pilot = Pilot(simulator, self.sort.horizon)
         try:
-            crew.set_levels(pilot.find(self.thresholds))
+            simulator.set_levels(pilot.find(self.thresholds))
         except (Stopped, KeyboardInterrupt) as why:
             if isinstance(why, KeyboardInterrupt):
                 self.control.interrupt()
@@ -234,7 +234,7 @@ class _Split(_Run):
                 yield from (f"{m.name}: {why}" for why in dict.fromkeys(filter(None, map(self._doubt, columns))))
 
     def _doubt(self, k: int) -> str:
-        tally = self._split_crew().tally
+        tally = self._split_simulator().tally
         total, carried = self._total(tally, k), int(tally.carrying[k])
         if total == 0:
             return "what is asked for was never met"
@@ -259,7 +259,7 @@ class _Split(_Run):
     def _gain(self) -> float | None:
         """How many times more firings plain simulation takes for the first measure's first primitive that splitting is for; None where
         that cannot be told."""
-        tally = self._split_crew().tally
+        tally = self._split_simulator().tally
         plain = tally.sums[at.T_PLAIN]
         k = next((k for k in range(len(plain)) if tally.carrying[k] >= FEW_ROOTS and plain[k] > 0), None)
         if k is None or not len(tally.hits):
@@ -269,7 +269,7 @@ class _Split(_Run):
         return float(before / now * tally.original / tally.made) if now > 0 and before > 0 else None
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
-        tally, levels = self._split_crew().tally, self._split_crew().levels
+        tally, levels = self._split_simulator().tally, self._split_simulator().levels
         gain = self._gain()
         own = {"gain": gain} if gain is not None else {}
         rows = zip(levels.thresholds, levels.factors, tally.hits.tolist(), tally.roots.tolist(), strict=True)
@@ -278,16 +278,16 @@ class _Split(_Run):
         return {**super()._details(sample), **own, "roots": tally.count, "levels": table}
 
     def _notes(self, sample: Outcome) -> Iterable[str]:
-        crew = self._split_crew()
+        simulator = self._split_simulator()
         yield from super()._notes(sample)
         yield from self.remarks
         for doubt in self._doubts():
             yield f"{doubt}: not to be trusted; another importance may lead there more often"
-        if not crew.levels.thresholds:
+        if not simulator.levels.thresholds:
             yield "no thresholds were set, for nothing asked for is rare, or nothing leads towards it: this is plain simulation"
 
     def _asked(self) -> dict[str, Any]:
-        return {**super()._asked(), "splitting": self.importance.how, "levels": list(self._split_crew().levels.thresholds)}
+        return {**super()._asked(), "splitting": self.importance.how, "levels": list(self._split_simulator().levels.thresholds)}
 
 
 class _LongRun(_Split):
@@ -295,8 +295,8 @@ class _LongRun(_Split):
 
     HOW: ClassVar[str] = "long-run averages, by batches of independent long runs"
 
-    def _crew(self, engine: Choice) -> SplittingCrew:
-        return SplittingCrew(self.model.net, self.wanted, self.importance, self.options.seed, self.control, engine)
+    def _simulator(self, engine: Choice) -> SplittingSimulator:
+        return SplittingSimulator(self.model.net, self.wanted, self.importance, self.options.seed, self.control, engine)
 
     def _sample(self) -> Outcome | None:
         if self.graph is not None and not self.graph.one_long_run:
@@ -304,7 +304,7 @@ class _LongRun(_Split):
         if not self._prepare():
             return None
         try:
-            return self._collect(Batches(self.crew, self.options.warmup))
+            return self._collect(Batches(self.simulator, self.options.warmup))
         except Irregular as why:
             raise self._no_long_run(why.why) from None
 
@@ -318,11 +318,11 @@ class _ToHorizon(_Split):
 
     HOW: ClassVar[str] = "up to a time, by independent replications"
 
-    def _crew(self, engine: Choice) -> SplittingCrew:
+    def _simulator(self, engine: Choice) -> SplittingSimulator:
         self.proofs = Proofs(self.graph, closed=False)
         c = self.sort.condition
         net = self.model.net if c is None else stopped_when(self.model.net, c)
-        return SplittingCrew(net, self._carried(), self.importance, self.options.seed, self.control, engine, whole=True)
+        return SplittingSimulator(net, self._carried(), self.importance, self.options.seed, self.control, engine, whole=True)
 
     def _carried(self) -> tuple[Primitive, ...]:
         c = self.sort.condition
@@ -335,13 +335,13 @@ class _ToHorizon(_Split):
     def _sample(self) -> Outcome | None:
         if not self._prepare():
             return None
-        return self._collect(Replications(self.crew, lambda _: self._one, self.options.replications))
+        return self._collect(Replications(self.simulator, lambda _: self._one, self.options.replications))
 
     def _one(self, engine: Engine) -> tuple[Floats, Ended]:
         assert isinstance(engine, Restart)
         engine.run(2**62, self.sort.horizon)
         found = engine.rates() if self.sort.at_end else engine.totals()
-        self._split_crew().tally.root(found, engine.reached)
+        self._split_simulator().tally.root(found, engine.reached)
         row = [self._read(p, found) for p in self.wanted]
         return np.array([1.0, *row]), Ended(key=None, marking=engine.marking, still=False, size=0)
 

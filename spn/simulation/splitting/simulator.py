@@ -1,4 +1,4 @@
-"""A crew whose trajectories are split."""
+"""A simulator whose trajectories are split."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from spn.simulation.engines.protocol import Ending, Engine
 from spn.simulation.splitting.importance import Importance
 from spn.simulation.splitting.path import Path, path_of
 from spn.simulation.splitting.restart import Levels, Restart, Tally, restart_of
-from spn.simulation.streams import Choice, Crew
+from spn.simulation.streams import Choice, Simulator
 
 COPIES = 1  # marks the seeds of copies' streams
 
 
-class SplittingCrew(Crew):
+class SplittingSimulator(Simulator):
     """Trajectories by RESTART, once the ``levels`` are set; ``tally`` counts what became of them. With ``whole`` every trajectory is a
     root of its own. They run one after the other, by the kernel unless plain Python is asked for."""
 
@@ -49,7 +49,7 @@ class SplittingCrew(Crew):
         return path_of(super().trajectory(stream, kernel=kernel), seeds)
 
     def trajectory(self, stream: int, *, kernel: bool) -> Engine:
-        """See :meth:`spn.simulation.streams.Crew.trajectory`; ``kernel`` changes nothing."""
+        """See :meth:`spn.simulation.streams.Simulator.trajectory`; ``kernel`` changes nothing."""
         return self.restart(stream, self.made)
 
     def restart(self, stream: int, made: Callable[[int], None]) -> Restart:

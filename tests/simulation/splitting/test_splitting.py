@@ -16,7 +16,7 @@ from spn.simulation.control import Control
 from spn.simulation.splitting import splitting
 from spn.simulation.splitting.importance import given
 from spn.simulation.splitting.restart import KernelRestart, Levels, PlainRestart
-from spn.simulation.splitting.simulator import SplittingCrew
+from spn.simulation.splitting.simulator import SplittingSimulator
 
 QUEUE = """
 units none
@@ -100,12 +100,12 @@ def test_kernel_and_plain_python_agree_draw_for_draw() -> None:
     found = []
     for engine, kind in (("python", PlainRestart), ("compiled", KernelRestart)):
         control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
-        crew = SplittingCrew(model.net, wanted, given(model, "#q"), 7, control, engine)  # type: ignore[arg-type]
-        crew.set_levels(levels)
-        run = crew.restart(0, crew.made)
+        simulator = SplittingSimulator(model.net, wanted, given(model, "#q"), 7, control, engine)  # type: ignore[arg-type]
+        simulator.set_levels(levels)
+        run = simulator.restart(0, simulator.made)
         assert isinstance(run, kind)
         run.run(1000, math.inf)
-        found.append((run, crew.tally))
+        found.append((run, simulator.tally))
     (a, s), (b, t) = found
     assert (a.time, a.firings, a.marking) == (b.time, b.firings, b.marking)
     assert np.allclose(a.totals(), b.totals(), rtol=1e-12) and np.allclose(s.sums, t.sums, rtol=1e-12)
