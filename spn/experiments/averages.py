@@ -13,7 +13,7 @@ from spn.core.result import Result
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.selection import exactly
 
-MOST_STATES = 200_000  # beyond, simulating is cheaper than what it is compared with
+MAX_STATES = 200_000  # beyond, simulating is cheaper than what it is compared with
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +69,7 @@ def _solved(model: Model) -> dict[str, float]:
             raise AnalysisError(*found)
         result = found
     else:
-        result = ctmc.compute(model, ctmc.Options(max_states=MOST_STATES))
+        result = ctmc.compute(model, ctmc.Options(max_states=MAX_STATES))
     if not result.converged:
         raise ctmc.unsolved(result)
     return {name: v.value for name, v in result.measures.items()}

@@ -27,7 +27,7 @@ from spn.core.net.check import check
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Net, Place, Servers, Timed, Transition
 from spn.io.xml import Element, parse
 
-MOST_TOKENS = 2**63 - 1
+MAX_TOKENS = 2**63 - 1
 KINDS = {
     "normal": ArcKind.INPUT,
     "inhibitor": ArcKind.INHIBITOR,
@@ -247,7 +247,7 @@ def _number(e: Element, label: str, what: str, default: int) -> int:
         shown = digits if len(digits) <= 40 else f"{digits[:37]}…"
         raise _wrong("E0825", f"{what} is {shown!r}, not a whole number", at, _why_no_number(digits))
     number = int(digits)
-    if not 0 <= number <= MOST_TOKENS:
+    if not 0 <= number <= MAX_TOKENS:
         limit = "a count is never negative" if number < 0 else "at most 2^63 - 1 is counted"
         raise _wrong("E0825", f"{what} is {number}; {limit}", at)
     return number

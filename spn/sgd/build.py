@@ -28,7 +28,7 @@ from spn.traces.transfers import receptions
 
 THRESHOLD = 0.002  # of a step
 CLOCK = 1e-9  # seconds: what no trace tells
-MOST_TIMES = 1e6  # a link's rate, of a collective of one worker, which takes no time
+MAX_TIMES = 1e6  # a link's rate, of a collective of one worker, which takes no time
 LATENT = 0.25  # share of a phase that can be latency: where the fit says more, the phases wait for what is computed between their messages
 
 
@@ -341,7 +341,7 @@ def _exchange(plan: Plan, size: float, startup: float) -> float:
 
 def _upwards(plan: Plan) -> float:
     """Bytes of gradients that a worker alone sends in a second; of a collective, that all together add up."""
-    return 1 / max(_exchange(plan, 1.0, 0.0), 1 / plan.bandwidth / MOST_TIMES) if plan.collective else plan.bandwidth_up
+    return 1 / max(_exchange(plan, 1.0, 0.0), 1 / plan.bandwidth / MAX_TIMES) if plan.collective else plan.bandwidth_up
 
 
 def _delay(plan: Plan) -> float:

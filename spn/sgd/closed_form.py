@@ -21,7 +21,7 @@ from spn.core.distributions.order_statistics import breakpoints, integrate, mean
 from spn.core.errors import AnalysisError, SpnError, refuse
 
 CODE = "E0696"
-MOST_WORKERS = 10_000_000
+MAX_WORKERS = 10_000_000
 
 # --- waiting for the slowest
 
@@ -308,8 +308,8 @@ def _message(size: float, workers: int, bandwidth: float, startup: float) -> Non
 
 
 def _whole(name: str, value: int, least: int) -> None:
-    if isinstance(value, bool) or not isinstance(value, Integral) or not least <= value <= MOST_WORKERS:
-        raise _refused(f"{name} is {value!r}", f"it is a whole number from {least} to {MOST_WORKERS:,}")
+    if isinstance(value, bool) or not isinstance(value, Integral) or not least <= value <= MAX_WORKERS:
+        raise _refused(f"{name} is {value!r}", f"it is a whole number from {least} to {MAX_WORKERS:,}")
 
 
 def _positive(**values: float) -> None:

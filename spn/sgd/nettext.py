@@ -28,7 +28,7 @@ TITLES = {
 }
 MOST = 256  # workers, as a range of the parameter
 WITHIN = 3.0  # standard errors of the traced step
-LEAST_WITHIN = 0.02
+MIN_WITHIN = 0.02
 
 
 def written(plan: Plan, detail: str, graph: StepGraph, alone: Course, source: str, *, own: bool) -> str:
@@ -121,7 +121,7 @@ def _questions(plan: Plan, graph: StepGraph, own: bool) -> list[str]:
         lines += ["", "// the trace's own step, with one worker"]
         n, mean = len(graph.steps), float(graph.steps.mean())
         spread = WITHIN * float(graph.steps.std(ddof=1)) / n**0.5 / mean if n > 1 else 0.0
-        lines.append(f"expect step == {duration(mean)} within {100 * max(LEAST_WITHIN, spread):.3g} % where workers = 1")
+        lines.append(f"expect step == {duration(mean)} within {100 * max(MIN_WITHIN, spread):.3g} % where workers = 1")
     return lines
 
 

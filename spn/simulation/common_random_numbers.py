@@ -35,7 +35,7 @@ from spn.simulation.streams import KERNELS, Simulator
 FIRST_BLOCK, LARGEST_BLOCK = 16, 1024  # numbers that a stream makes at a time: ever more, so that inversion is cheap in long runs
 LEAST, MOST = 2.0**-54, 1 - 2.0**-53  # 0 and 1 are no numbers to invert at
 LOT = 16  # replications that threads share
-MOST_WORKS = 30_000_000  # recorded for one run: a quarter of a gigabyte
+MAX_WORKS = 30_000_000  # recorded for one run: a quarter of a gigabyte
 LOOK = 200_000  # firings of the kernel between two looks whether its works ran out
 Key = tuple[int, int]  # seed, replication
 
@@ -176,7 +176,7 @@ class Runs:
 
     def _made(self, key: Key) -> Floats:
         simulator = self.simulator
-        long = self._recorder is not None and self._recorder.works() > MOST_WORKS
+        long = self._recorder is not None and self._recorder.works() > MAX_WORKS
         if long or not (recordable(simulator.net, simulator.compiled) and simulator.use_kernel(simulator.control.firings)):
             return self._run(Synchronised(simulator.compiled, self.wanted, key))
         if self._recorder is None:
@@ -191,7 +191,7 @@ class Runs:
                 row = self._run(engine)
             except RanOut:
                 self._recorder.lengthen(engine)
-                if self._recorder.works() > MOST_WORKS:
+                if self._recorder.works() > MAX_WORKS:
                     return self._run(Synchronised(simulator.compiled, self.wanted, key))
                 continue
             self._recorder.learn(engine)

@@ -32,7 +32,7 @@ Ints = NDArray[np.int64]
 LOT = 4096  # firings handed on at a time
 ROWS = 65_536  # of a row group of a Parquet file
 LARGE = 100  # transitions from which on calling the kernel for every firing costs less than a firing in plain Python
-MOST_KNOWN = 100_000  # markings that the plain-Python trajectory remembers things of
+MAX_KNOWN = 100_000  # markings that the plain-Python trajectory remembers things of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False, repr=False)
@@ -149,7 +149,7 @@ class _Follower:
 
         engine.on_firing = on_firing
         self.ending = self.simulator.run(engine, count, self.horizon)
-        engine.forget(MOST_KNOWN)
+        engine.forget(MAX_KNOWN)
 
 
 @strict_keywords

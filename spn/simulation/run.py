@@ -56,7 +56,7 @@ from spn.simulation.estimators.batch_means import (
 from spn.simulation.estimators.convergence import PATIENCE, RULE_OF_THREE, ConvergenceChecker, Problem, Severity, family_labels
 from spn.simulation.estimators.intervals import Function, Interval, averages, measure_function, never_seen, unseen_chance
 from spn.simulation.estimators.magnitude import magnitude
-from spn.simulation.estimators.mixture import MOST_CLASSES, ByClass, Evaded, Mixture
+from spn.simulation.estimators.mixture import MAX_CLASSES, ByClass, Evaded, Mixture
 from spn.simulation.estimators.quantiles import QuantileInterval, of_times
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.regenerative import (
@@ -468,7 +468,7 @@ class _Run:
         """By long runs: of the whole net where all runs end alike, else in each of the classes in which they may end."""
         if self.graph is None or self.graph.one_long_run:
             return self._one_long_run()
-        if sum(not c.absorbing for c in self.graph.closed) > MOST_CLASSES:
+        if sum(not c.absorbing for c in self.graph.closed) > MAX_CLASSES:
             raise Irregular(self._ends())
         collector = ByClass(self.simulator, self.graph, self.options.warmup)
         how = "the exact chances of ending in each" if collector.exact is not None else "the chances of ending in each by many short runs"

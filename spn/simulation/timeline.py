@@ -33,7 +33,7 @@ from spn.core.net.model import Marking, Net, Timed
 from spn.simulation.control import Control, Stopped
 from spn.simulation.engines.protocol import Ending
 from spn.simulation.engines.reference import Station, Trajectory
-from spn.simulation.history import MOST_KNOWN, Written, checked_run
+from spn.simulation.history import MAX_KNOWN, Written, checked_run
 from spn.simulation.streams import Simulator, generator
 from spn.traces.classify import SENT, SIMULATED, TIMELINE
 
@@ -298,7 +298,7 @@ def write_timeline(
         try:
             while ending is Ending.FIRINGS and engine.firings < max_firings:
                 ending = simulator.run(engine, int(min(LOT, max_firings - engine.firings)), float(horizon))
-                engine.forget(MOST_KNOWN)
+                engine.forget(MAX_KNOWN)
                 out.put(engine.taken())
             stopped = control.exhausted() if ending is Ending.FIRINGS else ""
         except Stopped:

@@ -26,7 +26,7 @@ STAGES = (128, 32, 16)  # a distribution, of one, two, and more clocks at once
 FIRINGS = 50_000.0  # of each timed transition, for 1 %
 SPEED = 1e7  # firings a second
 START = 0.2  # seconds until a simulation is under way
-MOST_SECONDS = 86_400.0
+MAX_SECONDS = 86_400.0
 
 
 def alternatives(model: Model, result: Result) -> str:
@@ -74,6 +74,6 @@ def simulated(model: Model, result: Result | None = None) -> str:
     values = result.measures.values() if result is not None else ()
     rare = max((1 / v.value for v in values if not v.unit and 0 < v.value < 1), default=1.0)
     seconds = START + FIRINGS * len(timed(model.net)) * rare / SPEED
-    if seconds > MOST_SECONDS:
+    if seconds > MAX_SECONDS:
         return "more than a day for 1 %"
     return f"about {number(seconds, 1)} s for 1 %"

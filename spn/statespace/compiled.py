@@ -29,7 +29,7 @@ from spn.statespace.unboundedness import fullest, path_to
 GROWTH = 8  # factor by which arrays grow; what is reserved but not touched takes no memory
 FEWEST = 1 << 16  # states and arcs there is room for at first
 FULLEST = 0.7  # share of the table's slots in use, at most
-MOST_STATES = 2**31 - 2  # their numbers are half words
+MAX_STATES = 2**31 - 2  # their numbers are half words
 SLOT, PARENT, LENGTH, WORD, ARC, LABEL = 8, 4, 4, 8, 12, 4  # bytes
 
 
@@ -60,7 +60,7 @@ class Bench:
         self.registers[at.R_CHAIN] = int(chain)
         self.held: dict[int, NDArray[np.generic]] = {}
         places, transitions = len(rules.net.places), len(rules.net.transitions)
-        passed, arcs = at.MOST_PASSED + 1, at.PASSED_ARCS
+        passed, arcs = at.MAX_PASSED + 1, at.PASSED_ARCS
         for register, size in (
             (at.R_STACK, net.scratch),
             (at.R_CHOSEN, 2 * max(1, transitions)),
@@ -165,7 +165,7 @@ class Search:
         while True:
             budget.check()
             begun = self.bench.get(at.R_HEAD) >= 0
-            self.bench.set(at.R_MOST, min(self.watch.next_count, MOST_STATES) if begun else 1)
+            self.bench.set(at.R_MOST, min(self.watch.next_count, MAX_STATES) if begun else 1)
             status = kernels.expand(self.bench.registers)
             if not begun and status == at.LOOK:
                 self._begun()
@@ -181,7 +181,7 @@ class Search:
         """Do what the kernel asks for."""
         if status == at.LOOK:
             self.watch.look(self, self.bytes(), self.arcs)
-            if self.count >= MOST_STATES:
+            if self.count >= MAX_STATES:
                 raise self.watch.too_large(self, self.arcs)
         elif status == at.ROOM:
             self._make_room()
@@ -299,7 +299,7 @@ class Search:
     def _explored(self) -> Explored:
         n, arcs = self.count, self.arcs
         self.bench.held.pop(at.R_SLOTS)
-        indptr: Whole = np.zeros(n + 1, dtype=np.int32) if arcs <= MOST_STATES else np.zeros(n + 1, dtype=np.int64)
+        indptr: Whole = np.zeros(n + 1, dtype=np.int32) if arcs <= MAX_STATES else np.zeros(n + 1, dtype=np.int64)
         np.cumsum(self._halves(at.R_LENGTHS)[:n], out=indptr[1:])
         nothing = np.zeros(0, dtype=np.int32)
         return Explored(

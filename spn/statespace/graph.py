@@ -34,7 +34,7 @@ WARM, LOADED, UNCOMPILED = 300, 3_000, 30_000  # states from which the kernel is
 BYTES_PER_STATE = 400  # at the peak of a search without the kernel, beside the marking itself, as measured
 BYTES_PER_ARC = 190
 MASK = 2**64 - 1
-MOST_TOKENS = 2**63 - 1
+MAX_TOKENS = 2**63 - 1
 
 
 class Expansion(NamedTuple):
@@ -320,7 +320,7 @@ class _Search:
         try:
             return np.array(markings, dtype=np.int64).reshape(len(markings), len(self.net.places))
         except OverflowError:
-            place = next(p for m in markings for p, k in enumerate(m) if k > MOST_TOKENS)
+            place = next(p for m in markings for p, k in enumerate(m) if k > MAX_TOKENS)
             raise _overflow(self.net, place) from None
 
     def _wide(self, rows: Ints) -> Expansion:
@@ -359,7 +359,7 @@ def _overflow(net: Net, index: int) -> SpnError:
     return refuse(
         AnalysisError,
         "E0603",
-        f"place {place.name} gets more than {MOST_TOKENS:,} tokens",
+        f"place {place.name} gets more than {MAX_TOKENS:,} tokens",
         span=place.span,
         help="the net may be unbounded, or a multiplicity grows without limit",
     )

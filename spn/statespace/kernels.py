@@ -26,7 +26,7 @@ from spn.statespace.layout import (
     LOOK,
     LOOKUP,
     LOOP,
-    MOST_PASSED,
+    MAX_PASSED,
     P_FIRES,
     P_KIND,
     P_LIMITED,
@@ -342,7 +342,7 @@ def lead(r: int, here: int, arc: int, t: int, used: int, emit: int) -> int:
     known = geti(r, R_KNOWN)
     i = passed(r, after, known)
     if i == known:
-        if known == MOST_PASSED:
+        if known == MAX_PASSED:
             return LOOP
         seti(geti(r, R_DEGREE), known, 0)
         seti(r, R_KNOWN, known + 1)

@@ -70,9 +70,9 @@ R_PLAIN = 45  # address: a record of each transition
 R_SIZE = 50
 
 BLOCK = 64  # markings expanded together, so that memory is waited for once
-MOST_PASSED = 1024  # vanishing markings that one firing may pass through
-PASSED_ARCS = 8 * MOST_PASSED
-LOOKUP = 4 * MOST_PASSED  # slots of their table
+MAX_PASSED = 1024  # vanishing markings that one firing may pass through
+PASSED_ARCS = 8 * MAX_PASSED
+LOOKUP = 4 * MAX_PASSED  # slots of their table
 
 P_KIND = 0  # 0: it has to be unpacked for; 1: its rate is constant where it is enabled; 2: its rate is that of tokens in one place
 P_RATE = 1  # double: the rate of one clock

@@ -25,7 +25,7 @@ from spn.structural.lp import minimum, whole
 from spn.structural.semiflows import Limits, extreme_rays
 
 QUICK = Limits(most=1_000, seconds=0.5)
-MOST_PROGRAMS = 400  # places for which a linear program is solved
+MAX_PROGRAMS = 400  # places for which a linear program is solved
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ def place_bounds(net: Net, *, best: bool = True) -> tuple[int | None, ...]:
     known = bounds(net).most
     wanted = [i for i, p in enumerate(net.places) if best or p.name not in known]
     found = {}
-    if wanted and len(wanted) <= MOST_PROGRAMS:
+    if wanted and len(wanted) <= MAX_PROGRAMS:
         matrix = incidence(net)
         found = {i: best_bound(matrix, i) for i in wanted}
     return tuple(_least(known.get(p.name), found.get(i)) for i, p in enumerate(net.places))

@@ -25,7 +25,7 @@ from spn.structural.semiflows import Limits, extreme_rays, place_semiflows
 
 FLOWS = Limits(most=10_000, seconds=0.5)
 SECONDS = 0.2  # for the induction of one sum
-MOST_MODULI = 4
+MAX_MODULI = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +132,7 @@ def _enabled(net: Net, t: int) -> Iterator[AtLeast]:
 def _stepwise(net: Net, matrix: Incidence) -> Iterator[tuple[Vector, int]]:
     """Sums that every firing changes by a multiple of a number above 1, with that number."""
     steps = {k for t in net.transitions for a in t.arcs if a.kind in (ArcKind.INPUT, ArcKind.OUTPUT) and (k := constant(a) or 0) > 1}
-    for step in sorted(steps)[:MOST_MODULI]:
+    for step in sorted(steps)[:MAX_MODULI]:
         found = extreme_rays((_remainders(c, step) for c in matrix.columns), range(len(matrix.places)), FLOWS)
         yield from ((y, step) for y in found.vectors if any(product(y, c.changes) for c in matrix.columns))
 

@@ -15,7 +15,7 @@ from spn.structural.algebra import product
 from spn.structural.incidence import Vector
 
 DENOMINATORS = (1, 60, 2520, 10**6)  # tried in this order when a number is made a fraction
-MOST_VARIABLES = 20_000
+MAX_VARIABLES = 20_000
 SECONDS = 10.0
 
 
@@ -49,7 +49,7 @@ def minimum(
     import numpy as np
     from scipy.optimize import linprog
 
-    if n > MOST_VARIABLES:
+    if n > MAX_VARIABLES:
         return Solution("failed")
     if n == 0:
         solved = all(v >= 0 for v in limits) and not any(values)

@@ -30,9 +30,9 @@ from spn.structural.algebra import Clock, TooLong, kernel, reduced
 from spn.structural.classes import classes, obstacles
 from spn.structural.incidence import constant
 
-MOST_BAGS = 400
+MAX_BAGS = 400
 ROUNDING = Fraction(1, 10**9)
-MOST_BITS = 200_000  # of the exact products checked
+MAX_BITS = 200_000  # of the exact products checked
 Bag = frozenset[tuple[int, int]]  # place and number of tokens
 
 
@@ -60,8 +60,8 @@ def _recognised(net: Net) -> ProductForm:
     index = place_index(net)
     moves = [(i, o, _rate(t)) for t in net.transitions if (i := _bag(t, ArcKind.INPUT, index)) != (o := _bag(t, ArcKind.OUTPUT, index))]
     bags = list(dict.fromkeys(b for i, o, _ in moves for b in (i, o)))
-    if len(bags) > MOST_BAGS:
-        return ProductForm(None, f"more than {MOST_BAGS} bags: not looked at")
+    if len(bags) > MAX_BAGS:
+        return ProductForm(None, f"more than {MAX_BAGS} bags: not looked at")
     parts = _parts(bags, moves)
     if parts is None:
         return ProductForm(False, "some tokens put together are not taken together, so that their routing does not close")
@@ -94,7 +94,7 @@ def _balanced(moves: list[Move], visits: Mapping[Bag, Fraction], flows: list[dic
     exact = True
     for x in flows:
         ratios = {k: visits[moves[k][1]] / visits[moves[k][0]] for k in x}
-        if sum(abs(x[k]) * (r.numerator.bit_length() + r.denominator.bit_length()) for k, r in ratios.items()) > MOST_BITS:
+        if sum(abs(x[k]) * (r.numerator.bit_length() + r.denominator.bit_length()) for k, r in ratios.items()) > MAX_BITS:
             return ProductForm(None, "the numbers are too large to be checked exactly")
         gap = abs(math.prod((r ** x[k] for k, r in ratios.items()), start=Fraction(1)) - 1)
         if gap > ROUNDING:

@@ -30,8 +30,8 @@ from spn.structural.incidence import Incidence, Vector, incidence
 from spn.structural.inequalities import AtLeast, System
 from spn.structural.lp import minimum, whole
 
-MOST_SYSTEMS = 64
-MOST_SIZE = 4_000  # places and columns together
+MAX_SYSTEMS = 64
+MAX_SIZE = 4_000  # places and columns together
 
 
 def prove(net: Net, condition: Node) -> str | None:
@@ -40,7 +40,7 @@ def prove(net: Net, condition: Node) -> str | None:
     if systems is None:
         return None
     matrix = incidence(net)
-    if len(matrix.places) + len(matrix.columns) > MOST_SIZE:
+    if len(matrix.places) + len(matrix.columns) > MAX_SIZE:
         return None
     known = bounds(net)
     told: dict[str, None] = {}
@@ -199,11 +199,11 @@ def _systems(node: Node, index: Mapping[str, int], *, want: bool) -> list[System
 
 
 def _both(x: list[System], y: list[System]) -> list[System] | None:
-    return _few([(*a, *b) for a, b in combinations(x, y)]) if len(x) * len(y) <= MOST_SYSTEMS else None
+    return _few([(*a, *b) for a, b in combinations(x, y)]) if len(x) * len(y) <= MAX_SYSTEMS else None
 
 
 def _few(systems: list[System]) -> list[System] | None:
-    return systems if len(systems) <= MOST_SYSTEMS else None
+    return systems if len(systems) <= MAX_SYSTEMS else None
 
 
 _OPPOSITE = {

@@ -24,7 +24,7 @@ from spn.core.source import Span
 from spn.structural.incidence import constant as multiplicity
 
 CODE = "E0656"
-MOST_PHASES = 10_000
+MAX_PHASES = 10_000
 BEGINNING = -1  # of a phase, where a join's number stands
 
 Tokens = Mapping[str, int]
@@ -126,8 +126,8 @@ class _Follower:
             key = tuple(sorted(marking.items()))
             if key in seen:
                 return tuple(phases[seen[key] :])
-            if len(phases) == MOST_PHASES:
-                raise _Wrong(f"the first {MOST_PHASES:,} phases begin in different markings", self.net.span)
+            if len(phases) == MAX_PHASES:
+                raise _Wrong(f"the first {MAX_PHASES:,} phases begin in different markings", self.net.span)
             seen[key] = len(phases)
             phases.append(self._phase(marking))
             marking = outputs(self.transitions[phases[-1].gate.transition])

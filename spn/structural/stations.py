@@ -32,7 +32,7 @@ from spn.core.source import Span
 from spn.structural.incidence import constant as multiplicity
 
 CODE = "E0655"
-MOST_TOKENS = 100_000
+MAX_TOKENS = 100_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -210,8 +210,8 @@ def _chains(net: Net) -> tuple[Chain, ...] | Diagnostic:
         if not ways[end[0]]:
             return _no(f"tokens come to rest in {end[0]}", p.span)
         tokens[end] = tokens.get(end, 0) + k
-        if tokens[end] > MOST_TOKENS:
-            return _no(f"there are {tokens[end]:,} tokens round {end[0]}, more than {MOST_TOKENS:,}", p.span)
+        if tokens[end] > MAX_TOKENS:
+            return _no(f"there are {tokens[end]:,} tokens round {end[0]}, more than {MAX_TOKENS:,}", p.span)
     if not tokens:
         return _no("there are no tokens that go round", net.span)
     return tuple(Chain(tokens=k, places=end, hops=tuple(h for p in end for h in ways[p])) for end, k in tokens.items())

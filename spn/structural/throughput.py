@@ -35,8 +35,8 @@ from spn.structural.incidence import Incidence, constant, incidence
 from spn.structural.lp import Solution, minimum
 
 STIFF = 1e6  # ratio of mean times beyond which a program in floating point is not relied upon
-MOST_SIZE = 2_000  # places and transitions together
-MOST_CHECKED = 300  # of a net whose results are checked
+MAX_SIZE = 2_000  # places and transitions together
+MAX_CHECKED = 300  # of a net whose results are checked
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,7 +117,7 @@ def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float])
     """How far throughputs (by transition) and mean tokens (by place) are from satisfying the constraints: the least relative change of
     them that makes a solution, 0 for the true means up to rounding. None where the check does not apply: no relation to time, means too far
     apart for floating point, a net too large, or a program that was not solved."""
-    if len(net.places) + len(net.transitions) > MOST_CHECKED or _spread(net) > STIFF:
+    if len(net.places) + len(net.transitions) > MAX_CHECKED or _spread(net) > STIFF:
         return None
     known = quick_bounds(net).most
     program = constraints(net, bounds=tuple(known.get(p.name) for p in net.places))
@@ -150,8 +150,8 @@ def _near(program: _Program, variable: tuple[str, int], value: float, slack: int
 
 def constraints(net: Net, *, deadlock_free: bool = False, bounds: tuple[int | None, ...] | None = None) -> _Program:
     """The linear program of a net, without an objective; ``bounds`` on places default to the best that the structure gives."""
-    if len(net.places) + len(net.transitions) > MOST_SIZE:
-        raise refuse(AnalysisError, "E0681", f"throughput is bounded for nets of at most {MOST_SIZE:,} places and transitions")
+    if len(net.places) + len(net.transitions) > MAX_SIZE:
+        raise refuse(AnalysisError, "E0681", f"throughput is bounded for nets of at most {MAX_SIZE:,} places and transitions")
     matrix = incidence(net)
     if bounds is None:
         bounds = place_bounds(net)

@@ -24,7 +24,7 @@ from spn.core.net.model import INFINITE, Arc, ArcKind, Net, Timed, Transition, i
 from spn.structural.incidence import Incidence, incidence
 from spn.structural.proof import prove
 
-MOST_SETS = 2000  # sets of places looked at
+MAX_SETS = 2000  # sets of places looked at
 Places = frozenset[str]
 
 
@@ -94,7 +94,7 @@ class _Finder:
         """The sets of places that keep every token from the first transition to the second."""
         waiting = deque(frozenset({p}) for p in sorted(self.gives[self.first] & self.between))
         seen, found = set(waiting), []
-        while waiting and len(seen) < MOST_SETS:
+        while waiting and len(seen) < MAX_SETS:
             places = waiting.popleft()
             wanting = next((t for t in self.transitions if t != self.second and self.gain(t, places) < 0), None)
             if wanting is None:

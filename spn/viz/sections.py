@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from spn.experiments.study_result import Axis, Slice, Study
     from spn.experiments.tables.sweep import SweepTable
 
-MOST_COLUMNS = 12  # of a table of a comparison; beyond, a row a point is easier to read
+MAX_COLUMNS = 12  # of a table of a comparison; beyond, a row a point is easier to read
 PROOFS = "Claims about every marking that can be reached; no figure and no sample stands behind them, but a proof."
 FOLDED_ROWS = 40  # from which on a table is folded away
 
@@ -222,7 +222,7 @@ def _compared(comparison: Comparison) -> Iterator[Block]:
     if comparison.scaling and any(r.efficiency is not None for r in comparison.rows):
         yield scaling(comparison, "efficiency")
     wide = comparison_grid(comparison)
-    yield wide if len(wide.columns) <= MOST_COLUMNS else comparison_list(comparison)
+    yield wide if len(wide.columns) <= MAX_COLUMNS else comparison_list(comparison)
     yield Folded("how every point was answered", (_methods(comparison),))
 
 

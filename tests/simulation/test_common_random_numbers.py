@@ -98,5 +98,5 @@ def test_too_many_works_are_not_recorded(monkeypatch: pytest.MonkeyPatch) -> Non
     load_kernels()
     model = spn.parse(MANY)
     right = runs(model, 6, horizon=20.0).row(0)
-    monkeypatch.setattr(module, "MOST_WORKS", 300)
+    monkeypatch.setattr(module, "MAX_WORKS", 300)
     assert runs(model, 6, horizon=20.0).row(0).tolist() == pytest.approx(right.tolist(), rel=1e-12)

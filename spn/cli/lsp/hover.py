@@ -16,8 +16,8 @@ from spn.lang import ast
 from spn.lang.write import decimal, write
 from spn.structural.bounds import bounds
 
-MOST_PLACES = 300  # of a net whose invariants are sought while the reader waits
-MOST_LINES = 12
+MAX_PLACES = 300  # of a net whose invariants are sought while the reader waits
+MAX_LINES = 12
 _WORD = re.compile(r"[^\W\d]\w*|%")
 
 
@@ -67,7 +67,7 @@ def declaration(symbol: Symbol) -> str:
     if isinstance(node, ast.Link | ast.Use) and text.count("(") > text.count(")"):
         text += ")"  # the span of such a statement ends before it
     lines = text.split("\n")
-    return "\n".join(lines if len(lines) <= MOST_LINES else [*lines[:MOST_LINES], "…"])
+    return "\n".join(lines if len(lines) <= MAX_LINES else [*lines[:MAX_LINES], "…"])
 
 
 def _facts(symbol: Symbol, model: Model) -> list[str]:
@@ -113,7 +113,7 @@ def _place(name: str, model: Model) -> list[str]:
 
 def _invariants(place: Place, model: Model) -> list[str]:
     """The weighted sums of tokens that bound the place."""
-    if len(model.net.places) > MOST_PLACES:
+    if len(model.net.places) > MAX_PLACES:
         return []
     known = bounds(model.net)
     sums = []

@@ -14,7 +14,7 @@ from spn.core.distributions.base import Floats, Distribution, PhaseType
 from spn.core.distributions.inversion import unbounded
 
 BLOCK = 1 << 20  # numbers of a stack of matrices that are exponentiated at once
-MOST_STEPS = 4_096  # of uniformisation, which takes as many as the fastest phase may end by the time asked about; matrices beyond
+MAX_STEPS = 4_096  # of uniformisation, which takes as many as the fastest phase may end by the time asked about; matrices beyond
 LONGEST = 8.0  # in mean times of the fastest phase: what is exponentiated without halving it
 EXIT_ROUNDING = 1e-12  # an exit rate below this share of the total is rounding of a row that sums to 0
 
@@ -36,7 +36,7 @@ Figure = Callable[[PhaseType, Floats], Floats]
 def _by_parts(chain: PhaseType, x: Floats | float, soon: Figure, late: Figure) -> Floats:
     """``soon`` for the times that uniformisation reaches in a few steps, ``late`` for the others."""
     flat = np.maximum(np.ravel(np.asarray(x, dtype=float)), 0.0)
-    reached = _steps(_fastest(chain) * flat) <= MOST_STEPS
+    reached = _steps(_fastest(chain) * flat) <= MAX_STEPS
     found = np.empty(flat.shape)
     for part, figure in ((reached, soon), (~reached, late)):
         if part.any():

@@ -13,7 +13,7 @@ from spn.core.distributions.base import Floats, Distribution, Style
 from spn.core.distributions.family import Family, Form, Parameter, Role, assign, finite, scalar, spell, spread
 from spn.core.distributions.random import Source
 
-LEAST_SHARE = 1e-3  # of draws that are not negative: below it resampling is hopeless, and so is the model
+MIN_SHARE = 1e-3  # of draws that are not negative: below it resampling is hopeless, and so is the model
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,7 +28,7 @@ class TruncatedNormal(Distribution):
     def __post_init__(self) -> None:
         mu, sigma = finite("mean", self.mu), spread("sd", self.sigma)
         share = math.erfc(-mu / sigma / math.sqrt(2)) / 2
-        if share < LEAST_SHARE:
+        if share < MIN_SHARE:
             raise ValueError(f"normal(mean={mu:g}, sd={sigma:g}) is negative with probability {1 - share:.6g}: it cannot be a duration")
         assign(self, mu=mu, sigma=sigma)
 

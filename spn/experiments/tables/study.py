@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from spn.experiments.study_result import Axis, Bottleneck, Crossing, Proof, Share, Study
 
 LINKS = ("uplink", "downlink", "network")
-MOST_CROSSINGS = 20
+MAX_CROSSINGS = 20
 
 
 def points_grids(study: Study) -> Iterator[Grid]:
@@ -112,10 +112,10 @@ def answer_lines(study: Study) -> Iterator[str]:
 def crossing_lines(study: Study) -> Iterator[str]:
     """Who has more from where on."""
     first, *others = study.axes
-    for c in study.crossings[:MOST_CROSSINGS]:
+    for c in study.crossings[:MAX_CROSSINGS]:
         yield _crossing(c, study.measure, first, others)
-    if len(study.crossings) > MOST_CROSSINGS:
-        yield f"{len(study.crossings) - MOST_CROSSINGS} more crossings, with --json"
+    if len(study.crossings) > MAX_CROSSINGS:
+        yield f"{len(study.crossings) - MAX_CROSSINGS} more crossings, with --json"
 
 
 def _crossing(c: Crossing, measure: str, first: Axis, others: list[Axis]) -> str:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from spn.core.result import Finding, Result, Value
 
 
-MOST_NOTES = 6
+MAX_NOTES = 6
 
 
 class Point(Protocol):
@@ -108,11 +108,11 @@ def _notes_of_points(table: Table) -> Iterable[str]:
     said = [(r, note) for r in table.rows for note in r.result.notes]
     everywhere = {note for _, note in said if all(note in r.result.notes for r in table.rows)}
     told = [(r, note) for r, note in said if note not in everywhere]
-    for r, note in told[:MOST_NOTES]:
+    for r, note in told[:MAX_NOTES]:
         point = ", ".join(f"{n} = {quantity(r.parameters[n], dimensions[n])}" for n in table.names)
         yield f"at {point}: {note}"
-    if len(told) > MOST_NOTES:
-        yield f"{len(told) - MOST_NOTES} more notes on single points, with --json"
+    if len(told) > MAX_NOTES:
+        yield f"{len(told) - MAX_NOTES} more notes on single points, with --json"
     yield from sorted(everywhere)
 
 

@@ -166,7 +166,7 @@ from spn.simulation.engines.layout import (
 )
 
 Ints = NDArray[np.int64]
-MOST_ASKED = 4  # transitions that are asked for ahead
+MAX_ASKED = 4  # transitions that are asked for ahead
 LINKED = -3  # no status: see contend
 NEARLY_FULL = 1e-12  # as in spn.core.net.semantics
 
@@ -801,7 +801,7 @@ def post_station(net: int, z: int, t: int) -> None:
 def ask_ahead(net: int, z: int, t: int) -> None:
     """Ask the caches for what is looked at when the clock that ``t`` has started expires."""
     listed = geti(net, record(net, t) + F_TIMED)
-    for i in range(listed + 1, listed + 1 + min(geti(net, listed), MOST_ASKED)):
+    for i in range(listed + 1, listed + 1 + min(geti(net, listed), MAX_ASKED)):
         k = geti(net, i)
         if k != t:
             r = net + 8 * record(net, k)

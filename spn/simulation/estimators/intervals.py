@@ -22,7 +22,7 @@ Floats = NDArray[np.float64]
 ROUNDING = 1e-12  # of the magnitude of its terms: what a measure may owe to rounding
 NEARBY = 0.1  # of the magnitude of its terms: what a value that cannot be told from 0 counts as, when its half-width is judged
 MSER = 5  # rows to a mean, for the marginal standard error rule
-MOST_CORRELATED = 0.9  # of neighbouring rows: beyond, no correction is worth anything
+MAX_CORRELATED = 0.9  # of neighbouring rows: beyond, no correction is worth anything
 UNLIKE = 4.0  # standard errors between a warm-up and the rest
 Function = Callable[[Floats], float]  # of the averages of the primitives
 
@@ -149,7 +149,7 @@ def jackknife(rows: Floats, function: Function, centre: float, *, streams: int =
 
 def _effective_fraction(correlation: float) -> float:
     """Return the effective sample size per row of a first-order autoregression (Law and Kelton, section 4.4)."""
-    r = min(MOST_CORRELATED, max(0.0, correlation))
+    r = min(MAX_CORRELATED, max(0.0, correlation))
     return (1 - r) / (1 + r)
 
 

@@ -29,7 +29,7 @@ from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.parallel import Runs
 from spn.simulation.streams import Simulator, Stream
 
-MOST_CLASSES = 16  # with long runs inside; more are left to replications
+MAX_CLASSES = 16  # with long runs inside; more are left to replications
 EVADED = 2**14  # firings without a class, after which runs that times may keep out of all of them are left to replications
 
 

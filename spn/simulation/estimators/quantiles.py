@@ -22,7 +22,7 @@ from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.intervals import Interval, student
 
 SLACK = 1e-12  # of a distribution function, which a quantile must not depend on
-MOST_CUTS = 24  # of the distribution function of one expression in one run
+MAX_CUTS = 24  # of the distribution function of one expression in one run
 WHOLE = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.IDIV, *COMPARISONS, *LOGICAL})
 
 
@@ -122,14 +122,14 @@ class Support:
     complete: bool
 
     def inside(self, low: float, high: float) -> list[float]:
-        """At most ``MOST_CUTS`` possible values above ``low`` and below ``high``, which may be infinite; evenly spread if there are more,
+        """At most ``MAX_CUTS`` possible values above ``low`` and below ``high``, which may be infinite; evenly spread if there are more,
         ever further apart where there is no end."""
         if self.complete or not self.whole:
             return _thinned([x for x in self.values if low < x < high])
         known = [x for x in self.values if low < x < high]
         first = low + 1 if math.isfinite(low) else min(known, default=high)
         last = high - 1 if math.isfinite(high) else max(known, default=low)
-        found = _thinned([float(x) for x in np.unique(np.round(np.linspace(first, last, MOST_CUTS)))]) if first <= last else []
+        found = _thinned([float(x) for x in np.unique(np.round(np.linspace(first, last, MAX_CUTS)))]) if first <= last else []
         steps = [math.ceil(max(1.0, last - first, abs(last) / 4) * 2**k) for k in range(4)]
         below = [first - s for s in reversed(steps)] if math.isinf(low) else []
         return below + found + ([last + s for s in steps] if math.isinf(high) else [])
@@ -142,9 +142,9 @@ class Support:
 
 
 def _thinned(values: Sequence[float]) -> list[float]:
-    if len(values) <= MOST_CUTS:
+    if len(values) <= MAX_CUTS:
         return list(values)
-    return [values[i] for i in sorted({round(k) for k in np.linspace(0, len(values) - 1, MOST_CUTS)})]
+    return [values[i] for i in sorted({round(k) for k in np.linspace(0, len(values) - 1, MAX_CUTS)})]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -47,12 +47,12 @@ Estimator = Literal["auto", "batches", "regenerative"]
 REGENERATIVE = "regenerative"
 TRIAL = 3000  # firings of the trial run that looks for a marking to regenerate in
 TRIAL_WORK = 100_000  # at most so many firings times nodes of the net, unless it is asked for
-LEAST_TRIAL = 200
+MIN_TRIAL = 200
 FREQUENT = 50  # firings between two regeneration points, beyond which batches of equally many firings are taken
 RARE = 1000  # the same, where regenerative estimates are asked for
 PATIENCE = 1000  # times the mean distance of regeneration points, without one
 GROUPS = 64  # rows of the sample a stream
-MOST_VANISHING = 1000  # markings looked at on the ways from one tangible marking to the next
+MAX_VANISHING = 1000  # markings looked at on the ways from one tangible marking to the next
 
 
 class Unregenerative(Signal):
@@ -147,7 +147,7 @@ class Entries:
             new = {semantics.fire(self.rules, t, m) for t, _ in chosen} - seen
             seen |= new
             waiting.extend(new)
-            if len(seen) > MOST_VANISHING:
+            if len(seen) > MAX_VANISHING:
                 return None
         return ends
 
@@ -173,7 +173,7 @@ def find_point(simulator: Simulator, entries: Entries, *, asked: bool = False) -
         raise Unregenerative(f"the current row of {entries.row} is not in the marking")
     size = len(simulator.net.places) + len(simulator.net.transitions)
     length = 10 * TRIAL if asked else min(TRIAL, TRIAL_WORK // max(1, size))
-    if length < LEAST_TRIAL:
+    if length < MIN_TRIAL:
         raise Unregenerative("the net is too large for a short trial run to tell")
     counts, culprits = _trial(simulator, entries, length)
     if not counts:

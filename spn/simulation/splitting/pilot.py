@@ -25,9 +25,9 @@ from spn.simulation.splitting.simulator import SplittingSimulator
 SHARE = 0.15  # of excursions that reach the next threshold
 FEWEST = 5  # excursions that must have, for a threshold to be set
 EFFORT = 200  # excursions of a stage at first; four times as many while too few get anywhere
-MOST_EFFORT = 64 * EFFORT
-MOST_LEVELS = 100
-MOST_PATHS = 10_000  # that a threshold may split into
+MAX_EFFORT = 64 * EFFORT
+MAX_LEVELS = 100
+MAX_PATHS = 10_000  # that a threshold may split into
 WARM = 2_000  # firings before the first stage of a long run
 WINDOW = 50  # firings of what counts for an excursion in the first stage of a long run
 ENTRANCES = 40  # states from which the excursions of a stage begin
@@ -76,7 +76,7 @@ class Pilot:
         thresholds: list[float] = []
         shares: list[float] = []
         path, entrances = self._path(), list[Kept]()
-        while len(thresholds) < MOST_LEVELS:
+        while len(thresholds) < MAX_LEVELS:
             low = thresholds[-1] if thresholds else -math.inf
             found, met = self._stage(path, entrances, low)
             if met >= SHARE or found is None:
@@ -90,7 +90,7 @@ class Pilot:
             entrances = self._entrances(path, entrances, low, value)
             thresholds.append(value)
         else:
-            self.notes.append(f"the pilot set {MOST_LEVELS} thresholds, the most there may be, without coming to what is asked for")
+            self.notes.append(f"the pilot set {MAX_LEVELS} thresholds, the most there may be, without coming to what is asked for")
             shares.append(SHARE)
         return Levels(thresholds=tuple(thresholds), factors=_factors(shares[1 : len(thresholds) + 1]))
 
@@ -102,14 +102,14 @@ class Pilot:
                 excursions.append(self._excursion(path, entrances, low))
             met = sum(e.met for e in excursions) / len(excursions)
             found = _next_threshold([e.highest for e in excursions], low)
-            if met >= SHARE or found is not None or effort >= MOST_EFFORT:
+            if met >= SHARE or found is not None or effort >= MAX_EFFORT:
                 return found, met
             effort *= 4
 
     def _entrances(self, path: Path, entrances: list[Kept], low: float, value: float) -> list[Kept]:
         """States in which paths from the entrances of ``low`` came up to ``value``."""
         found: list[Kept] = []
-        for _ in range(MOST_EFFORT):
+        for _ in range(MAX_EFFORT):
             path, firings = self._begun(path, entrances)
             if not entrances and path.value >= value:
                 self._advance(path, value, math.inf, LONG)
@@ -225,7 +225,7 @@ def _factors(shares: Sequence[float]) -> tuple[int, ...]:
     wanted, made = 1.0, 1.0
     for share in shares:
         wanted /= share
-        factor = min(MOST_PATHS, max(1, round(wanted / made)))
+        factor = min(MAX_PATHS, max(1, round(wanted / made)))
         found.append(factor)
         made *= factor
     return tuple(found)

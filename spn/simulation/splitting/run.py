@@ -28,7 +28,7 @@ from spn.simulation.run import Options, _check, _Run
 from spn.simulation.run import _joined as joined
 from spn.simulation.splitting import layout as at
 from spn.simulation.splitting.importance import Importance, derived, given
-from spn.simulation.splitting.pilot import MOST_LEVELS, Pilot
+from spn.simulation.splitting.pilot import MAX_LEVELS, Pilot
 from spn.simulation.splitting.restart import Restart, Tally
 from spn.simulation.splitting.simulator import SplittingSimulator
 from spn.simulation.streams import Choice, fresh_seed
@@ -120,8 +120,8 @@ def _thresholds(levels: Sequence[float] | None) -> tuple[float, ...] | None:
     if levels is None:
         return None
     found = tuple(float(x) if isinstance(x, Real) else math.nan for x in levels)
-    if not found or any(not math.isfinite(x) for x in found) or list(found) != sorted(set(found)) or len(found) > MOST_LEVELS:
-        raise refuse(AnalysisError, "E0705", f"levels is {list(levels)}; they are rising values of the importance, {MOST_LEVELS} at most")
+    if not found or any(not math.isfinite(x) for x in found) or list(found) != sorted(set(found)) or len(found) > MAX_LEVELS:
+        raise refuse(AnalysisError, "E0705", f"levels is {list(levels)}; they are rising values of the importance, {MAX_LEVELS} at most")
     return found
 
 

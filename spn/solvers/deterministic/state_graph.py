@@ -22,7 +22,7 @@ from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import compressed
 
 LOOKED_AT = 2_000  # states after which tokens that gather are looked for
-MOST_WORK = 100_000  # products of an elimination in rational numbers
+MAX_WORK = 100_000  # products of an elimination in rational numbers
 
 Weight = Fraction | float
 
@@ -210,7 +210,7 @@ def _stationary(rows: Sequence[Mapping[int, Fraction]], n: int) -> list[Weight]:
 
 def _eliminated(rows: Sequence[Mapping[int, Fraction]]) -> list[Fraction] | None:
     """By sparse elimination without subtraction, the last state first (Grassmann, Taksar and Heyman, Oper. Res. 33 (1985) 1107,
-    doi:10.1287/opre.33.5.1107); None beyond ``MOST_WORK``."""
+    doi:10.1287/opre.33.5.1107); None beyond ``MAX_WORK``."""
     p = [{j: x for j, x in row.items() if j != i} for i, row in enumerate(rows)]
     before: list[set[int]] = [set() for _ in rows]
     for i, row in enumerate(p):
@@ -227,7 +227,7 @@ def _eliminated(rows: Sequence[Mapping[int, Fraction]]) -> list[Fraction] | None
                     p[i][j] = p[i].get(j, ZERO) + share * x
                     before[j].add(i)
             work += len(on)
-        if work > MOST_WORK:
+        if work > MAX_WORK:
             return None
     found = [ONE]
     for k in range(1, len(p)):

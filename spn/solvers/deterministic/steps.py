@@ -21,7 +21,7 @@ from spn.core.net.model import Marking, Memory, Net, Timed, initial_marking
 from spn.solvers.deterministic.sharing import link_rates
 
 ZERO, ONE = Fraction(0), Fraction(1)
-MOST_DENOMINATOR = 10**6  # of a probability that is kept as a double
+MAX_DENOMINATOR = 10**6  # of a probability that is kept as a double
 TANGIBLE, SETTLING, BEGINNING = 0, 1, 2
 
 
@@ -70,7 +70,7 @@ class Step:
 
 def likely(p: float) -> Fraction:
     """The rational number of small denominator that a probability in double precision stands for, else the double itself."""
-    near = Fraction(p).limit_denominator(MOST_DENOMINATOR)
+    near = Fraction(p).limit_denominator(MAX_DENOMINATOR)
     return near if float(near) == p else Fraction(p)
 
 

@@ -11,7 +11,7 @@ from spn.core import budget
 from spn.solvers.deterministic.state_graph import Graph
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO
 
-MOST_VISITS = 1_000_000  # of states along the way
+MAX_VISITS = 1_000_000  # of states along the way
 NEGLIGIBLE = Fraction(1, 10**18)  # a chance that is left and no longer followed
 
 
@@ -40,7 +40,7 @@ def visits(g: Graph, goes_on: Callable[[int], bool] = lambda i: True) -> Iterato
         p = chance.pop((time, i))
         yield Visit(time, i, p)
         done += 1
-        if done > MOST_VISITS:
+        if done > MAX_VISITS:
             raise TooLong(time)
         wait = g.after[i].wait
         if wait is None or not goes_on(i):

@@ -19,7 +19,7 @@ Narrow = NDArray[np.int32]
 Signs = NDArray[np.int8]
 Bools = NDArray[np.bool_]
 
-LEAST_PIVOT = 1e-8
+MIN_PIVOT = 1e-8
 
 
 # --- the chain ----------------------------------------------------------------------------------------------------------------
@@ -192,7 +192,7 @@ def pivots(
                 left -= values[p] / exits[i] * jumps[q] / d[k]
             q += 1
         split[i] = q
-        d[i] = max(left, LEAST_PIVOT)
+        d[i] = max(left, MIN_PIVOT)
 
 
 @kernel

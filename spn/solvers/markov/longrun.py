@@ -39,7 +39,7 @@ class LongRun:
     tried: tuple[str, ...] = ()
 
 
-MOST_SPREAD = 1e-12  # of the slower pace to the fastest rate
+MAX_SPREAD = 1e-12  # of the slower pace to the fastest rate
 ABSORBED = Stationary(pi=np.ones(1), residual=0.0, converged=True, method="absorbing state")
 
 
@@ -130,7 +130,7 @@ def restarted(chain: Callable[[float], Rates], ends: Ints, rates: Rates, toleran
     found = stationary(chain(pace), tolerance)
     weight = float(found.pi[ends].sum())
     if 0 < weight < 0.1 and not found.error <= tolerance * weight:
-        slower = max(pace * weight, MOST_SPREAD * float(rates.values.max()))
+        slower = max(pace * weight, MAX_SPREAD * float(rates.values.max()))
         again = stationary(chain(slower), tolerance)
         if again.converged or not found.converged:
             found, pace, weight = again, slower, float(again.pi[ends].sum())

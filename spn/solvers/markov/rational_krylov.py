@@ -20,9 +20,9 @@ POLES = (1.0 / 7.0, 1.0 / 11.0)  # g as fractions of h
 MOST = 70  # vectors of a space
 LOOK = 5  # vectors between two looks at the error
 HALVINGS = 6
-MOST_STATES = 300_000
-MOST_FILL = 1.2e8  # entries of factors
-MOST_WORK = 1e11  # multiplications to make them
+MAX_STATES = 300_000
+MAX_FILL = 1.2e8  # entries of factors
+MAX_WORK = 1e11  # multiplications to make them
 TOLERANCE = 1e-11
 
 
@@ -41,10 +41,10 @@ class Moved:
 
 def order_of(rates: Rates) -> Plan:
     """The order of elimination that :func:`advance` needs. Raises :class:`Unfit` where that would be too costly."""
-    if rates.n > MOST_STATES:
+    if rates.n > MAX_STATES:
         raise Unfit("too many states to look for an order")
     order = plan(rates)
-    if order.start[-1] > MOST_FILL or order.work > MOST_WORK:
+    if order.start[-1] > MAX_FILL or order.work > MAX_WORK:
         raise Unfit("the factors are too large")
     return order
 

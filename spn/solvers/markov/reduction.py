@@ -13,7 +13,7 @@ import numpy as np
 
 from spn.statespace.space import Floats, Ints, Rates
 
-MOST_FILL = 1.5e8  # entries kept of the reduced chains, 24 bytes each
+MAX_FILL = 1.5e8  # entries kept of the reduced chains, 24 bytes each
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ def by_reduction(rates: Rates, most_work: float) -> Floats:
     from spn.solvers.markov import kernels
 
     p = plan(rates)
-    if p.work > most_work or p.start[-1] > MOST_FILL:
+    if p.work > most_work or p.start[-1] > MAX_FILL:
         raise MemoryError(f"state reduction would take {p.work:.1e} multiplications")
     fill = int(p.start[-1])
     later, lower, upper = np.empty(fill, dtype=np.int64), np.empty(fill), np.empty(fill)

@@ -16,11 +16,11 @@ from spn.solvers.markov.jumps import Jumps, Solved, normalised, unbalance
 from spn.statespace.space import Floats, Rates
 
 BLOCK = 20  # sweeps between two looks at the progress
-MOST_SWEEPS = 30_000
-MOST_WORK = 1e11  # rates visited in all: some minutes
+MAX_SWEEPS = 30_000
+MAX_WORK = 1e11  # rates visited in all: some minutes
 STEP = 0.1  # of the relaxation factor
-MOST_FACTOR = 1.8
-LEAST_FACTOR = 0.8
+MAX_FACTOR = 1.8
+MIN_FACTOR = 0.8
 PROBATION = 2  # blocks in which another way must prove better
 PAUSE = 3  # blocks after a trial that was worse; one more each time
 STUCK = 0.998  # left of the residual after a block without progress
@@ -56,7 +56,7 @@ def by_sweeps(jumps: Jumps, tolerance: float) -> Solved:
     backward sweeps solve at once, and the other way round). Direction and relaxation factor are tried out now and again: what brings the
     residual down faster is kept."""
     run = _Relaxation(jumps)
-    limit = min(MOST_SWEEPS, int(MOST_WORK / max(len(jumps.values), 1)))
+    limit = min(MAX_SWEEPS, int(MAX_WORK / max(len(jumps.values), 1)))
     while run.count < limit and run.residual > 0 and run.idle < PATIENCE:
         if run.block() <= GOAL * tolerance:
             break
@@ -118,7 +118,7 @@ class _Relaxation:
         if kind == 1:
             return 1.0, not self.backward
         factor = self.factor + (STEP if kind == 0 else -STEP)
-        return min(max(factor, LEAST_FACTOR), MOST_FACTOR), self.backward
+        return min(max(factor, MIN_FACTOR), MAX_FACTOR), self.backward
 
     def judge(self, way: tuple[float, bool], shrink: float) -> None:
         """A better way is kept on probation, for any change of way shakes some error out at first; a worse one is left."""
@@ -151,7 +151,7 @@ def by_power(rates: Rates, exits: Floats, tolerance: float) -> Solved:
     columns, stay = rates.columns.astype(np.int32, copy=False), 1.0 - exits / fastest
     x, y = np.full(rates.n, 1.0 / rates.n), np.empty(rates.n)
     pace, before, done = Pace(), 1.0, 0
-    limit = min(MOST_SWEEPS, int(MOST_WORK / max(len(columns), 1)))
+    limit = min(MAX_SWEEPS, int(MAX_WORK / max(len(columns), 1)))
     while done < limit and pace.error > GOAL * tolerance:
         start = x.copy()
         for _ in range(BLOCK):

@@ -31,7 +31,7 @@ SETTLED = 1e-13  # how far the rest of the products can move the distribution wh
 DENSE = 200  # states up to which matrices are dense
 SQUARED = 1_000  # states up to which squaring is possible
 QUICK_WORK = 2e9  # multiplications of the products up to which nothing else is thought of: some seconds
-MOST_WORK = 2e11  # up to which they are a last resort: some minutes
+MAX_WORK = 2e11  # up to which they are a last resort: some minutes
 MANY_STEPS = 1e4  # below this, a Krylov space costs more than the products
 # Costs in units of one multiplication of the sparse kernel, about a nanosecond.
 PYTHON_STEP = 1e4  # one product in the interpreted loop
@@ -110,7 +110,7 @@ class Walk:
         try:
             return self._noted("rational Krylov", mean, self._rational(p, time))
         except Unfit:
-            if work <= MOST_WORK:
+            if work <= MAX_WORK:
                 return self._noted("uniformisation", mean, self._products(p, mean))
         raise TooStiff(mean)
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from scipy.integrate import LSODA
 
 SETTLED = 1e-9  # net flow over gross flow at which a trajectory has come to rest
-MOST_CALLS = 20_000  # evaluations of the drift along one trajectory
+MAX_CALLS = 20_000  # evaluations of the drift along one trajectory
 RTOL = 1e-9  # of the integration
 ROUGH = 1e-5  # of one that looks for other ends
 STARTS = 5  # other beginnings from which the same end is looked for
@@ -228,7 +228,7 @@ class Course:
     settled: bool
 
 
-def follow(fluid: Fluid, start: Floats, calls: int = MOST_CALLS, known: Sequence[Floats] = (), rtol: float = RTOL) -> Course:
+def follow(fluid: Fluid, start: Floats, calls: int = MAX_CALLS, known: Sequence[Floats] = (), rtol: float = RTOL) -> Course:
     """Follow the flow until it comes to rest, or is close to a point ``known`` for one where it does, or for as long as the number of
     ``calls`` of the drift allows."""
     u = fluid.basis
@@ -299,7 +299,7 @@ def sampled(fluid: Fluid, start: Floats, times: Floats) -> list[Floats]:
         dense = solver.dense_output()
         while len(found) < len(times) and times[len(found)] <= solver.t:
             found.append(np.maximum(start + u @ dense(times[len(found)]), 0.0))
-        if solver.nfev > 10 * MOST_CALLS:
+        if solver.nfev > 10 * MAX_CALLS:
             raise NoEnd
     return found
 
@@ -308,7 +308,7 @@ def state_at(fluid: Fluid, time: float) -> Floats:
     """The marking after ``time`` from the initial one."""
     if not fluid.basis.shape[1] or time <= 0:
         return fluid.start
-    y, _ = _advance(fluid, fluid.start, np.zeros(fluid.basis.shape[1]), time, 50 * MOST_CALLS)
+    y, _ = _advance(fluid, fluid.start, np.zeros(fluid.basis.shape[1]), time, 50 * MAX_CALLS)
     return np.maximum(fluid.start + fluid.basis @ y, 0.0)
 
 
@@ -341,9 +341,9 @@ def other_ends(fluid: Fluid, end: Course) -> list[Floats]:
     for _ in range(STARTS):
         factors = np.exp(rng.normal(0.0, 2.0, len(fluid.flows)))
         try:
-            begin = follow(_Faster(fluid.net, factors), fluid.start, MOST_CALLS // 50).x
+            begin = follow(_Faster(fluid.net, factors), fluid.start, MAX_CALLS // 50).x
             known = [end.x, *found]
-            course = follow(fluid, begin, MOST_CALLS // 4, known, ROUGH)
+            course = follow(fluid, begin, MAX_CALLS // 4, known, ROUGH)
         except (NoEnd, NotSmooth):
             continue
         x = polished(fluid, course.x)

@@ -21,12 +21,12 @@ from spn.solvers.markov.reduction import plan
 from spn.solvers.mrp.renewal import Renewal
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
-MOST_VECTORS = 120  # of the Krylov space
+MAX_VECTORS = 120  # of the Krylov space
 STAGES = 4
 REDUCED = 1e-9  # of the residual in a stage
 MANY = 20_000  # states from which it is found out whether the exponential chain can be factored
-MOST_FACTORS = 1_000_000  # states up to which it may
-MOST_WORK, MOST_FILL = 3e10, 8e7  # multiplications of the elimination, and entries of the factors, up to which it is
+MAX_FACTORS = 1_000_000  # states up to which it may
+MAX_WORK, MAX_FILL = 3e10, 8e7  # multiplications of the elimination, and entries of the factors, up to which it is
 UNLIKELY = 1e4  # of the largest flow to that through a pinned state, from which another is pinned
 FLOOR = 1e-15
 
@@ -93,7 +93,7 @@ class _System:
 
     def _fits(self) -> bool:
         p = plan(self.chain)
-        return bool(self.chain.n <= MOST_FACTORS and p.work <= MOST_WORK and p.start[-1] <= MOST_FILL)
+        return bool(self.chain.n <= MAX_FACTORS and p.work <= MAX_WORK and p.start[-1] <= MAX_FILL)
 
     def _factors(self, pinned: int) -> tuple[Any, Floats]:
         """LU factors of the flow equations with one state pinned, and the flows relative to that through it."""
@@ -172,11 +172,11 @@ class _System:
     def _gmres(self, residual: Floats, goal: float) -> Floats:
         """An approximate solution d of d (I - P) = residual, the norm of what is left reduced to ``goal``."""
         start = float(np.linalg.norm(residual))
-        basis, corrections = np.empty((MOST_VECTORS + 1, len(residual))), []
+        basis, corrections = np.empty((MAX_VECTORS + 1, len(residual))), []
         basis[0] = residual / start
-        h = np.zeros((MOST_VECTORS + 1, MOST_VECTORS))
+        h = np.zeros((MAX_VECTORS + 1, MAX_VECTORS))
         y: Floats = np.zeros(0)
-        for k in range(MOST_VECTORS):
+        for k in range(MAX_VECTORS):
             d = self.corrected(basis[k])
             corrections.append(d)
             w = self._homogeneous(d)

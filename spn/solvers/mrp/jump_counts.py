@@ -27,8 +27,8 @@ from spn.statespace.space import Floats
 NODES = 16
 TAIL = 1e-15  # probability beyond the last panel
 RESOLVED = 1e-15  # relative to the mean: what two rules of a panel may differ by, in its integral and first moment
-MOST_PANELS = 20_000
-MOST_COUNTS = 100_000.0  # jumps after which a distribution is cut off, unless its mean is of that order
+MAX_PANELS = 20_000
+MAX_COUNTS = 100_000.0  # jumps after which a distribution is cut off, unless its mean is of that order
 MEANS = 8.0
 
 
@@ -90,7 +90,7 @@ def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
         return 1.0 - leaf.distribution.cdf(np.maximum(y - shift, 0.0) / unit)
 
     low = shift + unit * float(leaf.distribution.quantile(0.0))
-    most = max(MOST_COUNTS, MEANS * (shift + unit * leaf.distribution.mean()))
+    most = max(MAX_COUNTS, MEANS * (shift + unit * leaf.distribution.mean()))
     high = min(shift + unit * float(leaf.distribution.quantile(1.0 - TAIL)), most)
     inner = [shift + unit * float(leaf.distribution.mode)] if isinstance(leaf.distribution, Triangular) else []
     edges = [low, *(e for e in inner if low < e < high), high]
@@ -126,7 +126,7 @@ def _rule(survival: Callable[[Floats], Floats], edges: list[float]) -> tuple[Flo
         panels += len(a)
         fine = np.maximum(np.abs(whole - parts), np.abs(first - firsts)) <= RESOLVED * total
         fine |= half <= 1e-16 * np.maximum(b, total)
-        if panels > MOST_PANELS:
+        if panels > MAX_PANELS:
             fine[:] = True
         points.append(nodes[fine].ravel())
         weights.append((half[:, None] * values)[fine].ravel())

@@ -18,7 +18,7 @@ from spn.solvers.mrp.state_space import Moves, Regenerative
 from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import Bools, Floats, compressed
 
-MOST_STATES = 600  # their matrices are dense
+MAX_STATES = 600  # their matrices are dense
 ROUNDING = 1e-13
 NOTHING = 1e-12  # of the fastest rate: slower tries than that are not broken off
 
@@ -49,7 +49,7 @@ class Repeated:
         owned = m.owner == owner
         self.running = np.flatnonzero(owned & (m.speed > 0))
         self.idle = np.flatnonzero(owned & (m.speed == 0))
-        if len(self.running) + len(self.idle) > MOST_STATES:
+        if len(self.running) + len(self.idle) > MAX_STATES:
             raise _too_many(len(self.running) + len(self.idle))
         self.speed = m.speed[self.running]
         held, out = m.kept.where(owned[m.kept.rows]), m.events.sums()
@@ -144,6 +144,6 @@ def _too_many(states: int) -> Exception:
     return refuse(
         AnalysisError,
         "E0664",
-        f"a clock that repeats its work is alive in {states:,} states, more than {MOST_STATES}",
+        f"a clock that repeats its work is alive in {states:,} states, more than {MAX_STATES}",
         help="make the model smaller, use memory restart or resume, or simulate",
     )

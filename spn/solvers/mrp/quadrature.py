@@ -30,9 +30,9 @@ from spn.core.distributions.leaves import Leaf, leaves
 POINTS = (6, 9, 14, 20, 30)  # Gauss points of a panel, of coarser and finer rules
 HALVINGS = 30  # of panels towards the ends of a range, where a distribution may be singular
 FEW_HALVINGS = 6  # where it is smooth
-MOST_HALVINGS = 60
+MAX_HALVINGS = 60
 NEGLIGIBLE = 40.0  # in logarithms, what a density times the growth may have fallen to
-MOST_PANELS = 400
+MAX_PANELS = 400
 NARROW = 0.01  # coefficient of variation below which a density may fall between the nodes of a panel
 SMOOTH = Exponential | Gamma | Erlang | HyperExponential | Lognormal | Weibull
 
@@ -74,7 +74,7 @@ def _rule(distribution: Distribution, growth: float, pace: float, points: int) -
 
 def _halvings(steps: float, least: int) -> int:
     """So many that the first panel is as short as what is to be resolved, of which ``steps`` go into half of the distribution."""
-    return min(MOST_HALVINGS, max(least, 2 + math.ceil(math.log2(max(steps, 1.0)))))
+    return min(MAX_HALVINGS, max(least, 2 + math.ceil(math.log2(max(steps, 1.0)))))
 
 
 def _by_density(distribution: Distribution, growth: float, pace: float, node: Floats, weight: Floats) -> list[tuple[float, float]]:
@@ -87,7 +87,7 @@ def _by_density(distribution: Distribution, growth: float, pace: float, node: Fl
     edges = [0.0, *(middle * 2.0**-k for k in range(halvings, -1, -1))]
     found: list[tuple[float, float]] = []
     step, top = middle / 2, -math.inf
-    while len(edges) < MOST_PANELS:
+    while len(edges) < MAX_PANELS:
         budget.check()
         edges.append(edges[-1] + step)
         here = float(log_density(distribution, np.array([edges[-1]]))[0]) + growth * edges[-1]

@@ -38,11 +38,11 @@ _Entries = tuple[Ints, Ints, Floats]  # rows, columns, values
 DENSE = 200  # states of a subordinated chain up to which its matrix is dense
 SETTLED = 1e-14  # how far the rest of the products can move a distribution when they are given up
 MANY = 20_000.0  # jumps in a life beyond which small chains are not followed jump by jump,
-MOST_STEPS = 1e11  # and multiplications for one state beyond which large ones are refused
+MAX_STEPS = 1e11  # and multiplications for one state beyond which large ones are refused
 MARGIN = 1.01  # of the uniformisation rate over the largest exit rate: no chain of period 2
 BATCH = 64  # frozen states eliminated together
-MOST_FROZEN = 3_000  # states of one dense elimination
-MOST_WAYS = 50_000_000  # entries kept of the ways through frozen states
+MAX_FROZEN = 3_000  # states of one dense elimination
+MAX_WAYS = 50_000_000  # entries kept of the ways through frozen states
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -165,7 +165,7 @@ class _Subordinated:
         self.cut = 0.0
         self.stiff = clock.rule is not None and len(self.running) <= DENSE and self.q * self.mean > MANY
         self.ending = self._ending(kept, m.events.sums()) if self.stiff else np.zeros(0)
-        if not self.stiff and self.q * self.mean * (len(self.moves.rows) + len(self.running)) > MOST_STEPS:
+        if not self.stiff and self.q * self.mean * (len(self.moves.rows) + len(self.running)) > MAX_STEPS:
             raise _too_stiff(self.q * self.mean, len(self.running))
 
     def _moves(self, kept: Moves) -> Moves:
@@ -315,7 +315,7 @@ class _Frozen:
         ends = np.searchsorted(label[order], np.arange(int(label.max()) + 2))
         reach: list[_Entries] = []
         sojourn: list[_Entries] = []
-        left = MOST_WAYS
+        left = MAX_WAYS
         for g in range(len(ends) - 1):
             ways, stays = self._group(order[ends[g] : ends[g + 1]], parts[0][g], parts[1][g])
             left -= len(ways[2]) + len(stays[2])
@@ -326,7 +326,7 @@ class _Frozen:
         return _assembled(reach, len(self.running)), _assembled(sojourn, n)
 
     def _group(self, members: Ints, inner: Moves, outer: Moves) -> tuple[_Entries, _Entries]:
-        if len(members) > MOST_FROZEN:
+        if len(members) > MAX_FROZEN:
             raise _too_many(len(self.frozen))
         size, exits = len(members), self.exits[members]
         local = np.searchsorted(members, self.number[inner.rows]), np.searchsorted(members, self.number[inner.columns])

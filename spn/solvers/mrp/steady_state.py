@@ -25,8 +25,8 @@ from spn.solvers.mrp.state_space import NOBODY
 from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
-MOST_WORK = 3e8  # multiplications of all the rows up to which the embedded chain is written down
-MOST_ENTRIES = 2e7  # and its entries
+MAX_WORK = 3e8  # multiplications of all the rows up to which the embedded chain is written down
+MAX_ENTRIES = 2e7  # and its entries
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,7 +64,7 @@ def regeneration(r: Renewal, tolerance: float = TOLERANCE, *, solver: str = "aut
     starts = _starts(r)
     rows = int(np.bincount(label[starts]).max(initial=0)) if len(starts) else 0
     if written is None:
-        written = rows * r.work <= MOST_WORK and rows * float(r.n) <= MOST_ENTRIES
+        written = rows * r.work <= MAX_WORK and rows * float(r.n) <= MAX_ENTRIES
     return _written(r, label, starts, rows, tolerance, solver) if written else _applied(r, tolerance)
 
 

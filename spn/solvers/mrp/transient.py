@@ -38,15 +38,15 @@ from spn.statespace.space import Bools, Floats
 FINE, COARSE = 12, 8  # Gauss points of a panel, and of the same panels solved again for an estimate of the error
 PICARD = 200  # iterations of a panel at most
 LARGEST = 600  # states: the matrices are dense
-MOST_WORK = 3e11  # multiplications of all panels
+MAX_WORK = 3e11  # multiplications of all panels
 ITERATIONS = 30.0  # of a panel, about
 STEP = 1.0  # largest rate times the length of a panel
 SETTLED = 1e-16
 GOAL = 1e-10
 REFINED = 3  # times the panels are halved at most,
-MOST_PANELS = 1_000  # and panels up to which they are
+MAX_PANELS = 1_000  # and panels up to which they are
 SMOOTHINGS = 3  # integrations after which a kink is taken for smooth
-MOST_PLACES = 600  # ends of panels that jumps and kinks ask for
+MAX_PLACES = 600  # ends of panels that jumps and kinks ask for
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,7 +86,7 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
             if best is None:
                 raise
             break
-        if best is not None and len(grid) > MOST_PANELS:
+        if best is not None and len(grid) > MAX_PANELS:
             break
         fine, coarse = (_Course(p, lives, grid, rule(points)).run(times) for points in (FINE, COARSE))
         found = Moments(fine=fine, coarse=coarse, error=max(_off(a, b) for a, b in zip(fine, coarse, strict=True)))
@@ -136,7 +136,7 @@ def _grid(p: Regenerative, lives: Sequence[Life | None], times: Sequence[Fractio
     longest = part * min([STEP / q if q else math.inf, *(life.step for life in alive), max(float(times[-1]), 1e-9)])
     panels = float(times[-1]) / longest
     memory = min(panels, max((life.end for life in alive), default=0.0) / longest)
-    if panels * FINE * (ITERATIONS * p.n**2 * 4 + memory * (p.n**2 + FINE * p.n)) > MOST_WORK:
+    if panels * FINE * (ITERATIONS * p.n**2 * 4 + memory * (p.n**2 + FINE * p.n)) > MAX_WORK:
         raise TooStiff(panels)
     places = _places(alive, times)
     rough = any(life.rough for life in alive)
@@ -179,7 +179,7 @@ def _sums(lives: Sequence[Life], last: Fraction, smoothings: int) -> set[Fractio
             if step > 0 and then <= last and smoothed <= smoothings and smoothed < level.get(then, smoothings + 1):
                 level[then] = smoothed
                 queue.append(then)
-                if len(level) > MOST_PLACES:
+                if len(level) > MAX_PLACES:
                     return None
     return set(level)
 

@@ -28,8 +28,8 @@ from spn.statespace.space import Bools, Floats, Ints
 
 FEWEST = 64  # steps of the first grid
 LEVELS = 7
-MOST_STEPS = 40_000
-MOST_WORK = 1e10  # multiplications of the last grid
+MAX_STEPS = 40_000
+MAX_WORK = 1e10  # multiplications of the last grid
 GOAL = 2e-8
 LARGEST = 300  # states: the matrices are dense
 NONE = 1e-14  # a chance that is rounding
@@ -58,16 +58,16 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
     unit = common_measure(speeds) or Fraction(1)
     quickest = max([float((p.kept.sums() + p.events.sums()).max(initial=0.0)), *(float(speeds[-1]) / life.step for life in lives)])
     steps = _steps(lives, speeds, times, max(FEWEST, quickest * float(times[-1])))
-    if 4 * steps > MOST_STEPS:
+    if 4 * steps > MAX_STEPS:
         raise _many(steps, p.n)
     tables: list[Floats] = []
-    while len(tables) < LEVELS and steps <= MOST_STEPS:
+    while len(tables) < LEVELS and steps <= MAX_STEPS:
         budget.check()
         march = _March(p, lives, times[-1] / steps, unit, steps)
         work = float(march.cells) * p.n**2 * steps
-        if work > MOST_WORK and len(tables) > 2:
+        if work > MAX_WORK and len(tables) > 2:
             break
-        if work * 4.0 ** (2 - len(tables)) > MOST_WORK:  # of the third, without which there is no estimate of the error
+        if work * 4.0 ** (2 - len(tables)) > MAX_WORK:  # of the third, without which there is no estimate of the error
             raise _many(steps, p.n)
         tables.append(march.run([round(float(t / times[-1] * steps)) for t in times]))
         if len(tables) > 2 and float(extrapolated(tables)[1][[0, 3, 4]].max()) < GOAL:
@@ -104,7 +104,7 @@ def _steps(lives: Sequence[Life], speeds: Sequence[Fraction], times: Sequence[Fr
     for points in ([*wanted, *kinks], wanted):
         step = common_measure(points) or step
         count = times[-1] / step
-        if count <= MOST_STEPS / 8:
+        if count <= MAX_STEPS / 8:
             return int(count) * max(1, math.ceil(least / count))
     raise unanswered(f"constants over speeds, and times, are whole multiples of {float(step):g} s only: too many steps")
 

@@ -24,7 +24,7 @@ from spn.core.distributions.hyperexponential import balanced
 
 Bools = NDArray[np.bool_]
 
-MOST_PHASES = 1_000
+MAX_PHASES = 1_000
 TAIL = 1e-8  # of a distribution is beyond the points, or what is beyond
 FAR = 30.0  # means
 FORGOTTEN = 1e-13  # chances of a first phase that are given to the next
@@ -34,7 +34,7 @@ FASTEST = 1000.0  # times the pace of n phases: no phase is faster
 ALIKE = 1e-9  # relative, to which moments are alike
 SEARCHED = 400  # places where a root is looked for, towards each end
 BISECTIONS = 60
-MOST_SPREAD = 1e12  # of the third moment to the cube of the mean
+MAX_SPREAD = 1e12  # of the third moment to the cube of the mean
 
 
 class Unfit(ValueError):
@@ -77,7 +77,7 @@ def converging(distribution: Distribution, k: int) -> Acyclic:
         raise Unfit("its mean is infinite" if mean > 0 else "it is 0")
     top = min(float(distribution.quantile(1 - TAIL)), FAR * mean)
     n = max(1, math.ceil(k * top / mean * (1 - 1e-12)))
-    if n > MOST_PHASES:
+    if n > MAX_PHASES:
         raise Unfit(f"{k} stages a mean take {n} phases")
     pace = k / mean
     weights = _points(distribution, n, pace)
@@ -152,8 +152,8 @@ def two_moments(distribution: Distribution) -> Distribution:
         raise Unfit("its variance is infinite")
     if cv >= 1:
         return balanced(mean, cv)
-    if cv * cv * MOST_PHASES < 1:
-        raise Unfit(f"a coefficient of variation of {cv:.3g} takes more than {MOST_PHASES} phases")
+    if cv * cv * MAX_PHASES < 1:
+        raise Unfit(f"a coefficient of variation of {cv:.3g} takes more than {MAX_PHASES} phases")
     square = cv * cv
     k = max(2, math.ceil(1 / square - 1e-9))
     p = (k * square - math.sqrt(max(0.0, k * (1 + square) - k * k * square))) / (1 + square)
@@ -183,7 +183,7 @@ def three_moments(distribution: Distribution) -> Acyclic:
     minimal acyclic phase type distributions, Stoch. Models 21 (2005) 303, doi:10.1081/STM-200056210.
     Unfit for constants, infinite moments and where that takes too many phases."""
     mean, variance, third = distribution.mean(), distribution.variance(), third_moment(distribution)
-    if not math.isfinite(third) or third > MOST_SPREAD * mean**3:
+    if not math.isfinite(third) or third > MAX_SPREAD * mean**3:
         raise Unfit("its third moment is infinite")
     if variance <= 0:
         raise Unfit("it is constant")
@@ -192,13 +192,13 @@ def three_moments(distribution: Distribution) -> Acyclic:
     erlang = (least + 1) / least, (least + 1) * (least + 2) / least**2
     if abs(second - erlang[0]) <= ALIKE and abs(third - erlang[1]) <= ALIKE * third:
         return Acyclic(alpha=(1.0, *(0.0,) * (least - 1)), rates=(least / mean,) * least)
-    for n in range(max(2, least), MOST_PHASES + 1):
+    for n in range(max(2, least), MAX_PHASES + 1):
         for way in (_exponential_first, _exponential_last):
             found = way(n - 1, second, third)
             if found is not None and min(found[1]) * FASTEST * n >= 1:  # else one phase is nearly a value of 0
                 alpha, means = found
                 return Acyclic(alpha=alpha, rates=tuple(1 / (mean * x) for x in means))
-    raise Unfit(f"its three moments take more than {MOST_PHASES} phases")
+    raise Unfit(f"its three moments take more than {MAX_PHASES} phases")
 
 
 Chain = tuple[tuple[float, ...], tuple[float, ...]]  # chances of the first phase, mean times in the phases

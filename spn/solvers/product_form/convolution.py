@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from spn.core import budget
 
 Floats = NDArray[np.float64]
-MOST_WORK = 2e10  # multiplications of the convolutions
+MAX_WORK = 2e10  # multiplications of the convolutions
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

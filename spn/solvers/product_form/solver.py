@@ -23,7 +23,7 @@ from spn.core.net.model import Timed
 from spn.core.provenance import provenance
 from spn.core.result import Result, Value
 from spn.solvers.markov.gth import gth
-from spn.solvers.product_form.convolution import MOST_WORK, Convolution, Floats, Queue, work
+from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Floats, Queue, work
 from spn.statespace.space import Rates
 from spn.structural.stations import CODE, Chain, Network, Stage, stations
 
@@ -46,8 +46,8 @@ def refusals(model: Model, network: Network) -> list[Diagnostic]:
     """Why measures do not follow from the product form of a network, or take too long."""
     merged = _Merged(network)
     cost = work(merged.populations, len(merged.queues))
-    if cost > MOST_WORK:
-        message = f"the convolution takes {cost:.1e} multiplications for {_said(merged)}, more than {MOST_WORK:.0e}"
+    if cost > MAX_WORK:
+        message = f"the convolution takes {cost:.1e} multiplications for {_said(merged)}, more than {MAX_WORK:.0e}"
         return [Diagnostic(code=CODE, message=message, span=model.net.span, help="lower the populations, or use another method")]
     return [d for m in model.measures for d in _unanswered(m, model, network)]
 

@@ -25,8 +25,8 @@ from spn.solvers.state_classes.semi_markov_space import CODE, SemiMarkov
 from spn.statespace.space import Floats
 
 FEWEST = 64  # cells of the first grid
-MOST_WORK = 4e9  # multiplications of the last
-MOST_CELLS = 40_000
+MAX_WORK = 4e9  # multiplications of the last
+MAX_CELLS = 40_000
 LEVELS = 7
 GOAL = 1e-9
 LARGEST = 300  # states: the equations of a step are dense
@@ -55,7 +55,7 @@ def moments(p: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
     cells, end = _grid(p, times), float(times[-1])
     rows = sum(len(r.runners) + 1 for r in p.races)
     tables: list[Floats] = []
-    while len(tables) < LEVELS and cells <= MOST_CELLS and (float(cells) ** 2 * rows <= MOST_WORK or len(tables) < 3):
+    while len(tables) < LEVELS and cells <= MAX_CELLS and (float(cells) ** 2 * rows <= MAX_WORK or len(tables) < 3):
         budget.check()
         at = [round(float(t / times[-1] * cells)) for t in times]
         tables.append(_solved(p, end, cells, at))
@@ -83,7 +83,7 @@ def _grid(p: SemiMarkov, times: Sequence[Fraction]) -> int:
     for points in ([*needed, *kinks], needed):
         step = common_measure(points) or step
         count = times[-1] / step
-        if count <= MOST_CELLS / 8:
+        if count <= MAX_CELLS / 8:
             return int(count) * max(1, math.ceil(FEWEST / count))
     raise _unanswered(f"constants and times are whole multiples of {float(step):g} only: too many steps")
 

@@ -25,7 +25,7 @@ from spn.solvers.mrp import solver as mrp
 from spn.solvers.mrp.firing_time import Life, life_of
 from spn.solvers.state_classes.semi_markov_space import general
 from spn.solvers.state_classes.state_space import CODE, HELP, AgeClasses, age_classes
-from spn.solvers.state_classes.steady_state import MOST_POINTS, AgedClass, AgedRun, aged_run, no_ties
+from spn.solvers.state_classes.steady_state import MAX_POINTS, AgedClass, AgedRun, aged_run, no_ties
 from spn.statespace.space import Floats, Limits
 
 NAME = "state-classes"
@@ -39,7 +39,7 @@ class Options:
     """``max_states`` counts the markings explored, ``max_points`` the states of the finite chain: markings, clocks and points of an age."""
 
     max_states: int = 100_000
-    max_points: int = MOST_POINTS
+    max_points: int = MAX_POINTS
 
     def __post_init__(self) -> None:
         for name, given in (("max_states", self.max_states), ("max_points", self.max_points)):

@@ -31,7 +31,7 @@ from spn.statespace.vanishing import Passages, passages
 
 CODE = "E0694"
 HELP = "use --method phase-type, or simulate"
-MOST_CLASSES = 3_000
+MAX_CLASSES = 3_000
 NOTHING, FRESH, SAME, GROWN = "nothing", "fresh", "same", "grown"  # what the age of the older clocks is after an epoch of length x
 
 
@@ -215,8 +215,8 @@ class _Explored:
         ageing = frozenset(c.owner for c in clocks if not c.parked and self.speeds[c.owner, i] > 0)
         key = clocks, ageing
         if key not in self.known:
-            if len(self.classes) >= MOST_CLASSES:
-                raise self._refused(list(self.general), f"there are more than {MOST_CLASSES:,} classes of clock ages", "")
+            if len(self.classes) >= MAX_CLASSES:
+                raise self._refused(list(self.general), f"there are more than {MAX_CLASSES:,} classes of clock ages", "")
             self.known[key] = len(self.classes)
             self.classes.append(Class(clocks=clocks, ageing=ageing))
         return self.known[key], ages[0] if ages else NOTHING

@@ -25,8 +25,8 @@ from spn.solvers.state_classes.state_space import CODE, FRESH, GROWN, HELP, NOTH
 from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import Bools, Floats, Ints, Whole, compressed
 
-MOST_POINTS = 6_000  # states of the finite chain
-MOST_PLACES = 80  # where functions of the age may have a kink, in one class
+MAX_POINTS = 6_000  # states of the finite chain
+MAX_PLACES = 80  # where functions of the age may have a kink, in one class
 SMOOTHINGS = 3  # integrations after which a kink is taken for smooth
 NEGLIGIBLE = 1e-13  # chances that are no way from one point to another
 BEYOND = 1e-10  # probability of ages beyond the last panel, where a distribution has no end
@@ -61,7 +61,7 @@ class AgedRun:
         return np.asarray(sum(c.probability * c.expiries for c in self.classes), dtype=np.float64)
 
 
-def aged_run(a: AgeClasses, lives: Sequence[Life | None], rule: Rule, most: int = MOST_POINTS) -> AgedRun:
+def aged_run(a: AgeClasses, lives: Sequence[Life | None], rule: Rule, most: int = MAX_POINTS) -> AgedRun:
     """The long run, by at most so many points. AnalysisError E0694 where these are not enough, or two clocks may expire at the same time
     with positive probability."""
     no_ties(a, lives)
@@ -88,7 +88,7 @@ def no_ties(a: AgeClasses, lives: Sequence[Life | None]) -> None:
         if (c, round(age, 10)) in seen:
             continue
         seen.add((c, round(age, 10)))
-        if len(seen) > MOST_POINTS:
+        if len(seen) > MAX_POINTS:
             raise _refused("ages of positive probability are too many", a)
         due = _due(a.classes[c], age, lives)
         for (x, at), (y, other) in pairwise(due):
@@ -163,7 +163,7 @@ def _added(known: dict[float, int], place: float, level: int) -> bool:
         lower = known[near] > level
         known[near] = min(known[near], level)
         return lower
-    if len(known) >= MOST_PLACES:
+    if len(known) >= MAX_PLACES:
         return False
     known[place] = level
     return True

@@ -26,7 +26,7 @@ from spn.structural.symmetry.facts import Keys, expression, operands, total
 from spn.structural.symmetry.groups import Group, Part
 from spn.structural.symmetry.trees import mapped, rebuilt
 
-MOST_LOCAL = 1_000  # local states of a replica
+MAX_LOCAL = 1_000  # local states of a replica
 
 Terms = tuple[tuple[float, Primitive], ...]  # a weighted sum of primitives
 _CHAINS: dict[BinaryOp | Function, str] = {
@@ -137,8 +137,8 @@ class _Folder:
                     self.states.append(after)
                 self.moves[t.name][at] = _Move(degree, number[after])
             at += 1
-            if len(self.states) > MOST_LOCAL:
-                raise NotFoldable(f"a replica of {self.group.family} has more than {MOST_LOCAL:,} local states")
+            if len(self.states) > MAX_LOCAL:
+                raise NotFoldable(f"a replica of {self.group.family} has more than {MAX_LOCAL:,} local states")
 
     # --- local states that take no time
 

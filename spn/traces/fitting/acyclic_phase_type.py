@@ -27,7 +27,7 @@ from spn.traces.fitting.errors import Unfit
 GROUPS = 250
 EVENTS = 200.0  # of the uniformised chain until the longest duration
 FASTEST = 25.0  # rate of it over the mean, at least
-MOST_EVENTS = 6000.0  # beyond them the tail is too long for a chain of phases
+MAX_EVENTS = 6000.0  # beyond them the tail is too long for a chain of phases
 PHASES = 5  # of a Coxian or canonical chain
 STAGES = 6  # of a hypoexponential
 CYCLES = 60
@@ -56,7 +56,7 @@ class Uniformised:
         self.weights = groups.weights
         longest, mean = float(groups.values[-1]), float(np.average(groups.values, weights=groups.weights))
         events = max(events, fastest * longest / mean)
-        if events > MOST_EVENTS:
+        if events > MAX_EVENTS:
             raise Unfit(f"the longest duration is {longest / mean:.4g} times the mean: too long a tail for a few phases")
         self.rate = events / longest
         k = np.arange(int(events + 9 * math.sqrt(events) + 30), dtype=float)

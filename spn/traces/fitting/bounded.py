@@ -22,7 +22,7 @@ from spn.traces.fitting.binning import Groups, grouped
 from spn.traces.fitting.errors import Unfit
 
 GROUPS = 2000
-MOST_SHAPE = 1e6  # of a beta distribution
+MAX_SHAPE = 1e6  # of a beta distribution
 
 
 def uniform(x: Floats) -> Uniform:
@@ -142,7 +142,7 @@ def _beta_shapes(log_mean: float, log_rest: float, mean: float, variance: float)
         a, b = a - scale * float(step[0]), b - scale * float(step[1])
         if max(abs(step[0]) / a, abs(step[1]) / b) < 1e-11:
             break
-    if not (LEAST <= a <= MOST_SHAPE and LEAST <= b <= MOST_SHAPE):
+    if not (LEAST <= a <= MAX_SHAPE and LEAST <= b <= MAX_SHAPE):
         raise Unfit(f"its shapes would be {a:.4g} and {b:.4g}")
     return a, b
 

@@ -29,7 +29,7 @@ from spn.traces.fitting.errors import Unfit
 
 STEPS = 2.0**40  # of the fastest rate that a chain is followed through: beyond them powers of matrices have lost their digits
 TERMS = 20  # of a series in numbers up to 1: the next is below 1e-18
-LEAST_SURVIVAL = 1e-16  # where a survival function is one minus a distribution function, what is left of its digits
+MIN_SURVIVAL = 1e-16  # where a survival function is one minus a distribution function, what is left of its digits
 
 
 def log_density(distribution: Distribution, x: Floats) -> Floats:
@@ -110,7 +110,7 @@ def log_survival(distribution: Distribution, x: Floats) -> Floats:
             return np.asarray(np.logaddexp.reduce([math.log(p) + log_survival(part, x) for p, part in parts], axis=0))
         case Markovian() | HypoExponential():
             return _chain(distribution.phase_type(), x, density=False)
-    return np.log(np.maximum(1 - distribution.cdf(x), LEAST_SURVIVAL))
+    return np.log(np.maximum(1 - distribution.cdf(x), MIN_SURVIVAL))
 
 
 def _inside(inside: Flags, y: Floats, f: Callable[[Floats], Floats]) -> Floats:

@@ -25,7 +25,7 @@ from spn.traces.fitting.density import log_density
 from spn.traces.fitting.errors import Unfit
 
 MAX_SHAPE = 1e12
-MOST_STAGES = 10_000  # of an Erlang distribution: beyond it the stages are no model of anything
+MAX_STAGES = 10_000  # of an Erlang distribution: beyond it the stages are no model of anything
 EM_CYCLES = 300
 FARTHEST_LEAP = 3.0  # of a log-rate in one extrapolation
 EM_TOLERANCE = 1e-10  # relative gain of the log-likelihood
@@ -45,7 +45,7 @@ def erlang(x: Floats) -> Erlang:
     """The better of the two whole shapes next to the gamma distribution's."""
     mean = float(x.mean())
     shape = _gamma_shape(_log_gap(x, mean))
-    if shape > MOST_STAGES:
+    if shape > MAX_STAGES:
         raise Unfit(f"it would take {shape:.4g} stages")
     candidates = [Erlang(k=k, rate=k / mean) for k in {max(1, math.floor(shape)), math.ceil(shape)}]
     return max(candidates, key=lambda distribution: float(log_density(distribution, x).sum()))

@@ -27,7 +27,7 @@ from spn.traces.fitting.density import evaluate_cdf, log_survival
 
 SAMPLES = 200  # of the parametric bootstrap: the least p-value is 1/201
 LARGEST = 1000  # durations in one of them; beyond it the distance times sqrt(n) has long found its limit
-LEAST_VALUES = 8  # distinct, that tell a clock
+MIN_VALUES = 8  # distinct, that tell a clock
 ENOUGH = 20  # samples farther away than the durations, which make a p-value of no concern precise enough
 HOPELESS_KS, HOPELESS_AD = 2.5, 10.0  # sqrt(n) KS and AD of probability below 1e-5 even where nothing was estimated
 TINY = float(np.finfo(float).tiny)
@@ -213,9 +213,9 @@ def unrounded(x: Floats, grid: float) -> Floats:
 
 def grid_of(x: Floats) -> float:
     """The step in seconds that all durations are whole multiples of, in whole nanoseconds, 0 where there is none or it cannot matter:
-    a step below a millionth of the smallest duration, or fewer than :data:`LEAST_VALUES` values, which always have a common step."""
+    a step below a millionth of the smallest duration, or fewer than :data:`MIN_VALUES` values, which always have a common step."""
     ticks = np.unique(np.round(x * 1e9))
-    if len(ticks) < LEAST_VALUES or np.abs(x * 1e9 - np.round(x * 1e9)).max() > 1e-3 + 4e-16 * ticks[-1]:
+    if len(ticks) < MIN_VALUES or np.abs(x * 1e9 - np.round(x * 1e9)).max() > 1e-3 + 4e-16 * ticks[-1]:
         return 0.0
     if ticks.max() >= 2**53 or ticks[0] < 1:
         return 0.0

@@ -23,7 +23,7 @@ FINE = 2000
 REFIT = 250  # groups of durations drawn again
 POLISH = 6
 NARROWEST = 1e-3  # of the deviation of all logarithms
-LEAST_HELD, LEAST_SHARE = 5, 0.002  # durations that a component must hold, and their share
+MIN_HELD, MIN_SHARE = 5, 0.002  # durations that a component must hold, and their share
 
 
 def mixed_lognormal(x: Floats, criterion: str = "aicc", most: int = MOST) -> Distribution:
@@ -36,7 +36,7 @@ def mixed_lognormal(x: Floats, criterion: str = "aicc", most: int = MOST) -> Dis
     groups = grouped(x, FINE)
     fine = Groups((np.log(groups.values) - centre) / spread, groups.weights)
     found = [_ascended(fine, start) for m in range(2, most + 1) for start in _starts(fine, m)]
-    alive = [f for f in found if np.exp(f[0][0]).min() >= max(LEAST_HELD / len(x), LEAST_SHARE)]
+    alive = [f for f in found if np.exp(f[0][0]).min() >= max(MIN_HELD / len(x), MIN_SHARE)]
     if not alive:
         raise Unfit("one of its components would hold next to nothing")
     (theta, _) = max(alive, key=lambda f: f[1] - penalty(f[0].shape[1], len(x), criterion))

@@ -16,9 +16,9 @@ from spn.viz.tokengame.steps import Steps
 
 EVERY = 50  # firings between two snapshots
 SNAPSHOTS = 200  # that are kept: so far back a game can be taken up again
-MOST_AT_ONCE = 1000  # firings that one request gets
-MOST_GAMES = 16  # kept at once, for as many open pages
-MOST_KNOWN = 100_000  # markings that a trajectory remembers things of
+MAX_AT_ONCE = 1000  # firings that one request gets
+MAX_GAMES = 16  # kept at once, for as many open pages
+MAX_KNOWN = 100_000  # markings that a trajectory remembers things of
 
 
 class Game:
@@ -65,7 +65,7 @@ class Game:
         self.choices.append(chosen)
         if len(self.choices) % EVERY == 0:
             self.snapshots[len(self.choices)] = self.steps.snapshot()
-            self.steps.forget(MOST_KNOWN)
+            self.steps.forget(MAX_KNOWN)
             if len(self.snapshots) > SNAPSHOTS:
                 del self.snapshots[min(self.snapshots)]
         return True
@@ -115,7 +115,7 @@ class Games:
         game = Game(self.view, seed, None if marking is None else tuple(marking), float(request.get("time") or 0.0))
         self._begun += 1
         self._games[self._begun] = game
-        if len(self._games) > MOST_GAMES:
+        if len(self._games) > MAX_GAMES:
             del self._games[min(self._games)]
         return {"game": self._begun, "seed": seed, "frames": [game.now()]}
 
@@ -123,5 +123,5 @@ class Games:
         game = self._games.get(request["game"])
         if game is None:
             raise ValueError("this game has been given up for newer ones; begin it anew")
-        count = max(1, min(int(request.get("count", 1)), MOST_AT_ONCE))
+        count = max(1, min(int(request.get("count", 1)), MAX_AT_ONCE))
         return {"frames": game.go_on(int(request["at"]), request.get("fire"), count)}

@@ -20,7 +20,7 @@ from spn.viz.tokengame.games import Game
 
 MOST = 10_000  # firings that a page holds
 CLAIMS = ("deadlock_free", "live", "bounded", "reversible")  # of any model
-MOST_STATES = 2_000_000  # looked at for a counterexample
+MAX_STATES = 2_000_000  # looked at for a counterexample
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def counterexample(view: View, name: str) -> Recording:
         near = nearest(name, known)
         help = f"did you mean {near}?" if near else f"there are {', '.join(known)}"
         raise refuse(ModelError, "E0931", f"{model.name} has no property {name}", help=help)
-    (found,) = check_properties(model.net, [p], Limits(states=MOST_STATES))
+    (found,) = check_properties(model.net, [p], Limits(states=MAX_STATES))
     if found.holds is not False or found.marking is None:
         verdict = {True: "holds", False: "fails", None: "is not decided"}[found.holds]
         message = f"property {name} {verdict}, so there is no counterexample to follow"

@@ -11,7 +11,7 @@ from spn.core.errors import AnalysisError, refuse
 from spn.viz.tokengame.games import Games
 
 HOST = "127.0.0.1"
-MOST_REQUEST = 10_000_000  # bytes
+MAX_REQUEST = 10_000_000  # bytes
 
 
 class GameServer(ThreadingHTTPServer):
@@ -50,7 +50,7 @@ class _Handler(BaseHTTPRequestHandler):
         if not self._known("play"):
             return
         length = int(self.headers.get("Content-Length") or 0)
-        if not 0 < length <= MOST_REQUEST:
+        if not 0 < length <= MAX_REQUEST:
             self._answer(HTTPStatus.BAD_REQUEST)
             return
         try:

@@ -13,7 +13,7 @@ from spn.statespace.space import Graph, Limits
 from spn.viz.tokengame.frames import View
 
 MOST = 2_000  # markings
-MOST_ENTRIES = 400_000  # markings times places
+MAX_ENTRIES = 400_000  # markings times places
 
 
 def table(view: View, most: int = MOST) -> dict[str, Any] | None:
@@ -23,7 +23,7 @@ def table(view: View, most: int = MOST) -> dict[str, Any] | None:
     Times are left out. The chances are those of the model where all its distributions are exponential; else each clock is as likely to end first
     as any other."""
     try:
-        graph = _graph(view, min(most, MOST_ENTRIES // max(1, len(view.net.places))))
+        graph = _graph(view, min(most, MAX_ENTRIES // max(1, len(view.net.places))))
         return _rows(view, graph)
     except SpnError:
         return None

@@ -142,7 +142,7 @@ def test_the_mean_time_of_a_token_is_by_littles_law() -> None:
 
 def test_the_pilot_may_set_as_many_thresholds_as_there_may_be(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each has a factor, though none was found to lead on to what is asked for; the estimate is unbiased still. Closed form: see above."""
-    monkeypatch.setattr("spn.simulation.splitting.pilot.MOST_LEVELS", 2)
+    monkeypatch.setattr("spn.simulation.splitting.pilot.MAX_LEVELS", 2)
     result = splitting(spn.parse(QUEUE + "measure full = P(#q >= k)", params={"k": 12}), "#q", seed=1, precision=0.15, max_seconds=120)
     assert len(result.details["levels"]) == 2 and near(result, "full", 0.5**13 / (1 - 0.5**13))
     assert any("2 thresholds, the most there may be" in n for n in result.notes)

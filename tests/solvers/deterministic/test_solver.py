@@ -116,10 +116,10 @@ def test_chance_from_immediates_and_from_delays() -> None:
     assert solve(model(b, x=X("good"))).method == "schedule"
 
 
-@pytest.mark.parametrize("work", [10, state_graph.MOST_WORK])
+@pytest.mark.parametrize("work", [10, state_graph.MAX_WORK])
 def test_many_forks(monkeypatch, work: int) -> None:
     """A random walk on a circle of 101 places, one step a second: it is everywhere for the same time. Beyond a limit in doubles."""
-    monkeypatch.setattr(state_graph, "MOST_WORK", work)
+    monkeypatch.setattr(state_graph, "MAX_WORK", work)
     n = 101
     b = NetBuilder()
     for k in range(n):
@@ -181,9 +181,9 @@ def test_where_it_ends() -> None:
     assert [(c.kind, c.probability) for c in result.classes] == [("dead", 1.0)]
 
 
-@pytest.mark.parametrize("work", [0, state_graph.MOST_WORK])
+@pytest.mark.parametrize("work", [0, state_graph.MAX_WORK])
 def test_two_ends(monkeypatch, work: int) -> None:
-    monkeypatch.setattr(state_graph, "MOST_WORK", work)
+    monkeypatch.setattr(state_graph, "MAX_WORK", work)
     b = NetBuilder()
     for name in ("a", "b", "left", "right"):
         b.place(name, int(name == "a"))

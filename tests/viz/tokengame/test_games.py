@@ -13,7 +13,7 @@ from spn.core.net import semantics
 from spn.io.loading import load, parse
 from spn.simulation.history_reader import read_path
 from spn.viz.tokengame.frames import View
-from spn.viz.tokengame.games import MOST_GAMES, Games
+from spn.viz.tokengame.games import MAX_GAMES, Games
 from spn.viz.tokengame.recordings import counterexample, trajectory
 from spn.viz.tokengame.table import table
 
@@ -51,7 +51,7 @@ def test_a_wrong_request_gets_a_text(request_: dict[str, object], said: str) -> 
 
 def test_old_games_make_room() -> None:
     games = Games(load("basics/ring.spn"))
-    for _ in range(MOST_GAMES + 1):
+    for _ in range(MAX_GAMES + 1):
         games.answer({"begin": 1})
     assert "given up" in games.answer({"game": 1, "at": 0})["error"]
     assert "frames" in games.answer({"game": 2, "at": 0})

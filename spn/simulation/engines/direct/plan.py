@@ -21,7 +21,7 @@ from spn.core.net.model import INFINITE, Memory, Net, Timed, timed
 from spn.core.net.semantics import Rules, rules
 from spn.simulation.engines.direct import layout as n
 
-MOST_RATES = 64  # of transitions that might as well run by clocks
+MAX_RATES = 64  # of transitions that might as well run by clocks
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -67,7 +67,7 @@ def slower(net: Net) -> str:
     Measured: an indexed heap and a tree of sums cost the same at about fifty transitions; beyond, fewer heap entries than rates move. Only
     for single clocks at constant speed: several servers take a clock each, and moving speeds a group."""
     found = list(timed(net))
-    if len(found) > MOST_RATES and all(t.servers == 1 and is_positive(constant(fold(t.speed))) for t in found):
+    if len(found) > MAX_RATES and all(t.servers == 1 and is_positive(constant(fold(t.speed))) for t in found):
         return f"{len(found)} transitions of one clock each, at constant speed"
     return ""
 
