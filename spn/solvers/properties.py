@@ -107,7 +107,7 @@ def _explore_schedule(steps: Steps, limits: Limits) -> tuple[list[State], Graph,
 
 def _step_cost(steps: Steps, state: State) -> int:
     """Estimate the work of a step in advance, since simultaneous draws multiply its branches."""
-    size = len(steps.rules.transitions) + sum(len(own.running) + len(own.parked) for own in state.clocks)
+    size = len(steps.rules.transitions) + sum(len(own.running) + len(own.suspended) for own in state.clocks)
     branches = 1
     if state.kind != TANGIBLE and not semantics.is_vanishing(steps.rules, state.marking):
         for t, own, needed in zip(steps.timed, state.clocks, steps.needed(state.marking), strict=True):

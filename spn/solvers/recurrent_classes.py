@@ -19,7 +19,7 @@ NAMED = 3  # absorbing markings of a kind that notes name
 def listed(found: Sequence[RecurrentClass], markings: Callable[[int], Hashable]) -> tuple[RecurrentClass, ...]:
     """The classes that can be told apart; none where there is but one, in which things go on happening.
 
-    The state of a net knows more than its marking, such as the phase in which a clock is parked. Where that clock never runs again, every
+    The state of a net knows more than its marking, such as the phase in which a clock is suspended. Where that clock never runs again, every
     phase makes a class of its own, and nothing else differs. So classes of the same ``markings`` (of class k) and measures are one, whose
     probability is the sum of theirs."""
     kinds = Counter(c.kind for c in found)

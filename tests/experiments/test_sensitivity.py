@@ -172,7 +172,7 @@ def test_numbers_near_the_end_of_their_range_give_no_warning() -> None:
     assert repr(spn.sensitivity(spn.parse(text)))
 
 
-def test_classes_that_differ_in_a_parked_phase_alone_are_one() -> None:
+def test_classes_that_differ_in_a_suspended_phase_alone_are_one() -> None:
     """The work stops for ever in one of three phases; what goes on after it is a cycle of two rates, a / (a + 1) of the time in right."""
     text = """units none
 param a : number = 3

@@ -7,7 +7,7 @@ import pytest
 from spn.io.loading import parse
 from spn.solvers import solve
 
-PARKED = """units none
+SUSPENDED = """units none
 place on = 1, left, right
 timed work  : on -> on ~ erlang(3, rate = 1) memory resume
 timed west  : on -> left ~ exp(rate = 1)
@@ -21,8 +21,8 @@ measure x = throughput(turn)
 
 @pytest.mark.parametrize(("distribution", "method"), [("exp(rate = 2)", "ctmc"), ("det(0.5)", "mrp")])
 def test_the_phase_of_a_clock_that_never_runs_again_makes_no_class(distribution: str, method: str) -> None:
-    """Parked in one of three phases, on either side."""
-    found = solve(parse(PARKED.format(distribution)), method=method)
+    """Suspended in one of three phases, on either side."""
+    found = solve(parse(SUSPENDED.format(distribution)), method=method)
     assert [found[m] for m in "lrx"] == pytest.approx([0.25, 0.75, 0.5], rel=1e-12)
     left, right = found.classes
     assert (left.kind, left.probability, left.marking) == ("recurrent", pytest.approx(0.25), {"left": 1})
@@ -34,14 +34,14 @@ def test_the_phase_of_a_clock_that_never_runs_again_makes_no_class(distribution:
 
 @pytest.mark.parametrize("distribution", ["exp(rate = 2)", "det(0.5)"])
 def test_one_class_in_all_but_the_phase_is_none_to_list(distribution: str) -> None:
-    found = solve(parse(PARKED.format(distribution).replace("on -> right", "on -> left")))
+    found = solve(parse(SUSPENDED.format(distribution).replace("on -> right", "on -> left")))
     assert found["l"] == pytest.approx(1)
     assert found.classes == ()
     assert not any("recurrent classes" in note for note in found.notes)
 
 
-def test_interchangeable_replicas_with_parked_clocks() -> None:
-    """Each goes round for ever with its work parked in one of two phases, or stops: classes by how many stop, lumped or not."""
+def test_interchangeable_replicas_with_suspended_clocks() -> None:
+    """Each goes round for ever with its work suspended in one of two phases, or stops: classes by how many stop, lumped or not."""
     text = """units none
 place on[i in 1..2] = 1
 place a[i in 1..2], b[i in 1..2], end[i in 1..2]

@@ -2,7 +2,7 @@
 
 Phase-type distributions are expanded exactly (:mod:`spn.core.net.phase_expansion`). A clock of any other distribution, or one that repeats its work, becomes an exponential
 one at rate 1, so that the weight of its firing in a marking is the speed of the clock there. Whether a clock is alive shows in the marking,
-except where it may be parked (`resume`, `repeat`) or is reset by other firings: then a place of its own holds 2 tokens in the marking in
+except where it may be suspended (`resume`, `repeat`) or is reset by other firings: then a place of its own holds 2 tokens in the marking in
 which it was drawn, and 1 as soon as a transition has fired since.
 """
 

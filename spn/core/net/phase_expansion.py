@@ -3,7 +3,7 @@
 The clocks of a transition t with n > 1 phases become tokens; exponential transitions move them from phase to phase or complete them, and
 a completion has the arcs, guard and resets of t. After each firing, once no immediate of the model is enabled, immediates of lower
 priority put the number of clocks right: while more run than n(m) = min(servers, degree), one chosen uniformly stops; while fewer run, a
-parked one chosen uniformly goes on, or a new one begins in a phase drawn from alpha. Each expanded transition has a priority level of its
+suspended one chosen uniformly goes on, or a new one begins in a phase drawn from alpha. Each expanded transition has a priority level of its
 own, so that these adjustments do not interleave. A reset empties the places of the clocks. The places of the model come first and keep
 their names and order, so that a marking of the expanded net begins with the marking of the model.
 
@@ -256,14 +256,14 @@ class _Part(ABC):
 
 
 class _OneClock(_Part):
-    """At most one clock: ``stage`` tokens are the number of its phase, counted from 1, none where no clock runs; likewise ``parked``."""
+    """At most one clock: ``stage`` tokens are the number of its phase, counted from 1, none where no clock runs; likewise ``suspended``."""
 
     def prepare(self) -> None:
         self.stage = self.name(f"{self.t.name} phase")
-        self.parked = [self.name(f"{self.t.name} parked phase")] if self.resumes else []
+        self.suspended = [self.name(f"{self.t.name} suspended phase")] if self.resumes else []
 
     def places(self) -> tuple[str, ...]:
-        return (self.stage, *self.parked)
+        return (self.stage, *self.suspended)
 
     def transitions(self, flushes: tuple[Arc, ...]) -> list[Transition]:
         ends = self._runs((i, (self.exit(i), self.ways(i))) for i in range(self.n) if self.exit(i) > 0)
@@ -295,31 +295,31 @@ class _OneClock(_Part):
 
     def adjustments(self) -> list[Transition]:
         wanted, idle = self.clocks > 0, _arc(ArcKind.INHIBITOR, self.stage)
-        kept = [Arc(kind=ArcKind.OUTPUT, place=p, multiplicity=Tokens(self.stage)) for p in self.parked]
+        kept = [Arc(kind=ArcKind.OUTPUT, place=p, multiplicity=Tokens(self.stage)) for p in self.suspended]
         stop = [_arc(ArcKind.TEST, self.stage), _arc(ArcKind.FLUSH, self.stage), *kept]
         found: list[Transition] = [] if self.lasting else [self.adjustment("stops", stop, ~wanted)]
-        for p in self.parked:
+        for p in self.suspended:
             back = Arc(kind=ArcKind.OUTPUT, place=self.stage, multiplicity=Tokens(p))
             found.append(self.adjustment("goes on", [_arc(ArcKind.TEST, p), _arc(ArcKind.FLUSH, p), idle, back], wanted))
         for i, alpha in enumerate(self.distribution.alpha):
             if alpha > 0:
-                arcs = [idle, *(_arc(ArcKind.INHIBITOR, p) for p in self.parked), _arc(ArcKind.OUTPUT, self.stage, i + 1)]
+                arcs = [idle, *(_arc(ArcKind.INHIBITOR, p) for p in self.suspended), _arc(ArcKind.OUTPUT, self.stage, i + 1)]
                 found.append(self.stepped(self.adjustment(f"starts in phase {i + 1}", arcs, wanted, as_node(alpha)), (-1, i)))
         return found
 
 
 class _Clocks(_Part):
-    """Several clocks: how many are in each ``phase``, and how many in all (``running``); likewise the parked ones (``held`` in all)."""
+    """Several clocks: how many are in each ``phase``, and how many in all (``running``); likewise the suspended ones (``held`` in all)."""
 
     def prepare(self) -> None:
         t = self.t.name
         self.phase = [self.name(f"{t} in phase {i + 1}") for i in range(self.n)]
         self.running = [] if self.along() else [self.name(f"{t} running")]
-        self.parked = [self.name(f"{t} parked in phase {i + 1}") for i in range(self.n)] if self.resumes else []
-        self.held = [self.name(f"{t} parked")] if self.resumes else []
+        self.suspended = [self.name(f"{t} suspended in phase {i + 1}") for i in range(self.n)] if self.resumes else []
+        self.held = [self.name(f"{t} suspended")] if self.resumes else []
 
     def places(self) -> tuple[str, ...]:
-        return (*self.phase, *self.running, *self.parked, *self.held)
+        return (*self.phase, *self.running, *self.suspended, *self.held)
 
     def along(self) -> Along:
         inputs = [a for a in self.t.arcs if a.kind is ArcKind.INPUT]
@@ -350,14 +350,14 @@ class _Clocks(_Part):
         fewer, more = Tokens(self.running[0]) < self.clocks, Tokens(self.running[0]) > self.clocks
         for i, alpha in enumerate(self.distribution.alpha):
             runs = [self.phase[i], *self.running]
-            parks = [*self.parked[i : i + 1], *self.held]
+            parks = [*self.suspended[i : i + 1], *self.held]
             if not self.lasting:
                 found.append(self.adjustment(f"stops in phase {i + 1}", _between(runs, parks), more, Tokens(self.phase[i])))
             if parks:
                 found.append(self.adjustment(f"goes on in phase {i + 1}", _between(parks, runs), fewer, Tokens(parks[0])))
             if alpha > 0:
-                none_parked = [_arc(ArcKind.INHIBITOR, p) for p in self.held]
-                begun = self.adjustment(f"starts in phase {i + 1}", [*none_parked, *_between([], runs)], fewer, as_node(alpha))
+                none_suspended = [_arc(ArcKind.INHIBITOR, p) for p in self.held]
+                begun = self.adjustment(f"starts in phase {i + 1}", [*none_suspended, *_between([], runs)], fewer, as_node(alpha))
                 found.append(self.stepped(begun, (-1, i)))
         return found
 

@@ -100,7 +100,7 @@ class CompiledTrajectory:
     def separate(self, works: Sequence[Stream], choices: Sequence[Stream], rows: Sequence[Stream] = ()) -> None:
         """Before the first event: give each transition a stream of its own for its works, and one for the choices among several
         transitions of which it is the first; and each row of a joint distribution one, where ``rows`` has them, in the order of the compiled net's.
-        Choices among clocks and parked clocks stay with the common stream. ``drew`` and ``words`` tell of that one alone."""
+        Choices among clocks and suspended clocks stay with the common stream. ``drew`` and ``words`` tell of that one alone."""
         begin = len(self.state)
         self.state[z.Z_SEPARATE] = 1
         self.state = aligned(np.concatenate([self.state, *map(stream_words, (*works, *choices, *rows))]))

@@ -125,7 +125,7 @@ from spn.simulation.engines.layout import (
     S_ENTERING,
     S_MEMBER,
     S_PARK,
-    S_PARKED,
+    S_SUSPENDED,
     S_RESET,
     S_ROOM,
     S_RUNNING,
@@ -697,21 +697,21 @@ def start_work(net: int, z: int, t: int, work: float) -> None:
 def start_one(net: int, z: int, t: int) -> int:
     s = station(z, t)
     r = record(net, t)
-    parked = geti(s, S_PARKED)
-    if parked == 0:
+    suspended = geti(s, S_SUSPENDED)
+    if suspended == 0:
         work = draw_work(net, z, t)
         if work < 0.0:
             return WRONG
         start_work(net, z, t, work)
         return 0
-    which = pick(z, parked)
+    which = pick(z, suspended)
     park = z + 8 * geti(s, S_PARK)
     q = park + 8 * Q_SIZE * which
     left, total, started = get_instant(q, Q_LEFT), getf(q, Q_TOTAL), get_instant(q, Q_STARTED)
     entering = geti(q, Q_ENTERING)
     for w in range(Q_SIZE):
-        seti(q, w, geti(park, (parked - 1) * Q_SIZE + w))
-    seti(s, S_PARKED, parked - 1)
+        seti(q, w, geti(park, (suspended - 1) * Q_SIZE + w))
+    seti(s, S_SUSPENDED, suspended - 1)
     g = geti(net, r + F_GROUP)
     if geti(net, r + F_MEMORY) == REPEAT:
         start_work(net, z, t, total)
@@ -739,19 +739,19 @@ def stop_one(net: int, z: int, t: int, keep: int) -> None:
         reached = get_instant(p, P_ATTAINED)
     memory = geti(net, r + F_MEMORY)
     if memory in (RESUME, REPEAT):
-        parked = geti(s, S_PARKED)
-        q = z + 8 * (geti(s, S_PARK) + Q_SIZE * parked)
+        suspended = geti(s, S_SUSPENDED)
+        q = z + 8 * (geti(s, S_PARK) + Q_SIZE * suspended)
         set_instant(q, Q_LEFT, add(add(get_instant(clock, K_VALUE), -reached[0]), -reached[1]))
         set_instant(q, Q_STARTED, get_instant(clock, C_STARTED))
         setf(q, Q_TOTAL, getf(clock, C_TOTAL))
         seti(q, Q_ENTERING, entering)
-        seti(s, S_PARKED, parked + 1)
+        seti(s, S_SUSPENDED, suspended + 1)
     remove_clock(z, s, which)
 
 
 @helper
 def forget(net: int, z: int, t: int) -> None:
-    """End all clocks of a transition, running and parked."""
+    """End all clocks of a transition, running and suspended."""
     s = station(z, t)
     g = geti(net, record(net, t) + F_GROUP)
     while geti(s, S_RUNNING) > 0:
@@ -760,7 +760,7 @@ def forget(net: int, z: int, t: int) -> None:
         if g >= 0 and geti(clock, C_ENTERING) == 0:
             end_work(net, z, g)
         remove_clock(z, s, last)
-    seti(s, S_PARKED, 0)
+    seti(s, S_SUSPENDED, 0)
     seti(s, S_RESET, 0)
 
 

@@ -1,7 +1,7 @@
 """The memory picture of a trajectory's state: one block of 64-bit words that the simulation kernel works on.
 
 ``Z_`` are words of the header, ``S_`` words of a station's record (the clocks of one transition), ``C_`` of a clock's, ``K_`` of a
-key's (what heaps order by), ``Q_`` of a parked clock's, ``P_`` of a pace's (a speed group), ``X_`` of a track's (an integral over time).
+key's (what heaps order by), ``Q_`` of a suspended clock's, ``P_`` of a pace's (a speed group), ``X_`` of a track's (an integral over time).
 A heap is its number of items, then pairs: the first number of an item's key, and its id. A stream is the state of a generator: four words.
 """
 
@@ -85,7 +85,7 @@ S_STREAM = 4  # offset of the stream that it draws from
 S_SINCE = 5
 S_ACTIVE = 6  # 1 where only places of crowds may disable it
 S_INTEGRAL = 7
-S_PARKED = 8
+S_SUSPENDED = 8
 S_ROOM = 9
 S_CLOCKS = 10
 S_PARK = 11

@@ -66,7 +66,7 @@ class Clock:
 
 
 @dataclass(slots=True)
-class Parked:
+class Suspended:
     """A stopped clock: ``left`` of its latency while ``entering``, else of its work."""
 
     left: Instant
@@ -86,7 +86,7 @@ class Station:
     scaled: bool
     latency: float
     running: list[Clock] = field(default_factory=list)
-    parked: list[Parked] = field(default_factory=list)
+    suspended: list[Suspended] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -199,7 +199,7 @@ class Trajectory:
             "limit": self._limit,
             "at_instant": list(self._at_instant),
             "running": [[astuple(c) for c in s.running] for s in self.stations.values()],
-            "parked": [[astuple(c) for c in s.parked] for s in self.stations.values()],
+            "suspended": [[astuple(c) for c in s.suspended] for s in self.stations.values()],
             "paces": [{name: getattr(p, name) for name in PROGRESS} for p in self.paces],
             "rows": [(row.at, list(row.given)) for row in self.current.values()],
             "meter": self.meter.held(),
@@ -215,9 +215,9 @@ class Trajectory:
         self.now, self.time, self.firings = _instant(rest["now"]), rest["time"], rest["firings"]
         self.marking = tuple(rest["marking"])
         self._started, self._limit, self._at_instant = rest["started"], rest["limit"], list(rest["at_instant"])
-        for s, running, parked in zip(self.stations.values(), rest["running"], rest["parked"], strict=True):
+        for s, running, suspended in zip(self.stations.values(), rest["running"], rest["suspended"], strict=True):
             s.running = [Clock(_instant(due), total, _instant(started), entering) for due, total, started, entering in running]
-            s.parked = [Parked(_instant(left), total, _instant(started), entering) for left, total, started, entering in parked]
+            s.suspended = [Suspended(_instant(left), total, _instant(started), entering) for left, total, started, entering in suspended]
         for pace, held in zip(self.paces, rest["paces"], strict=True):
             for name in PROGRESS:
                 setattr(pace, name, _instant(held[name]) if isinstance(held[name], Sequence) else held[name])
@@ -414,7 +414,7 @@ class Trajectory:
             if s.group is not None and not s.running[-1].entering:
                 self._end_work(self.paces[s.group])
             s.running.pop()
-        s.parked.clear()
+        s.suspended.clear()
 
     def _stop_one(self, s: Station, keep: int) -> None:
         """Stop one clock, chosen at random; where all have to stop no choice is drawn."""
@@ -427,21 +427,21 @@ class Trajectory:
             reached = self.now
         _take(s.running, which)
         if s.transition.memory is Memory.RESUME:
-            s.parked.append(Parked(add(add(clock.due, -reached[0]), -reached[1]), clock.total, clock.started, clock.entering))
+            s.suspended.append(Suspended(add(add(clock.due, -reached[0]), -reached[1]), clock.total, clock.started, clock.entering))
         elif s.transition.memory is Memory.REPEAT:
-            s.parked.append(Parked(ZERO, clock.total, clock.started))
+            s.suspended.append(Suspended(ZERO, clock.total, clock.started))
 
     def _start_one(self, s: Station) -> None:
-        if not s.parked:
+        if not s.suspended:
             self.meter.record_start(s.index)
             self._start_work(s, self._draw(s))
             return
-        parked = _take(s.parked, self._pick(len(s.parked)))
+        suspended = _take(s.suspended, self._pick(len(s.suspended)))
         if s.transition.memory is Memory.REPEAT:
-            self._start_work(s, parked.total)
+            self._start_work(s, suspended.total)
         else:
-            due = add(add(self._join_group(s, entering=parked.entering), parked.left[0]), parked.left[1])
-            s.running.append(Clock(due, parked.total, parked.started, parked.entering))
+            due = add(add(self._join_group(s, entering=suspended.entering), suspended.left[0]), suspended.left[1])
+            s.running.append(Clock(due, suspended.total, suspended.started, suspended.entering))
 
     def _start_work(self, s: Station, work: float) -> None:
         """Start a clock with all its work (and latency) before it."""

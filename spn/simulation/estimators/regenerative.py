@@ -1,16 +1,16 @@
 """Long runs cut where they regenerate: rows that are independent by proof.
 
 *Regeneration.* After an event the state of a net is its tangible marking, the remaining work of every running clock and what is left of the
-parked ones. An entry into a marking r is a *regeneration point* if every clock is then memoryless or new and no age is parked: all that
+suspended ones. An entry into a marking r is a *regeneration point* if every clock is then memoryless or new and no age is suspended: all that
 follows depends on r alone (Smith, Regenerative stochastic processes, Proc. R. Soc. A 232, 1955; Haas, Stochastic Petri Nets, 2002,
 chapter 6). :class:`Entries` proves it for one step, from a tangible marking to the next, or says no:
 
 * a transition is *memoryless* if its distribution is exponential, its scale constant, it does not repeat drawn work, and no latency comes before a
-  transfer. Its remaining works are exponential whatever was before, running or parked, at whatever speeds;
+  transfer. Its remaining works are exponential whatever was before, running or suspended, at whatever speeds;
 * of any other transition u with memory restart nothing is carried over if no clock of it ran before, if none runs after, if the only one
   that ran is the one that fired, or if the transition that fired resets u;
 * the current row of a joint distribution is not shown by the marking: where draws depend on one another (:mod:`spn.core.net.joint`) no step is proved;
-* of any other u with memory resume or repeat, whose parked clocks the marking does not show, only if u has a single server and is what
+* of any other u with memory resume or repeat, whose suspended clocks the marking does not show, only if u has a single server and is what
   fired, or if what fired resets u.
 
 Which transition fired is not observed: all that lead from the one marking to the other, through whatever immediates, must do.

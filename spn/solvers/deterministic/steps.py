@@ -1,6 +1,6 @@
 """The states of a net whose delays take finitely many values, and what follows each: the semantics in exact rational arithmetic.
 
-A state is the marking with the remaining work of every clock, running or parked. Clocks of one transition are exchangeable, so that they
+A state is the marking with the remaining work of every clock, running or suspended. Clocks of one transition are exchangeable, so that they
 are kept sorted. Between two tangible states come settling ones, in which no time passes: immediates fire one by one, and then the clocks
 are brought in line. Every choice (of an immediate, of the winner of a tie, of a clock to stop, of a delay with several values) is a branch
 with its probability. What happens in which order is that of :mod:`spn.simulation.engines.reference`.
@@ -38,7 +38,7 @@ class Clocks(NamedTuple):
     """The clocks of one timed transition, each group sorted."""
 
     running: tuple[Clock, ...] = ()
-    parked: tuple[Clock, ...] = ()
+    suspended: tuple[Clock, ...] = ()
 
 
 class State(NamedTuple):
@@ -155,13 +155,13 @@ class Steps:
         if not own.running or not wait:
             return own
         moved = (Clock(c.entering, c.left - (wait if c.entering else rate * wait), c.total) for c in own.running)
-        return Clocks(tuple(sorted(moved)), own.parked)
+        return Clocks(tuple(sorted(moved)), own.suspended)
 
     def _entered(self, t: int, own: Clocks) -> Clocks:
         """The transfers whose latency has passed are on their links."""
         keep = self._transition(t).memory is Memory.REPEAT
         moved = (Clock(False, c.total, c.total if keep else ZERO) if c.entering and c.left == 0 else c for c in own.running)
-        return Clocks(tuple(sorted(moved)), own.parked)
+        return Clocks(tuple(sorted(moved)), own.suspended)
 
     def _expiries(self, m: Marking, clocks: tuple[Clocks, ...], rates: Sequence[Fraction]) -> Iterable[Branch]:
         """One of the clocks with no work left fires: of the transitions the highest priority, then by weight."""
@@ -176,7 +176,7 @@ class Steps:
             k, after = self.place[t], semantics.fire(self.rules, t, m)
             ended = Counter(c for c in clocks[k].running if not c.entering and c.left == 0)
             for c, n in ended.items():
-                own = Clocks(_without(clocks[k].running, c), clocks[k].parked)
+                own = Clocks(_without(clocks[k].running, c), clocks[k].suspended)
                 state = State(SETTLING, after, (*clocks[:k], own, *clocks[k + 1 :]), self._resets(t))
                 yield Branch(w / total * Fraction(n, ended.total()), state, t)
 
@@ -224,24 +224,24 @@ class Steps:
     def _stopped(self, t: int, own: Clocks) -> Iterable[tuple[Fraction, Clocks]]:
         memory = self._transition(t).memory
         for c, k in Counter(own.running).items():
-            parked = own.parked
+            suspended = own.suspended
             if memory is Memory.RESUME:
-                parked = tuple(sorted((*parked, c)))
+                suspended = tuple(sorted((*suspended, c)))
             elif memory is Memory.REPEAT:
-                parked = tuple(sorted((*parked, Clock(False, ZERO, c.total))))
-            yield Fraction(k, len(own.running)), Clocks(_without(own.running, c), parked)
+                suspended = tuple(sorted((*suspended, Clock(False, ZERO, c.total))))
+            yield Fraction(k, len(own.running)), Clocks(_without(own.running, c), suspended)
 
     def _started(self, t: int, own: Clocks, m: Marking) -> Iterable[tuple[Fraction, Clocks]]:
         transition = self._transition(t)
-        if not own.parked:
+        if not own.suspended:
             scale = self._rational(semantics.scale(self.rules, t, m))
             for p, value in self.atoms[t]:
                 yield p, self._running(own, self._begun(transition, value * scale))
             return
-        for c, k in Counter(own.parked).items():
-            rest = Clocks(own.running, _without(own.parked, c))
+        for c, k in Counter(own.suspended).items():
+            rest = Clocks(own.running, _without(own.suspended, c))
             goes_on = self._begun(transition, c.total) if transition.memory is Memory.REPEAT else c
-            yield Fraction(k, len(own.parked)), self._running(rest, goes_on)
+            yield Fraction(k, len(own.suspended)), self._running(rest, goes_on)
 
     def _begun(self, t: Timed, work: Fraction) -> Clock:
         """A clock with all its work (and latency) before it."""
@@ -250,7 +250,7 @@ class Steps:
         return Clock(False, work, work if t.memory is Memory.REPEAT else ZERO)
 
     def _running(self, own: Clocks, c: Clock) -> Clocks:
-        return Clocks(tuple(sorted((*own.running, c))), own.parked)
+        return Clocks(tuple(sorted((*own.running, c))), own.suspended)
 
 
 def _wait(c: Clock, rate: Fraction) -> Fraction | None:

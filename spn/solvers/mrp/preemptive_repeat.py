@@ -53,7 +53,7 @@ class Repeated:
             raise _too_many(len(self.running) + len(self.idle))
         self.speed = m.speed[self.running]
         held, out = m.kept.where(owned[m.kept.rows]), m.events.sums()
-        stopped = m.parked[self.idle]
+        stopped = m.suspended[self.idle]
         self._idle = _until_begun(held, out, self.idle, self.running)
         self._breaks, self._pauses, moves, ending = self._try(held, out, stopped)
         again = self._breaks @ self._idle.begins

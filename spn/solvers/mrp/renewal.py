@@ -8,7 +8,7 @@ Kulkarni and Trivedi, Perform. Eval. 20 (1994) 337; Ciardo, German and Lindemann
 doi:10.1109/32.297939; applied rather than formed as in German, Perform. Eval. 44 (2001) 51).
 
 The clock of a state runs at the speed of the state, so its work, not time, is what the subordinated chain counts: rates are divided by the
-speed. States in which the clock is alive but does not run (frozen, or parked under `resume`) take no work; they are passed over at once,
+speed. States in which the clock is alive but does not run (frozen, or suspended under `resume`) take no work; they are passed over at once,
 and the time spent in them is counted.
 """
 
@@ -107,7 +107,7 @@ class Renewal:
         self.chains = [self._chain(k, clock) for k, clock in enumerate(clocks) if np.any(m.owner == k)]
 
     def _chain(self, k: int, clock: Clock) -> _Subordinated | Repeated:
-        if clock.repeats and np.any(self.process.parked & (self.process.owner == k)):
+        if clock.repeats and np.any(self.process.suspended & (self.process.owner == k)):
             assert clock.rule is not None
             return Repeated(self.process, k, clock.rule, clock.mean(), clock.lightest)
         return _Subordinated(self.process, k, clock, self.exits)

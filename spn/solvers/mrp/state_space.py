@@ -1,7 +1,7 @@
 """The tangible markings of a net with one clock that is neither exponential nor phase-type: how they follow one another while that clock
 runs, and where it starts, expires and ends.
 
-A clock is *alive* from its draw until it expires or is dropped: it runs at the speed of the marking, which may be 0 (frozen, or parked
+A clock is *alive* from its draw until it expires or is dropped: it runs at the speed of the marking, which may be 0 (frozen, or suspended
 under `resume`). At most one may be alive in a marking; else the net is refused (E0660).
 """
 
@@ -58,14 +58,14 @@ class Moves:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Regenerative:
     """``owner`` (n): which of the general transitions has its clock alive in a state, -1 for none; ``speed`` (n) of that clock, 0 where
-    frozen or ``parked`` (n). ``kept``: rates of the exponential firings that leave the clock alone; ``events``: of all others, which start
+    frozen or ``suspended`` (n). ``kept``: rates of the exponential firings that leave the clock alone; ``events``: of all others, which start
     a clock if their target has one alive; ``completion``: where the expiry of the clock leads, each row of a state in which it runs summing
     to 1. ``flowing`` and ``completing`` map a primitive to its mean per second in each state, and to what an expiry there adds to it.
     ``markings`` (n, places of the model). ``dead``, ``stuck``: absorbing states, as those of a :class:`spn.statespace.space.StateSpace`."""
 
     owner: Ints
     speed: Floats
-    parked: Bools
+    suspended: Bools
     initial: Floats
     kept: Moves
     events: Moves
@@ -125,7 +125,7 @@ class _Steps(TypedDict):
 
     owner: Ints
     speed: Floats
-    parked: Bools
+    suspended: Bools
     initial: Floats
     kept: Moves
     events: Moves
@@ -268,7 +268,7 @@ class _Explored:
         return _Steps(
             owner=owner,
             speed=speed,
-            parked=(owner != NOBODY) & ~np.any(self.running[:, self.first] > 0, axis=0),
+            suspended=(owner != NOBODY) & ~np.any(self.running[:, self.first] > 0, axis=0),
             initial=np.bincount(self.state, initial_distribution(graph, passing, self.position, len(self.rows)), n).astype(np.float64),
             kept=moves.where(~expires & same & moving),
             events=moves.where(~expires & ~same & (moving | (owner[moves.rows] != NOBODY))),

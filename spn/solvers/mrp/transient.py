@@ -74,7 +74,7 @@ class Moments:
 def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction]) -> Moments:
     """The process at ascending times. Panels are halved until the estimated error is small, as long as that is cheap.
 
-    AnalysisError E0662 where a clock changes its speed, or may be frozen or parked; TooStiff where the panels are too many."""
+    AnalysisError E0662 where a clock changes its speed, or may be frozen or suspended; TooStiff where the panels are too many."""
     lives = [_life(p, k, clock) for k, clock in enumerate(clocks)]
     if p.n > LARGEST:
         raise unanswered(f"the net has {p.n:,} markings, more than {LARGEST}")
@@ -116,7 +116,7 @@ def _life(p: Regenerative, k: int, clock: Clock) -> Life | None:
     speeds = np.unique(p.speed[p.owner == k])
     if not len(speeds):
         return None
-    if clock.repeats and np.any(p.parked[p.owner == k]):
+    if clock.repeats and np.any(p.suspended[p.owner == k]):
         raise unanswered("a clock is stopped and repeats its work")
     if len(speeds) > 1 or speeds[0] <= 0:
         raise unanswered("a clock changes its speed, or is stopped and keeps its age")

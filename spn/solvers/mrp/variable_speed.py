@@ -39,7 +39,7 @@ LASTING = 0.75  # of what expires at one moment, left when steps are halved: the
 def needed(p: Regenerative, clocks: Sequence[Clock]) -> bool:
     """Whether some clock runs at several speeds, or may stand still, and none repeats its work after that."""
     speeds = [np.unique(p.speed[p.owner == k]) for k in range(len(clocks))]
-    repeated = any(c.repeats and np.any(p.parked[p.owner == k]) for k, c in enumerate(clocks))
+    repeated = any(c.repeats and np.any(p.suspended[p.owner == k]) for k, c in enumerate(clocks))
     return not repeated and any(len(v) > 1 or (len(v) == 1 and v[0] <= 0) for v in speeds)
 
 
@@ -48,7 +48,7 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
 
     AnalysisError E0662 where constants, speeds and times have no common measure that is large enough, or the net has too many markings."""
     if p.n > LARGEST:
-        raise unanswered(f"the net has {p.n:,} markings, more than {LARGEST}, and a clock changes its speed or is parked")
+        raise unanswered(f"the net has {p.n:,} markings, more than {LARGEST}, and a clock changes its speed or is suspended")
     if not times[-1]:
         none = np.zeros(p.n)
         here = [Moment(at=p.initial, expiries=none, jump=none, spent=none, counted=none)]
@@ -77,7 +77,7 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
 
 
 def _many(steps: int, markings: int) -> SpnError:
-    return unanswered(f"a clock changes its speed or is parked, and {steps:,} steps in {markings:,} markings are too many")
+    return unanswered(f"a clock changes its speed or is suspended, and {steps:,} steps in {markings:,} markings are too many")
 
 
 def _moments(tables: Sequence[Floats]) -> Moments:

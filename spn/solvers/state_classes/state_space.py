@@ -1,6 +1,6 @@
 """The tangible markings of a net with general clocks at once, and the classes of clock ages in them: at most one age is not known.
 
-An *epoch* begins whenever a clock starts, ends, is parked or goes on. Clocks that began together have one age, so that at the beginning of
+An *epoch* begins whenever a clock starts, ends, is suspended or goes on. Clocks that began together have one age, so that at the beginning of
 an epoch those alive fall into groups: those just drawn, of age 0, and older ones. Where all older ones share one age, as where two clocks
 overlap at a time, or where a fork starts many and they end one by one, the state is a marking, the clocks of both groups, and one
 number: a stochastic state class of one dimension (E. Vicario, L. Sassoli and L. Carnevali, IEEE Trans. Softw. Eng. 35 (2009) 703,
@@ -37,16 +37,16 @@ NOTHING, FRESH, SAME, GROWN = "nothing", "fresh", "same", "grown"  # what the ag
 
 @dataclass(frozen=True, slots=True, order=True)
 class Alive:
-    """``count`` clocks of general transition ``owner``, just drawn or ``older``; ``parked`` ones are not enabled."""
+    """``count`` clocks of general transition ``owner``, just drawn or ``older``; ``suspended`` ones are not enabled."""
 
     owner: int
     older: bool
-    parked: bool
+    suspended: bool
     count: int
 
 
 Clocks = tuple[Alive, ...]
-_Alive = dict[tuple[int, str, bool], int]  # how many clocks, by owner, what becomes of their age, and whether they are parked
+_Alive = dict[tuple[int, str, bool], int]  # how many clocks, by owner, what becomes of their age, and whether they are suspended
 
 
 @dataclass(slots=True)
@@ -72,7 +72,7 @@ class Class:
 
     def moving(self) -> list[int]:
         """The places in ``clocks`` of those that advance."""
-        return [i for i, c in enumerate(self.clocks) if not c.parked and c.owner in self.ageing]
+        return [i for i, c in enumerate(self.clocks) if not c.suspended and c.owner in self.ageing]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -202,7 +202,7 @@ class _Explored:
         return dict(zip(firing, flows, strict=True)), dict(zip(firing, ends, strict=True))
 
     def _class(self, alive: _Alive, i: int, told: Sequence[str]) -> tuple[int, str]:
-        """The class of a marking entered with these clocks, by owner, age and whether parked; and what became of the age."""
+        """The class of a marking entered with these clocks, by owner, age and whether suspended; and what became of the age."""
         if not self.arcs[i]:
             alive = {}
         ages = sorted({age for _, age, _ in alive if age != NOTHING})
@@ -211,8 +211,8 @@ class _Explored:
             names = " and ".join(dict.fromkeys(t.name for t in involved))
             marking = semantics.marking_text(self.net, tuple(self.rows[i].tolist()))
             raise self._refused(involved, f"the clocks of {names} have ages of their own", f", in marking {marking}{' '.join(told)}")
-        clocks = tuple(sorted(Alive(k, age != NOTHING, parked, n) for (k, age, parked), n in alive.items()))
-        ageing = frozenset(c.owner for c in clocks if not c.parked and self.speeds[c.owner, i] > 0)
+        clocks = tuple(sorted(Alive(k, age != NOTHING, suspended, n) for (k, age, suspended), n in alive.items()))
+        ageing = frozenset(c.owner for c in clocks if not c.suspended and self.speeds[c.owner, i] > 0)
         key = clocks, ageing
         if key not in self.known:
             if len(self.classes) >= MAX_CLASSES:
@@ -279,15 +279,15 @@ class _Explored:
     # --- what becomes of the clocks
 
     def _survivors(self, own: Class, expired: int | None, fired: int) -> _Alive:
-        """The clocks alive just after a firing, before they are brought in line, by owner, age and whether parked."""
+        """The clocks alive just after a firing, before they are brought in line, by owner, age and whether suspended."""
         resets = {self.index[name] for name in self.rules.transitions[fired].transition.resets}
         found: _Alive = {}
         for at, c in enumerate(own.clocks):
             left = c.count - (at == expired)
             if left and self.index[self.general[c.owner].name] not in resets:
-                moved = not c.parked and c.owner in own.ageing
+                moved = not c.suspended and c.owner in own.ageing
                 age = (GROWN if moved else SAME) if c.older else (FRESH if moved else NOTHING)
-                key = (c.owner, age, c.parked)
+                key = (c.owner, age, c.suspended)
                 found[key] = found.get(key, 0) + left
         return found
 
@@ -301,17 +301,17 @@ class _Explored:
     def _adjusted(self, now: _Alive, k: int, wanted: int) -> Iterator[tuple[float, _Alive]]:
         """One clock of a transition is chosen at random at a time, until as many run as are wanted."""
         running = {key: n for key, n in now.items() if key[0] == k and not key[2]}
-        parked = {key: n for key, n in now.items() if key[0] == k and key[2]}
+        suspended = {key: n for key, n in now.items() if key[0] == k and key[2]}
         missing = wanted - sum(running.values())
         if not missing:
             yield 1.0, now
             return
         memory = self.general[k].memory
-        choices = running if missing < 0 else parked or {(k, NOTHING, False): 1}
+        choices = running if missing < 0 else suspended or {(k, NOTHING, False): 1}
         total = sum(choices.values())
         for key, n in choices.items():
             after = dict(now)
-            if key in now and (missing < 0 or parked):
+            if key in now and (missing < 0 or suspended):
                 after[key] -= 1
                 if not after[key]:
                     del after[key]

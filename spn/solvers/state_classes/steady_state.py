@@ -99,7 +99,7 @@ def no_ties(a: AgeClasses, lives: Sequence[Life | None]) -> None:
         for (cause, becomes, target), _ in a.classes[c].ways.items():
             if not a.classes[target].aged:
                 continue
-            if becomes == SAME:  # parked: whatever ended the epoch, the age is what it was
+            if becomes == SAME:  # suspended: whatever ended the epoch, the age is what it was
                 queue.append((target, age))
                 continue
             queue.extend((target, age + x if becomes == GROWN else x) for x, at in due if at == cause)

@@ -174,8 +174,8 @@ def thieves(memory: str, servers) -> NetBuilder:
 
 @pytest.mark.parametrize("servers", [1, 2, "inf"])
 @pytest.mark.parametrize("memory", ["restart", "resume"])
-def test_which_clock_stops_is_chosen_uniformly_and_parked_ones_go_on_first(memory, servers):
-    """State: clocks running in phase 1 and 2, parked in 1 and 2, tokens left. Stage 1 has rate 2 and ends the work with 1/4; stage 2
+def test_which_clock_stops_is_chosen_uniformly_and_suspended_ones_go_on_first(memory, servers):
+    """State: clocks running in phase 1 and 2, suspended in 1 and 2, tokens left. Stage 1 has rate 2 and ends the work with 1/4; stage 2
     has rate 1."""
     most = 3 if servers == "inf" else servers
     State = tuple[int, int, int, int, int]
@@ -230,7 +230,7 @@ def test_aborted_in_one_instant_only_where_reset(memory, resets):
     assert exact(model(b, x=X("work")))["x"] == pytest.approx(right, rel=1e-12)
 
 
-def test_a_reset_ends_parked_clocks_too():
+def test_a_reset_ends_suspended_clocks_too():
     """Work of two stages (rate 2) is stopped at rate 1 and let go on at rate 1; letting go resets, so that resume works like restart."""
 
     def net(memory: str, resets: list[str]) -> NetBuilder:

@@ -33,7 +33,7 @@ STEPS = [  # net, marking before, marking after, is nothing but the marking left
     ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1) scaled 2", (2, 1), (1, 2), True),
     ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1) memory repeat", (2, 1), (1, 2), False),
     (RESUMING, (1, 0), (0, 1), True),  # t itself fired: its single clock is gone
-    (RESUMING, (0, 1), (1, 0), False),  # v fired, and t may have been parked, for what a marking tells
+    (RESUMING, (0, 1), (1, 0), False),  # v fired, and t may have been suspended, for what a marking tells
     (RESUMING.replace("exp(rate = 1)", "exp(rate = 1) resets t"), (0, 1), (1, 0), True),
     ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) resets out timed out : q -> f ~ det(1)", (2, 1), (1, 2), True),
     (TWO_WAYS, (1, 0, 1), (0, 1, 1), True),  # whichever fired, no clock of t runs on
@@ -50,7 +50,7 @@ def test_steps(text: str, before: tuple[int, ...], after: tuple[int, ...], clean
 
 def check_regenerations(net: Net, seed: int, firings: int) -> int:
     """Follow the reference: at each step that is called a regeneration point no clock but memoryless ones was there before, and none is
-    parked. How many there were."""
+    suspended. How many there were."""
     compiled = prepare(net, ())
     engine, entries = Trajectory(compiled, (), np.random.default_rng(seed)), Entries(net)
     found = 0
@@ -63,7 +63,7 @@ def check_regenerations(net: Net, seed: int, firings: int) -> int:
             break
         if entries.clean(before, engine.marking):
             found += 1
-            assert not any(s.parked for s in ageing)
+            assert not any(s.suspended for s in ageing)
             assert not any(c is o for s in ageing for c in s.running for o in old)
     return found
 

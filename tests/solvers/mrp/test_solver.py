@@ -443,7 +443,7 @@ def test_two_clocks_are_named_with_a_marking_and_their_line() -> None:
     assert d.span is not None and d.span.text == "det(1)"
 
 
-def test_a_parked_clock_counts_as_alive() -> None:
+def test_a_suspended_clock_counts_as_alive() -> None:
     b = interrupted(DET, "resume")
     b.timed("other", "down", "down", distribution=Uniform(low=1.0, high=2.0))
     with pytest.raises(AnalysisError, match="work and other"):
@@ -632,7 +632,7 @@ def test_a_constant_work_stopped_and_resumed_is_done_by_a_time() -> None:
 @pytest.mark.parametrize(
     "options", ["speed 1 + 2*#b", "speed 1.5 - #b", "memory resume when #b == 0", "memory resume speed 2 when #b == 0"]
 )
-def test_clocks_that_change_speed_or_are_parked_follow_the_chain_of_their_phases(options: str) -> None:
+def test_clocks_that_change_speed_or_are_suspended_follow_the_chain_of_their_phases(options: str) -> None:
     """A gamma distribution whose shape is next to a whole number is next to an Erlang distribution, which the chain takes."""
     text = """
         units none
