@@ -99,7 +99,7 @@ def _typed(read: Callable[[str], float]) -> Callable[[str], float]:
 def _whole(least: int) -> Callable[[str], int]:
     def parse(text: str) -> int:
         if not text.strip().isdecimal() or int(text) < least:
-            raise argparse.ArgumentTypeError(f"{text!r} is not a whole number from {least} on")
+            raise argparse.ArgumentTypeError(f"{text!r} is not an integer from {least} on")
         return int(text)
 
     return parse

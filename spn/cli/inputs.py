@@ -150,7 +150,7 @@ def _points(part: str, whole: str) -> list[int | str]:
     found = _RANGE.match(part)
     if not found:
         if not part or ".." in part:
-            help = "a range is first..last in whole numbers; list other values: name=0.5,1,2"
+            help = "a range is first..last in integers; list other values: name=0.5,1,2"
             raise refuse(ModelError, "E0904", f"cannot read {part!r} in {whole!r}", help=help)
         return [part]
     first, last = int(found[1]), int(found[2])

@@ -292,7 +292,7 @@ def _check_types(models: object, over: object, seed: object) -> None:
     if not isinstance(name, str) or isinstance(values, str) or not isinstance(values, Iterable):
         raise TypeError(f"over is a parameter with its values, like ('workers', range(1, 9)), not {over!r}")
     if seed is not None and (isinstance(seed, bool) or not isinstance(seed, int) or seed < 0):
-        raise refuse(AnalysisError, "E0705", f"seed is {seed!r}; it is a whole number from 0")
+        raise refuse(AnalysisError, "E0705", f"seed is {seed!r}; it is an integer from 0")
 
 
 def _planned(

@@ -38,7 +38,7 @@ from spn.simulation.estimators.intervals import averages, student
 from spn.simulation.streams import fresh_seed
 
 EXACT_GRID, GRID = 17, 9  # points of the scan
-ALL = 24  # whole numbers that are all looked at
+ALL = 24  # integers that are all looked at
 SCAN = 0.2  # of the chance of being wrong
 EQUAL = 1e-9  # relative difference below which exact values are equal
 WIDE = 100.0  # times: a range from which on the scan goes in equal ratios
@@ -174,7 +174,7 @@ def crossing(
     with ``confidence``, for differences that are continuous in the parameter and replications whose averages are normal: at the points of
     the scan, which model is larger; in each interval, a crossing, which is the only one where the curves cross once between the points of
     the scan beside it. What happens twice between two points of the scan is not seen. Of a parameter that is a count, a crossing lies
-    between two whole numbers, or at one at which both are equal.
+    between two integers, or at one at which both are equal.
 
     At ``max_seconds``, or interrupted, it ends with what is known (``complete`` False). AnalysisError where neither method applies or an
     option is out of range, ModelError for a parameter or a measure that one of the models does not have.
@@ -246,7 +246,7 @@ def _checked(first: Model, second: Model, over: str, low: Exact, high: Exact, me
         raise refuse(AnalysisError, "E0705", message)
     whole = kinds == {"count"}
     if whole and (low != int(low) or high != int(high)):
-        raise refuse(AnalysisError, "E0705", f"{over} is a count: its range is one of whole numbers")
+        raise refuse(AnalysisError, "E0705", f"{over} is a count: its range is one of integers")
     return whole
 
 
@@ -389,7 +389,7 @@ class _Search:
         return self.curves.gap(x)
 
     def _whole(self, low: int, high: int) -> None:
-        """Scan whole numbers: all of them, or ever finer where the sign changes, each round with half of what chance is left."""
+        """Scan integers: all of them, or ever finer where the sign changes, each round with half of what chance is left."""
         chance = self.chance
         todo = _numbers(low, high)
         once = len(todo) == high - low + 1
@@ -401,7 +401,7 @@ class _Search:
         self.crossings = [self._between(*ends) for ends in self._brackets()]
 
     def _finer(self, signs: dict[int, int]) -> list[int]:
-        """The whole numbers to look at next: within those parts that change sign."""
+        """The integers to look at next: within those parts that change sign."""
         found = {x for a, b in self._brackets() for x in _numbers(int(a), int(b))}
         return sorted(x for x in found if x not in self.seen)
 
@@ -489,7 +489,7 @@ def _listed(xs: Sequence[float], factor: float, unit: str) -> str:
 
 
 def _numbers(low: int, high: int) -> list[int]:
-    """Whole numbers from low to high: all, or a grid of them."""
+    """Integers from low to high: all, or a grid of them."""
     if high - low < ALL:
         return list(range(low, high + 1))
     return sorted({round(x) for x in _grid(low, high, GRID)})

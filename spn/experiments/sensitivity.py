@@ -4,7 +4,7 @@ The stationary vector is differentiated exactly, by one linear system a measure 
 of the states depend on a parameter is known only through the making of the net (distributions, phases, shares of links, immediate choices), so they
 are computed at a few values beside it, on one and the same state space, and differentiated by differences of an order high enough that
 rounding (about 1e-13 of the rate) is all that is left; what differences of two orders disagree by is the error stated. Parameters that
-change the state space (counts) get the difference to the next whole number instead, by a second solution.
+change the state space (counts) get the difference to the next integer instead, by a second solution.
 """
 
 from __future__ import annotations

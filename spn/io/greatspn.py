@@ -140,7 +140,7 @@ class _Reader:
             self.values[name] = self._value(name, e, given.get(name))
             kind = "count" if (_label(e, "consttype") or _label(e, "type")) == "INTEGER" else "number"
             if kind == "count" and self.values[name] != int(self.values[name]):
-                raise _wrong("E0831", f"{name} is {float(self.values[name]):g}; it is declared as a whole number", e)
+                raise _wrong("E0831", f"{name} is {float(self.values[name]):g}; it is declared as an integer", e)
             self.parameters.append(Parameter(name=name, kind=kind, value=self.values[name], given=name in given, span=e.span))
 
     def _value(self, name: str, e: Element, given: object) -> Exact:
@@ -209,7 +209,7 @@ class _Reader:
     def _whole(self, text: str, what: str, e: Element, least: int = 0) -> int:
         value = number(text, self.names, what, e.span)
         if not math.isfinite(value) or value != int(value) or not least <= value <= MOST:
-            raise _wrong("E0825", f"{what} is {float(value):g}; it is a whole number from {least} on", e)
+            raise _wrong("E0825", f"{what} is {float(value):g}; it is an integer from {least} on", e)
         return int(value)
 
     def _transition(self, e: Element, arcs: tuple[Arc, ...]) -> Transition:
@@ -275,7 +275,7 @@ class _Reader:
         what = f"the multiplicity of the arc between {place} and {transition}"
         weight = parse(_label(e, "mult") or _label(e, "multiplicity") or "1", self.names, what, e.span)
         if (value := constant(weight)) is not None and (value != int(value) or value < 1):
-            raise _wrong("E0825", f"{what} is {float(value):g}; it is a whole number from 1 on", e)
+            raise _wrong("E0825", f"{what} is {float(value):g}; it is an integer from 1 on", e)
         return transition, Arc(kind=KINDS[kind], place=place, multiplicity=weight, span=e.span)
 
 

@@ -192,7 +192,7 @@ class _Reader:
         if start is None:
             raise self.scope.unread(f"the variable {name} has no initial value", "nets begin in one marking", name)
         if start != int(start) or start < low:
-            raise self.scope.unread(f"the initial value of {name} is {float(start):g}; it is a whole number from {low} on", "", name)
+            raise self.scope.unread(f"the initial value of {name} is {float(start):g}; it is an integer from {low} on", "", name)
         self.scope.variables[name] = Variable(place=name, low=low)
         self.places.append(Place(name=name, initial=int(start) - low, span=self.scope.at(name)))
 

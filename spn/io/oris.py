@@ -173,7 +173,7 @@ def _name(e: Element) -> str:
 
 def _whole(value: Exact, e: Element, least: int) -> int:
     if value != int(value) or not least <= value < 2**63:
-        raise refuse(ModelError, "E0825", f"{_name(e)} has {float(value):g} where a whole number from {least} on is due", span=e.span)
+        raise refuse(ModelError, "E0825", f"{_name(e)} has {float(value):g} where an integer from {least} on is due", span=e.span)
     return int(value)
 
 

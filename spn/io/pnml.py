@@ -237,7 +237,7 @@ def _kind_text(e: Element) -> str | None:
 
 
 def _number(e: Element, label: str, what: str, default: int) -> int:
-    """A whole number that is not negative; PIPE writes ``Default,3`` for three tokens of its one colour."""
+    """An integer that is not negative; PIPE writes ``Default,3`` for three tokens of its one colour."""
     text = _label(e, label)
     if not text:
         return default
@@ -245,7 +245,7 @@ def _number(e: Element, label: str, what: str, default: int) -> int:
     at = e.first(label) or e
     if len(digits) > 40 or not digits.removeprefix("-").removeprefix("+").isdecimal():
         shown = digits if len(digits) <= 40 else f"{digits[:37]}…"
-        raise _wrong("E0825", f"{what} is {shown!r}, not a whole number", at, _why_no_number(digits))
+        raise _wrong("E0825", f"{what} is {shown!r}, not an integer", at, _why_no_number(digits))
     number = int(digits)
     if not 0 <= number <= MAX_TOKENS:
         limit = "a count is never negative" if number < 0 else "at most 2^63 - 1 is counted"

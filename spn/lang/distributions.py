@@ -394,7 +394,7 @@ class Distributions:
             return tuple(self._number(v, what) for v in node.items)
         value = self._number(node, what)
         if parameter.whole and value != int(value):
-            self.report.error("E0401", f"{what} must be a whole number, not {float(value):g}", node.span)
+            self.report.error("E0401", f"{what} must be an integer, not {float(value):g}", node.span)
             raise Missing
         return value
 

@@ -198,7 +198,7 @@ class _Elaboration:
         value = self.number(node, what)
         whole = value == math.floor(value)
         if not whole or not -MAX_TOKENS <= value <= MAX_TOKENS:
-            problem = "is out of range" if whole else "is not a whole number"
+            problem = "is out of range" if whole else "is not an integer"
             self.report.error("E0402", f"{what} {problem}: {float(value):g}", node.span)
             raise Missing
         if least is not None and value < least:

@@ -412,7 +412,7 @@ class Expansion:
     def _whole(self, node: ast.Expr, frame: Frame, what: str) -> int:
         value = self._number(node, frame, what)
         if value != math.floor(value) or not -MAX_WHOLE <= value <= MAX_WHOLE:
-            self.report.error("E0402", f"{what} is not a whole number: {float(value):g}", node.span)
+            self.report.error("E0402", f"{what} is not an integer: {float(value):g}", node.span)
             raise Missing
         return int(value)
 

@@ -309,7 +309,7 @@ def _message(size: float, workers: int, bandwidth: float, startup: float) -> Non
 
 def _whole(name: str, value: int, least: int) -> None:
     if isinstance(value, bool) or not isinstance(value, Integral) or not least <= value <= MAX_WORKERS:
-        raise _refused(f"{name} is {value!r}", f"it is a whole number from {least} to {MAX_WORKERS:,}")
+        raise _refused(f"{name} is {value!r}", f"it is an integer from {least} to {MAX_WORKERS:,}")
 
 
 def _positive(**values: float) -> None:

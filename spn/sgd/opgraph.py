@@ -303,7 +303,7 @@ def _topological(work: _Shrinking) -> list[int]:
 
 
 def ancestors(graph: StepGraph) -> list[int]:
-    """For each operation those it waits for, directly or not, as bits of a whole number."""
+    """For each operation those it waits for, directly or not, as bits of an integer."""
     found: list[int] = []
     for o in graph.operations:
         bits = 0

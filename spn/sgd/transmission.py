@@ -122,7 +122,7 @@ def placed(graph: StepGraph, shards: int, placement: str | Mapping[str, int] = "
 
 
 def table(path: str | Path) -> dict[str, int]:
-    """Names and whole numbers from a CSV file of two columns, a first line of words left out. DataError E0801, E0807."""
+    """Names and integers from a CSV file of two columns, a first line of words left out. DataError E0801, E0807."""
     try:
         rows = [row for row in csv.reader(Path(path).read_text(encoding="utf-8").splitlines()) if row]
     except (OSError, UnicodeDecodeError) as e:
@@ -133,7 +133,7 @@ def table(path: str | Path) -> dict[str, int]:
             found[row[0].strip()] = int(row[1])
         elif i > 0:
             raise refuse(
-                DataError, "E0807", f"{path}: line {i + 1} is no name and whole number: {','.join(row)}", help="write: name,number"
+                DataError, "E0807", f"{path}: line {i + 1} is no name and integer: {','.join(row)}", help="write: name,number"
             )
     return found
 

@@ -267,7 +267,7 @@ def check_span(horizon: float, warmup: float, replications: int, confidence: flo
         (not 0 <= warmup < horizon, f"warmup is {warmup} s; it lies between 0 and the horizon"),
         (replications < 2, f"replications is {replications}; an interval needs at least 2"),
         (not 0 < confidence < 1, f"confidence is {confidence:g}; it lies between 0 and 1"),
-        (seed < 0, f"seed is {seed}; it is a whole number from 0"),
+        (seed < 0, f"seed is {seed}; it is an integer from 0"),
     ]
     for is_wrong, message in wrong:
         if is_wrong:

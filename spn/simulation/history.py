@@ -166,7 +166,7 @@ def path(
 
     It ends at the horizon, where nothing happens any more (then the state is held to the horizon), or at ``max_firings`` or
     ``max_seconds`` of computing: ``History.time`` and ``ending`` tell. For what does not fit in memory see ``spn simulate --path``.
-    AnalysisError for a horizon that is no positive time and for a seed that is no whole number from 0.
+    AnalysisError for a horizon that is no positive time and for a seed that is no integer from 0.
     """
     seed = checked_run(checked(model), horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
@@ -200,7 +200,7 @@ def checked_run(model: Model, horizon: object, seed: object, engine: object) -> 
             help="say how long to follow it (--horizon)",
         )
     if seed is not None and (isinstance(seed, bool) or not isinstance(seed, int) or seed < 0):
-        raise refuse(AnalysisError, "E0705", f"seed is {seed!r}; it is a whole number from 0")
+        raise refuse(AnalysisError, "E0705", f"seed is {seed!r}; it is an integer from 0")
     check_engine(engine)
     return fresh_seed() if seed is None else seed
 

@@ -15,7 +15,7 @@ def check_types(*, whole: Mapping[str, object], real: Mapping[str, object]) -> N
     """AnalysisError (E0705) where an option, by its name, is not of its type; None passes."""
     for name, v in whole.items():
         if v is not None and (isinstance(v, bool) or not isinstance(v, Integral) or (name == "n_jobs" and int(v) < 1)):
-            raise refuse(AnalysisError, "E0705", f"{name} is {v!r}; it is a whole number{' from 1 on' if name == 'n_jobs' else ''}")
+            raise refuse(AnalysisError, "E0705", f"{name} is {v!r}; it is an integer{' from 1 on' if name == 'n_jobs' else ''}")
     for name, v in real.items():
         if v is not None and (isinstance(v, bool) or not isinstance(v, Real) or math.isnan(v)):
             raise refuse(AnalysisError, "E0705", f"{name} is {v!r}; it is a number" + _base_unit(name))

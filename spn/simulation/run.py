@@ -306,7 +306,7 @@ def _check(o: Options) -> None:
             o.estimator == REGENERATIVE and o.warmup is not None,
             "a warm-up has no place in regenerative estimates: cycles begin at the first regeneration point",
         ),
-        (o.seed < 0, f"seed is {o.seed}; it is a whole number from 0"),
+        (o.seed < 0, f"seed is {o.seed}; it is an integer from 0"),
     ]
     for is_wrong, message in wrong:
         if is_wrong:

@@ -66,7 +66,7 @@ def guards(found: Fields) -> Ints:
 
 
 def signed(words: Sequence[int]) -> Ints:
-    """Whole numbers modulo 2^64, as the kernel's words."""
+    """Integers modulo 2^64, as the kernel's words."""
     return np.array([w % 2**64 for w in words], dtype=np.uint64).view(np.int64)
 
 

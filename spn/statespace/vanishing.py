@@ -43,7 +43,7 @@ class Passages:
 
 
 def ranges(first: Whole, count: Whole) -> tuple[Ints, Ints]:
-    """The whole numbers first[i] .. first[i] + count[i] - 1 of all i, one after the other: i and number of each."""
+    """The integers first[i] .. first[i] + count[i] - 1 of all i, one after the other: i and number of each."""
     count = count.astype(np.int64, copy=False)
     position = np.repeat(np.arange(len(first)), count)
     offset = np.arange(len(position)) - np.repeat(np.cumsum(count) - count, count)

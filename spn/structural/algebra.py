@@ -1,4 +1,4 @@
-"""Exact sparse linear algebra over the whole numbers: rank and kernel by fraction-free elimination (Bareiss 1968, here with the common
+"""Exact sparse linear algebra over the integers: rank and kernel by fraction-free elimination (Bareiss 1968, here with the common
 divisor of a row taken out instead of the previous pivot, which keeps sparse rows small)."""
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ def _without(row: Row, by: Row, pivot: int, clock: Clock) -> Row:
 
 
 def _words(number: int) -> int:
-    """How many words of a processor a whole number takes."""
+    """How many words of a processor an integer takes."""
     return 1 + number.bit_length() // 64
 
 

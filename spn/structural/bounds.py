@@ -3,7 +3,7 @@
 A weighting of places, none negative, whose weighted sum of tokens no firing raises bounds every place it weighs. The cheap ones are found
 as extreme rays (:mod:`spn.structural.semiflows`); the best one for a place is the dual of the linear program "most tokens in p among the
 solutions of the state equation" (Colom and Silva 1990, LNCS 483, 79; Silva, Teruel and Colom 1998, LNCS 1491, 309), accepted once it
-verifies in whole numbers. Inhibitors, guards of the form ``#p < k`` and capacities bound a place too, and an
+verifies in integers. Inhibitors, guards of the form ``#p < k`` and capacities bound a place too, and an
 immediate transition that goes first and needs nothing but k tokens of it.
 
 All of it holds with inhibitors, tests, guards, capacities, priorities, flush arcs and marking-dependent multiplicities: see

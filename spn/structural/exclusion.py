@@ -2,7 +2,7 @@
 
 A dead marking disables every transition: one of its inputs lacks tokens, an inhibitor has enough, or the guard is false. Together with the
 sums of tokens that are known (:mod:`spn.structural.invariants`) these are linear inequalities, some of them alternatives. Where they leave no
-marking none is dead. They are solved by propagation of bounds, in whole numbers, and by cases where several alternatives stay open (the
+marking none is dead. They are solved by propagation of bounds, in integers, and by cases where several alternatives stay open (the
 search of Davis, Logemann and Loveland 1962, CACM 5, 394, with linear inequalities in place of clauses). In most nets of machines, workers
 and barriers one alternative after the other falls by itself, so that the proof takes a time in proportion to the net, where markings are
 exponentially many. What is not proved may hold all the same.

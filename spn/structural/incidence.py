@@ -3,7 +3,7 @@
 A transition whose multiplicities are constant has one column: what a firing adds to each place. One with marking-dependent multiplicities
 has no constant column. Its change is written as a sum over *amounts*: the constant 1, numbers of tokens and other expressions of the
 marking before the firing, each with a column of its own. A flush arc on p takes the amount #p (what input arcs take there is part of it).
-Every amount is a whole number or the marking of a place, and never negative (a negative multiplicity is an error where it is met), so that
+Every amount is an integer or the marking of a place, and never negative (a negative multiplicity is an error where it is met), so that
 
     m = m0 + sum over columns c of z_c * c,  z_c >= 0
 
@@ -61,7 +61,7 @@ class Incidence:
 
 
 def constant(arc: Arc) -> int | None:
-    """The multiplicity of an arc where it is a whole number."""
+    """The multiplicity of an arc where it is an integer."""
     if not isinstance(arc.multiplicity, Number):
         return None
     v = arc.multiplicity.value

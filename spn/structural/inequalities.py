@@ -1,4 +1,4 @@
-"""Linear inequalities over whole numbers from 0, some of them alternatives: whether they exclude each other."""
+"""Linear inequalities over integers from 0, some of them alternatives: whether they exclude each other."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ STEP = 20  # what the clock counts for taking up an inequality or a choice, besi
 
 @dataclass(frozen=True, slots=True)
 class AtLeast:
-    """sum of weights * tokens >= total, in whole numbers."""
+    """sum of weights * tokens >= total, in integers."""
 
     weights: Mapping[int, int]
     total: int

@@ -138,5 +138,5 @@ def _stepwise(net: Net, matrix: Incidence) -> Iterator[tuple[Vector, int]]:
 
 
 def _remainders(c: Column, step: int) -> Mapping[int, int]:
-    """A column without the entries that are multiples of a number, where what it changes is a whole number of them."""
+    """A column without the entries that are multiples of a number, where what it changes is an integer of them."""
     return c.changes if c.scale > 1 else {p: v for p, v in c.changes.items() if v % step}

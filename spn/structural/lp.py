@@ -1,6 +1,6 @@
 """Linear programs (scipy's HiGHS) whose answers are made exact: a floating-point solution is turned into fractions and then verified.
 
-What a program finds is only a proposal; a certificate that verifies in whole numbers is a proof, and where none does, nothing is claimed.
+What a program finds is only a proposal; a certificate that verifies in integers is a proof, and where none does, nothing is claimed.
 """
 
 from __future__ import annotations

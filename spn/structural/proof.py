@@ -131,7 +131,7 @@ def _covers(system: System, bounded: list[int], n: int) -> Iterator[dict[int, fl
 def _verified(
     matrix: Incidence, limits: Mapping[int, int], system: System, bounded: list[int], vector: Mapping[int, int]
 ) -> list[str] | None:
-    """The proof in words, once it holds in whole numbers."""
+    """The proof in words, once it holds in integers."""
     k, n = len(system), len(matrix.places)
     factors = [vector.get(i, 0) for i in range(k)]
     u = {p: vector[k + p] for p in range(n) if vector.get(k + p)}
@@ -242,7 +242,7 @@ def _compared(op: BinaryOp, weights: Mapping[str, Fraction], constant: Fraction,
 
 
 def _at_least(weights: Mapping[str, Fraction], constant: Fraction, index: Mapping[str, int], sign: int, *, strict: bool) -> AtLeast:
-    """sign * (weights * tokens + constant) >= 0, or > 0, in whole numbers without a common divisor."""
+    """sign * (weights * tokens + constant) >= 0, or > 0, in integers without a common divisor."""
     scale = math.lcm(*(w.denominator for w in weights.values()))
     whole_weights = {index[p]: int(sign * w * scale) for p, w in weights.items() if w}
     divisor = math.gcd(*whole_weights.values()) or 1

@@ -43,7 +43,7 @@ class _Ray:
 
 
 def extreme_rays(equations: Iterable[Vector], variables: Sequence[int], limits: Limits) -> Rays:
-    """The minimal-support vectors y >= 0 with every equation . y = 0, in whole numbers, sorted by support.
+    """The minimal-support vectors y >= 0 with every equation . y = 0, in integers, sorted by support.
 
     ``equations`` map variables to coefficients. Exact for any size of number. Empty with ``stopped`` where a limit is reached."""
     distinct = list({_signed(e): None for e in map(primitive, equations) if e})

@@ -11,7 +11,7 @@ from typing import Any
 from spn.traces.records import Collective, Kind, Layer
 
 STEP_MARK = re.compile(r"ProfilerStep#(\d+)$")
-LARGEST = 2**62  # bytes, or any other whole number of a record
+LARGEST = 2**62  # bytes, or any other integer of a record
 TIMELINE = "spn simulated timeline"  # what wrote a file of a simulated run
 SIMULATED, SENT = "simulated work", "simulated transfer"  # the categories of timelines of simulated runs (spn.simulation.timeline)
 DEVICE_COPIES = "gpu_user_annotation"  # a range of the host told once more on the device

@@ -1,4 +1,4 @@
-"""Sets of time as sorted, disjoint intervals: unions, differences, lengths. All times are whole numbers."""
+"""Sets of time as sorted, disjoint intervals: unions, differences, lengths. All times are integers."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-Ints = NDArray[Any]  # whole numbers; of 8, 32 or 64 bits, since tables may have millions of rows
+Ints = NDArray[Any]  # integers; of 8, 32 or 64 bits, since tables may have millions of rows
 Flags = NDArray[np.bool_]
 NO_TIME = -(2**63)  # a start that is not known
 

@@ -16,7 +16,7 @@ Kind = Literal["line", "step", "curve", "points", "band", "ideal", "bars"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Axis:
-    """``title`` with the unit in brackets: ``steps [1/s]``. ``whole``: only whole numbers are labelled. ``low`` and ``high`` fix the ends,
+    """``title`` with the unit in brackets: ``steps [1/s]``. ``whole``: only integers are labelled. ``low`` and ``high`` fix the ends,
     None leaves them to the data."""
 
     title: str

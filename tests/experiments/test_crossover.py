@@ -1,4 +1,4 @@
-"""Crossings of curves: closed forms of queues, whole numbers, none and several, simulated intervals, what is refused."""
+"""Crossings of curves: closed forms of queues, integers, none and several, simulated intervals, what is refused."""
 
 from __future__ import annotations
 

@@ -163,7 +163,7 @@ def test_an_open_net() -> None:
             "E0832",
             "z, which is no place",
         ),
-        (file(place("p"), held={"p": {"C": 10**400}}), "E0825", "whole number"),
+        (file(place("p"), held={"p": {"C": 10**400}}), "E0825", "integer"),
     ],
 )
 def test_what_is_refused(text: str, code: str, says: str) -> None:

@@ -369,7 +369,7 @@ def test_a_dead_marking_that_times_exclude() -> None:
 
 
 def test_replications_without_chance_do_not_take_a_cut_period_for_certain() -> None:
-    """10,000 firings are no whole number of rounds of three: each of the equal replications is off by the same."""
+    """10,000 firings are no integer of rounds of three: each of the equal replications is off by the same."""
     round_ = "place a = 1, b, c timed t : a -> b ~ det(3) timed u : b -> c ~ det(2) timed v : c -> a ~ det(1)"
     more = "place d = 1, e timed w : d -> e ~ det(0.7) timed x : e -> d ~ det(0.4)"
     for net in (round_, f"{round_} {more}"):

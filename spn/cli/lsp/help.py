@@ -47,7 +47,7 @@ MEMORIES = {
     "repeat": "a stopped clock begins again with the same work",
 }
 TYPES = {
-    "count": "a whole number, not negative",
+    "count": "an integer, not negative",
     "number": "a number without unit",
     "bool": "true or false",
     "probability": "a number from 0 to 1",
@@ -59,8 +59,8 @@ TYPES = {
 FORMAL_TYPES = {"dist": "a distribution", "place": "a place", "link": "a link", "transition": "a transition, to be joined"}
 FUNCTIONS = {
     "abs": "absolute value",
-    "floor": "largest whole number not above",
-    "ceil": "smallest whole number not below",
+    "floor": "largest integer not above",
+    "ceil": "smallest integer not below",
     "min": "smallest of the values; also over an index",
     "max": "largest of the values; also over an index",
     "sqrt": "square root",

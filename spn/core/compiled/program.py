@@ -1,8 +1,8 @@
 """Marking expressions as postfix programs for the kernels' one virtual machine.
 
 Programs run in double precision, the reference evaluator in rationals; so that a guard such as ``0.1 * #x == 0.3`` means the same in
-both, a program works on *scaled* numbers: every part with rational constants is kept as (whole number) / (constant denominator), and
-the denominator is divided out once, at the end, or cancelled in a comparison. Whole numbers below 2**53 are exact in a double, so
+both, a program works on *scaled* numbers: every part with rational constants is kept as (integer) / (constant denominator), and
+the denominator is divided out once, at the end, or cancelled in a comparison. Integers below 2**53 are exact in a double, so
 the one division gives the correctly rounded value of the exact result.
 """
 
@@ -17,7 +17,7 @@ from spn.core.compiled.layout import Op
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Binary, BinaryOp, Call, Conditional, Function, Node, Number, Tokens, Unary, UnaryOp
 
-EXACT = 2**53  # whole numbers up to here are exact in a double
+EXACT = 2**53  # integers up to here are exact in a double
 
 
 Instruction = tuple[Op, float]

@@ -1,4 +1,4 @@
-"""The Erlang distribution: a whole number of exponential stages."""
+"""The Erlang distribution: an integer of exponential stages."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Erlang(Distribution):
 
 def stage_count(k: Exact | int) -> int:
     if not k >= 1 or k != int(k):
-        raise ValueError(f"the number of stages k must be a whole number from 1, not {float(k):g}")
+        raise ValueError(f"the number of stages k must be an integer from 1, not {float(k):g}")
     return int(k)
 
 

@@ -40,7 +40,7 @@ class Shape(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parameter:
-    """One parameter of a form. ``positional``: may be given without its name, in the order of the form; ``whole``: a whole number."""
+    """One parameter of a form. ``positional``: may be given without its name, in the order of the form; ``whole``: an integer."""
 
     name: str
     role: Role = Role.NUMBER

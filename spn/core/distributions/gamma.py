@@ -50,7 +50,7 @@ class Gamma(Distribution):
         return rng.standard_gamma(self.shape) * self.scale
 
     def phase_type(self) -> PhaseType | None:
-        """Erlang's stages where the shape is a whole number."""
+        """Erlang's stages where the shape is an integer."""
         return stages(int(self.shape), 1 / self.scale) if self.shape == int(self.shape) and self.shape <= MAX_PHASES else None
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:

@@ -84,7 +84,7 @@ def seeds_of(rng: np.random.Generator) -> Words:
 
 
 class Random:
-    """A stream. ``words`` is its state: four whole numbers below 2^64."""
+    """A stream. ``words`` is its state: four integers below 2^64."""
 
     def __init__(self, words: Words) -> None:
         self.words = words

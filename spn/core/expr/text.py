@@ -58,7 +58,7 @@ def name(text: str) -> str:
 
 
 def decimal(value: Exact) -> str:
-    """A constant: the shortest decimal that is exactly it, else a quotient of whole numbers; floats as Python prints them."""
+    """A constant: the shortest decimal that is exactly it, else a quotient of integers; floats as Python prints them."""
     if isinstance(value, float):
         return repr(value).replace("e+", "e")
     if value.denominator == 1:

@@ -155,7 +155,7 @@ def _names(what: str, given: object) -> tuple[str, ...]:
 
 def _count(what: str, value: object) -> int:
     if isinstance(value, bool) or not isinstance(value, Integral):
-        raise _wrong(f"{what} is {value!r}; it is a whole number")
+        raise _wrong(f"{what} is {value!r}; it is an integer")
     return int(value)
 
 
@@ -171,7 +171,7 @@ def _servers(name: str, servers: object, default: Servers) -> Servers:
     if servers in (INFINITE, math.inf):
         return INFINITE
     if isinstance(servers, bool) or not isinstance(servers, Integral):
-        raise _wrong(f"{name} has {servers!r} servers", 'give a whole number or "inf"')
+        raise _wrong(f"{name} has {servers!r} servers", 'give an integer or "inf"')
     return int(servers)
 
 

@@ -140,7 +140,7 @@ def _arc(t: Transition, arc: Arc) -> Iterator[Diagnostic]:
     node = arc.multiplicity
     if isinstance(node, Number) and not (0 < node.value < math.inf and node.value == int(node.value)):
         message = f"the multiplicity of the {arc.kind} arc between {arc.place} and {t.name} is {_shown(node.value)}"
-        yield _error("E0404", message, node.span or arc.span or t.span, "a constant multiplicity is a whole number of at least 1")
+        yield _error("E0404", message, node.span or arc.span or t.span, "a constant multiplicity is an integer of at least 1")
 
 
 def _positive(value: Exact) -> bool:

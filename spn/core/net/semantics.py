@@ -177,7 +177,7 @@ def _whole(r: Rules, t: Transition, arc: Arc, m: Marking) -> int:
     what = f"multiplicity of the {arc.kind} arc between {arc.place} and transition"
     v = _checked(r, t, arc.multiplicity, m, what)
     if v != int(v):
-        raise _wrong(r, t, m, what, f"{float(v):g}, not a whole number,", arc.span)
+        raise _wrong(r, t, m, what, f"{float(v):g}, not an integer,", arc.span)
     return int(v)
 
 

@@ -22,7 +22,7 @@ from spn.simulation.run import chosen_seed, simulate
 
 MOST = 40  # values that have a bin each, and bins where there are more
 PRECISION = 0.002  # half-width of a share
-WIDE = 1e-9  # relative: values that are no whole numbers are equal but for rounding
+WIDE = 1e-9  # relative: values that are no integers are equal but for rounding
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,7 +107,7 @@ def _check(bins: object) -> None:
     given = list(bins) if isinstance(bins, Sequence) and not isinstance(bins, str) else []
     numbers = all(isinstance(x, int | float) and math.isfinite(x) for x in given)
     if not given or not numbers or any(a >= b for a, b in pairwise(given)):
-        raise refuse(AnalysisError, "E0705", f"bins is {bins!r}; it is a whole number from 1 on, or rising edges")
+        raise refuse(AnalysisError, "E0705", f"bins is {bins!r}; it is an integer from 1 on, or rising edges")
 
 
 def _asked(model: Model, of: str | Operators) -> tuple[Average, str]:

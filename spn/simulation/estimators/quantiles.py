@@ -115,7 +115,7 @@ def integral(node: Node) -> bool:
 @dataclass(frozen=True, slots=True)
 class Support:
     """The values that an expression can have: ``values`` are all of them (``complete``), or those seen so far; ``whole``: between and
-    beyond those there may be any whole number."""
+    beyond those there may be any integer."""
 
     values: tuple[float, ...]
     whole: bool

@@ -27,7 +27,7 @@ from spn.simulation.streams import Choice, Simulator
 ROUNDS = 40  # at most so many beginnings
 NEIGHBOURS = 6  # cuts kept on either side of those that are looked at more closely
 FEW_CUTS = 8  # in the band about a quantile, below which there should be more: a third of what was there at first
-CLOSE = 1e-9  # relative: values that are no whole numbers are equal but for rounding
+CLOSE = 1e-9  # relative: values that are no integers are equal but for rounding
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +69,7 @@ class SteadyStateQuantiles(_Run):
         return self._with_cuts(self._start())
 
     def _start(self) -> list[float]:
-        """All values; of unknown whole numbers those seen, one below and a few beyond."""
+        """All values; of unknown integers those seen, one below and a few beyond."""
         if self.support.complete or not self.support.whole:
             return self.support.inside(-math.inf, math.inf)
         least = self.support.values[0] - 1

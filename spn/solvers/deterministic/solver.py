@@ -58,7 +58,7 @@ class Options:
 
     def __post_init__(self) -> None:
         if isinstance(self.max_states, bool) or not isinstance(self.max_states, int) or self.max_states < 1:
-            raise refuse(AnalysisError, "E0617", f"max_states is {self.max_states!r}; it is a whole number from 1 on")
+            raise refuse(AnalysisError, "E0617", f"max_states is {self.max_states!r}; it is an integer from 1 on")
 
 
 def may(model: Model) -> list[Diagnostic]:

@@ -44,7 +44,7 @@ class Options:
 
     def __post_init__(self) -> None:
         if isinstance(self.compare, bool) or not isinstance(self.compare, int) or self.compare < 0:
-            raise refuse(AnalysisError, "E0617", f"compare is {self.compare!r}; it is a whole number of states, 0 for never")
+            raise refuse(AnalysisError, "E0617", f"compare is {self.compare!r}; it is an integer of states, 0 for never")
 
 
 def may(model: Model) -> list[Diagnostic]:

@@ -93,7 +93,7 @@ def _extent(runner: Runner) -> tuple[float, float, float]:
 
 
 def _is_rough(life: Life, edge: float) -> bool:
-    """Whether the distribution function leaves an edge like a power that is no whole number."""
+    """Whether the distribution function leaves an edge like a power that is no integer."""
     for side in (1.0, -1.0):
         near = edge + side * life.step * np.array([1e-3, 2e-3, 4e-3])
         change = np.abs(life.smooth(near) - life.smooth(np.array([edge])))

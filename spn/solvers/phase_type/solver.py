@@ -58,7 +58,7 @@ class Options:
             raise refuse(AnalysisError, "E0616", f"unknown phases: {self.phases}", help=known)
         for name, given in (("order", self.order), ("max_states", self.max_states)):
             if given is not None and (isinstance(given, bool) or not isinstance(given, int) or given < 1):
-                raise refuse(AnalysisError, "E0617", f"{name} is {given!r}; it is a whole number from 1 on")
+                raise refuse(AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on")
         for name, found, most in (("accuracy", self.accuracy, math.inf), ("max_seconds", self.max_seconds, math.nan)):
             if isinstance(found, bool) or not isinstance(found, int | float) or not found > 0 or found == most:
                 raise refuse(AnalysisError, "E0617", f"{name} is {found!r}; it is a positive number")

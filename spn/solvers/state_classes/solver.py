@@ -44,7 +44,7 @@ class Options:
     def __post_init__(self) -> None:
         for name, given in (("max_states", self.max_states), ("max_points", self.max_points)):
             if isinstance(given, bool) or not isinstance(given, int) or given < 1:
-                raise refuse(AnalysisError, "E0617", f"{name} is {given!r}; it is a whole number from 1 on")
+                raise refuse(AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on")
 
 
 def may(model: Model) -> list[Diagnostic]:

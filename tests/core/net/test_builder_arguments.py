@@ -21,7 +21,7 @@ Build = Callable[[NetBuilder], Any]
 WRONG: list[tuple[str, Build, str]] = [
     ("tokens text", lambda b: b.place("c", "3"), "initial marking of place c is '3'"),
     ("tokens fraction", lambda b: b.place("c", 1.5), "initial marking of place c is 1.5"),
-    ("tokens bool", lambda b: b.place("c", True), "is True; it is a whole number"),
+    ("tokens bool", lambda b: b.place("c", True), "is True; it is an integer"),
     ("capacity", lambda b: b.place("c", 1, capacity="x"), "capacity of place c is 'x'"),
     ("capacity fraction", lambda b: b.place("c", 1, capacity=1.5), "capacity of place c is 1.5"),
     ("name", lambda b: b.place(3), "name of a place is 3"),

@@ -633,7 +633,7 @@ def test_a_constant_work_stopped_and_resumed_is_done_by_a_time() -> None:
     "options", ["speed 1 + 2*#b", "speed 1.5 - #b", "memory resume when #b == 0", "memory resume speed 2 when #b == 0"]
 )
 def test_clocks_that_change_speed_or_are_suspended_follow_the_chain_of_their_phases(options: str) -> None:
-    """A gamma distribution whose shape is next to a whole number is next to an Erlang distribution, which the chain takes."""
+    """A gamma distribution whose shape is next to an integer is next to an Erlang distribution, which the chain takes."""
     text = """
         units none
         place a = 2, c, b
