@@ -12,7 +12,7 @@ from spn import __version__
 from spn.cli.codes import Code
 from spn.cli.inputs import part, positive, seconds, share
 from spn.cli.terminal import complain
-from spn.core.errors import nearest
+from spn.core.errors import closest_match
 
 THEMES: Final = ("light", "dark", "auto")
 METHODS: Final = (  # the keys of spn.solvers.methods.METHODS, which is not loaded for `--help`
@@ -70,7 +70,7 @@ class _Parser(argparse.ArgumentParser):
     def _check_value(self, action: argparse.Action, value: Any) -> None:
         if action.choices is not None and value not in action.choices:
             choices = [str(c) for c in action.choices]
-            near = nearest(str(value), choices)
+            near = closest_match(str(value), choices)
             hint = f"did you mean {near}?" if near else f"it is one of {', '.join(choices)}"
             what = "command" if isinstance(action, argparse._SubParsersAction) else f"value of {'/'.join(action.option_strings)}"
             raise argparse.ArgumentError(None, f"there is no {what} {value!r}; {hint}")

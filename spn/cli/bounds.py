@@ -8,7 +8,7 @@ from typing import Any
 from spn.cli.codes import Code
 from spn.cli.output import loaded, print_json
 from spn.cli.terminal import prose, show
-from spn.core.result import plain, plain_value
+from spn.core.result import record_to_json, value_to_json
 from spn.structural.summary_format import asymptotic_lines, throughput_grid
 from spn.structural.throughput import ThroughputBound
 
@@ -23,7 +23,7 @@ def run(arguments: argparse.Namespace) -> int:
     simple = asymptotic(model.net)
     if arguments.json:
         rows = [_record(b) for b in found]
-        print_json({"model": model.name, "unit": "1/s", "bounds": rows, "asymptotic": None if simple is None else plain(simple)})
+        print_json({"model": model.name, "unit": "1/s", "bounds": rows, "asymptotic": None if simple is None else record_to_json(simple)})
         return Code.OK
     show(throughput_grid(found, "" if model.unitless else "/s"))
     for line in [] if simple is None else asymptotic_lines(simple, model.unitless):
@@ -32,4 +32,4 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _record(b: ThroughputBound) -> dict[str, Any]:
-    return {"transition": b.transition, "lower": plain_value(b.lower), "upper": plain_value(b.upper), "limits": list(b.limits)}
+    return {"transition": b.transition, "lower": value_to_json(b.lower), "upper": value_to_json(b.upper), "limits": list(b.limits)}

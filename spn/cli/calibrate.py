@@ -9,7 +9,7 @@ from spn.cli.codes import Code
 from spn.cli.inputs import existing_file, settings
 from spn.cli.output import print_json
 from spn.cli.terminal import note, say
-from spn.core.errors import AnalysisError, DataError, refuse
+from spn.core.errors import AnalysisError, DataError, make_error
 from spn.core.files import writable
 
 
@@ -20,7 +20,7 @@ def run(arguments: argparse.Namespace) -> int:
     from spn.sgd.parameters import quantity_of, untold, written
 
     if arguments.bootstrap is not None and arguments.output is None:
-        raise refuse(AnalysisError, "E0705", "--bootstrap writes replicates beside the parameter file", help="name it with -o params.spn")
+        raise make_error(AnalysisError, "E0705", "--bootstrap writes replicates beside the parameter file", help="name it with -o params.spn")
     if arguments.output:
         writable(arguments.output)
     found = calibrate(
@@ -58,4 +58,4 @@ def _write(path: Path, text: str) -> None:
     try:
         path.write_text(text, encoding="utf-8")
     except OSError as e:
-        raise refuse(DataError, "E0902", f"{path} cannot be written: {e.strerror}") from None
+        raise make_error(DataError, "E0902", f"{path} cannot be written: {e.strerror}") from None

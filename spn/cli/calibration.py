@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from spn.cli.inputs import existing_file, settings
 from spn.cli.terminal import note, prose, say
-from spn.core.errors import ModelError, refuse
+from spn.core.errors import ModelError, make_error
 from spn.core.source import Source
 from spn.io.loading import Setting
 
@@ -35,12 +35,12 @@ class Given:
         """The values to load some models with: what is typed, and of what was found the names that any of them has a use for."""
         if not self.found and self.file is None:
             return dict(self.typed)
-        from spn.io.loading import settable
+        from spn.io.loading import overridable_names
 
-        known = {name for model in models for name in settable(model)}
+        known = {name for model in models for name in overridable_names(model)}
         if known.isdisjoint(self.found):
             source = "--trace" if self.lines else f"--params {self.file}"
-            raise refuse(
+            raise make_error(
                 ModelError, "E0201", f"{source} sets no parameter of the model", help=f"it provides {', '.join(self.found) or 'nothing'}"
             )
         return {**{k: v for k, v in self.found.items() if k in known}, **self.typed}

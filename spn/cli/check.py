@@ -15,7 +15,7 @@ from spn.cli.terminal import complain, report, say
 from spn.core.errors import DataError, Diagnostic, ModelError, Severity
 from spn.core.formatting import count
 from spn.core.model import Model
-from spn.core.net.model import immediates, timed
+from spn.core.net.model import immediate_transitions, timed_transitions
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -69,7 +69,7 @@ def summary(model: Model) -> str:
 
 
 def _transitions(model: Model) -> str:
-    slow, fast = len(timed(model.net)), len(immediates(model.net))
+    slow, fast = len(timed_transitions(model.net)), len(immediate_transitions(model.net))
     total = count(slow + fast, "transition")
     return f"{total}, {fast} of them immediate" if fast else total
 

@@ -18,7 +18,7 @@ from spn.cli.sampling import executor, forbid, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show, terminal_width
 from spn.cli.uncertainty import compared, print_compared
 from spn.core import budget
-from spn.core.errors import AnalysisError, ModelError, refuse
+from spn.core.errors import AnalysisError, ModelError, make_error
 from spn.core.files import writable
 from spn.core.formatting import duration, number
 from spn.core.result_format import Comparison, comparison_grid, comparison_list, saturation_lines
@@ -34,13 +34,13 @@ def run(arguments: argparse.Namespace) -> int:
     """Compare the models, print the table, write the plot."""
     varied = {text.partition("=")[0].strip() for text in (*(arguments.over or ()), arguments.crossing or "")}
     if both := sorted(varied & settings(arguments.parameter).keys()):
-        raise refuse(ModelError, "E0903", f"{both[0]} is both varied and set with -p", help="leave out one of the two")
+        raise make_error(ModelError, "E0903", f"{both[0]} is both varied and set with -p", help="leave out one of the two")
     if study.wanted(arguments):
         return study.run(arguments)
     arguments.over = arguments.over[0] if arguments.over else None
     if arguments.cluster and any(getattr(arguments, name, None) for name in ("difference", "crossing", "best")):
         message = "what is compared by common random numbers is computed in this process"
-        raise refuse(AnalysisError, "E0705", message, help="leave out --cluster")
+        raise make_error(AnalysisError, "E0705", message, help="leave out --cluster")
     if arguments.uncertainty is not None:
         what = "--uncertainty, which is of the plain comparison"
         forbid(arguments, ("difference", "crossing", "best", "csv", "html"), what, "leave it out, or --uncertainty")
@@ -50,13 +50,13 @@ def run(arguments: argparse.Namespace) -> int:
         return _best(arguments)
     if not arguments.over:
         help = "name one with its values, for instance --over workers=1..8; or ask for a --crossing or for the --best"
-        raise refuse(ModelError, "E0904", "there is no parameter to compare over", help=help)
+        raise make_error(ModelError, "E0904", "there is no parameter to compare over", help=help)
     if arguments.difference:
         return _difference(arguments)
     help = "add --difference, --crossing or --best, or leave it out: each model is answered for the long run"
     forbid(arguments, ("horizon", "replications", "indifference"), "a plain comparison", help)
     if arguments.efficiency and not arguments.output:
-        raise refuse(AnalysisError, "E0705", "--efficiency says what is plotted", help="add -o OUT; the table has the efficiency anyway")
+        raise make_error(AnalysisError, "E0705", "--efficiency says what is plotted", help="add -o OUT; the table has the efficiency anyway")
     over = sweep(arguments.over)
     paths = [model_file(f) for f in arguments.files]
     if arguments.html:
@@ -120,13 +120,13 @@ def _plot(found: Any, arguments: argparse.Namespace) -> None:
 def _spanned(arguments: argparse.Namespace, what: str, *, horizon: bool = True) -> dict[str, Any]:
     """The options of comparisons by common random numbers; what does not go with them is refused."""
     if horizon and arguments.method not in ("auto", "simulate"):
-        raise refuse(AnalysisError, "E0705", f"{what} is simulated, with common random numbers", help="leave out --method")
+        raise make_error(AnalysisError, "E0705", f"{what} is simulated, with common random numbers", help="leave out --method")
     if horizon and arguments.horizon is None:
-        raise refuse(
+        raise make_error(
             AnalysisError, "E0705", f"{what} is of averages over a time", help="say how long with --horizon, for instance '10 min'"
         )
     if arguments.output or arguments.csv or arguments.html:
-        raise refuse(AnalysisError, "E0705", f"{what} is printed as a table or as JSON", help="leave out -o, --csv and --html")
+        raise make_error(AnalysisError, "E0705", f"{what} is printed as a table or as JSON", help="leave out -o, --csv and --html")
     names = ("horizon", "warmup", "seed", "confidence", "max_seconds")
     return {
         "measure": arguments.measure,
@@ -169,7 +169,7 @@ def _difference(arguments: argparse.Namespace) -> int:
 def _crossing(arguments: argparse.Namespace) -> int:
     if len(arguments.files) != 2 or arguments.over:
         message = "a crossing is of two models over the range of one parameter"
-        raise refuse(AnalysisError, "E0705", message, help="name two files and --crossing name=first..last, without --over")
+        raise make_error(AnalysisError, "E0705", message, help="name two files and --crossing name=first..last, without --over")
     sampling = _spanned(arguments, "a crossing", horizon=False)
     name, low, high = interval(arguments.crossing)
     paths = [model_file(f) for f in arguments.files]
@@ -198,7 +198,7 @@ def _how(method: str) -> str:
 def _best(arguments: argparse.Namespace) -> int:
     if arguments.indifference is None:
         help = "say with --indifference X which difference in the measure would not matter; the smaller, the longer it takes"
-        raise refuse(AnalysisError, "E0705", "the best is selected with a guarantee for a difference that matters", help=help)
+        raise make_error(AnalysisError, "E0705", "the best is selected with a guarantee for a difference that matters", help=help)
     sampling = _spanned(arguments, "a selection")
     over, paths = sweep(arguments.over) if arguments.over else None, [model_file(f) for f in arguments.files]
     given, calibration = parameters(arguments, *paths)

@@ -14,11 +14,11 @@ from enum import StrEnum
 from typing import Any, Final
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number
 from spn.core.measure import Expectation, Measure
 from spn.core.model import Model
-from spn.core.result import Result, Value
+from spn.core.result import Estimate, Result
 from spn.experiments.sweep import at
 from spn.simulation.estimators.transient import LONG_RUN, sorts_of
 
@@ -54,7 +54,7 @@ class Interrupted(KeyboardInterrupt):
         self.verdicts = verdicts
 
 
-Estimates = Mapping[str, Value]
+Estimates = Mapping[str, Estimate]
 Answer = Callable[[Model, Callable[[Estimates], bool]], Result]
 
 
@@ -133,7 +133,7 @@ def _settled(result: Result) -> Result:
     """The result, unless its figures are not to be trusted."""
     if result.converged:
         return result
-    raise refuse(AnalysisError, "E0906", "the exact method did not converge", help="try --method simulate", notes=result.notes)
+    raise make_error(AnalysisError, "E0906", "the exact method did not converge", help="try --method simulate", notes=result.notes)
 
 
 def _asking(group: _Group) -> Model:
@@ -158,11 +158,11 @@ def _verdict(expectation: Expectation, index: int, found: Estimates, method: str
     return Verdict(expectation, outcome, left.value, right.value, gap.half_width, method)
 
 
-def _side(body: object, found: Value | None) -> Value:
+def _side(body: object, found: Estimate | None) -> Estimate:
     if found is not None:
         return found
     assert isinstance(body, Number)
-    return Value(value=float(body.value))
+    return Estimate(value=float(body.value))
 
 
 def decide(expectation: Expectation, left: float, right: float, half_width: float | None) -> Outcome:

@@ -13,9 +13,9 @@ from spn.core.files import write
 
 def run(arguments: argparse.Namespace) -> int:
     """Write a model in the format asked for; what the format leaves out is told on stderr. ``-`` is stdout, of the first file alone."""
-    from spn.io.loading import written
+    from spn.io.loading import serialize_model
 
-    found = written(loaded(arguments), arguments.to or "", arguments.output)
+    found = serialize_model(loaded(arguments), arguments.to or "", arguments.output)
     report(*found.warnings)
     if arguments.output == "-":
         if len(found.files) > 1:

@@ -13,10 +13,10 @@ from spn.cli.inputs import existing_file
 from spn.cli.output import print_json
 from spn.cli.terminal import note, prose, say, show
 from spn.core.distributions.base import Style
-from spn.core.errors import DataError, SpnError, refuse
+from spn.core.errors import DataError, SpnError, make_error
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, quantity
-from spn.core.table import Align, Column, Grid
+from spn.core.table import Align, Column, Table
 from spn.traces.fitting import Alternative, Bootstrap, Fit, bootstrap, durations, fit_file
 from spn.traces.readers.registry import read
 from spn.traces.records import Kind, Trace
@@ -40,7 +40,7 @@ def run(arguments: argparse.Namespace) -> int:
             return _list(trace, arguments)
         if len(trace.operations) != 1:
             message = f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
-            raise refuse(DataError, "E0804", message, help=f"`spn fit {path}` lists them")
+            raise make_error(DataError, "E0804", message, help=f"`spn fit {path}` lists them")
         (arguments.name,) = trace.operations
     return _fit(path, options, arguments)
 
@@ -119,7 +119,7 @@ def _show(rows: list[dict[str, Any]], title: str, what: str) -> None:
     cells = tuple(
         (_short(r["name"]), f"{r['count']:,}", _time(r["total"]), _time(r["mean"]), number(r["cv"], 3), r.get("kind", "")) for r in rows
     )
-    show(Grid((*columns, Column("kind")), cells, f"{title}:"))
+    show(Table((*columns, Column("kind")), cells, f"{title}:"))
 
 
 def _short(name: str, limit: int = 44) -> str:
@@ -200,7 +200,7 @@ def _quality(found: Fit) -> str:
     return f"{distance}, p = {number(found.p_value, 2)}{anderson} (by parametric bootstrap)"
 
 
-def _alternatives(found: Fit) -> Grid:
+def _alternatives(found: Fit) -> Table:
     """The ranking; p-values stand beside their statistics, and a family that cannot be fitted tells why in place of its distribution."""
     name = "BIC" if found.criterion == "bic" else "AICc"
     p = Column("p", Align.POINT, 1)
@@ -216,7 +216,7 @@ def _alternatives(found: Fit) -> Grid:
         Column("distribution"),
     )
     title = f"families, the lowest {name} first (log-lik: cross-validated, per duration; p: KS and AD by parametric bootstrap):"
-    return Grid(columns, tuple(_alternative(a, found.criterion) for a in found.alternatives), title)
+    return Table(columns, tuple(_alternative(a, found.criterion) for a in found.alternatives), title)
 
 
 def _alternative(a: Alternative, criterion: str) -> tuple[str, ...]:
@@ -261,7 +261,7 @@ def _show_bootstrap(drawn: Bootstrap) -> None:
     blocks = "" if drawn.block == 1 else f", in blocks of {drawn.block} since they depend on each other"
     columns = (Column("parameter"), Column("fitted", Align.POINT), Column("from", Align.POINT), Column("to", Align.POINT))
     say()
-    show(Grid(columns, rows, f"95 % intervals from {len(drawn)} samples drawn again{blocks} (seconds):"))
+    show(Table(columns, rows, f"95 % intervals from {len(drawn)} samples drawn again{blocks} (seconds):"))
 
 
 def _plain(drawn: Bootstrap) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from spn.cli.calibration import parameters
 from spn.cli.codes import Code
 from spn.cli.inputs import model_files
 from spn.cli.terminal import complain, note, report, say
-from spn.core.errors import DataError, ModelError, refuse
+from spn.core.errors import DataError, ModelError, make_error
 from spn.core.formatting import count
 
 STDIN = "-"
@@ -22,10 +22,10 @@ STDIN = "-"
 def run(arguments: argparse.Namespace) -> int:
     """Format each file; with ``--check`` exit code 1 where one would change, and 2 where one has errors."""
     if arguments.parameter and not arguments.unroll:
-        raise refuse(ModelError, "E0905", "parameters have values only in the flat net", help="add --unroll")
+        raise make_error(ModelError, "E0905", "parameters have values only in the flat net", help="add --unroll")
     if arguments.unroll and (arguments.check or arguments.freeze):
         other = "--check" if arguments.check else "--freeze"
-        raise refuse(ModelError, "E0905", f"--unroll prints another text, so {other} has no meaning with it")
+        raise make_error(ModelError, "E0905", f"--unroll prints another text, so {other} has no meaning with it")
     if arguments.files == [STDIN]:
         return _from_stdin(arguments)
     wrong, changed = 0, []
@@ -51,24 +51,24 @@ def run(arguments: argparse.Namespace) -> int:
 
 def _texts(path: Path, arguments: argparse.Namespace) -> tuple[str, str]:
     """The text of the file, byte for byte, and the one it should have."""
-    from spn.io.loading import formatted, unrolled
+    from spn.io.loading import format_model, unroll_model
 
     if arguments.unroll:
-        return "", unrolled(path, params=parameters(arguments, path)[0])[1]
-    _, after = formatted(path, freeze=arguments.freeze)
+        return "", unroll_model(path, params=parameters(arguments, path)[0])[1]
+    _, after = format_model(path, freeze=arguments.freeze)
     return path.read_bytes().decode("utf-8"), after
 
 
 def _from_stdin(arguments: argparse.Namespace) -> int:
     """Format what comes in; distributions and imports are looked for in the current folder."""
-    from spn.io.loading import formatted, source, unrolled
+    from spn.io.loading import format_model, source, unroll_model
 
     data = sys.stdin.buffer.read()
     text = source(data, "<stdin>")
     if arguments.unroll:
-        before, after = "", unrolled(text, params=parameters(arguments, text)[0])[1]
+        before, after = "", unroll_model(text, params=parameters(arguments, text)[0])[1]
     else:
-        before, after = data.decode("utf-8"), formatted(text, freeze=arguments.freeze)[1]
+        before, after = data.decode("utf-8"), format_model(text, freeze=arguments.freeze)[1]
     if not arguments.check:
         sys.stdout.write(after)
         return Code.OK

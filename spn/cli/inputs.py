@@ -11,7 +11,7 @@ from fractions import Fraction
 from pathlib import Path
 from typing import Final
 
-from spn.core.errors import DataError, ModelError, SpnError, nearest, refuse
+from spn.core.errors import DataError, ModelError, SpnError, closest_match, make_error
 
 _SETTING: Final = re.compile(r"\s*([^\W\d][\w.\[\]]*)\s*=\s*(.*\S)\s*\Z")
 _RANGE: Final = re.compile(r"([+-]?\d+)\s*\.\.\s*([+-]?\d+)\Z")
@@ -32,11 +32,11 @@ def existing_file(text: str) -> Path:
     """The path of a file that exists, or a DataError with the nearest one beside it that does."""
     path = Path(text)
     if path.is_dir():
-        raise refuse(DataError, "E0902", f"{text} is a folder, not a file", help="name a file in it")
+        raise make_error(DataError, "E0902", f"{text} is a folder, not a file", help="name a file in it")
     if path.exists():  # pipes too: `spn check <(make-a-model)`
         return path
     near = _nearest_of(path.name, _files(path.parent.glob("*")))
-    raise refuse(DataError, "E0901", f"there is no file {text}", help=f"did you mean {near}?" if near else _folder_hint(path))
+    raise make_error(DataError, "E0901", f"there is no file {text}", help=f"did you mean {near}?" if near else _folder_hint(path))
 
 
 def model_file(text: str) -> Path:
@@ -51,7 +51,7 @@ def model_file(text: str) -> Path:
         existing_file(str(path))
         return Path(f"{path}#{net}") if net else path
     near = nearest_model(path)
-    raise refuse(DataError, "E0901", f"there is no file {text}", help=f"did you mean {near}?" if near else _folder_hint(path))
+    raise make_error(DataError, "E0901", f"there is no file {text}", help=f"did you mean {near}?" if near else _folder_hint(path))
 
 
 def _folder_hint(path: Path) -> str:
@@ -71,7 +71,7 @@ def _files(paths: Iterable[Path]) -> list[Path]:
 
 def _nearest_of(wanted: str, files: Iterable[Path]) -> str | None:
     named = {f.name.removesuffix(".spn"): f for f in files}  # or all would be alike in their ends
-    found = nearest(wanted.removesuffix(".spn"), named)
+    found = closest_match(wanted.removesuffix(".spn"), named)
     return _short(named[found]) if found else None
 
 
@@ -99,7 +99,7 @@ def spare_inputs(arguments: argparse.Namespace) -> None:
     for target in _named(arguments, _WRITTEN):
         if target.is_file() and any(target.samefile(path) for path in read):
             message = f"cannot write {target}: the same command reads it, and it would be lost"
-            raise refuse(DataError, "E0914", message, help="give the output another path")
+            raise make_error(DataError, "E0914", message, help="give the output another path")
 
 
 def _named(arguments: argparse.Namespace, names: Iterable[str]) -> list[Path]:
@@ -114,7 +114,7 @@ def model_files(texts: Iterable[str]) -> list[Path]:
         path = Path(text)
         inside = sorted(path.rglob("*.spn")) if path.is_dir() else [model_file(text)]
         if not inside:
-            raise refuse(DataError, "E0902", f"there is no .spn file in {text}")
+            raise make_error(DataError, "E0902", f"there is no .spn file in {text}")
         found += inside
     return list(dict.fromkeys(found))
 
@@ -125,10 +125,10 @@ def settings(texts: Iterable[str]) -> dict[str, str]:
     for text in texts:
         found = _SETTING.match(text)
         if not found:
-            raise refuse(ModelError, "E0903", f"cannot read the setting {text!r}", help="write it as name=value, for instance -p workers=8")
+            raise make_error(ModelError, "E0903", f"cannot read the setting {text!r}", help="write it as name=value, for instance -p workers=8")
         name, value = found.groups()
         if name in chosen:
-            raise refuse(ModelError, "E0903", f"the parameter {name} is set twice", help="set every parameter once")
+            raise make_error(ModelError, "E0903", f"the parameter {name} is set twice", help="set every parameter once")
         chosen[name] = value
     return chosen
 
@@ -138,11 +138,11 @@ def sweep(text: str) -> tuple[str, list[int | str]]:
     found = _SETTING.match(text)
     if not found:
         help = "write it as name=1..16 or name=1,2,4,8, values with units where they have one"
-        raise refuse(ModelError, "E0904", f"cannot read the range {text!r}", help=help)
+        raise make_error(ModelError, "E0904", f"cannot read the range {text!r}", help=help)
     name, values = found.groups()
     points = [v for part in values.split(",") for v in _points(part.strip(), text)]
     if len(points) > MAX_POINTS:
-        raise refuse(ModelError, "E0904", f"{text!r} has more than {MAX_POINTS:,} points, the most that are compared")
+        raise make_error(ModelError, "E0904", f"{text!r} has more than {MAX_POINTS:,} points, the most that are compared")
     return name, list(dict.fromkeys(points))
 
 
@@ -151,11 +151,11 @@ def _points(part: str, whole: str) -> list[int | str]:
     if not found:
         if not part or ".." in part:
             help = "a range is first..last in integers; list other values: name=0.5,1,2"
-            raise refuse(ModelError, "E0904", f"cannot read {part!r} in {whole!r}", help=help)
+            raise make_error(ModelError, "E0904", f"cannot read {part!r} in {whole!r}", help=help)
         return [part]
     first, last = int(found[1]), int(found[2])
     if last < first:
-        raise refuse(ModelError, "E0904", f"the range {part} is empty", help=f"write {last}..{first}")
+        raise make_error(ModelError, "E0904", f"the range {part} is empty", help=f"write {last}..{first}")
     return list(range(first, min(last, first + MAX_POINTS) + 1))
 
 
@@ -165,14 +165,14 @@ def prices(texts: Iterable[str]) -> dict[str, float]:
     for part in (p for text in texts for p in text.split(",")):
         setting = _SETTING.match(part)
         if setting and setting[1] in found:
-            raise refuse(ModelError, "E0904", f"the price of {setting[1]} is given twice", help="give every price once")
+            raise make_error(ModelError, "E0904", f"the price of {setting[1]} is given twice", help="give every price once")
         try:
             found[setting[1] if setting else ""] = float(setting[2]) if setting else math.nan
         except ValueError:
             setting = None
         if setting is None:
             help = "write for instance workers=3.06: an hour of each worker costs 3.06, in any currency"
-            raise refuse(ModelError, "E0904", f"cannot read the price {part!r}", help=help)
+            raise make_error(ModelError, "E0904", f"cannot read the price {part!r}", help=help)
     return found
 
 
@@ -181,7 +181,7 @@ def interval(text: str) -> tuple[str, str, str]:
     found = _SETTING.match(text)
     ends = [end.strip() for end in found[2].split("..")] if found else []
     if not found or len(ends) != 2 or not all(ends):
-        raise refuse(
+        raise make_error(
             ModelError, "E0904", f"cannot read the range {text!r}", help="write it as name=first..last, with units where it has one"
         )
     return found[1], ends[0], ends[1]

@@ -12,7 +12,7 @@ from spn.cli.output import loaded, print_json
 from spn.cli.terminal import say, show
 from spn.core.errors import Diagnostic
 from spn.core.source import position
-from spn.core.table import Column, Grid
+from spn.core.table import Column, Table
 
 if TYPE_CHECKING:
     from spn.solvers.survey import Offer
@@ -31,7 +31,7 @@ def run(arguments: argparse.Namespace) -> int:
         print_json({"model": model.name, "auto": name, "auto_for": some, "methods": [_record(o) for o in offers]})
         return Code.OK
     columns = (Column("method"), Column("applies"), Column("exact"), Column("what it takes"), Column("cost"))
-    show(Grid(columns, tuple((o.name, _word(o.applies) if o.certain else "perhaps", _word(o.exact), o.title, o.cost) for o in offers)))
+    show(Table(columns, tuple((o.name, _word(o.applies) if o.certain else "perhaps", _word(o.exact), o.title, o.cost) for o in offers)))
     say()
     say(f"--method auto takes {name}{f' for {some}, and simulates the rest' if some else ''}")
     for o in offers:

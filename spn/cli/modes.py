@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 
 _SIMULATING: Final = "method=auto|simulate"
 _PAIRED: Final = "difference crossing best"
@@ -51,7 +51,7 @@ def check_modes(arguments: argparse.Namespace) -> None:
             if typed and bool(active) != required:
                 flags = " or ".join(f"--{c.replace('=', ' ')}" for c in active or conditions.split())
                 message = f"{typed[0]} has no effect {'without' if required else 'with'} {flags}"
-                raise refuse(AnalysisError, "E0705", message, help=f"leave out {typed[0]}")
+                raise make_error(AnalysisError, "E0705", message, help=f"leave out {typed[0]}")
 
 
 def _holds(condition: str, arguments: argparse.Namespace) -> bool:

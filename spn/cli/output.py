@@ -13,7 +13,7 @@ from spn.cli.calibration import parameters
 from spn.cli.codes import Code
 from spn.cli.inputs import model_file
 from spn.cli.terminal import note, prose, report, say, show, status
-from spn.core.errors import ModelError, refuse
+from spn.core.errors import ModelError, make_error
 from spn.core.expr.dimensions import NUMBER, RATE, base_unit
 from spn.core.expr.nodes import Tokens
 from spn.core.expr.text import name
@@ -90,7 +90,7 @@ def only_data(arguments: argparse.Namespace) -> None:
     """Refuse to write the values of one point as a picture, before the work."""
     if pictured(arguments.output):
         help = "name a file that ends in .json; what has a plot are sweeps, histograms (--histogram), paths (--path) and comparisons"
-        raise refuse(ModelError, "E0913", "there is no plot of the values of one point", help=help)
+        raise make_error(ModelError, "E0913", "there is no plot of the values of one point", help=help)
 
 
 def keep(found: object, data: Any, arguments: argparse.Namespace, **choice: Any) -> None:

@@ -15,7 +15,7 @@ from spn.cli.output import with_questions
 from spn.cli.sampling import options
 from spn.cli.terminal import Progress, note, say
 from spn.core import budget
-from spn.core.errors import ModelError, nearest, refuse
+from spn.core.errors import ModelError, closest_match, make_error
 
 if TYPE_CHECKING:
     from spn.viz.document import Document
@@ -52,14 +52,14 @@ def run(arguments: argparse.Namespace) -> int:
 
 def shared(paths: Sequence[Path], given: Mapping[str, Any]) -> list[dict[str, Any]]:
     """For each model those of the values that it has parameters for; a ModelError for one that no model has."""
-    from spn.io.loading import settable
+    from spn.io.loading import overridable_names
 
-    known = [settable(path) for path in paths]
+    known = [overridable_names(path) for path in paths]
     every = [name for names in known for name in names]
     for name in given:
         if name not in every:
-            near = nearest(name, every)
-            raise refuse(ModelError, "E0201", f"no model has a parameter {name}", help=f"did you mean {near}?" if near else "")
+            near = closest_match(name, every)
+            raise make_error(ModelError, "E0201", f"no model has a parameter {name}", help=f"did you mean {near}?" if near else "")
     return [{name: value for name, value in given.items() if name in names} for names in known]
 
 

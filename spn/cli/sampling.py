@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol
 
 from spn.cli.terminal import Progress
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 
 
 class State(Protocol):
@@ -61,7 +61,7 @@ def forbid(arguments: argparse.Namespace, names: Iterable[str], what: str, help:
     """AnalysisError E0705 where an option was given that ``what`` does not have: it would be ignored in silence."""
     for name in names:
         if name in arguments.typed:
-            raise refuse(AnalysisError, "E0705", f"{arguments.typed[name]} is no option of {what}", help=help)
+            raise make_error(AnalysisError, "E0705", f"{arguments.typed[name]} is no option of {what}", help=help)
 
 
 def progress_line(progress: Progress) -> Callable[[State], None]:

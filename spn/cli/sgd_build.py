@@ -13,7 +13,7 @@ from spn.cli.terminal import note, prose, say, show
 from spn.core.expr.dimensions import RATE, TIME
 from spn.core.files import writable, write
 from spn.core.formatting import count, number, quantity
-from spn.core.table import Align, Column, Grid
+from spn.core.table import Align, Column, Table
 from spn.sgd.build import Built, build_model
 from spn.sgd.transmission import table
 
@@ -85,7 +85,7 @@ def _summary(found: Built) -> None:
     columns = (Column("no more than"), Column("steps", Align.RIGHT))
     rows = tuple((b.what, quantity(b.steps, RATE, 5)) for b in found.bounds)
     say()
-    show(Grid(columns, rows, f"bounds for {count(plan.workers, 'worker')}:"))
+    show(Table(columns, rows, f"bounds for {count(plan.workers, 'worker')}:"))
     say()
 
 

@@ -11,9 +11,9 @@ from spn.cli.output import answer, keep, loaded, only_data, pictured, print_json
 from spn.cli.sampling import forbid, options
 from spn.cli.terminal import Progress, note, prose, say, show
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.formatting import count, number
-from spn.core.result import plain
+from spn.core.result import record_to_json
 from spn.viz.plot import plot
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ def run(arguments: argparse.Namespace) -> int:
     if arguments.timeline is not None:
         return _timeline(arguments)
     if arguments.step is not None:
-        raise refuse(AnalysisError, "E0705", "--step goes with --timeline", help="add --timeline OUT")
+        raise make_error(AnalysisError, "E0705", "--step goes with --timeline", help="add --timeline OUT")
     if arguments.histogram is not None:
         return _histogram(arguments)
     if arguments.splitting is not None or arguments.levels is not None:
@@ -127,7 +127,7 @@ def _trace_out(arguments: argparse.Namespace) -> None:
     if Path(file).exists():
         text = f"{file} is there, and was written by a simulation: --trace reads what is there"
         help = f"--timeline {file} writes it anew; to take parameters from it: spn calibrate {file} -o params.spn, then --params params.spn"
-        raise refuse(AnalysisError, "E0705", text, help=help)
+        raise make_error(AnalysisError, "E0705", text, help=help)
     note(f"there is no {file} to take parameters from: the run is written to it, as by --timeline")
     arguments.timeline, arguments.trace = file, None
 
@@ -155,7 +155,7 @@ def _limits(arguments: argparse.Namespace) -> dict[str, Any]:
 def _told(written: Written, arguments: argparse.Namespace) -> int:
     """What a file of one run holds, and the exit code that it gives."""
     if arguments.json:
-        print_json(plain(written))
+        print_json(record_to_json(written))
     else:
         ends = {"still": "nothing happens after that", "horizon": "the horizon", "firings": "before the horizon"}
         reached = f"{number(written.time)} s ({ends[written.ending]})"

@@ -13,9 +13,9 @@ from spn.cli.output import answer, interrupted, keep, loaded, only_data, print_j
 from spn.cli.sampling import forbid, options, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show, status
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.formatting import number
-from spn.core.table import Align, Column, Grid
+from spn.core.table import Align, Column, Table
 
 if TYPE_CHECKING:
     from spn.core.result import Result
@@ -37,7 +37,7 @@ def _solve(arguments: argparse.Namespace) -> int:
     if arguments.cdf is not None:
         return _cdf(arguments)
     if arguments.until is not None:
-        raise refuse(AnalysisError, "E0705", "--until goes with --cdf", help="add --cdf 'time from t1 to t2'")
+        raise make_error(AnalysisError, "E0705", "--until goes with --cdf", help="add --cdf 'time from t1 to t2'")
     model = with_questions(loaded(arguments), claims=True)
     exact = {} if arguments.solver == "auto" else {"solver": arguments.solver}
     exact |= {"lump": arguments.lump} if arguments.lump else {}
@@ -46,7 +46,7 @@ def _solve(arguments: argparse.Namespace) -> int:
         only_data(arguments)
         if any(True for _ in open_sweeps(model)):
             help = "leave out --uncertainty, give the swept parameters with -p, or use `spn compare --over`"
-            raise refuse(AnalysisError, "E0705", "--uncertainty is of one point, not of the sweeps of a model", help=help)
+            raise make_error(AnalysisError, "E0705", "--uncertainty is of one point, not of the sweeps of a model", help=help)
         given = options(arguments, Progress(), simulating=False)
         return uncertainty.run(arguments, partial(solve, method=arguments.method), {**given, **exact}, arguments.method)
     with Progress() as progress:
@@ -119,7 +119,7 @@ def _print(second: Verification, result: Result) -> None:
         figures = (number(c.first / factor, 9), number(c.second / factor, 9), number(c.allowed / factor, 2))
         rows.append((name, *figures, "" if c.agrees else "differs" if c.stated else f"{100 * c.apart:.2g} % apart"))
     say()
-    show(Grid(columns, tuple(rows)))
+    show(Table(columns, tuple(rows)))
     say()
     if second.passed_over:
         note(second.passed_over)

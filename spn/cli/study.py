@@ -11,7 +11,7 @@ from spn.cli.output import print_json
 from spn.cli.report import page_of
 from spn.cli.sampling import executor, forbid, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show
-from spn.core.errors import ModelError, refuse
+from spn.core.errors import ModelError, make_error
 from spn.core.formatting import duration
 from spn.experiments.study_result import Study
 from spn.experiments.tables.study import curves_grid, points_grids, proofs_grid, study_lines
@@ -30,7 +30,7 @@ def run(arguments: argparse.Namespace) -> int:
     forbid(arguments, options, "a study", "leave it out, or compare over one parameter without --study")
     over = dict(sweep(text) for text in arguments.over or ())
     if len(over) < len(arguments.over or ()):
-        raise refuse(ModelError, "E0904", "a parameter is varied twice", help="give all of its values in one --over")
+        raise make_error(ModelError, "E0904", "a parameter is varied twice", help="give all of its values in one --over")
     paths = [model_file(f) for f in arguments.files]
     from spn.experiments.study import study
     from spn.viz.study_export import check_suffix, csv_of, write_study

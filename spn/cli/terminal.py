@@ -16,7 +16,7 @@ from typing import Final, TextIO
 from spn.cli.codes import Code
 from spn.core import budget
 from spn.core.errors import Diagnostic, Severity, render
-from spn.core.table import Grid, plain
+from spn.core.table import Table, format_table
 
 _CODES: Final = {"bold": "1", "red": "1;31", "yellow": "1;33", "blue": "1;34", "green": "32", "dim": "2"}
 _REFRESH: Final = 0.1  # seconds between two updates of a progress line
@@ -46,9 +46,9 @@ def prose(text: str) -> None:
     status.print(text)
 
 
-def show(grid: Grid) -> None:
+def show(grid: Table) -> None:
     """A table of the answer."""
-    say(plain(grid, lambda line: paint(line, "bold", sys.stdout)))
+    say(format_table(grid, lambda line: paint(line, "bold", sys.stdout)))
 
 
 def terminal_width() -> int:

@@ -19,12 +19,12 @@ from spn.core import budget
 from spn.core.errors import Diagnostic, SpnError
 from spn.core.formatting import count, estimate, number, with_unit
 from spn.core.model import Model
-from spn.core.result import Finding, plain, plain_value
+from spn.core.result import PropertyResult, record_to_json, value_to_json
 from spn.core.result_format import counterexamples, holds_text
-from spn.core.table import Align, Column, Grid
+from spn.core.table import Align, Column, Table
 
-Found = tuple[Path, list[Verdict], Mapping[str, Finding], tuple[Diagnostic, ...]]
-Claims = Mapping[str, Finding]
+Found = tuple[Path, list[Verdict], Mapping[str, PropertyResult], tuple[Diagnostic, ...]]
+Claims = Mapping[str, PropertyResult]
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -91,7 +91,7 @@ def _claims(model: Model) -> Claims:
     return solve(replace(model, measures=())).properties
 
 
-def _outcome(found: Finding) -> Outcome:
+def _outcome(found: PropertyResult) -> Outcome:
     return Outcome.UNDECIDED if found.holds is None else Outcome.PASS if found.holds else Outcome.FAIL
 
 
@@ -115,7 +115,7 @@ def _print(found: list[Found], verbose: bool) -> None:
         rows = tuple(_row(v) for v in verdicts if everything or v.outcome is not Outcome.PASS)
         rows += tuple(_claim_row(n, f) for n, f in claims.items() if everything or not f.holds)
         if rows:
-            show(Grid((Column("  result"), Column("method"), Column("found", Align.POINT), Column("expectation")), rows))
+            show(Table((Column("  result"), Column("method"), Column("found", Align.POINT), Column("expectation")), rows))
         ways = counterexamples(claims)
         open_ones = (f"{n} is undecided: {f.reason}" for n, f in claims.items() if f.holds is None)
         others = (f"{n} fails: {f.reason}" for n, f in claims.items() if f.holds is False and f.marking is None)
@@ -130,7 +130,7 @@ def _row(verdict: Verdict) -> tuple[str, ...]:
     return f"  {verdict.outcome.value}", verdict.method, _found(verdict), text_of(verdict)
 
 
-def _claim_row(name: str, found: Finding) -> tuple[str, ...]:
+def _claim_row(name: str, found: PropertyResult) -> tuple[str, ...]:
     return f"  {_outcome(found).value}", "states", holds_text(found.holds), f"{name} : {found.claim}"
 
 
@@ -164,13 +164,13 @@ def _record(path: Path, verdicts: list[Verdict], claims: Claims, errors: tuple[D
             {
                 "text": text_of(v),
                 "outcome": v.outcome.value.lower(),
-                "left": plain_value(v.left),
-                "right": plain_value(v.right),
-                "half_width": plain_value(v.half_width),
+                "left": value_to_json(v.left),
+                "right": value_to_json(v.right),
+                "half_width": value_to_json(v.half_width),
                 "method": v.method,
             }
             for v in verdicts
         ],
-        "properties": [{"name": n, "outcome": _outcome(f).value.lower(), **plain(f)} for n, f in claims.items()],
+        "properties": [{"name": n, "outcome": _outcome(f).value.lower(), **record_to_json(f)} for n, f in claims.items()],
         "diagnostics": [diagnostic_record(d) for d in errors],
     }

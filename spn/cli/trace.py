@@ -12,7 +12,7 @@ from spn.cli.terminal import note, say, show
 from spn.core.expr.dimensions import TIME
 from spn.core.files import writable
 from spn.core.formatting import count, number, quantity
-from spn.core.table import Align, Column, Grid
+from spn.core.table import Align, Column, Table
 from spn.traces.export import write_records
 from spn.traces.readers.registry import read, sound
 from spn.traces.summary import summary
@@ -77,7 +77,7 @@ def _kinds(rows: list[dict[str, Any]]) -> None:
     say()
     columns = (Column("kind"), *(Column(name, Align.RIGHT) for name in ("records", "host", "device", "bytes")), Column(""))
     cells = tuple((r["kind"], f"{r['records']:,}", *(_time(r[at]) if r[at] else "" for at in ("host", "device")), *_size(r)) for r in rows)
-    show(Grid(columns, cells, "records by kind, and how long any of them ran:"))
+    show(Table(columns, cells, "records by kind, and how long any of them ran:"))
 
 
 def _size(row: dict[str, Any]) -> tuple[str, str]:
@@ -98,7 +98,7 @@ def _steps(steps: dict[str, Any]) -> None:
     every = ((p["name"], _time(p["mean"]), number(p["cv"], 3), _time(p["least"]), _time(p["most"])) for p in phases)
     rows = tuple(row[: len(columns)] for row in every)
     where = f"; compute and communication on the {'device' if steps['on_device'] else 'host'}" if len(rows) > 1 else ""
-    show(Grid(columns, rows, f"{count(steps['count'], 'step')}, told by {steps['marked_by']}{where}:"))
+    show(Table(columns, rows, f"{count(steps['count'], 'step')}, told by {steps['marked_by']}{where}:"))
     if steps["device_period"] is not None:
         say(f"  from one step's end on the device to the next one's: {_time(steps['device_period'])} in the mean")
     if steps["bytes"]:
@@ -134,7 +134,7 @@ def _links(rows: list[dict[str, Any]]) -> None:
         )
         for r in rows[:_LISTED]
     )
-    show(Grid(columns, cells, "links (a phase: from the first to the last of transfers that overlap):"))
+    show(Table(columns, cells, "links (a phase: from the first to the last of transfers that overlap):"))
 
 
 def _time(seconds: float) -> str:

@@ -12,7 +12,7 @@ from spn.cli.inputs import existing_file, model_file, settings
 from spn.cli.output import answer, asked
 from spn.cli.sampling import forbid
 from spn.cli.terminal import Progress, prose, say, show
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.files import writable
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ def _alone(arguments: argparse.Namespace) -> None:
     """AnalysisError E0705 where there is no file with replicates, or an option that does not go with them."""
     if arguments.params is None:
         help = "write one with `spn calibrate TRACE --bootstrap 200 -o params.spn`, and give it with --params"
-        raise refuse(AnalysisError, "E0705", "--uncertainty needs a parameter file with replicates", help=help)
+        raise make_error(AnalysisError, "E0705", "--uncertainty needs a parameter file with replicates", help=help)
     existing_file(arguments.params)
     forbid(arguments, ("trace", "cluster", "verify", "checkpoint"), "--uncertainty", "leave it out, or --uncertainty")
 

@@ -15,7 +15,7 @@ from functools import wraps
 from numbers import Real
 from typing import ParamSpec, TypeVar, cast
 
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -83,7 +83,7 @@ def limit(seconds: float | None) -> AbstractContextManager[None]:
     if seconds is None:
         seconds = math.inf
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float, Real)) or not seconds >= 0:
-        raise refuse(AnalysisError, "E0705", f"max_seconds must be a non-negative number of seconds, got {seconds!r}")
+        raise make_error(AnalysisError, "E0705", f"max_seconds must be a non-negative number of seconds, got {seconds!r}")
     return _until(min(_deadline.get(), clock.now() + seconds))
 
 
@@ -110,7 +110,7 @@ def suspended() -> AbstractContextManager[None]:
 
 def time_limit_error() -> SpnError:
     """Build the error that reports an exhausted time limit."""
-    return refuse(TimeLimitError, "E0697", "the time limit was reached", help="raise --max-seconds (max_seconds in Python)")
+    return make_error(TimeLimitError, "E0697", "the time limit was reached", help="raise --max-seconds (max_seconds in Python)")
 
 
 @contextmanager

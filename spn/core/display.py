@@ -9,7 +9,7 @@ from __future__ import annotations
 from importlib import import_module
 
 
-class Rich:
+class NotebookDisplay:
     """Shows itself as HTML where a notebook asks for that (:mod:`spn.viz.notebook.displays`), else by its ``repr``."""
 
     __slots__ = ()

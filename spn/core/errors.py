@@ -70,14 +70,14 @@ class DataError(SpnError):
     """A trace or data file is missing, broken, or does not hold what was asked for."""
 
 
-def refuse(
+def make_error(
     kind: type[SpnError], code: str, message: str, *, span: Span | None = None, label: str = "", help: str = "", notes: Sequence[str] = ()
 ) -> SpnError:
     """An error with a single diagnostic, to be raised by the caller."""
     return kind(Diagnostic(code=code, message=message, span=span, label=label, help=help, notes=tuple(notes)))
 
 
-def nearest(name: str, known: Iterable[str]) -> str | None:
+def closest_match(name: str, known: Iterable[str]) -> str | None:
     """The declared name most like ``name``, or None where none is near."""
     candidates = list(known)
     folded = [k for k in candidates if k.casefold() == name.casefold()]

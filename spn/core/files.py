@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 
 
 def writable(path: str | os.PathLike[str]) -> None:
@@ -19,7 +19,7 @@ def writable(path: str | os.PathLike[str]) -> None:
     elif not os.access(target if target.exists() else target.parent, os.W_OK):
         reason = "permission denied"
     if reason:
-        raise refuse(DataError, "E0914", f"cannot write {os.fspath(path)}: {reason}", help="give another path with -o")
+        raise make_error(DataError, "E0914", f"cannot write {os.fspath(path)}: {reason}", help="give another path with -o")
 
 
 def write(content: bytes, path: str | os.PathLike[str]) -> None:
@@ -27,4 +27,4 @@ def write(content: bytes, path: str | os.PathLike[str]) -> None:
     try:
         Path(path).write_bytes(content)
     except OSError as error:
-        raise refuse(DataError, "E0914", f"cannot write {os.fspath(path)}: {error.strerror}", help="give another path with -o") from None
+        raise make_error(DataError, "E0914", f"cannot write {os.fspath(path)}: {error.strerror}", help="give another path with -o") from None

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable
 from functools import wraps
 from typing import ParamSpec, TypeVar
 
-from spn.core.errors import AnalysisError, nearest, refuse
+from spn.core.errors import AnalysisError, closest_match, make_error
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -17,11 +17,11 @@ def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str
     """Raise AnalysisError E0616 for the first keyword that is not an option of ``owner``."""
     for name in keywords:
         if name not in allowed:
-            near = nearest(name, sorted(allowed))
+            near = closest_match(name, sorted(allowed))
             how = f'pass parameters={{"{name}": ...}}' if "parameters" in allowed else f"use spn.load(path, {name}=...)"
             help = (f"did you mean {near}? " if near else "") + f"to set a model parameter, {how}"
             options = f"the options are: {', '.join(sorted(allowed)) or 'none'}"
-            raise refuse(AnalysisError, "E0616", f"unknown option of {owner}: {name}", help=help, notes=[options])
+            raise make_error(AnalysisError, "E0616", f"unknown option of {owner}: {name}", help=help, notes=[options])
 
 
 def strict_keywords(function: Callable[P, T]) -> Callable[P, T]:

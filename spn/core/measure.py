@@ -10,9 +10,9 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from spn.core.errors import Diagnostic, nearest
+from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import NUMBER, Dimension
-from spn.core.expr.evaluate import Undefined, arithmetic
+from spn.core.expr.evaluate import UndefinedError, arithmetic
 from spn.core.expr.nodes import ONE, Atom, Exact, Node, Tokens, places_of, walk
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed
 from spn.core.source import Span
@@ -248,7 +248,7 @@ def value(body: Node, net: Net, known: Mapping[Primitive, float]) -> float:
         r = ratio(atom, net)
         return quotient(r.factor, [known[p] for p in r.numerators], None if r.denominators is None else [known[p] for p in r.denominators])
 
-    return evaluated(body, leaf)
+    return evaluate_measure(body, leaf)
 
 
 def quotient(factor: float, numerators: Iterable[float], denominators: Iterable[float] | None) -> float:
@@ -262,11 +262,11 @@ def quotient(factor: float, numerators: Iterable[float], denominators: Iterable[
     return math.copysign(math.inf, top) if top else math.nan
 
 
-def evaluated(body: Node, leaf: Callable[[Node], float]) -> float:
+def evaluate_measure(body: Node, leaf: Callable[[Node], float]) -> float:
     """A measure's value from those of its atoms; nan where it is undefined."""
     try:
         return float(arithmetic(body, leaf))
-    except (Undefined, OverflowError):
+    except (UndefinedError, OverflowError):
         return math.nan
 
 
@@ -283,7 +283,7 @@ def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:
             if kind == "":
                 found.append(Diagnostic(code="E0209", message=f"measure {m.name}: {name}", span=m.span))
             elif name not in known[kind]:
-                near = nearest(name, known[kind])
+                near = closest_match(name, known[kind])
                 message = f"measure {m.name} asks for the {kind} {name}, which the net does not have"
                 found.append(Diagnostic(code="E0201", message=message, span=m.span, help=f"did you mean {near}?" if near else ""))
     names = [m.name for m in measures]

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from spn.core.display import Rich
+from spn.core.display import NotebookDisplay
 from spn.core.errors import Diagnostic, ModelError
 from spn.core.expr.dimensions import NUMBER, Dimension, base_unit
 from spn.core.expr.nodes import Exact, Node
@@ -58,7 +58,7 @@ class Sweep:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class Model(Rich):
+class Model(NotebookDisplay):
     """What a file means once parameters have values. ``unitless`` marks a ``units none`` file: results carry no units.
     ``warnings`` are the findings of the checks that do not make the model wrong; ``fits`` describes every fitted distribution used.
     ``extrapolation`` is the one among them, if any, that also qualifies results (W0403).
@@ -92,7 +92,7 @@ class Model(Rich):
         return "\n".join([*lines, *(f"warning: {w.message}" for w in self.warnings)])
 
 
-def checked(model: object) -> Model:
+def validate_model(model: object) -> Model:
     """The model, once it is certain to be one whose measures can be asked of its net: a TypeError for anything else, a ModelError with
     all that is wrong with the measures."""
     if not isinstance(model, Model):

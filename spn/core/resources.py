@@ -9,7 +9,7 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 
 _PACKAGE = Path(__file__).resolve().parent
 
@@ -19,7 +19,7 @@ def folder(name: str) -> Path:
     for parent in (_PACKAGE.parent, _PACKAGE / "_data"):
         if (parent / name).is_dir() and (parent is not _PACKAGE.parent or (parent / "pyproject.toml").is_file()):
             return parent / name
-    raise refuse(DataError, "E0900", f"the folder {name}/ of this installation is missing", help="reinstall the package")
+    raise make_error(DataError, "E0900", f"the folder {name}/ of this installation is missing", help="reinstall the package")
 
 
 def cache_folder(name: str) -> Path | None:

@@ -8,11 +8,11 @@ from dataclasses import asdict, dataclass, field
 from numbers import Real
 from typing import Any
 
-from spn.core.display import Rich
+from spn.core.display import NotebookDisplay
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Value:
+class Estimate:
     """One measure's result in base units. ``half_width`` is that of the confidence interval at ``confidence``, None for a numeric
     method. ``unit``/``unit_factor`` say how to show it: ``value / unit_factor`` in ``unit``."""
 
@@ -37,7 +37,7 @@ class RecurrentClass:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Finding:
+class PropertyResult:
     """Whether a property holds in the timed net; ``holds`` is None if that is undecided.
 
     ``reason`` says why. If it fails, ``firings`` is a feasible run from the initial marking to
@@ -66,21 +66,21 @@ class Provenance:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class Result(Rich):
+class Result(NotebookDisplay):
     """The answer of :func:`spn.solve` or :func:`spn.simulate`.
 
-    ``measures`` maps each name to its :class:`Value`. ``method`` and ``reason`` say how and why so. ``residual`` is that of the
+    ``measures`` maps each name to its :class:`Estimate`. ``method`` and ``reason`` say how and why so. ``residual`` is that of the
     numeric solution (None for an estimate); ``converged`` False means the figures are not to be trusted, and printing says so.
     ``classes`` lists the recurrent classes where there is more than one or an absorbing marking. ``details`` holds figures of the method
     (states, arcs, firings, replications, warm-up …). ``properties`` maps the name of each claim of the model to what was found."""
 
     method: str
     reason: str
-    measures: Mapping[str, Value]
+    measures: Mapping[str, Estimate]
     residual: float | None = None
     converged: bool = True
     classes: tuple[RecurrentClass, ...] = ()
-    properties: Mapping[str, Finding] = field(default_factory=dict)
+    properties: Mapping[str, PropertyResult] = field(default_factory=dict)
     details: Mapping[str, Any] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
     seconds: float = 0.0
@@ -100,36 +100,36 @@ class Result(Rich):
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON: every measure's ``value`` and ``half_width`` in its ``unit``; nan and infinities as the strings ``"nan"``,
         ``"inf"``, ``"-inf"``."""
-        data = plain(self)
-        data["measures"] = {name: shown_value(v) for name, v in self.measures.items()}
+        data = record_to_json(self)
+        data["measures"] = {name: estimate_to_json(v) for name, v in self.measures.items()}
         for given, shown in zip(self.classes, data["classes"], strict=True):
-            shown["measures"] = {n: plain_value(v / self.measures[n].unit_factor) for n, v in given.measures.items()}
+            shown["measures"] = {n: value_to_json(v / self.measures[n].unit_factor) for n, v in given.measures.items()}
         return data
 
 
-def shown_value(v: Value) -> dict[str, Any]:
+def estimate_to_json(v: Estimate) -> dict[str, Any]:
     """A value as plain data, it and its half-width in its unit."""
-    data = plain(v)
+    data = record_to_json(v)
     factor = data.pop("unit_factor")
-    data["value"] = plain_value(v.value / factor)
-    data["half_width"] = None if v.half_width is None else plain_value(v.half_width / factor)
+    data["value"] = value_to_json(v.value / factor)
+    data["half_width"] = None if v.half_width is None else value_to_json(v.half_width / factor)
     return data
 
 
-def plain(record: Any) -> dict[str, Any]:
+def record_to_json(record: Any) -> dict[str, Any]:
     """A frozen record as dicts, lists, numbers and strings, fit for JSON; nan and infinities as strings."""
-    data = plain_value(asdict(record))
+    data = value_to_json(asdict(record))
     assert isinstance(data, dict)
     return data
 
 
-def plain_value(data: object) -> Any:
+def value_to_json(data: object) -> Any:
     """The same for any value."""
     match data:
         case Mapping():
-            return {str(k): plain_value(v) for k, v in data.items()}
+            return {str(k): value_to_json(v) for k, v in data.items()}
         case list() | tuple():
-            return [plain_value(v) for v in data]
+            return [value_to_json(v) for v in data]
         case bool() | int() | str() | None:
             return data
         case Real():

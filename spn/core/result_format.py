@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import count, duration, estimate, number, percent, quantity, with_unit
-from spn.core.table import Align, Column, Grid, plain
+from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
     from spn.core.model import Parameter
-    from spn.core.result import Finding, RecurrentClass, Result, Value
+    from spn.core.result import Estimate, PropertyResult, RecurrentClass, Result
 
 _MAX_CLASSES: Final = 12
 COST: Final = "cost"
@@ -104,14 +104,14 @@ def unit_text(unit: str) -> str:
 # --- one result -------------------------------------------------------------------------------------------------------------------
 
 
-def measures_grid(result: Result) -> Grid:
+def measures_grid(result: Result) -> Table:
     """One row a measure: name, value, half-width of the interval, unit, note."""
     rows = tuple(_measure_row(name, value) for name, value in result.measures.items())
     head = _interval_head(result.measures.values())
-    return Grid((Column("measure"), Column("value", Align.POINT), Column(head, Align.POINT), Column("unit"), Column("note")), rows)
+    return Table((Column("measure"), Column("value", Align.POINT), Column(head, Align.POINT), Column("unit"), Column("note")), rows)
 
 
-def _measure_row(name: str, value: Value) -> tuple[str, ...]:
+def _measure_row(name: str, value: Estimate) -> tuple[str, ...]:
     shown, half_width = _estimate(value.value, value.half_width, value.unit_factor)
     return name, shown, half_width and f"± {half_width}", unit_text(value.unit), value.note
 
@@ -120,7 +120,7 @@ def _estimate(value: float, half_width: float | None, factor: float) -> tuple[st
     return estimate(value / factor, None if half_width is None else half_width / factor)
 
 
-def _interval_head(values: Iterable[Value]) -> str:
+def _interval_head(values: Iterable[Estimate]) -> str:
     """The head of the column of half-widths: their common confidence level."""
     levels = {v.confidence for v in values if v.half_width is not None and v.confidence is not None}
     if not levels:
@@ -128,7 +128,7 @@ def _interval_head(values: Iterable[Value]) -> str:
     return f"{percent(levels.pop())} interval" if len(levels) == 1 else "half-width"
 
 
-def classes_grid(result: Result) -> Grid | None:
+def classes_grid(result: Result) -> Table | None:
     """The recurrent classes, the most probable first, or None where there is nothing to tell apart."""
     if not result.classes:
         return None
@@ -141,10 +141,10 @@ def classes_grid(result: Result) -> Grid | None:
     title = "ends in one class:" if len(ordered) == 1 else f"ends in one of {len(ordered):,} classes:"
     if more > 0:
         title = f"ends in one of {len(ordered):,} classes, the {_MAX_CLASSES} most probable of which are:"
-    return Grid(columns + tuple(Column(h, Align.POINT) for h in heads), rows, title)
+    return Table(columns + tuple(Column(h, Align.POINT) for h in heads), rows, title)
 
 
-def _class_row(c: RecurrentClass, names: Sequence[str], values: Mapping[str, Value]) -> tuple[str, ...]:
+def _class_row(c: RecurrentClass, names: Sequence[str], values: Mapping[str, Estimate]) -> tuple[str, ...]:
     inside = tuple(number(c.measures[n] / values[n].unit_factor) if n in c.measures else "" for n in names)
     return (c.kind, number(c.probability), f"{c.size:,}", marking_text(c.marking), *inside)
 
@@ -156,12 +156,12 @@ def marking_text(marking: Mapping[str, int], limit: int = 5) -> str:
     return " + ".join(terms[:limit] + more) or "(empty)"
 
 
-def properties_grid(result: Result) -> Grid | None:
+def properties_grid(result: Result) -> Table | None:
     """One row a property: name, whether it holds, why; None where the model claims nothing."""
     if not result.properties:
         return None
     rows = tuple((name, f.claim, holds_text(f.holds), f.reason) for name, f in result.properties.items())
-    return Grid((Column("property"), Column("claim"), Column("found"), Column("because")), rows)
+    return Table((Column("property"), Column("claim"), Column("found"), Column("because")), rows)
 
 
 def holds_text(holds: bool | None) -> str:
@@ -169,7 +169,7 @@ def holds_text(holds: bool | None) -> str:
     return "undecided" if holds is None else "holds" if holds else "FAILS"
 
 
-def counterexamples(properties: Mapping[str, Finding]) -> tuple[str, ...]:
+def counterexamples(properties: Mapping[str, PropertyResult]) -> tuple[str, ...]:
     """For each property that fails, the run that shows it."""
     return tuple(
         f"{name} fails in marking {marking_text(f.marking, 12)}, {_way(f.firings)}"
@@ -243,7 +243,7 @@ def _loose(result: Result) -> str:
     asked = result.provenance.options if result.provenance is not None else {}
     relative, absolute = asked.get("precision") or 0.0, asked.get("absolute") or 0.0
 
-    def loose(v: Value) -> bool:
+    def loose(v: Estimate) -> bool:
         return v.half_width is not None and not v.half_width <= max(relative * abs(v.value), absolute * v.unit_factor)
 
     chosen = asked.get("precise_for") or tuple(result.measures)
@@ -256,7 +256,7 @@ def result_text(result: Result) -> str:
     classes = classes_grid(result)
     properties = properties_grid(result)
     grids = [measures_grid(result) if result.measures else None, classes, properties]
-    blocks = [headline(result), *(plain(g) for g in grids if g is not None)]
+    blocks = [headline(result), *(format_table(g) for g in grids if g is not None)]
     tail = [f"note: {line}" for line in (*counterexamples(result.properties), *warnings_of(result))] + [f"({figures(result)})"]
     return "\n\n".join([*blocks, "\n".join(tail)])
 
@@ -264,7 +264,7 @@ def result_text(result: Result) -> str:
 # --- comparisons ------------------------------------------------------------------------------------------------------------------
 
 
-def comparison_grid(comparison: Comparison) -> Grid:
+def comparison_grid(comparison: Comparison) -> Table:
     """One row a value of the swept parameter; for each mechanism its value (± half-width where simulated) and its efficiency."""
     failed = [(f.mechanism, f.parameters[comparison.over]) for f in comparison.failures]
     mechanisms = tuple(dict.fromkeys([*(r.mechanism for r in comparison.rows), *(m for m, _ in failed)]))
@@ -275,7 +275,7 @@ def comparison_grid(comparison: Comparison) -> Grid:
     ats = sorted({at for _, at in table})
     rows = tuple((_at(at, comparison), *(cell for m in mechanisms for cell in table.get((m, at), ("", "", "")))) for at in ats)
     unit = unit_text(comparison.unit)
-    return Grid(tuple(columns), rows, f"{comparison.measure}{f' [{unit}]' if unit else ''} over {comparison.over}")
+    return Table(tuple(columns), rows, f"{comparison.measure}{f' [{unit}]' if unit else ''} over {comparison.over}")
 
 
 def marked(mechanism: str, uneven: Sequence[str]) -> str:
@@ -302,7 +302,7 @@ def _efficiency(row: Point) -> str:
     return "" if row.efficiency is None else percent(row.efficiency, 2)
 
 
-def comparison_list(comparison: Comparison) -> Grid:
+def comparison_list(comparison: Comparison) -> Table:
     """The same figures, one row a point: for many mechanisms, or few columns."""
     columns = (
         Column("mechanism"),
@@ -313,7 +313,7 @@ def comparison_list(comparison: Comparison) -> Grid:
     )
     rows = [_point_row(r, comparison) for r in comparison.rows]
     rows += [(f.mechanism, _at(f.parameters[comparison.over], comparison), FAILED, "", "", "", "") for f in comparison.failures]
-    return Grid((*columns, Column("efficiency", Align.RIGHT), Column("method")), tuple(rows))
+    return Table((*columns, Column("efficiency", Align.RIGHT), Column("method")), tuple(rows))
 
 
 def _point_row(row: Point, comparison: Comparison) -> tuple[str, ...]:
@@ -376,7 +376,7 @@ def _shown_value(row: Point) -> str:
 
 def comparison_text(comparison: Comparison) -> str:
     """The whole comparison as plain text."""
-    blocks = [plain(comparison_grid(comparison)), "\n".join(saturation_lines(comparison))]
+    blocks = [format_table(comparison_grid(comparison)), "\n".join(saturation_lines(comparison))]
     tail = [] if comparison.complete else ["note: interrupted, the rows are those that were done"]
     tail += [f"note: {n}" for n in comparison.notes]
     return "\n\n".join([*blocks, *(["\n".join(tail)] if tail else [])])

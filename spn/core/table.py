@@ -24,7 +24,7 @@ class Column:
 
 
 @dataclass(frozen=True, slots=True)
-class Grid:
+class Table:
     """A table: columns and rows of texts, with an optional title. Columns that are empty throughout are left out when shown."""
 
     columns: tuple[Column, ...]
@@ -37,28 +37,28 @@ def cells_wide(text: str) -> int:
     return sum(0 if unicodedata.combining(c) else 2 if unicodedata.east_asian_width(c) in "WF" else 1 for c in text)
 
 
-def plain(grid: Grid, heading: Callable[[str], str] = str) -> str:
+def format_table(grid: Table, heading: Callable[[str], str] = str) -> str:
     """The table as lines of text: a head, a rule, the rows. No line ends in blanks. ``heading`` may colour title and head."""
-    shown = without_empty(grid)
+    shown = drop_empty_columns(grid)
     columns = [_column(c, [row[i] for row in shown.rows]) for i, c in enumerate(shown.columns)]
     gaps = [" " * c.gap if i else "" for i, c in enumerate(shown.columns)]
     lines = ["".join(gap + cell for gap, cell in zip(gaps, cells, strict=True)).rstrip() for cells in zip(*columns, strict=True)]
     return "\n".join([*([heading(shown.title)] if shown.title else []), heading(lines[0]), *lines[1:]])
 
 
-def width(grid: Grid) -> int:
+def width(grid: Table) -> int:
     """How many terminal cells the widest line takes."""
-    return max(cells_wide(line) for line in plain(grid).splitlines())
+    return max(cells_wide(line) for line in format_table(grid).splitlines())
 
 
-def without_empty(grid: Grid) -> Grid:
+def drop_empty_columns(grid: Table) -> Table:
     """The table without the columns that say nothing."""
     kept = [i for i in range(len(grid.columns)) if not grid.rows or any(row[i] for row in grid.rows)]
-    return Grid(tuple(grid.columns[i] for i in kept), tuple(tuple(row[i] for i in kept) for row in grid.rows), grid.title)
+    return Table(tuple(grid.columns[i] for i in kept), tuple(tuple(row[i] for i in kept) for row in grid.rows), grid.title)
 
 
 def _column(column: Column, texts: Sequence[str]) -> list[str]:
-    aligned = on_point(texts) if column.align is Align.POINT else list(texts)
+    aligned = align_decimals(texts) if column.align is Align.POINT else list(texts)
     width = max(cells_wide(t) for t in (*aligned, column.name))
     left = column.align is Align.LEFT
     return [_padded(column.name, width, left), "-" * width, *(_padded(t, width, left) for t in aligned)]
@@ -69,7 +69,7 @@ def _padded(text: str, width: int, left: bool) -> str:
     return text + blanks if left else blanks + text
 
 
-def on_point(texts: Sequence[str]) -> list[str]:
+def align_decimals(texts: Sequence[str]) -> list[str]:
     """The texts filled on the right so that, set flush right, their decimal points meet."""
     tails = [_tail(t) for t in texts]
     longest = max(tails, default=0)

@@ -9,12 +9,12 @@ from fractions import Fraction
 from typing import Any, Final
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Node
 from spn.core.formatting import number
 from spn.core.measure import Delay, Measure, Passage
-from spn.core.model import Model, checked
-from spn.core.result import Result, plain
+from spn.core.model import Model, validate_model
+from spn.core.result import Result, record_to_json
 from spn.solvers import simulation
 from spn.solvers.methods import AUTO
 from spn.solvers.selection import solve
@@ -51,7 +51,7 @@ class Cumulative:
         """Plain data for JSON, times in seconds."""
         rest = {name: getattr(self.result, name) for name in ("method", "reason", "converged", "seconds")}
         own = replace(self, result=None)  # type: ignore[arg-type]  # whose figures are told already
-        return plain(own) | {**rest, "notes": list(self.result.notes)}
+        return record_to_json(own) | {**rest, "notes": list(self.result.notes)}
 
 
 @budget.limited
@@ -62,10 +62,10 @@ def cdf(model: Model, of: str, *, until: float | None = None, points: int = POIN
     ``"time until #queue == 0"``. ``method`` and ``options`` are those of :func:`spn.solve`; simulated probabilities are known to
     ± 0.01 unless ``absolute`` or ``precision`` is given. AnalysisError for another text, and where the time may well be infinite and
     ``until`` is not given."""
-    atom = _time(checked(model), of)
+    atom = _time(validate_model(model), of)
     if points < 2 or (until is not None and not 0 < until < math.inf):
         message = f"a distribution function takes two points or more up to a positive time, not {points} up to {until}"
-        raise refuse(AnalysisError, "E0705", message)
+        raise make_error(AnalysisError, "E0705", message)
     asked = _Asked(model, method, options)
     with budget.share(0.5):
         end = until if until is not None else 1.1 * _last(asked, atom, of)
@@ -88,11 +88,11 @@ def _time(model: Model, of: str) -> Delay | Passage:
     """The question behind a text."""
     if model.reader is None:
         help = "write the model as text (spn.parse)"
-        raise refuse(AnalysisError, "E0705", "only a model written in the model language reads expressions", help=help)
+        raise make_error(AnalysisError, "E0705", "only a model written in the model language reads expressions", help=help)
     found = model.reader(f"E({of})")
     if not isinstance(found, Delay | Passage):
         help = "for instance 'time from push to update', or 'time until #queue == 0'"
-        raise refuse(AnalysisError, "E0705", f"a distribution function is of a time, not of {of}", help=help)
+        raise make_error(AnalysisError, "E0705", f"a distribution function is of a time, not of {of}", help=help)
     return found
 
 
@@ -117,6 +117,6 @@ def _last(asked: _Asked, atom: Delay | Passage, of: str) -> float:
         (found,) = asked.answer({"the time": replace(atom, quantile=level)}, {"precision": ROUGH}).measures.values()
         if 0 < found.value < math.inf:
             return found.value
-    raise refuse(
+    raise make_error(
         AnalysisError, "E0705", f"the {of} is almost always 0, or infinite", help="say with until (--until) up to which time to look"
     )

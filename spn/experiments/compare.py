@@ -17,13 +17,13 @@ from typing import Any, TypeVar, cast
 import numpy as np
 
 from spn.core import budget
-from spn.core.display import Rich
-from spn.core.errors import AnalysisError, ModelError, SpnError, nearest, refuse
+from spn.core.display import NotebookDisplay
+from spn.core.errors import AnalysisError, ModelError, SpnError, closest_match, make_error
 from spn.core.expr.dimensions import BANDWIDTH, NUMBER, RATE
 from spn.core.formatting import common_unit, number, with_unit
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
-from spn.core.result import Result, plain, plain_value
+from spn.core.result import Result, record_to_json, value_to_json
 from spn.core.result_format import UNEVEN
 from spn.experiments.crossover import Crossings, crossing
 from spn.experiments.paired import REPLICATIONS, Differences, difference
@@ -31,10 +31,10 @@ from spn.experiments.ranking import Selection, select_best
 from spn.experiments.study_result import Axis, Failure, Reading, reading
 from spn.experiments.sweep import portable
 from spn.experiments.tables.study import at_text
-from spn.io.loading import Setting, load, settable
+from spn.io.loading import Setting, load, overridable_names
 from spn.simulation import load_kernels
-from spn.simulation.control import all_cores
-from spn.simulation.executors import Patient, Unit, do_all, site_of
+from spn.simulation.control import available_cores
+from spn.simulation.executors import Patient, WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types
 from spn.simulation.streams import fresh_seed
 from spn.solvers import may_solve, solve
@@ -50,7 +50,7 @@ NAMED = 6  # values at which a mechanism failed for one reason that are told one
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class Comparison(Rich):
+class Comparison(NotebookDisplay):
     """The rows of all mechanisms in the order given, each by rising ``at``, shown as ``at / over_factor`` in ``over_unit``.
 
     ``scaling``: whether the measure is a rate and the parameter an amount of resources (a count, a bandwidth, a rate; without units
@@ -87,16 +87,16 @@ class Comparison(Rich):
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON: values and half-widths in ``unit``, the swept parameter in ``over_unit``."""
-        data = plain(self)
+        data = record_to_json(self)
         unit_factor, over_factor = data.pop("unit_factor"), data.pop("over_factor")
         for row, shown in zip(self.rows, data["rows"], strict=True):
             del shown["unit_factor"]
-            shown["at"] = plain_value(row.at / over_factor)
-            shown["value"] = plain_value(row.value / unit_factor)
-            shown["half_width"] = None if row.half_width is None else plain_value(row.half_width / unit_factor)
+            shown["at"] = value_to_json(row.at / over_factor)
+            shown["value"] = value_to_json(row.value / unit_factor)
+            shown["half_width"] = None if row.half_width is None else value_to_json(row.half_width / unit_factor)
         for failure, shown in zip(self.failures, data["failures"], strict=True):
-            shown["parameters"] = {name: plain_value(v / over_factor) for name, v in failure.parameters.items()}
-        data["saturation"] = {name: None if at is None else plain_value(at / over_factor) for name, at in self.saturation.items()}
+            shown["parameters"] = {name: value_to_json(v / over_factor) for name, v in failure.parameters.items()}
+        data["saturation"] = {name: None if at is None else value_to_json(at / over_factor) for name, at in self.saturation.items()}
         return data
 
     def __repr__(self) -> str:
@@ -190,7 +190,7 @@ class Contrast:
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON: the swept parameter in ``over_unit``, values in base units."""
-        points = [{"at": plain_value(at / self.over_factor), **found.to_dict()} for at, found in self.points]
+        points = [{"at": value_to_json(at / self.over_factor), **found.to_dict()} for at, found in self.points]
         return {"over": self.over, "over_unit": self.over_unit, "points": points, "seconds": self.seconds}
 
 
@@ -292,7 +292,7 @@ def _check_types(models: object, over: object, seed: object) -> None:
     if not isinstance(name, str) or isinstance(values, str) or not isinstance(values, Iterable):
         raise TypeError(f"over is a parameter with its values, like ('workers', range(1, 9)), not {over!r}")
     if seed is not None and (isinstance(seed, bool) or not isinstance(seed, int) or seed < 0):
-        raise refuse(AnalysisError, "E0705", f"seed is {seed!r}; it is an integer from 0")
+        raise make_error(AnalysisError, "E0705", f"seed is {seed!r}; it is an integer from 0")
 
 
 def _planned(
@@ -308,9 +308,9 @@ def _planned(
     """All points to be solved, once everything that can be wrong with the request is checked, by rising value or as ``written``; and those
     that a model refuses."""
     if not models:
-        raise refuse(ModelError, "E0691", "no model to compare", help="name at least one model file")
+        raise make_error(ModelError, "E0691", "no model to compare", help="name at least one model file")
     if not values:
-        raise refuse(ModelError, "E0691", f"no value of {over} to compare at", help=f"give some: {over}=1..8")
+        raise make_error(ModelError, "E0691", f"no value of {over} to compare at", help=f"give some: {over}=1..8")
     _check_over(models, names, over)
     jobs, refused = planned(models, names, {over: values}, parameters, written=written)
     for job in jobs:
@@ -321,9 +321,9 @@ def _planned(
 def _check_even(models: Sequence[str | Path], names: Sequence[str], parameters: Mapping[str, Setting]) -> None:
     """Where one answer ranks the models, all must be of one cluster."""
     for mechanism, without in lacking(models, names, parameters).items():
-        if any(n in settable(other) for other in models for n in without):
+        if any(n in overridable_names(other) for other in models for n in without):
             help = "leave out the setting or the model"
-            raise refuse(ModelError, "E0201", f"{mechanism} has no parameter {' or '.join(without)}, so it cannot be ranked", help=help)
+            raise make_error(ModelError, "E0201", f"{mechanism} has no parameter {' or '.join(without)}, so it cannot be ranked", help=help)
 
 
 def _whole(jobs: list[Job], refused: Sequence[Refused]) -> list[Job]:
@@ -370,7 +370,7 @@ def planned(
 ) -> tuple[list[Job], list[Refused]]:
     """Every model at every combination of the values that it has parameters for, by rising values or as ``written``, and the combinations
     that a model refuses. A value that none takes, or a model that takes none, is a mistake, whose error is raised."""
-    has = [settable(m) for m in models]
+    has = [overridable_names(m) for m in models]
     _check_known([*parameters, *axes], has)
     jobs: list[Job] = []
     failed: list[tuple[str, dict[str, int], SpnError]] = []
@@ -404,17 +404,17 @@ def _check_known(parameters: Iterable[str], has: Sequence[Sequence[str]]) -> Non
     every = [n for own in has for n in own]
     for parameter in parameters:
         if parameter not in every:
-            near = nearest(parameter, every)
-            raise refuse(ModelError, "E0201", f"no model has a parameter {parameter}", help=f"did you mean {near}?" if near else "")
+            near = closest_match(parameter, every)
+            raise make_error(ModelError, "E0201", f"no model has a parameter {parameter}", help=f"did you mean {near}?" if near else "")
 
 
 def _check_over(models: Sequence[str | Path], names: Sequence[str], over: str) -> None:
     for path, mechanism in zip(models, names, strict=True):
-        known = settable(path)
+        known = overridable_names(path)
         if over not in known:
-            near = nearest(over, known)
+            near = closest_match(over, known)
             hint = f"did you mean {near}?" if near else f"it has {', '.join(known) or 'none'}"
-            raise refuse(ModelError, "E0201", f"{mechanism} has no parameter {over} to compare over", help=hint)
+            raise make_error(ModelError, "E0201", f"{mechanism} has no parameter {over} to compare over", help=hint)
 
 
 def scales(model: Model, over: str, measure: str) -> bool:
@@ -436,11 +436,11 @@ def _unit(jobs: Sequence[Job], over: str) -> tuple[str, float]:
 def check_measure(model: Model, measure: str) -> None:
     known = [m.name for m in model.measures]
     if measure not in known:
-        near = nearest(measure, known)
+        near = closest_match(measure, known)
         hint = (
             f"did you mean {near}?" if near else f"it has {', '.join(known)}: name one of them as the measure" if known else "it has none"
         )
-        raise refuse(ModelError, "E0201", f"{model.name} has no measure {measure}", help=hint)
+        raise make_error(ModelError, "E0201", f"{model.name} has no measure {measure}", help=hint)
 
 
 def answered(
@@ -458,7 +458,7 @@ def answered(
     found: dict[int, A | SpnError] = {}
     ordered = sorted(jobs, key=lambda j: -j.at)
     check_types(whole={"n_jobs": n_jobs}, real={})
-    named = {"n_jobs": n_jobs or all_cores()} if executor is None else {"executor": executor}
+    named = {"n_jobs": n_jobs or available_cores()} if executor is None else {"executor": executor}
     by = _threads if executor is None else _elsewhere
 
     def take(k: int, one: A | SpnError) -> None:
@@ -482,13 +482,13 @@ def _tried(answer: Callable[[Job, Event | None], A], job: Job, stop: Event | Non
         return error
     except MemoryError:
         help = "make the model smaller, for instance by its parameters, or simulate it"
-        return refuse(AnalysisError, "E0602", "out of memory", help=help)
+        return make_error(AnalysisError, "E0602", "out of memory", help=help)
 
 
 def check_any(found: Sequence[object], failed: Sequence[Refused]) -> None:
     """Raise the first error where there is no answer at all."""
     if not found:
-        raise failed[0].error if failed else refuse(AnalysisError, "E0690", "interrupted before the first point was done")
+        raise failed[0].error if failed else make_error(AnalysisError, "E0690", "interrupted before the first point was done")
 
 
 def recorded(refused: Iterable[Refused], names: Sequence[str]) -> tuple[Failure, ...]:
@@ -501,7 +501,7 @@ def recorded(refused: Iterable[Refused], names: Sequence[str]) -> tuple[Failure,
 def lacking(models: Sequence[str | Path], names: Sequence[str], parameters: Iterable[str]) -> dict[str, tuple[str, ...]]:
     """By mechanism the parameters of the cluster, of those set or varied, that it does not have."""
     asked = [n for n in parameters if n in CLUSTER]
-    found = {name: tuple(n for n in asked if n not in settable(path)) for name, path in zip(names, models, strict=True)}
+    found = {name: tuple(n for n in asked if n not in overridable_names(path)) for name, path in zip(names, models, strict=True)}
     return {name: without for name, without in found.items() if without}
 
 
@@ -509,7 +509,7 @@ def lacking_notes(models: Sequence[str | Path], names: Sequence[str], parameters
     """A sentence for each mechanism that what was set does not reach."""
     uneven = lacking(models, names, parameters)
     for mechanism, path in zip(names, models, strict=True):
-        known = settable(path)
+        known = overridable_names(path)
         without = [n for n in parameters if n not in known]
         if without:
             mark, ranked = (UNEVEN, ", and not ranked") if mechanism in uneven else ("", "")
@@ -584,7 +584,7 @@ def _run_until(deadline: float, answer: Callable[[Any, Event | None], Any], job:
 
 def _elsewhere(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], take: Callable[[int, Any], None], executor: object) -> bool:
     deadline = time.time() + budget.remaining()
-    units = [Unit(partial(_run_until, deadline, answer), (replace(job, model=portable(job.model)),)) for job in jobs]
+    units = [WorkUnit(partial(_run_until, deadline, answer), (replace(job, model=portable(job.model)),)) for job in jobs]
     left = dict.fromkeys(range(len(units)))
 
     def done(k: int, one: Any) -> None:
@@ -592,7 +592,7 @@ def _elsewhere(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], 
         take(k, one)
 
     try:
-        do_all(site_of(executor), units, Patient(), done, lose=done)
+        run_units(make_backend(executor), units, Patient(), done, lose=done)
     except KeyboardInterrupt:
         return False
     except SpnError as error:  # no workers are left: what was done is kept

@@ -22,18 +22,18 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, nearest, refuse
+from spn.core.errors import AnalysisError, closest_match, make_error
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Exact
 from spn.core.formatting import common_unit
 from spn.core.keywords import strict_keywords
-from spn.core.model import Model, Parameter, checked
-from spn.core.result import plain
+from spn.core.model import Model, Parameter, validate_model
+from spn.core.result import record_to_json
 from spn.experiments.averages import Averaged, exact_value, why_not
 from spn.experiments.paired import REPLICATIONS, apart, paired_runs
 from spn.experiments.sweep import at
-from spn.simulation.common_random_numbers import Runs, Span, all_done, asked, check_span
-from spn.simulation.control import Control, Stopped, all_cores
+from spn.simulation.common_random_numbers import PairedRuns, TimeWindow, check_span, find_measure, run_replications
+from spn.simulation.control import Control, SimulationStoppedError, available_cores
 from spn.simulation.estimators.intervals import averages, student
 from spn.simulation.streams import fresh_seed
 
@@ -141,7 +141,7 @@ class Crossings:
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON, in base units."""
-        return plain(self)
+        return record_to_json(self)
 
 
 @strict_keywords
@@ -182,22 +182,22 @@ def crossing(
     started = time.monotonic()
     labels = names or _labels(first, second)
     whole = _checked(first, second, over, low, high, measure, method)
-    control = Control(n_jobs=all_cores(), max_seconds=max_seconds, max_firings=math.inf)
+    control = Control(n_jobs=available_cores(), max_seconds=max_seconds, max_firings=math.inf)
     seed = fresh_seed() if seed is None else seed
     if warmup and horizon is None:
-        raise refuse(AnalysisError, "E0705", "warmup has no effect without a horizon", help="give a horizon, or leave it out")
+        raise make_error(AnalysisError, "E0705", "warmup has no effect without a horizon", help="give a horizon, or leave it out")
     check_span(1.0 if horizon is None else horizon, 0.0 if horizon is None else warmup, replications, confidence, seed, max_seconds)
     pair = _Pair(first=first, second=second, over=over, measure=measure, whole=whole)
     curves, reason = _curves(pair, (float(low), float(high)), method, Averaged(horizon=horizon, warmup=warmup), replications, seed, control)
     search = _Search(curves=curves, chance=1 - confidence, labels=labels, control=control, progress=progress)
     try:
         search.run(float(low), float(high), whole=whole)
-    except Stopped:
+    except SimulationStoppedError:
         pass
     except KeyboardInterrupt:
         control.interrupt()
     exact = curves.exact
-    shown = asked(first, measure)
+    shown = find_measure(first, measure)
     unit, factor = _unit(first, over, (float(low), float(high)))
     return Crossings(
         over=over,
@@ -237,16 +237,16 @@ def _labels(first: Model, second: Model) -> tuple[str, str]:
 def _checked(first: Model, second: Model, over: str, low: Exact, high: Exact, measure: str, method: str) -> bool:
     """Whether the parameter is a count, once it is certain that the question can be asked."""
     if method not in METHODS:
-        raise refuse(AnalysisError, "E0616", f"unknown method: {method}", help=f"known are {', '.join(METHODS)}")
-    kinds = {_parameter(checked(m), over).kind for m in (first, second)}
+        raise make_error(AnalysisError, "E0616", f"unknown method: {method}", help=f"known are {', '.join(METHODS)}")
+    kinds = {_parameter(validate_model(m), over).kind for m in (first, second)}
     for m in (first, second):
-        asked(m, measure)
+        find_measure(m, measure)
     if not (math.isfinite(low) and math.isfinite(high) and low < high):
         message = f"the range of {over} goes from {float(low):g} to {float(high):g}; its first value is the smaller one"
-        raise refuse(AnalysisError, "E0705", message)
+        raise make_error(AnalysisError, "E0705", message)
     whole = kinds == {"count"}
     if whole and (low != int(low) or high != int(high)):
-        raise refuse(AnalysisError, "E0705", f"{over} is a count: its range is one of integers")
+        raise make_error(AnalysisError, "E0705", f"{over} is a count: its range is one of integers")
     return whole
 
 
@@ -254,9 +254,9 @@ def _parameter(model: Model, name: str) -> Parameter:
     found = next((p for p in model.parameters if p.name == name), None)
     if found is None:
         known = [p.name for p in model.parameters]
-        near = nearest(name, known)
+        near = closest_match(name, known)
         help = f"did you mean {near}?" if near else f"it has {', '.join(known) or 'none'}"
-        raise refuse(AnalysisError, "E0201", f"{model.name} has no parameter {name}", help=help)
+        raise make_error(AnalysisError, "E0201", f"{model.name} has no parameter {name}", help=help)
     return found
 
 
@@ -305,8 +305,8 @@ def _curves(
             reason = why_not(error)
     if over.horizon is None:
         message = f"a crossing of simulated curves is one of averages over a time ({reason})"
-        raise refuse(AnalysisError, "E0705", message, help="say how long with --horizon, in Python horizon=, for instance 600 (seconds)")
-    span = Span(horizon=over.horizon, warmup=over.warmup, seed=seed)
+        raise make_error(AnalysisError, "E0705", message, help="say how long with --horizon, in Python horizon=, for instance 600 (seconds)")
+    span = TimeWindow(horizon=over.horizon, warmup=over.warmup, seed=seed)
     return _SimulatedCurves(pair, span, replications, control), reason if method == "simulate" else f"{reason}: simulated"
 
 
@@ -321,7 +321,7 @@ class _ExactCurves:
 
     def gap(self, x: float) -> Gap:
         if x not in self._known:
-            first, second = (exact_value(m, asked(m, self.pair.measure), self.over) for m in self.pair.models(x))
+            first, second = (exact_value(m, find_measure(m, self.pair.measure), self.over) for m in self.pair.models(x))
             self._known[x] = Gap(at=x, first=first, second=second)
         return self._known[x]
 
@@ -331,7 +331,7 @@ class _SimulatedCurves:
 
     exact = False
 
-    def __init__(self, pair: _Pair, span: Span, replications: int, control: Control) -> None:
+    def __init__(self, pair: _Pair, span: TimeWindow, replications: int, control: Control) -> None:
         self.pair, self.span, self.replications, self.control = pair, span, replications, control
         self._known: dict[float, Gap] = {}
 
@@ -342,15 +342,15 @@ class _SimulatedCurves:
 
     def _simulated(self, x: float) -> Gap:
         runs = [paired_runs(m, self.pair.measure, self.span, self.control) for m in self.pair.models(x)]
-        if all_done(runs, self.replications) < self.replications:
-            raise Stopped
+        if run_replications(runs, self.replications) < self.replications:
+            raise SimulationStoppedError
         a, b = ((r.rows(self.replications), r.function) for r in runs)
         (part,) = apart(a, b, 0.95).parts
         first, second = (_value(r, self.replications) for r in runs)
         return Gap(at=x, first=first, second=second, error=math.sqrt(part.variance), freedom=part.freedom)
 
 
-def _value(runs: Runs, count: int) -> float:
+def _value(runs: PairedRuns, count: int) -> float:
     return runs.function(averages(runs.rows(count)))
 
 

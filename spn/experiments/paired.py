@@ -12,15 +12,15 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.keywords import strict_keywords
-from spn.core.model import Model, checked
-from spn.core.result import plain
-from spn.simulation.common_random_numbers import Runs, Span, all_done, asked, check_span
-from spn.simulation.control import Control, all_cores
+from spn.core.model import Model, validate_model
+from spn.core.result import record_to_json
+from spn.simulation.common_random_numbers import PairedRuns, TimeWindow, check_span, find_measure, run_replications
+from spn.simulation.control import Control, available_cores
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.intervals import Function, Interval, averages, interval
-from spn.simulation.run import questions
+from spn.simulation.run import required_primitives
 from spn.simulation.streams import fresh_seed
 
 REPLICATIONS = 32
@@ -70,7 +70,7 @@ class Differences:
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON, values in base units."""
-        return plain(self)
+        return record_to_json(self)
 
 
 @strict_keywords
@@ -98,21 +98,21 @@ def difference(
     seed = fresh_seed() if seed is None else seed
     _check(models, names)
     check_span(horizon, warmup, replications, confidence, seed, max_seconds)
-    control = Control(n_jobs=all_cores(), max_seconds=max_seconds, max_firings=math.inf)
-    span = Span(horizon=horizon, warmup=warmup, seed=seed)
+    control = Control(n_jobs=available_cores(), max_seconds=max_seconds, max_firings=math.inf)
+    span = TimeWindow(horizon=horizon, warmup=warmup, seed=seed)
     runs = [paired_runs(m, measure, span, control) for m in models]
     control.started = time.monotonic()
     offsets = [0 if synchronised else k * replications for k in range(len(models))]
-    n = all_done(runs, replications, offsets=offsets)
+    n = run_replications(runs, replications, offsets=offsets)
     if n < 2:
         if control.interrupted:
-            raise refuse(AnalysisError, "E0706", "interrupted before two replications of every model were done")
+            raise make_error(AnalysisError, "E0706", "interrupted before two replications of every model were done")
         help = "allow more seconds, or a shorter horizon"
-        raise refuse(AnalysisError, "E0706", "fewer than two replications of every model were done in time", help=help)
+        raise make_error(AnalysisError, "E0706", "fewer than two replications of every model were done in time", help=help)
     each = 1 - (1 - confidence) / (len(models) - 1)
     labels = list(names) if names is not None else [m.name for m in models]
     samples = [(r.rows(n, first=k), r.function) for r, k in zip(runs, offsets, strict=True)]
-    asked_for = asked(models[0], measure)
+    asked_for = find_measure(models[0], measure)
     rows = tuple(_against(samples[0], other, labels[0], label, each) for other, label in zip(samples[1:], labels[1:], strict=True))
     return Differences(
         measure=measure,
@@ -144,15 +144,15 @@ def _notes(rows: Sequence[Difference], replications: int, stopped: str) -> Itera
 
 def _check(models: Sequence[Model], names: Sequence[str] | None) -> None:
     if len(models) < 2:
-        raise refuse(AnalysisError, "E0705", f"there is {len(models)} model; a difference takes two")
+        raise make_error(AnalysisError, "E0705", f"there is {len(models)} model; a difference takes two")
     if names is not None and len(names) != len(models):
-        raise refuse(AnalysisError, "E0705", "there is not one name for each model")
+        raise make_error(AnalysisError, "E0705", "there is not one name for each model")
 
 
-def paired_runs(model: Model, measure: str, span: Span, control: Control) -> Runs:
+def paired_runs(model: Model, measure: str, span: TimeWindow, control: Control) -> PairedRuns:
     """The replications of a model for one measure, by name."""
-    m = asked(checked(model), measure)
-    return Runs(model, (m,), questions([m.body], model), span, control)
+    m = find_measure(validate_model(model), measure)
+    return PairedRuns(model, (m,), required_primitives([m.body], model), span, control)
 
 
 Paired = tuple[Floats, Function]  # rows (1, averages of the primitives), and the measure as a function of these

@@ -17,13 +17,13 @@ from typing import Any, Literal, get_args
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
-from spn.core.result import plain
+from spn.core.result import record_to_json
 from spn.experiments.paired import paired_runs
-from spn.simulation.common_random_numbers import Span, asked, check_span
-from spn.simulation.control import Control, Stopped
+from spn.simulation.common_random_numbers import TimeWindow, check_span, find_measure
+from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.streams import fresh_seed
 
@@ -58,7 +58,7 @@ def reach(variances: Floats, first: int, indifference: float, confidence: float)
 
 
 def kim_nelson(observe: Observe, k: int, *, first: int, indifference: float, confidence: float) -> Race:
-    """Select the largest mean of ``k`` alternatives. What ``observe`` refuses to go on with (:class:`spn.simulation.control.Stopped`) leaves the
+    """Select the largest mean of ``k`` alternatives. What ``observe`` refuses to go on with (:class:`spn.simulation.control.SimulationStoppedError`) leaves the
     race undecided, with what is known by then. Alternatives that are equal in every replication count as decided in the order given."""
     race = Race(alive=list(range(k)), sums=np.zeros(k), counts=[0] * k)
     values = np.zeros((first, k))
@@ -74,7 +74,7 @@ def kim_nelson(observe: Observe, k: int, *, first: int, indifference: float, con
                 _seen(race, observe, i, race.rounds)
             race.rounds += 1
             _screen(race, ends, indifference)
-    except Stopped:
+    except SimulationStoppedError:
         pass
     return race
 
@@ -156,7 +156,7 @@ class Selection:
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON, values in base units."""
-        return plain(self)
+        return record_to_json(self)
 
 
 @strict_keywords
@@ -188,12 +188,12 @@ def select_best(
     _check(models, indifference, goal, names)
     check_span(horizon, warmup, first, confidence, seed, max_seconds)
     if first < 3:
-        raise refuse(AnalysisError, "E0705", f"first is {first}; variances are estimated from at least 3 replications")
+        raise make_error(AnalysisError, "E0705", f"first is {first}; variances are estimated from at least 3 replications")
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=math.inf)
-    span = Span(horizon=horizon, warmup=warmup, seed=seed)
+    span = TimeWindow(horizon=horizon, warmup=warmup, seed=seed)
     runs = [paired_runs(m, measure, span, control) for m in models]
     sign = 1.0 if goal == "max" else -1.0
-    shown = asked(models[0], measure)
+    shown = find_measure(models[0], measure)
     factor = float(shown.unit_factor)
     labels = list(names) if names is not None else [m.name for m in models]
 
@@ -202,10 +202,10 @@ def select_best(
             found = runs[i].function(runs[i].row(r))
         except KeyboardInterrupt:
             control.interrupt()
-            raise Stopped from None
+            raise SimulationStoppedError from None
         if not math.isfinite(found):  # no comparison with it says anything
             message = f"measure {measure} of {labels[i]} is undefined in a replication: a division by 0 or the like"
-            raise refuse(AnalysisError, "E0705", message, help="give it a longer horizon, in which what it divides by happens")
+            raise make_error(AnalysisError, "E0705", message, help="give it a longer horizon, in which what it divides by happens")
         return sign * found
 
     race = kim_nelson(observe, len(models), first=first, indifference=indifference * factor, confidence=confidence)
@@ -244,4 +244,4 @@ def _check(models: Sequence[Model], indifference: float, goal: str, names: Seque
     ]
     for is_wrong, message in wrong:
         if is_wrong:
-            raise refuse(AnalysisError, "E0705", message)
+            raise make_error(AnalysisError, "E0705", message)

@@ -18,14 +18,14 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.display import Rich
-from spn.core.errors import AnalysisError, SpnError, nearest, refuse
+from spn.core.display import NotebookDisplay
+from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
 from spn.core.expr.nodes import Exact, Number
 from spn.core.keywords import check_keywords
 from spn.core.measure import Measure, Primitive, Special, primitives, value
-from spn.core.model import Model, Parameter, checked
+from spn.core.model import Model, Parameter, validate_model
 from spn.core.net.model import Net, Timed
-from spn.core.result import Result, plain_value
+from spn.core.result import Result, value_to_json
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.ctmc.chain import Explored, state_space
 from spn.solvers.markov import LongRun, long_run
@@ -63,7 +63,7 @@ class Sensitivity:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class Sensitivities(Rich):
+class Sensitivities(NotebookDisplay):
     """All sensitivities of a model: ``parameters`` and ``speeds``, each measure's in falling order of |elasticity|. ``result`` is the
     solution that they belong to; ``residual`` the estimated error of the linear systems. ``bottleneck`` names, for each measure, the timed
     transition whose speed it depends on most."""
@@ -93,10 +93,10 @@ class Sensitivities(Rich):
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON, everything in base units."""
         rows = {
-            kind: [{k: plain_value(getattr(s, k)) for k in s.__slots__} for s in found]
+            kind: [{k: value_to_json(getattr(s, k)) for k in s.__slots__} for s in found]
             for kind, found in (("parameters", self.parameters), ("speeds", self.speeds))
         }
-        rest = {"bottleneck": dict(self.bottleneck), "residual": plain_value(self.residual), "converged": self.converged}
+        rest = {"bottleneck": dict(self.bottleneck), "residual": value_to_json(self.residual), "converged": self.converged}
         return {**rows, **rest, "notes": list(self.notes), "result": self.result.to_dict()}
 
 
@@ -108,7 +108,7 @@ def sensitivity(model: Model, measures: Sequence[str] | None = None, **options: 
     classes (E0641), or if a measure is not a long-run value (E0642)."""
     check_keywords(options, CHAIN_OPTIONS, "sensitivity")
     began = time.perf_counter()
-    checked(model)
+    validate_model(model)
     chosen = _long_run_measures(model, measures)
     refused = ctmc.may(model)
     if refused:
@@ -201,7 +201,7 @@ class _Asked:
         self.solved: LongRun = long_run(base.space.rates, base.space.initial, options.tolerance, solver=options.solver)
         apart = ctmc.listed_classes(base.model, base.explored, base.rewards, self.solved)
         if len(apart) > 1:
-            raise refuse(
+            raise make_error(
                 AnalysisError,
                 "E0641",
                 f"the chain ends in one of {len(apart)} recurrent classes",
@@ -410,17 +410,17 @@ def _long_run_measures(model: Model, names: Sequence[str] | None) -> tuple[Measu
     known = {m.name: m for m in model.measures}
     for name in names or ():
         if name not in known:
-            near = nearest(name, list(known))
+            near = closest_match(name, list(known))
             help = f"did you mean {near}?" if near else f"there are {', '.join(known) or 'none'}"
-            raise refuse(AnalysisError, "E0642", f"there is no measure {name}", help=help)
+            raise make_error(AnalysisError, "E0642", f"there is no measure {name}", help=help)
     lasting = [m for m in model.measures if not _special(m, model.net)]
     wanted = [known[name] for name in names] if names is not None else lasting
     for m in wanted:
         if _special(m, model.net):
             help = "sensitivities are of long-run values; vary the parameter with a sweep instead"
-            raise refuse(AnalysisError, "E0642", f"{m.name} is no long-run value", span=m.span, help=help)
+            raise make_error(AnalysisError, "E0642", f"{m.name} is no long-run value", span=m.span, help=help)
     if not wanted:
-        raise refuse(AnalysisError, "E0642", "there is no long-run measure to differentiate", help="add one: measure x = throughput(…)")
+        raise make_error(AnalysisError, "E0642", "there is no long-run measure to differentiate", help="add one: measure x = throughput(…)")
     return tuple(wanted)
 
 

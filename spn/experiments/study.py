@@ -18,14 +18,14 @@ from threading import Event
 from typing import Any, TypeVar
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, ModelError, SpnError, nearest, refuse
+from spn.core.errors import AnalysisError, ModelError, SpnError, closest_match, make_error
 from spn.core.expr.dimensions import BANDWIDTH, NUMBER, RATE, TIME
 from spn.core.formatting import common_unit, duration
 from spn.core.keywords import strict_keywords
 from spn.core.measure import Special, atoms
 from spn.core.model import Model, Parameter, Property
 from spn.core.provenance import canonical
-from spn.core.result import Finding, Value
+from spn.core.result import Estimate, PropertyResult
 from spn.core.result_format import UNEVEN
 from spn.experiments.compare import (
     CLUSTER,
@@ -49,14 +49,14 @@ from spn.experiments.compare import (
 )
 from spn.experiments.study_result import Axis, Bottleneck, Crossing, Curve, Failure, Mechanism, Point, Proof, Share, Study
 from spn.experiments.tables.study import at_text
-from spn.io.loading import Setting, settable
+from spn.io.loading import Setting, overridable_names
 from spn.simulation import load_kernels
 from spn.simulation.estimators.histogram import histogram
 from spn.simulation.streams import fresh_seed
 from spn.solvers import may_solve
 from spn.solvers.properties import findings
 from spn.solvers.selection import MEASURES_SHARE
-from spn.statespace.properties import SAFETY, untimed
+from spn.statespace.properties import SAFETY, untimed_net
 from spn.statespace.space import Limits
 
 Line = tuple[str, tuple[tuple[str, float], ...]]  # a mechanism with the values of all parameters but the first
@@ -203,22 +203,22 @@ def _checked(models: object, over: object) -> dict[str, list[Setting]]:
     if not isinstance(over, Mapping) or any(isinstance(v, str) or not isinstance(v, Iterable) for v in over.values()):
         raise TypeError(f"over gives the values of each parameter, like {{'workers': range(1, 9)}}, not {over!r}")
     if not models:
-        raise refuse(ModelError, "E0691", "no model to compare", help="name at least one model file")
+        raise make_error(ModelError, "E0691", "no model to compare", help="name at least one model file")
     axes = {str(name): list(values) for name, values in over.items()}
     for name in axes or {"the parameters": []}:
         if not axes.get(name):
-            raise refuse(ModelError, "E0691", f"no value of {name} to compare at", help="give some: workers=1..8")
+            raise make_error(ModelError, "E0691", f"no value of {name} to compare at", help="give some: workers=1..8")
     return axes
 
 
 def _check_first(models: Sequence[str | Path], names: Sequence[str], axes: Mapping[str, object]) -> None:
     """Curves go along the first parameter."""
-    has = [settable(m) for m in models]
+    has = [overridable_names(m) for m in models]
     first = next(iter(axes))
     for name, own in zip(names, has, strict=True):
         if first not in own and any(first in other for other in has):
             help = "curves go along the first parameter, which all models have; name another one first"
-            raise refuse(ModelError, "E0201", f"{name} has no parameter {first} to compare over", help=help)
+            raise make_error(ModelError, "E0201", f"{name} has no parameter {first} to compare over", help=help)
 
 
 def _check_asked(jobs: Sequence[Job], measure: str, prices: Mapping[str, float]) -> None:
@@ -231,11 +231,11 @@ def _check_asked(jobs: Sequence[Job], measure: str, prices: Mapping[str, float])
     counted = [n for m in models for n in (*(x.name for x in m.measures), *(p.name for p in m.parameters))]
     for name, price in prices.items():
         if name not in counted:
-            near = nearest(name, counted)
+            near = closest_match(name, counted)
             help = f"did you mean {near}?" if near else "price workers, servers or another parameter or measure that is a number"
-            raise refuse(ModelError, "E0201", f"no model counts {name}, so it cannot have a price", help=help)
+            raise make_error(ModelError, "E0201", f"no model counts {name}, so it cannot have a price", help=help)
         if isinstance(price, bool) or not isinstance(price, int | float) or not price >= 0:
-            raise refuse(AnalysisError, "E0705", f"the price of {name} is {price!r}; it is a number from 0, for an hour of each")
+            raise make_error(AnalysisError, "E0705", f"the price of {name} is {price!r}; it is a number from 0, for an hour of each")
 
 
 # --- a point ----------------------------------------------------------------------------------------------------------------------
@@ -271,17 +271,17 @@ def _long_run(model: Model) -> Model:
     return replace(model, measures=asked, properties=())
 
 
-def _cost(model: Model, measures: Mapping[str, Value], prices: Mapping[str, float]) -> Value:
+def _cost(model: Model, measures: Mapping[str, Estimate], prices: Mapping[str, float]) -> Estimate:
     """What a million examples cost: the price of an hour of all that the model counts, over the examples of an hour."""
     counts = {**{p.name: float(p.value) for p in model.parameters}, **{n: v.value for n, v in measures.items()}}
     hourly = sum(price * counts.get(name, 0.0) for name, price in prices.items())
     examples = measures["examples"]
     cost = MILLION * hourly / (3600 * examples.value) if examples.value else float("inf")
     half = None if examples.half_width is None else cost * examples.half_width / examples.value if examples.value else float("inf")
-    return Value(value=cost, half_width=half, confidence=examples.confidence, unit="per million examples")
+    return Estimate(value=cost, half_width=half, confidence=examples.confidence, unit="per million examples")
 
 
-def _busiest(measures: Mapping[str, Value]) -> Bottleneck | None:
+def _busiest(measures: Mapping[str, Estimate]) -> Bottleneck | None:
     """The resource of the highest utilisation; of equal ones the first."""
     used = {name: measures[m].value for m, name in BUSY.items() if m in measures}
     if not used:
@@ -290,7 +290,7 @@ def _busiest(measures: Mapping[str, Value]) -> Bottleneck | None:
     return Bottleneck(name=name, by="utilisation", share=used[name])
 
 
-def _attempted(model: Model, measures: Mapping[str, Value], options: Mapping[str, Any]) -> tuple[tuple[Share, ...], tuple[str, ...]]:
+def _attempted(model: Model, measures: Mapping[str, Estimate], options: Mapping[str, Any]) -> tuple[tuple[Share, ...], tuple[str, ...]]:
     """The distribution of staleness, or why there is none: the point has its measures all the same."""
     try:
         return _distribution(model, measures, options), ()
@@ -298,7 +298,7 @@ def _attempted(model: Model, measures: Mapping[str, Value], options: Mapping[str
         return (), (f"no distribution of staleness: {error.diagnostics[0].message}",)
 
 
-def _distribution(model: Model, measures: Mapping[str, Value], options: Mapping[str, Any]) -> tuple[Share, ...]:
+def _distribution(model: Model, measures: Mapping[str, Estimate], options: Mapping[str, Any]) -> tuple[Share, ...]:
     """How many updates gradients are behind; empty where the model does not tell them apart."""
     mean = next((m for m in model.measures if m.name == "staleness"), None)
     if mean is not None and not atoms(mean.body) and measures["staleness"].value == 0:
@@ -363,7 +363,7 @@ def _curves(
 class _End(Job):
     """The last point of a curve: what it gave, and where it is among the points."""
 
-    value: Value
+    value: Estimate
     method: str
     place: int
 
@@ -483,12 +483,12 @@ def _proofs(jobs: Sequence[Job]) -> Iterator[Proof]:
 
     Only safety properties of the untimed net are reused between nets that differ in their delays.
     """
-    known: dict[tuple[str, str], dict[str, Finding]] = {}
+    known: dict[tuple[str, str], dict[str, PropertyResult]] = {}
     undecided: dict[str, dict[str, tuple[int, ...]]] = {j.mechanism: {} for j in jobs}
     together: dict[tuple[str, str, bool | None, str], Proof] = {}
     for job in jobs:
         claims = _claims(job.model)
-        key = job.mechanism, canonical((untimed(job.model.net), claims))
+        key = job.mechanism, canonical((untimed_net(job.model.net), claims))
         proved = known.setdefault(key, {})
         verdicts = proved | _decided(job.model, [p for p in claims if p.name not in proved], undecided[job.mechanism])
         proved.update({p.name: verdicts[p.name] for p in claims if p.claim in SAFETY and verdicts[p.name].untimed})
@@ -509,7 +509,7 @@ def _proofs(jobs: Sequence[Job]) -> Iterator[Proof]:
     yield from together.values()
 
 
-def _decided(model: Model, claims: Sequence[Property], undecided: dict[str, tuple[int, ...]]) -> dict[str, Finding]:
+def _decided(model: Model, claims: Sequence[Property], undecided: dict[str, tuple[int, ...]]) -> dict[str, PropertyResult]:
     """Check properties, with less effort for those that were undecided for a smaller net.
 
     ``undecided`` maps their names to the size of that net, and is updated.
@@ -525,12 +525,12 @@ def _decided(model: Model, claims: Sequence[Property], undecided: dict[str, tupl
     return verdicts
 
 
-def _found(model: Model, max_states: int) -> dict[str, Finding]:
+def _found(model: Model, max_states: int) -> dict[str, PropertyResult]:
     """The verdicts; a claim that means nothing in some marking is undecided, with the error as the reason."""
     try:
         return findings(model, Limits(states=max_states))
     except SpnError as error:
-        return {p.name: Finding(holds=None, claim=p.text or p.claim, reason=error.diagnostics[0].message) for p in model.properties}
+        return {p.name: PropertyResult(holds=None, claim=p.text or p.claim, reason=error.diagnostics[0].message) for p in model.properties}
 
 
 def _claims(model: Model) -> tuple[Property, ...]:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from spn.core.result import Provenance, Value, plain, plain_value, shown_value
+from spn.core.result import Estimate, Provenance, estimate_to_json, record_to_json, value_to_json
 from spn.experiments.tables.study import at_text
 
 FORMAT: Final = "spn-study/1"
@@ -74,7 +74,7 @@ class Point:
 
     mechanism: str
     parameters: Mapping[str, float]
-    measures: Mapping[str, Value]
+    measures: Mapping[str, Estimate]
     method: str
     reason: str = ""
     converged: bool = True
@@ -164,7 +164,7 @@ class Reading:
     seconds: float = 0.0
 
 
-def reading(v: Value, **told: Any) -> Reading:
+def reading(v: Estimate, **told: Any) -> Reading:
     """A value as a reading, with what is ``told`` of it besides."""
     return Reading(value=v.value, half_width=v.half_width, confidence=v.confidence, unit=v.unit, unit_factor=v.unit_factor, **told)
 
@@ -304,17 +304,17 @@ class Study:
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON: measures in their ``unit``, varied parameters in that of their axis; nan and infinities as strings."""
-        data = {"format": FORMAT, **plain(self)}
+        data = {"format": FORMAT, **record_to_json(self)}
         factors = {a.name: a.factor for a in self.axes}
 
         def at(parameters: Mapping[str, float]) -> dict[str, Any]:
-            return {name: plain_value(v / factors[name]) for name, v in parameters.items()}
+            return {name: value_to_json(v / factors[name]) for name, v in parameters.items()}
 
         for axis, told in zip(self.axes, data["axes"], strict=True):
             del told["factor"]
-            told["values"] = [plain_value(v / axis.factor) for v in axis.values]
+            told["values"] = [value_to_json(v / axis.factor) for v in axis.values]
         for point, told in zip(self.points, data["points"], strict=True):
-            told |= {"parameters": at(point.parameters), "measures": {n: shown_value(v) for n, v in point.measures.items()}}
+            told |= {"parameters": at(point.parameters), "measures": {n: estimate_to_json(v) for n, v in point.measures.items()}}
         for failure, told in zip(self.failures, data["failures"], strict=True):
             told["parameters"] = at(failure.parameters)
         first = self.axes[0].factor if self.axes else 1.0
@@ -322,7 +322,7 @@ class Study:
             told |= {"parameters": at(curve.parameters), "saturation": _scaled(curve.saturation, first)}
         for crossing, told in zip(self.crossings, data["crossings"], strict=True):
             told |= {"higher_parameters": at(crossing.higher_parameters), "lower_parameters": at(crossing.lower_parameters)}
-            told |= {"before": plain_value(crossing.before / first), "after": plain_value(crossing.after / first)}
+            told |= {"before": value_to_json(crossing.before / first), "after": value_to_json(crossing.after / first)}
         for proof, told in zip(self.proofs, data["proofs"], strict=True):
             told["parameters"] = [at(p) for p in proof.parameters]
         return data
@@ -339,4 +339,4 @@ def agrees(parameters: Mapping[str, float], wanted: Mapping[str, float]) -> bool
 
 
 def _scaled(value: float | None, factor: float) -> Any:
-    return None if value is None else plain_value(value / factor)
+    return None if value is None else value_to_json(value / factor)

@@ -10,12 +10,12 @@ from itertools import takewhile
 from typing import Any
 
 from spn.core import budget
-from spn.core.display import Rich
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.display import NotebookDisplay
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.expr.nodes import Exact
-from spn.core.model import Model, Sweep, checked
-from spn.core.result import Result, plain_value
-from spn.simulation.executors import Patient, Unit, do_all, site_of
+from spn.core.model import Model, Sweep, validate_model
+from spn.core.result import Result, value_to_json
+from spn.simulation.executors import Patient, WorkUnit, make_backend, run_units
 from spn.solvers.selection import one_thread, solve
 
 Point = dict[str, Exact]
@@ -30,7 +30,7 @@ class Row:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class SweepTable(Rich):
+class SweepTable(NotebookDisplay):
     """The results of one sweep, in the order of its points; ``model`` is the one swept. ``complete`` is false if points are missing."""
 
     model: Model
@@ -45,7 +45,7 @@ class SweepTable(Rich):
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON: a row a point, with its parameters in base units and the result as :meth:`Result.to_dict` gives it."""
-        rows = [{"parameters": {n: plain_value(float(v)) for n, v in r.parameters.items()}, **r.result.to_dict()} for r in self.rows]
+        rows = [{"parameters": {n: value_to_json(float(v)) for n, v in r.parameters.items()}, **r.result.to_dict()} for r in self.rows]
         return {"over": list(self.names), "complete": self.complete, "rows": rows}
 
 
@@ -64,11 +64,11 @@ def sweep(
     ``executor`` (as :func:`spn.simulate` takes it), which answers many points at a time, which point was answered last.
 
     ``max_seconds`` is shared by all points. A table that lacks points for that reason is incomplete."""
-    chosen = tuple(open_sweeps(checked(model)))
+    chosen = tuple(open_sweeps(validate_model(model)))
     if not chosen:
         name = next((p.name for p in model.parameters if p.name in options), "NAME")
         help = f'add a `sweep` of a parameter that is not set to the model, or use spn.compare([path], ("{name}", values))'
-        raise refuse(AnalysisError, "E0616", f"{model.name} has nothing to sweep", help=help)
+        raise make_error(AnalysisError, "E0616", f"{model.name} has nothing to sweep", help=help)
     points = [(k, dict(zip(s.names, point, strict=True))) for k, s in enumerate(chosen) for point in s.points]
     told = watch or (lambda _text, _share: None)
     by = _one_by_one if executor is None else partial(_elsewhere, executor)
@@ -121,9 +121,9 @@ def _elsewhere(
         watch(_shown(points[k]), len(rows) / len(points))
 
     deadline = time.time() + budget.remaining()
-    site = site_of(executor)
+    site = make_backend(executor)
     try:
-        do_all(site, [Unit(_point, (portable(at(model, p)), p, method, dict(options), deadline)) for p in points], Patient(), take)
+        run_units(site, [WorkUnit(_point, (portable(at(model, p)), p, method, dict(options), deadline)) for p in points], Patient(), take)
     except KeyboardInterrupt:
         return {k: rows[k] for k in takewhile(rows.__contains__, range(len(points)))}, False
     return rows, True
@@ -165,7 +165,7 @@ def at(model: Model, values: Point) -> Model:
     """The model with other values of parameters; AnalysisError where it was built by hand, so that nothing is known to depend on them."""
     if model.variant is None:
         help = "load it from a file or a text"
-        raise refuse(AnalysisError, "E0631", f"{model.name or 'the model'} was built by hand: its parameters cannot change", help=help)
+        raise make_error(AnalysisError, "E0631", f"{model.name or 'the model'} was built by hand: its parameters cannot change", help=help)
     return model.variant(values)
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from spn.core.model import Model
 
 if TYPE_CHECKING:
-    from spn.io.plain import Written
+    from spn.io.plain import ExportedModel
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -151,46 +151,46 @@ class Target:
     key: str
     name: str
     suffixes: tuple[str, ...]
-    write: Callable[[Model], Written]
+    write: Callable[[Model], ExportedModel]
 
 
-def _write_greatspn(model: Model) -> Written:
+def _write_greatspn(model: Model) -> ExportedModel:
     from spn.io.greatspn import write
 
     return write(model)
 
 
-def _write_pnml(model: Model) -> Written:
+def _write_pnml(model: Model) -> ExportedModel:
     from spn.io.pnml_out import write
 
     return write(model)
 
 
-def _write_explicit(model: Model) -> Written:
+def _write_explicit(model: Model) -> ExportedModel:
     from spn.io.chain import write_prism
 
     return write_prism(model)
 
 
-def _write_drn(model: Model) -> Written:
+def _write_drn(model: Model) -> ExportedModel:
     from spn.io.chain import write_drn
 
     return write_drn(model)
 
 
-def _write_matrix(model: Model) -> Written:
+def _write_matrix(model: Model) -> ExportedModel:
     from spn.io.chain import write_matrix
 
     return write_matrix(model)
 
 
-def _write_prism(model: Model) -> Written:
+def _write_prism(model: Model) -> ExportedModel:
     from spn.io.prism import write
 
     return write(model)
 
 
-def _write_jani(model: Model) -> Written:
+def _write_jani(model: Model) -> ExportedModel:
     from spn.io.jani import write
 
     return write(model)

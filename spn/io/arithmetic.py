@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.core.errors import ModelError, SpnError, nearest, refuse
+from spn.core.errors import ModelError, SpnError, closest_match, make_error
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Binary, BinaryOp, Exact, Node, Number, Tokens, Unary, UnaryOp, call, constant, places_of
 from spn.core.source import Span
@@ -44,7 +44,7 @@ def parse(text: str, names: Names, what: str, span: Span | None = None) -> Node:
     """The expression in a text, constant parts reduced to numbers. ModelError E0831 with ``what`` it is for and where, if it is none."""
     found = fold(_Reader(text, names, what, span).whole())
     if not isinstance(found, Number) and not places_of(found):  # a division by 0, say
-        raise refuse(ModelError, "E0831", f"{what} is {_short(text)!r}, which has no value", span=span)
+        raise make_error(ModelError, "E0831", f"{what} is {_short(text)!r}, which has no value", span=span)
     return found
 
 
@@ -52,7 +52,7 @@ def number(text: str, names: Names, what: str, span: Span | None = None) -> Exac
     """The constant value of an expression; ModelError E0831 where it depends on the marking or is undefined."""
     found = constant(parse(text, names, what, span))
     if found is None:
-        raise refuse(ModelError, "E0831", f"{what} is {_short(text)!r}, not a constant number", span=span)
+        raise make_error(ModelError, "E0831", f"{what} is {_short(text)!r}, not a constant number", span=span)
     return found
 
 
@@ -160,13 +160,13 @@ class _Reader:
             return Number(self.names.values[name])
         if self.names.bare and name in self.names.places:
             return Tokens(self.names.places[name])
-        near = nearest(name, self.names.places if self.names.bare else self.names.values)
+        near = closest_match(name, self.names.places if self.names.bare else self.names.values)
         what = "place" if self.names.bare else "constant"
         raise self._wrong(f"has the name {name!r}, which is no {what}", f"did you mean {near}?" if near else "")
 
     def _tokens(self, name: str) -> Node:
         if name not in self.names.places:
-            near = nearest(name, self.names.places)
+            near = closest_match(name, self.names.places)
             raise self._wrong(f"has #{name}, but there is no place {name}", f"did you mean #{near}?" if near else "")
         return Tokens(self.names.places[name])
 
@@ -182,4 +182,4 @@ class _Reader:
         return call(function, *arguments)
 
     def _wrong(self, how: str, help: str = "") -> SpnError:
-        return refuse(ModelError, "E0831", f"{self.what} is {_short(self.text)!r}: it {how}", span=self.span, help=help)
+        return make_error(ModelError, "E0831", f"{self.what} is {_short(self.text)!r}: it {how}", span=self.span, help=help)

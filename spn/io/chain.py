@@ -20,7 +20,7 @@ from spn.core.measure import Average, FiringRate, Measure, Primitive, Throughput
 from spn.core.model import Model
 from spn.core.net.model import Memory, Timed
 from spn.core.net.phase_expansion import Expansion, expand
-from spn.io.plain import Written, cannot, identifiers, lost, no_links, renamed, unwritten
+from spn.io.plain import ExportedModel, cannot, identifiers, lost, no_links, renamed, unwritten
 from spn.statespace.explore import explore
 from spn.statespace.space import Floats, Ints, StateSpace
 
@@ -107,7 +107,7 @@ def _rows(chain: Chain) -> list[list[int]]:
 # --- PRISM --------------------------------------------------------------------------------------------------------------------------
 
 
-def write_prism(model: Model) -> Written:
+def write_prism(model: Model) -> ExportedModel:
     """``.tra`` (rates), ``.sta`` (markings), ``.lab`` (``init`` and ``deadlock``) and one ``.NAME.srew`` for each reward."""
     chain = chain_of(model, PRISM)
     entries = _entries(chain)
@@ -122,13 +122,13 @@ def write_prism(model: Model) -> Written:
     for name, values in chain.rewards.items():
         some = np.flatnonzero(values).tolist()
         files[f".{name}.srew"] = [f"{chain.n} {len(some)}", *(f"{i} {_number(values[i])}" for i in some)]
-    return Written(files={k: "\n".join(lines) + "\n" for k, lines in files.items()}, warnings=chain.warnings)
+    return ExportedModel(files={k: "\n".join(lines) + "\n" for k, lines in files.items()}, warnings=chain.warnings)
 
 
 # --- MatrixMarket -------------------------------------------------------------------------------------------------------------------
 
 
-def write_matrix(model: Model) -> Written:
+def write_matrix(model: Model) -> ExportedModel:
     """The generator (rows sum to 0, counted from 1), and the markings in ``.sta``."""
     chain = chain_of(model, MATRIX)
     exits = chain.space.rates.exits()
@@ -139,13 +139,13 @@ def write_matrix(model: Model) -> Written:
     rows = _rows(chain)
     sta = [" ".join(chain.places), *(" ".join(map(str, row)) for row in rows)]
     left = [lost(f"{MATRIX}: rewards of measures are left out; the explicit files (--to tra) hold them")] if model.measures else []
-    return Written(files={"": "\n".join(lines) + "\n", ".sta": "\n".join(sta) + "\n"}, warnings=(*chain.warnings, *left))
+    return ExportedModel(files={"": "\n".join(lines) + "\n", ".sta": "\n".join(sta) + "\n"}, warnings=(*chain.warnings, *left))
 
 
 # --- DRN ----------------------------------------------------------------------------------------------------------------------------
 
 
-def write_drn(model: Model) -> Written:
+def write_drn(model: Model) -> ExportedModel:
     """One file: rates, state rewards, and the labels ``init`` and ``deadlock``."""
     chain = chain_of(model, DRN)
     rates, exits = chain.space.rates, chain.space.rates.exits()
@@ -168,4 +168,4 @@ def write_drn(model: Model) -> Written:
         labels = (" init" if i == first else "") + (" deadlock" if i in chain.dead else "")
         lines += [f"state {i} !{_number(exits[i] or 1.0)}{rewards}{labels}", "\taction 0"]
         lines += [f"\t\t{columns[k]} : {_number(values[k])}" for k in range(starts[i], starts[i + 1])] or [f"\t\t{i} : 1"]
-    return Written(files={"": "\n".join(lines) + "\n"}, warnings=chain.warnings)
+    return ExportedModel(files={"": "\n".join(lines) + "\n"}, warnings=chain.warnings)

@@ -22,7 +22,7 @@ from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
-from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, nearest, refuse
+from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, closest_match, make_error
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Call, Exact, Node, Number, Tokens, Unary, constant, walk
 from spn.core.expr.text import decimal, to_text
 from spn.core.formatting import count
@@ -32,7 +32,7 @@ from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Net, P
 from spn.core.source import Span
 from spn.io.arithmetic import Names, called, number, parse
 from spn.io.plain import (
-    Written,
+    ExportedModel,
     cannot,
     capacities,
     identifiers,
@@ -47,7 +47,7 @@ from spn.io.plain import (
 )
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml
-from spn.structural.symmetry.trees import mapped
+from spn.structural.symmetry.trees import map_expression
 
 MOST = 2**63 - 1
 _OPERATORS = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.DIV, BinaryOp.POW})
@@ -75,19 +75,19 @@ def _variant(data: bytes, name: str, title: str, net: str, values: Mapping[str, 
 def _chosen(root: Element, wanted: str) -> Element:
     nets = [e for e in (root, *root.children) if e.name == "gspn"]
     if not nets:
-        raise refuse(DataError, "E0822", "there is no net (<gspn>) in this project", span=root.span)
+        raise make_error(DataError, "E0822", "there is no net (<gspn>) in this project", span=root.span)
     named = [e.attributes.get("name", "") for e in nets]
     if wanted:
         found = [e for e, n in zip(nets, named, strict=True) if n == wanted]
         if len(found) == 1:
             return found[0]
-        near = nearest(wanted, named)
+        near = closest_match(wanted, named)
         help = (f"did you mean {near}? " if near else "") + f"there are {', '.join(named)}"
         what = f"{len(found)} nets are called {wanted}" if found else f"there is no net {wanted} in this project"
-        raise refuse(DataError, "E0830", what, span=root.span, help=help)
+        raise make_error(DataError, "E0830", what, span=root.span, help=help)
     if len(nets) > 1:
         help = f"say which one after the name of the file: {root.span.source.name}#{named[0]}"
-        raise refuse(DataError, "E0830", f"there are {len(nets)} nets in this project: {', '.join(named)}", span=nets[1].span, help=help)
+        raise make_error(DataError, "E0830", f"there are {len(nets)} nets in this project: {', '.join(named)}", span=nets[1].span, help=help)
     return nets[0]
 
 
@@ -133,9 +133,9 @@ class _Reader:
         declared = {_label(e, "name"): e for e in _declared(self.net)}
         for name in given:
             if name not in declared:
-                near = nearest(name, declared)
+                near = closest_match(name, declared)
                 known = f"there are {', '.join(declared)}" if declared else "it has none"
-                raise refuse(ModelError, "E0828", f"this net has no parameter {name}", help=f"did you mean {near}?" if near else known)
+                raise make_error(ModelError, "E0828", f"this net has no parameter {name}", help=f"did you mean {near}?" if near else known)
         for name, e in declared.items():
             self.values[name] = self._value(name, e, given.get(name))
             kind = "count" if (_label(e, "consttype") or _label(e, "type")) == "INTEGER" else "number"
@@ -148,7 +148,7 @@ class _Reader:
         if given is not None:
             text = given if isinstance(given, str) else str(given) if isinstance(given, int | float | Fraction) else None
             if text is None:
-                raise refuse(ModelError, "E0831", f"{name} is given as {type(given).__name__}; it is a number")
+                raise make_error(ModelError, "E0831", f"{name} is given as {type(given).__name__}; it is a number")
             return number(text, names, f"the value given for {name}")
         written = _label(e, "value")
         if not written:
@@ -268,7 +268,7 @@ class _Reader:
         place, transition = (ends["head"], ends["tail"]) if kind == "OUTPUT" else (ends["tail"], ends["head"])
         for name, wanted in ((place, "place"), (transition, "transition")):
             if self.taking.get(name) != wanted:
-                near = nearest(name, [n for n, k in self.taking.items() if k == wanted])
+                near = closest_match(name, [n for n, k in self.taking.items() if k == wanted])
                 raise _wrong(
                     "E0824", f"there is no {wanted} {name or '(without a name)'} for this arc", e, f"did you mean {near}?" if near else ""
                 )
@@ -285,12 +285,12 @@ def distribution(text: str, names: Names, what: str, span: Span | None) -> Distr
     found = called(text, "[", "]") or called(text, "(", ")")
     if found is None or found[0] not in _DISTRIBUTIONS or len(found[1]) != _DISTRIBUTIONS[found[0]][0]:
         help = "read are I[d], Uniform[a, b], Triangular[a, b] and Erlang[rate, stages]; write the distribution in the model language"
-        raise refuse(ModelError, "E0832", f"{what} is {text!r}, which is not read", span=span, help=help)
+        raise make_error(ModelError, "E0832", f"{what} is {text!r}, which is not read", span=span, help=help)
     values = [number(a, names, what, span) for a in found[1]]
     try:
         return _DISTRIBUTIONS[found[0]][1](values)
     except (ValueError, OverflowError) as error:
-        raise refuse(ModelError, "E0831", f"{what}, {text}: {error}", span=span) from None
+        raise make_error(ModelError, "E0831", f"{what}, {text}: {error}", span=span) from None
 
 
 def _symmetric(low: Exact, high: Exact) -> Triangular:
@@ -317,7 +317,7 @@ def _inputs_first(arcs: list[Arc]) -> tuple[Arc, ...]:
 
 
 def _wrong(code: str, message: str, e: Element, help: str = "") -> SpnError:
-    return refuse(ModelError, code, message, span=e.span, help=help)
+    return make_error(ModelError, code, message, span=e.span, help=help)
 
 
 # --- writing ----------------------------------------------------------------------------------------------------------------------
@@ -326,7 +326,7 @@ NAME = "GreatSPN"
 COLUMNS = 10  # nodes beside each other in the drawing
 
 
-def write(model: Model) -> Written:
+def write(model: Model) -> ExportedModel:
     """A model as a project of one net. Refused (E0851) are guards, flush arcs, multiplicities that depend on the marking, transfers, memory
     other than restart of distributions that are not exponential, and distributions that the format has no name for."""
     net = model.net
@@ -349,7 +349,7 @@ def write(model: Model) -> Written:
     text = "\n".join([head, *lines, "    </nodes>", "    <edges>", *edges, "    </edges>", "  </gspn>", "</project>", ""])
     clashing = [t.name for t in net.transitions if isinstance(t, Timed) and (t.priority != 1 or t.weight != ONE)]
     extra = [lost(f"{NAME}: priority and weight of timed transitions are left out: {', '.join(clashing)}")] if clashing else []
-    return Written(files={"": text}, warnings=(*unwritten(model, NAME), *renamed(names, NAME), *extra))
+    return ExportedModel(files={"": text}, warnings=(*unwritten(model, NAME), *renamed(names, NAME), *extra))
 
 
 def _x(i: int) -> str:
@@ -390,7 +390,7 @@ def _text(node: Node, names: Mapping[str, str]) -> str:
     for part in walk(node):
         if (isinstance(part, Binary) and part.op not in _OPERATORS) or not isinstance(part, Number | Tokens | Binary | Unary | Call):
             raise cannot(NAME, f"the expression {to_text(node)}", getattr(node, "span", None), "export the chain")
-    return to_text(mapped(node, lambda n: Tokens(names[n.place]))).replace(" ", "")
+    return to_text(map_expression(node, lambda n: Tokens(names[n.place]))).replace(" ", "")
 
 
 def _distribution_text(t: Timed) -> str:

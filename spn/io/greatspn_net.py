@@ -18,7 +18,7 @@ from pathlib import Path
 
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import DataError, ModelError, SpnError, nearest, refuse
+from spn.core.errors import DataError, ModelError, SpnError, closest_match, make_error
 from spn.core.expr.nodes import Exact, Number, constant
 from spn.core.model import Model, Parameter
 from spn.core.net.check import check
@@ -62,13 +62,13 @@ class _Words:
         self.source = Source(name, text)
         begin = re.search(r"^\|\s*$", text, re.MULTILINE)
         if begin is None:
-            raise refuse(DataError, "E0822", f"{name} has no line | before its nodes, as a .net file of GreatSPN has")
+            raise make_error(DataError, "E0822", f"{name} has no line | before its nodes, as a .net file of GreatSPN has")
         self.at = begin.end()
 
     def word(self, what: str) -> str:
         found = re.compile(r"\s*(\S+)").match(self.source.text, self.at)
         if found is None:
-            raise refuse(DataError, "E0822", f"the file ends where {what} is due", span=self._end(), help="was it cut off?")
+            raise make_error(DataError, "E0822", f"the file ends where {what} is due", span=self._end(), help="was it cut off?")
         self.span = Span(self.source, found.start(1), found.end(1))
         self.at = found.end()
         return found[1]
@@ -87,13 +87,13 @@ class _Words:
         except ValueError:
             found = math.nan
         if not math.isfinite(found):
-            raise refuse(DataError, "E0822", f"{word!r} stands where {what} is due", span=self.span)
+            raise make_error(DataError, "E0822", f"{word!r} stands where {what} is due", span=self.span)
         return found
 
     def integer(self, what: str, least: int = -MOST) -> int:
         found = self.real(what)
         if found != int(found) or not least <= found <= MOST:
-            raise refuse(DataError, "E0822", f"{found:g} stands where {what} is due", span=self.span)
+            raise make_error(DataError, "E0822", f"{found:g} stands where {what} is due", span=self.span)
         return int(found)
 
     def layers(self) -> str:
@@ -120,10 +120,10 @@ class _Reader:
     def model(self, variant: partial[Model]) -> Model:
         transitions = self.whole()
         if unknown := [n for n in self.given if n not in self.values]:
-            near = nearest(unknown[0], self.values)
+            near = closest_match(unknown[0], self.values)
             known = f"there are {', '.join(self.values)}" if self.values else "it has none"
             help = f"did you mean {near}?" if near else known
-            raise refuse(ModelError, "E0828", f"this net has no parameter {unknown[0]}", help=help)
+            raise make_error(ModelError, "E0828", f"this net has no parameter {unknown[0]}", help=help)
         net = Net(name=self.title, places=tuple(self.places), transitions=transitions)
         if problems := check(net):
             raise ModelError(*problems)
@@ -140,10 +140,10 @@ class _Reader:
         """Parameters and places, and how many groups and transitions follow; the names of the parameters of rates."""
         w = self.words
         if (word := w.word("f")) != "f":
-            raise refuse(DataError, "E0822", f"{word!r} stands where the counts of a net (f …) are due", span=w.span)
+            raise make_error(DataError, "E0822", f"{word!r} stands where the counts of a net (f …) are due", span=w.span)
         counts = [w.integer("a count", 0) for _ in range(5)]
         if max(counts) > COUNTED:
-            raise refuse(DataError, "E0821", f"there are more than {COUNTED:,} nodes; no net needs as many", span=w.span)
+            raise make_error(DataError, "E0821", f"there are more than {COUNTED:,} nodes; no net needs as many", span=w.span)
         w.rest()
         markings, places, rates, transitions, groups = counts
         tokens = [self._parameter("count") for _ in range(markings)]
@@ -163,9 +163,9 @@ class _Reader:
         if name in self.given:
             value = number(str(self.given[name]), Names(values=self.values, places={}), f"the value given for {name}")
         elif written == OPEN and not self.lenient:
-            raise refuse(ModelError, "E0833", f"the parameter {name} has no value in the file", span=span, help=f"give it one: -p {name}=1")
+            raise make_error(ModelError, "E0833", f"the parameter {name} has no value in the file", span=span, help=f"give it one: -p {name}=1")
         if kind == "count" and not self.lenient and (value != int(value) or value < 0):
-            raise refuse(ModelError, "E0825", f"{name} is {float(value):g}; it is a number of tokens", span=span)
+            raise make_error(ModelError, "E0825", f"{name} is {float(value):g}; it is a number of tokens", span=span)
         self.values[name] = value
         self.parameters.append(Parameter(name=name, kind=kind, value=value, given=name in self.given, span=span))
         return name
@@ -177,7 +177,7 @@ class _Reader:
         for _ in range(4):
             w.real("a coordinate")
         if colour := w.layers():
-            raise refuse(
+            raise make_error(
                 ModelError, "E0823", f"the net is coloured (place {name}: {colour.split()[-1]})", span=span, help="unfold it first"
             )
         if held < 0:
@@ -186,7 +186,7 @@ class _Reader:
 
     def _which(self, names: list[str], i: int, of: str) -> str:
         if not 1 <= i <= len(names):
-            raise refuse(DataError, "E0822", f"{of} names parameter {i}, but there are {len(names)}", span=self.words.span)
+            raise make_error(DataError, "E0822", f"{of} names parameter {i}, but there are {len(names)}", span=self.words.span)
         return names[i - 1]
 
     def _group(self) -> int:
@@ -206,7 +206,7 @@ class _Reader:
         for _ in range(7):  # the way that it is turned, and three positions
             w.real("a coordinate")
         if guard := w.layers():
-            raise refuse(ModelError, "E0823", f"the net is coloured ({name} has the guard {guard.split()[-1]})", span=span)
+            raise make_error(ModelError, "E0823", f"the net is coloured ({name} has the guard {guard.split()[-1]})", span=span)
         arcs = tuple(self._arcs(name, inputs))
         if written == ELSEWHERE and group == DETERMINISTIC:
             text = self._elsewhere(i, name, span)
@@ -219,17 +219,17 @@ class _Reader:
             rate = Number(self.values[self._which(speeds, -int(written), name)] if written < 0 else Fraction(str(written)))
         value = constant(rate)
         if value is not None and (value < 0 or (value == 0 and not group)) and not self.lenient:
-            raise refuse(ModelError, "E0825", f"the rate of {name} is {float(value):g}; it is a positive number", span=span)
+            raise make_error(ModelError, "E0825", f"the rate of {name} is {float(value):g}; it is a positive number", span=span)
         if servers < 0:
             help = "write them as a rate that depends on the marking"
-            raise refuse(ModelError, "E0832", f"the rates of {name} depend on its load", span=span, help=help)
+            raise make_error(ModelError, "E0832", f"the rates of {name} depend on its load", span=span, help=help)
         if group == DETERMINISTIC:
             if value is None:
-                raise refuse(ModelError, "E0832", f"the delay of {name} depends on the marking", span=span)
+                raise make_error(ModelError, "E0832", f"the delay of {name} depends on the marking", span=span)
             return Timed(name=name, distribution=Deterministic(value=value), arcs=arcs, span=span)
         if group:
             if group > len(priorities):
-                raise refuse(DataError, "E0822", f"{name} is in group {group}, but there are {len(priorities)}", span=span)
+                raise make_error(DataError, "E0822", f"{name} is in group {group}, but there are {len(priorities)}", span=span)
             return Immediate(name=name, arcs=arcs, weight=rate, priority=priorities[group - 1], span=span)
         many = INFINITE if servers == 0 else servers
         if value is None:
@@ -246,9 +246,9 @@ class _Reader:
                 place, points = w.integer("the number of a place", 1), w.integer("a number of points", 0)
                 if place > len(self.places) or n == 0:
                     what = f"place {place}, but there are {len(self.places)}" if n else f"{self.places[place - 1].name} with multiplicity 0"
-                    raise refuse(ModelError, "E0824" if n else "E0825", f"an arc of {name} joins {what}", span=span)
+                    raise make_error(ModelError, "E0824" if n else "E0825", f"an arc of {name} joins {what}", span=span)
                 if colour := w.layers():
-                    raise refuse(ModelError, "E0823", f"the net is coloured (an arc of {name}: {colour.split()[-1]})", span=span)
+                    raise make_error(ModelError, "E0823", f"the net is coloured (an arc of {name}: {colour.split()[-1]})", span=span)
                 for _ in range(2 * points):
                     w.real("a coordinate")
                 yield Arc(kind=kind, place=self.places[place - 1].name, multiplicity=Number(Fraction(n)), span=span)
@@ -271,4 +271,4 @@ class _Reader:
         return found[1].strip().rstrip(";")
 
     def _missing(self, message: str, span: Span, help: str = "") -> SpnError:
-        return refuse(DataError, "E0801", message, span=span, help=help)
+        return make_error(DataError, "E0801", message, span=span, help=help)

@@ -17,7 +17,7 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Conditional, Node, Number, Tokens, call, exact
 from spn.core.measure import Average, Passage, Throughput
 from spn.core.model import Model
-from spn.core.net.enabling import enabled, running
+from spn.core.net.enabling import clock_count_expression, enabling_condition
 from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition
 from spn.io.plain import cannot, identifiers, lost, no_links, rational, renamed, scale_of, unwritten
 from spn.statespace import Limits
@@ -105,11 +105,11 @@ def guarded(model: Model, to: str, reserved: frozenset[str], *, immediates: bool
 
 def _command(t: Transition, name: str, net: Net, to: str) -> Command:
     if isinstance(t, Immediate):
-        return Command(name=name, priority=t.priority, guard=fold(enabled(t, net)), rate=t.weight, updates=_updates(t))
+        return Command(name=name, priority=t.priority, guard=fold(enabling_condition(t, net)), rate=t.weight, updates=_updates(t))
     assert isinstance(t.distribution, Exponential)
     rate = _times(Number(rational(t.distribution.rate) / scale_of(t, to)), t.speed)
     clocks = ONE if t.servers == 1 or not any(a.kind is ArcKind.INPUT for a in t.arcs) else _clocks(t, net)
-    return Command(name=name, guard=fold(enabled(t, net)), rate=_times(rate, clocks), updates=_updates(t))
+    return Command(name=name, guard=fold(enabling_condition(t, net)), rate=_times(rate, clocks), updates=_updates(t))
 
 
 def _waiting(commands: list[Command]) -> list[Command]:
@@ -125,7 +125,7 @@ def _clocks(t: Timed, net: Net) -> Node:
     """The number of running clocks where the transition is enabled."""
     inputs = [a for a in t.arcs if a.kind is ArcKind.INPUT]
     if len({a.place for a in inputs}) < len(inputs) or any(not isinstance(a.multiplicity, Number) for a in inputs):
-        found = running(t, net)
+        found = clock_count_expression(t, net)
         return fold(found.then if isinstance(found, Conditional) else found)
     limits: list[Node] = [Tokens(a.place) if a.multiplicity == ONE else Tokens(a.place) // a.multiplicity for a in inputs]
     limits += [] if t.servers == INFINITE else [Number(exact(t.servers))]

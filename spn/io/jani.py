@@ -35,7 +35,7 @@ from spn.core.expr.nodes import (
 )
 from spn.core.model import Model
 from spn.io.guarded import Command, Guarded, guarded
-from spn.io.plain import Written, cannot
+from spn.io.plain import ExportedModel, cannot
 from spn.io.prism import is_condition
 
 NAME = "JANI"
@@ -53,7 +53,7 @@ _SIGNS = {
 _E = 2.718281828459045
 
 
-def write(model: Model) -> Written:
+def write(model: Model) -> ExportedModel:
     """A model as a CTMC in JANI, with immediate transitions a Markov automaton. E0851 for distributions that are not exponential and for transfers;
     see :mod:`spn.io.guarded`."""
     net = guarded(model, NAME, frozenset({TIME, "net", "here"}), immediates=True)
@@ -79,7 +79,7 @@ def write(model: Model) -> Written:
         "automata": [_automaton(net, names)],
         "system": {"elements": [{"automaton": "net"}], "syncs": [{"synchronise": [n], "result": n} for n in named]},
     }
-    return Written(files={"": json.dumps(document, indent=1, ensure_ascii=False) + "\n"}, warnings=net.warnings)
+    return ExportedModel(files={"": json.dumps(document, indent=1, ensure_ascii=False) + "\n"}, warnings=net.warnings)
 
 
 def _automaton(net: Guarded, names: Mapping[str, str]) -> dict[str, Any]:

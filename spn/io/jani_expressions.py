@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any
 
-from spn.core.errors import ModelError, SpnError, nearest, refuse
+from spn.core.errors import ModelError, SpnError, closest_match, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Call, Conditional, Exact, Function, Node, Number, Tokens, Unary, UnaryOp
 from spn.core.source import Source, Span
 
@@ -116,8 +116,8 @@ class Scope:
             return Tokens(v.place) if v.low == 0 else Tokens(v.place) + Number(Fraction(v.low))
         if name in self.open:
             message = f"the constant {name} has no value in the file"
-            raise refuse(ModelError, "E0833", message, span=self.at(name), help=f"give it one: -p {name}=1")
-        near = nearest(name, [*self.values, *self.variables])
+            raise make_error(ModelError, "E0833", message, span=self.at(name), help=f"give it one: -p {name}=1")
+        near = closest_match(name, [*self.values, *self.variables])
         raise self.unread(f"{name} is no constant or variable", f"did you mean {near}?" if near else "", name)
 
     def at(self, name: str) -> Span | None:
@@ -126,4 +126,4 @@ class Scope:
         return None if at < 0 else Span(self.source, at, at + len(name) + 2)
 
     def unread(self, message: str, help: str, name: str = "") -> SpnError:
-        return refuse(ModelError, "E0832", message, span=self.at(name) if name else None, help=help)
+        return make_error(ModelError, "E0832", message, span=self.at(name) if name else None, help=help)

@@ -19,7 +19,7 @@ from itertools import product
 from typing import Any
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, nearest, refuse
+from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, closest_match, make_error
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     ONE,
@@ -72,12 +72,12 @@ def _document(data: bytes, name: str) -> tuple[dict[str, Any], Source]:
     except json.JSONDecodeError as error:
         at = min(error.pos, max(0, len(text) - 1))
         help = "was the file cut off, or edited by hand?"
-        raise refuse(DataError, "E0820", f"this is not well-formed JSON: {error.msg}", span=Span(source, at, at + 1), help=help) from None
+        raise make_error(DataError, "E0820", f"this is not well-formed JSON: {error.msg}", span=Span(source, at, at + 1), help=help) from None
     except (RecursionError, ValueError) as error:
-        raise refuse(DataError, "E0820", f"{name} cannot be read as JSON: {error or 'too many levels'}") from None
+        raise make_error(DataError, "E0820", f"{name} cannot be read as JSON: {error or 'too many levels'}") from None
     if not isinstance(found, dict) or "automata" not in found:
         help = "a profiling trace is read by `spn trace`" if isinstance(found, dict) and "traceEvents" in found else ""
-        raise refuse(DataError, "E0822", f"{name} is JSON, not a model: JANI has automata", help=help)
+        raise make_error(DataError, "E0822", f"{name} is JSON, not a model: JANI has automata", help=help)
     return found, source
 
 
@@ -148,9 +148,9 @@ class _Reader:
         declared = {str(c.get("name")): c for c in entries(self.document, "constants")}
         for name in self.given:
             if name not in declared:
-                near = nearest(name, declared)
+                near = closest_match(name, declared)
                 known = f"there are {', '.join(declared)}" if declared else "it has none"
-                raise refuse(ModelError, "E0828", f"this model has no constant {name}", help=f"did you mean {near}?" if near else known)
+                raise make_error(ModelError, "E0828", f"this model has no constant {name}", help=f"did you mean {near}?" if near else known)
         for name, c in declared.items():
             value = self._given(name) if name in self.given else self._constant(c.get("value"), f"the constant {name}")
             if value is None:  # which only matters where it is used
@@ -165,7 +165,7 @@ class _Reader:
         try:
             return exact(value) if isinstance(value, int | float | Fraction) else Fraction(str(value))
         except (ValueError, ZeroDivisionError):
-            raise refuse(ModelError, "E0831", f"the value given for {name} is {value!r}, which is no number") from None
+            raise make_error(ModelError, "E0831", f"the value given for {name} is {value!r}, which is no number") from None
 
     def _constant(self, written: Any, what: str) -> Exact | None:
         return None if written is None else constant(self._known(written, what))
@@ -309,7 +309,7 @@ class _Reader:
         if value is None:
             return Timed(name=name, distribution=Exponential(rate=1.0), speed=rate, arcs=tuple(arcs), guard=when)
         if not 0 <= value < math.inf:
-            raise refuse(ModelError, "E0825", f"the rate of {name} is {float(value):g}; it is a positive number")
+            raise make_error(ModelError, "E0825", f"the rate of {name} is {float(value):g}; it is a positive number")
         return Timed(name=name, distribution=Exponential(rate=float(value)), arcs=tuple(arcs), guard=when) if value else None
 
     def _assigned(self, ref: str, value: Any, name: str) -> Iterator[Arc]:

@@ -17,7 +17,7 @@ from functools import reduce
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.factory import distribution
-from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, refuse
+from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, make_error
 from spn.core.expr.nodes import Node, Number, Tokens
 from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
@@ -34,7 +34,7 @@ def read(data: bytes, name: str, title: str) -> Model:
     root = parse_xml(data, name)
     sim = root if root.name == "sim" else root.first("sim")
     if sim is None:
-        raise refuse(DataError, "E0822", "there is no model (<sim>) in this file", span=root.span)
+        raise make_error(DataError, "E0822", "there is no model (<sim>) in this file", span=root.span)
     return _Reader(sim, title).model()
 
 
@@ -235,7 +235,7 @@ def _number(text: str, e: Element, *, whole: bool = False) -> float:
     except ValueError:
         found = math.nan
     if not math.isfinite(found) or (whole and (found != int(found) or abs(found) > MOST)):
-        raise refuse(ModelError, "E0825", f"{text!r} is no {'whole ' if whole else ''}number", span=e.span)
+        raise make_error(ModelError, "E0825", f"{text!r} is no {'whole ' if whole else ''}number", span=e.span)
     return found
 
 
@@ -269,4 +269,4 @@ def _distribution(strategy: Element, name: str) -> Distribution:
 
 
 def _unread(message: str, e: Element) -> SpnError:
-    return refuse(ModelError, "E0832", message, span=e.span)
+    return make_error(ModelError, "E0832", message, span=e.span)

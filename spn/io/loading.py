@@ -17,14 +17,14 @@ from spn.core import resources
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.joint import Column
-from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, nearest, refuse
+from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, closest_match, make_error
 from spn.core.expr.nodes import Exact, Node
 from spn.core.keywords import strict_keywords
 from spn.core.model import RECORDED_STEPS, Model
-from spn.core.net.model import timed
+from spn.core.net.model import timed_transitions
 from spn.core.source import Source
 from spn.io import TARGETS, Choice, Format, as_bytes, format_of, target_of
-from spn.io.plain import Written, unwritten
+from spn.io.plain import ExportedModel, unwritten
 from spn.lang.ast import File
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
@@ -41,15 +41,15 @@ __all__ = [
     "Declared",
     "Given",
     "Setting",
-    "elaborated",
+    "elaborate_file",
     "export",
-    "formatted",
+    "format_model",
     "load",
+    "overridable_names",
     "parse",
-    "settable",
+    "serialize_model",
     "source",
-    "unrolled",
-    "written",
+    "unroll_model",
 ]
 
 
@@ -69,7 +69,7 @@ def load(path: str | os.PathLike[str], /, *, params: Mapping[str, Setting] | Non
     if other is not None:
         return _foreign(other, data, _shown(file), file.stem, Choice(net=net, values=given))
     if net:
-        raise refuse(ModelError, "E0830", f"{file} is a text of the model language, which holds one model", help=f"leave out #{net}")
+        raise make_error(ModelError, "E0830", f"{file} is a text of the model language, which holds one model", help=f"leave out #{net}")
     return _model(parse_text(_source(_shown(file), _decoded(data, _shown(file)))), file.stem, file.parent, given)
 
 
@@ -93,7 +93,7 @@ def parse(
 def _foreign(format: Format, data: bytes, name: str, title: str, choice: Choice) -> Model:
     """The model in another format, most of which have no parameters."""
     if choice.values and format.settable is None:
-        raise refuse(
+        raise make_error(
             ModelError,
             "E0828",
             f"{name} is a net in {format.name}: it has no parameters, and so no {next(iter(choice.values))}",
@@ -102,7 +102,7 @@ def _foreign(format: Format, data: bytes, name: str, title: str, choice: Choice)
     return format.read(data, name, title, choice)
 
 
-def settable(path: str | os.PathLike[str] | Source, /) -> tuple[str, ...]:
+def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ...]:
     """The names that :func:`load` takes values for: the parameters and the distributions (``dist``) of a file, or of a text."""
     if isinstance(path, Source):
         return names(parse_text(path))
@@ -118,18 +118,18 @@ def source(data: bytes, name: str) -> Source:
     return _source(name, _decoded(data, name))
 
 
-def formatted(what: str | os.PathLike[str] | Source, /, *, freeze: bool = False) -> tuple[Source, str]:
+def format_model(what: str | os.PathLike[str] | Source, /, *, freeze: bool = False) -> tuple[Source, str]:
     """A model file (or text) as it is, and its canonical text; ``freeze``: with every ``fit(…)`` replaced by the distribution it gives."""
-    from spn.lang.format import formatted as canonical
-    from spn.lang.freeze import frozen
+    from spn.lang.format import format_source as canonical
+    from spn.lang.freeze import freeze_distributions
 
     source, base, _ = _opened(what)
-    return source, frozen(source, Files(base)) if freeze else canonical(source)
+    return source, freeze_distributions(source, Files(base)) if freeze else canonical(source)
 
 
-def unrolled(what: str | os.PathLike[str] | Source, /, *, params: Mapping[str, Setting] | None = None) -> tuple[Source, str]:
+def unroll_model(what: str | os.PathLike[str] | Source, /, *, params: Mapping[str, Setting] | None = None) -> tuple[Source, str]:
     """A model file (or text) as it is, and the text of its flat model: components, loops and parameters written out."""
-    from spn.lang.unroll import unrolled as flat
+    from spn.lang.unroll import unroll_file as flat
 
     source, base, name = _opened(what)
     files = Files(base)
@@ -144,7 +144,7 @@ def _opened(what: str | os.PathLike[str] | Source) -> tuple[Source, Path, str]:
     return _read(file), file.parent, file.stem
 
 
-def elaborated(file: File, base: Path) -> Model:
+def elaborate_file(file: File, base: Path) -> Model:
     """The model of a syntax tree with its default parameters; ``base`` is the folder of the files it reads."""
     return _model(file, _title(file.source.name), base, {})
 
@@ -177,12 +177,12 @@ def _flag_extrapolation(model: Model, sample_sizes: list[int]) -> Model:
 
 def _count_measured_clocks(model: Model) -> int:
     """How many clocks with a measured distribution run at once in the first markings."""
-    from spn.statespace.bounded_search import together
+    from spn.statespace.bounded_search import max_concurrent_clocks
 
     def is_measured(distribution: Distribution) -> bool:
         return distribution.sample_size > 0 or isinstance(distribution, Empirical | Column) or any(is_measured(part) for *_, part in distribution.components() or ())
 
-    return sum(together(model.net, [t for t in timed(model.net) if is_measured(t.distribution)]))
+    return sum(max_concurrent_clocks(model.net, [t for t in timed_transitions(model.net) if is_measured(t.distribution)]))
 
 
 def _question(file: File, name: str, base: Path, given: Mapping[str, Setting], text: str) -> Node:
@@ -192,7 +192,7 @@ def _question(file: File, name: str, base: Path, given: Mapping[str, Setting], t
         fresh += "_"
     asked = parse_text(_source("<question>", f"measure {fresh} = {text}"))
     if len(asked.statements) != 1:
-        raise refuse(ModelError, "E0101", f"one question is due, not {text!r}")
+        raise make_error(ModelError, "E0101", f"one question is due, not {text!r}")
     files = Files(base)
     both = replace(file, statements=(*file.statements, *asked.statements))
     return next(m.body for m in elaborate(both, name=name, given=given, resolver=files, reader=files).measures if m.name == fresh)
@@ -207,19 +207,19 @@ def _title(name: str) -> str:
     return Path(name).stem if name.endswith(".spn") else name.strip("<>")
 
 
-def written(model: Model, to: str = "", path: str = "") -> Written:
+def serialize_model(model: Model, to: str = "", path: str = "") -> ExportedModel:
     """The model in another format: that called ``to``, else the one that the suffix of ``path`` means. ModelError E0850 where there is
     none, E0851 where the format cannot say what the model does."""
     if to == LANGUAGE or (not to and Path(path).suffix == f".{LANGUAGE}"):
         from spn.lang.netfile import net_text
 
-        return Written(files={"": net_text(model.net)}, warnings=tuple(unwritten(model, "the text")))
+        return ExportedModel(files={"": net_text(model.net)}, warnings=tuple(unwritten(model, "the text")))
     target = target_of(to, path)
     if target is None:
         known = [LANGUAGE, *(t.key for t in TARGETS)]
-        near = nearest(to, known)
+        near = closest_match(to, known)
         what = f"models cannot be written as {to!r}" if to else f"the name {path!r} has no suffix that says the format"
-        raise refuse(ModelError, "E0850", what, help=(f"did you mean {near}? " if near else "") + f"formats for --to: {', '.join(known)}")
+        raise make_error(ModelError, "E0850", what, help=(f"did you mean {near}? " if near else "") + f"formats for --to: {', '.join(known)}")
     return target.write(model)
 
 
@@ -232,7 +232,7 @@ def export(model: Model, path: str | os.PathLike[str], /, *, to: str = "") -> tu
     ModelError E0850 for an unknown format, E0851 for what the format cannot say; DataError where a file cannot be written."""
     from spn.core.files import write
 
-    found = written(model, to, os.fspath(path))
+    found = serialize_model(model, to, os.fspath(path))
     for file, text in found.placed(Path(path)).items():
         write(text.encode(), file)
     return found.warnings
@@ -264,7 +264,7 @@ def _read(path: Path) -> Source:
     """A text of the model language; ModelError for a net in another format."""
     data = _bytes(path)
     if (other := format_of(data, path.name)) is not None:
-        raise refuse(
+        raise make_error(
             ModelError, "E0829", f"{path} is a net in {other.name}, not a text of the model language", help="solve, check, draw it"
         )
     return _source(str(path), _decoded(data, path))
@@ -276,17 +276,17 @@ def _bytes(path: Path) -> bytes:
     try:
         status = path.stat()
         if stat.S_ISDIR(status.st_mode):
-            raise refuse(DataError, "E0801", f"{path} is a folder, not a model file", help="name a file that ends in .spn")
+            raise make_error(DataError, "E0801", f"{path} is a folder, not a model file", help="name a file that ends in .spn")
         if stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode):
-            raise refuse(DataError, "E0801", f"{path} is a device, not a model file")
+            raise make_error(DataError, "E0801", f"{path} is a device, not a model file")
         with path.open("rb") as stream:
             data = stream.read(MAX_FILE + 1)
     except FileNotFoundError:
-        raise refuse(DataError, "E0801", f"there is no file {path}", help=_beside(path)) from None
+        raise make_error(DataError, "E0801", f"there is no file {path}", help=_beside(path)) from None
     except (OSError, ValueError) as e:
-        raise refuse(DataError, "E0801", f"{path} cannot be read: {getattr(e, 'strerror', None) or e}") from None
+        raise make_error(DataError, "E0801", f"{path} cannot be read: {getattr(e, 'strerror', None) or e}") from None
     if len(data) > MAX_FILE:
-        raise refuse(DataError, "E0801", f"{path} is too large for a model file: more than {MAX_FILE // 2**20} MiB")
+        raise make_error(DataError, "E0801", f"{path} is too large for a model file: more than {MAX_FILE // 2**20} MiB")
     return data
 
 
@@ -299,7 +299,7 @@ def _shown(path: Path) -> str:
 def _given(stream: TextIO) -> bytes:
     data = stream.buffer.read(MAX_FILE + 1)
     if len(data) > MAX_FILE:
-        raise refuse(DataError, "E0801", f"standard input is too large for a model: more than {MAX_FILE // 2**20} MiB")
+        raise make_error(DataError, "E0801", f"standard input is too large for a model: more than {MAX_FILE // 2**20} MiB")
     return data
 
 
@@ -309,7 +309,7 @@ def _beside(path: Path) -> str:
         names = [p.name for p in path.parent.iterdir() if p.suffix == ".spn"]
     except OSError:
         return f"there is no folder {path.parent} either"
-    near = nearest(path.name, names)
+    near = closest_match(path.name, names)
     return f"did you mean {path.parent / near}?" if near else ""
 
 
@@ -325,14 +325,14 @@ def _decoded(data: bytes, path: Path | str) -> str:
         if kind := next((kind for magic, kind in {GZIP: "a gzip archive", **ARCHIVES}.items() if data.startswith(magic)), None):
             raise _no_model(path, kind) from None
         line = data.count(b"\n", 0, e.start) + 1
-        raise refuse(
+        raise make_error(
             DataError, "E0802", f"{path} is not UTF-8 text: byte {data[e.start]:#04x} in line {line}", help="save it as UTF-8"
         ) from None
 
 
 def _no_model(path: Path | str, kind: str) -> SpnError:
     help = "a model is a text in the model language; profiling traces are for spn trace, fit and calibrate"
-    return refuse(DataError, "E0802", f"{path} is {kind}, not a model", help=help)
+    return make_error(DataError, "E0802", f"{path} is {kind}, not a model", help=help)
 
 
 def _source(name: str, text: str) -> Source:
@@ -363,7 +363,7 @@ class Files(Resolver, Reader):
             return _read(shipped)
         help = _beside(beside / file) if (beside / file).parent.is_dir() else ""
         places = f"looked for beside {importer.name}, in the current folder and among the models of the package"
-        raise refuse(DataError, "E0801", f"there is no file {file}", help=help or places, notes=[places] if help else [])
+        raise make_error(DataError, "E0801", f"there is no file {file}", help=help or places, notes=[places] if help else [])
 
     def _find(self, file: str) -> Path:
         beside = self.base / file

@@ -17,7 +17,7 @@ from fractions import Fraction
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.factory import distribution
-from spn.core.errors import DataError, ModelError, SpnError, refuse
+from spn.core.errors import DataError, ModelError, SpnError, make_error
 from spn.core.expr.nodes import ONE, Exact, Node, Number
 from spn.core.model import Model
 from spn.core.net.check import check
@@ -39,7 +39,7 @@ def read(data: bytes, name: str, title: str) -> Model:
     root = parse_xml(data, name)
     entities = root if root.name == "tpn-entities" else root.first("tpn-entities")
     if entities is None:
-        raise refuse(DataError, "E0822", "there is no net (<tpn-entities>) in this file", span=root.span)
+        raise make_error(DataError, "E0822", "there is no net (<tpn-entities>) in this file", span=root.span)
     net = _Reader(entities).net(title)
     if problems := check(net):
         raise ModelError(*problems)
@@ -54,7 +54,7 @@ class _Reader:
             if e.name in ("place", "transition", "joint"):
                 uuid = e.attributes.get("uuid", "")
                 if not uuid or uuid in self.nodes:
-                    raise refuse(ModelError, "E0824", f"a {e.name} has {'an id that is taken' if uuid else 'no id (uuid)'}", span=e.span)
+                    raise make_error(ModelError, "E0824", f"a {e.name} has {'an id that is taken' if uuid else 'no id (uuid)'}", span=e.span)
                 self.nodes[uuid] = e
         places = [_name(e) for e in entities.all("place")]
         self.names = Names(values={}, places={p: p for p in places}, bare=True)
@@ -101,7 +101,7 @@ class _Reader:
 
     def _known(self, name: str, e: Element) -> str:
         if name not in {_name(t) for t in self.entities.all("transition")}:
-            raise refuse(ModelError, "E0824", f"{_name(e)} resets {name}, which is no transition", span=e.span)
+            raise make_error(ModelError, "E0824", f"{_name(e)} resets {name}, which is no transition", span=e.span)
         return name
 
     # --- arcs
@@ -113,10 +113,10 @@ class _Reader:
         for e, source, target in self._joined():
             first, last = self.nodes[source], self.nodes[target]
             if {first.name, last.name} != {"place", "transition"}:
-                raise refuse(ModelError, "E0826", f"an arc joins a {first.name} to a {last.name}", span=e.span)
+                raise make_error(ModelError, "E0826", f"an arc joins a {first.name} to a {last.name}", span=e.span)
             leaving = first.name == "transition"
             if e.name == "inhibitor-arc" and leaving:
-                raise refuse(ModelError, "E0826", "an inhibitor arc leads from a transition to a place", span=e.span)
+                raise make_error(ModelError, "E0826", "an inhibitor arc leads from a transition to a place", span=e.span)
             kind = ArcKind.INHIBITOR if e.name == "inhibitor-arc" else ArcKind.OUTPUT if leaving else ArcKind.INPUT
             key = (source, target, kind) if leaving else (target, source, kind)
             found[key] += 1
@@ -145,7 +145,7 @@ class _Reader:
             last, target, passed = e, first, {source}
             while self.nodes[target].name == "joint":
                 if target in passed or len(following.get(target, ())) != 1:
-                    raise refuse(ModelError, "E0826", "an arc ends at a joint, or parts there", span=last.span)
+                    raise make_error(ModelError, "E0826", "an arc ends at a joint, or parts there", span=last.span)
                 passed.add(target)
                 last, target = following[target][0]
             yield last if last.name == "inhibitor-arc" else e, source, target
@@ -153,7 +153,7 @@ class _Reader:
     def _end(self, e: Element, side: str) -> str:
         uuid = e.attributes.get(side, "")
         if uuid not in self.nodes:
-            raise refuse(ModelError, "E0826", f"an arc leads {side} {uuid or 'nothing'}, which is not in the net", span=e.span)
+            raise make_error(ModelError, "E0826", f"an arc leads {side} {uuid or 'nothing'}, which is not in the net", span=e.span)
         return uuid
 
 
@@ -173,9 +173,9 @@ def _name(e: Element) -> str:
 
 def _whole(value: Exact, e: Element, least: int) -> int:
     if value != int(value) or not least <= value < 2**63:
-        raise refuse(ModelError, "E0825", f"{_name(e)} has {float(value):g} where an integer from {least} on is due", span=e.span)
+        raise make_error(ModelError, "E0825", f"{_name(e)} has {float(value):g} where an integer from {least} on is due", span=e.span)
     return int(value)
 
 
 def _unread(message: str, e: Element, help: str) -> SpnError:
-    return refuse(ModelError, "E0832", message, span=e.span, help=help)
+    return make_error(ModelError, "E0832", message, span=e.span, help=help)

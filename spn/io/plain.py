@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from pathlib import Path
 
-from spn.core.errors import Diagnostic, ModelError, Severity, SpnError, refuse
+from spn.core.errors import Diagnostic, ModelError, Severity, SpnError, make_error
 from spn.core.expr.nodes import Exact, constant, exact
 from spn.core.formatting import count
 from spn.core.model import Model
@@ -18,7 +18,7 @@ from spn.core.source import Span
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Written:
+class ExportedModel:
     """A model in another format: the text of each file by suffix (``""`` for the one file that was asked for), and what was lost or
     approximated on the way, as warnings."""
 
@@ -119,7 +119,7 @@ def no_links(net: Net, to: str) -> None:
 
 
 def cannot(to: str, what: str, span: Span | None, help: str = "") -> SpnError:
-    return refuse(ModelError, "E0851", f"{to} cannot say {what}", span=span, help=help)
+    return make_error(ModelError, "E0851", f"{to} cannot say {what}", span=span, help=help)
 
 
 def lost(message: str, span: Span | None = None, help: str = "") -> Diagnostic:

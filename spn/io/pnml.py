@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from fractions import Fraction
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, nearest, refuse
+from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, closest_match, make_error
 from spn.core.expr.nodes import Number
 from spn.core.formatting import count
 from spn.core.model import Model
@@ -48,7 +48,7 @@ def read(data: bytes, name: str, title: str, net: str = "") -> Model:
     DataError where the file is not PNML, ModelError with the line for what is wrong in it."""
     root = parse(data, name)
     if root.name != "pnml":
-        raise refuse(
+        raise make_error(
             DataError, "E0822", f"the file begins with <{root.name}>, not with <pnml>", span=root.span, help="is it a net in PNML?"
         )
     return _Net(_single(root, net), title).model()
@@ -62,16 +62,16 @@ def _single(root: Element, wanted: str) -> Element:
         nets = [e for e in nets if wanted in (e.attributes.get("id", ""), _label(e, "name"))]
         if len(nets) != 1:
             what = f"{len(nets)} nets are called {wanted}" if nets else f"there is no net {wanted} in this file"
-            raise refuse(DataError, "E0830", what, span=root.span, help=f"there are {', '.join(named)}")
+            raise make_error(DataError, "E0830", what, span=root.span, help=f"there are {', '.join(named)}")
     if not nets:
-        raise refuse(DataError, "E0822", "there is no <net> in this file", span=root.span)
+        raise make_error(DataError, "E0822", "there is no <net> in this file", span=root.span)
     if len(nets) > 1:
         help = f"say which one after the name of the file: {root.span.source.name}#{nets[0].attributes.get('id', '')}"
-        raise refuse(DataError, "E0822", f"there are {len(nets)} nets in this file; which one is meant?", span=nets[1].span, help=help)
+        raise make_error(DataError, "E0822", f"there are {len(nets)} nets in this file; which one is meant?", span=nets[1].span, help=help)
     kind = nets[0].attributes.get("type", "")
     if any(word in kind.lower() for word in HIGH_LEVEL):
         help = "unfold it into a place/transition net first"
-        raise refuse(ModelError, "E0823", f"this net is of type {kind}; only place/transition nets are read", span=nets[0].span, help=help)
+        raise make_error(ModelError, "E0823", f"this net is of type {kind}; only place/transition nets are read", span=nets[0].span, help=help)
     return nets[0]
 
 
@@ -198,7 +198,7 @@ class _Net:
         while True:
             node = self.nodes.get(identity)
             if node is None:
-                near = nearest(identity, self.nodes)
+                near = closest_match(identity, self.nodes)
                 raise _wrong("E0824", f"there is no node {identity}, the {side} of this arc", e, f"did you mean {near}?" if near else "")
             if node.name in ("place", "transition"):
                 return identity
@@ -290,4 +290,4 @@ def _rate(e: Element, name: str) -> Fraction:
 
 
 def _wrong(code: str, message: str, e: Element, help: str = "") -> SpnError:
-    return refuse(ModelError, code, message, span=e.span, help=help)
+    return make_error(ModelError, code, message, span=e.span, help=help)

@@ -15,14 +15,14 @@ from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.expr.text import decimal
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Immediate, Net, Timed, Transition
-from spn.io.plain import Written, capacities, identifiers, lost, no_links, plain, scale_of, unwritten, without_tests
+from spn.io.plain import ExportedModel, capacities, identifiers, lost, no_links, plain, scale_of, unwritten, without_tests
 
 NAME = "PNML"
 SPACE = "http://www.pnml.org/version-2009/grammar/pnml"
 KIND = "http://www.pnml.org/version-2009/grammar/ptnet"
 
 
-def write(model: Model) -> Written:
+def write(model: Model) -> ExportedModel:
     """A model as a net on one page. E0851 for guards, flush arcs, multiplicities that depend on the marking, and transfers."""
     net = model.net
     no_links(net, NAME)
@@ -37,7 +37,7 @@ def write(model: Model) -> Written:
         lines.append(f'      <transition id="{transitions[t.name]}">{_named(t.name)}{_labels(t)}</transition>')
     lines += _arcs(net, places, transitions)
     lines += ["    </page>", "  </net>", "</pnml>", ""]
-    return Written(files={"": "\n".join(lines)}, warnings=(*unwritten(model, NAME), *_untimed(net)))
+    return ExportedModel(files={"": "\n".join(lines)}, warnings=(*unwritten(model, NAME), *_untimed(net)))
 
 
 def _named(name: str) -> str:

@@ -28,7 +28,7 @@ from spn.core.expr.nodes import (
 )
 from spn.core.model import Model
 from spn.io.guarded import Command, Guarded, guarded
-from spn.io.plain import Written, cannot
+from spn.io.plain import ExportedModel, cannot
 
 NAME = "PRISM"
 _WORDS = """
@@ -47,7 +47,7 @@ _SIGNS = {
 _NEITHER = frozenset({BinaryOp.POW, BinaryOp.MOD, BinaryOp.IDIV})
 
 
-def write(model: Model) -> Written:
+def write(model: Model) -> ExportedModel:
     """A model as a CTMC in PRISM's language. E0851 for what is no net of exponential transitions; see :mod:`spn.io.guarded`."""
     net = guarded(model, NAME, RESERVED)
     names = net.names
@@ -60,7 +60,7 @@ def write(model: Model) -> Written:
         lines += _reward(name, f"[{command}] true : 1;")
     lines += _reward("time", "true : 1;") if net.passages else []
     lines += [f'label "{name}" = {condition(body, names)};' for name, body in net.passages.items()]
-    return Written(files={"": "\n".join(lines) + "\n", ".props": properties(net)}, warnings=net.warnings)
+    return ExportedModel(files={"": "\n".join(lines) + "\n", ".props": properties(net)}, warnings=net.warnings)
 
 
 def properties(net: Guarded) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from xml.parsers import expat
 
-from spn.core.errors import DataError, SpnError, refuse
+from spn.core.errors import DataError, SpnError, make_error
 from spn.core.source import Source, Span
 
 MAX_DEPTH = 200
@@ -58,20 +58,20 @@ class _Reader:
 
     def root(self) -> Element:
         if not self.data.strip():
-            raise refuse(DataError, "E0820", f"{self.source.name} is empty")
+            raise make_error(DataError, "E0820", f"{self.source.name} is empty")
         try:
             self.parser.Parse(self.data, True)
         except expat.ExpatError as error:
             raise self._broken(error) from None
         except (ValueError, LookupError) as error:  # an encoding that nobody knows
-            raise refuse(DataError, "E0820", f"{self.source.name} cannot be read as XML: {error}") from None
+            raise make_error(DataError, "E0820", f"{self.source.name} cannot be read as XML: {error}") from None
         assert self.top is not None
         return self.top
 
     def _broken(self, error: expat.ExpatError) -> SpnError:
         what = expat.errors.messages.get(error.code, "not well-formed")
         span = self._span(error.lineno, error.offset, mark=False)
-        return refuse(
+        return make_error(
             DataError, "E0820", f"this is not well-formed XML: {what}", span=span, help="was the file cut off, or edited by hand?"
         )
 
@@ -94,7 +94,7 @@ class _Reader:
         self.count += 1
         if len(self.open) >= MAX_DEPTH or self.count > MAX_ELEMENTS:
             limit = f"{MAX_DEPTH} elements inside each other" if len(self.open) >= MAX_DEPTH else f"{MAX_ELEMENTS:,} elements"
-            raise refuse(DataError, "E0821", f"there are more than {limit}; no net needs as many", span=self._here())
+            raise make_error(DataError, "E0821", f"there are more than {limit}; no net needs as many", span=self._here())
         element = Element(local, space, attributes, self._here())
         if self.open:
             self.open[-1].children.append(element)
@@ -110,15 +110,15 @@ class _Reader:
 
     def _doctype(self, name: str, system: str | None, public: str | None, inside: int) -> None:
         if name.lower() == "html":
-            raise refuse(DataError, "E0822", "this is a web page (HTML), not a net", span=self._here(), help="was it an error page?")
+            raise make_error(DataError, "E0822", "this is a web page (HTML), not a net", span=self._here(), help="was it an error page?")
         help = "remove the <!DOCTYPE …> with all it declares; a net needs none"
-        raise refuse(DataError, "E0821", "document types are not read, for the entities they may declare", span=self._here(), help=help)
+        raise make_error(DataError, "E0821", "document types are not read, for the entities they may declare", span=self._here(), help=help)
 
     def _entity(self, name: str, *_: object) -> None:
-        raise refuse(DataError, "E0821", f"the entity {name} is declared; entities are not read", span=self._here())
+        raise make_error(DataError, "E0821", f"the entity {name} is declared; entities are not read", span=self._here())
 
     def _external(self, *_: object) -> int:
-        raise refuse(DataError, "E0821", "this refers to another file; nothing is read from there", span=self._here())
+        raise make_error(DataError, "E0821", "this refers to another file; nothing is read from there", span=self._here())
 
 
 def _text(data: bytes) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from spn.core.errors import nearest
+from spn.core.errors import closest_match
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
 from spn.core.expr.nodes import BinaryOp
 from spn.core.net.model import Memory
@@ -121,7 +121,7 @@ class Checker(Questions):
         text = p.type.span.text
         near = {"int": "count", "integer": "count", "float": "number", "real": "number", "rate": "1/s", "bandwidth": "bytes/s"}
         near |= {"boolean": "bool", "size": "bytes", "data": "bytes", "duration": "time", "seconds": "time", "string": "number"}
-        close = near.get(text) or nearest(text, KINDS)
+        close = near.get(text) or closest_match(text, KINDS)
         unit = unit_of(p.type)
         if unit is not None:
             help = f"a type names a dimension: {'time' if unit[0] == TIME else unit[0]}; the unit goes with the value"
@@ -155,7 +155,7 @@ class Checker(Questions):
             return
         unit = shown_unit(m.unit)
         if unit is None:
-            near = nearest(m.unit.span.text, UNITS)
+            near = closest_match(m.unit.span.text, UNITS)
             self.report.error("E0302", f"{m.unit.span.text} is not a unit", m.unit.span, help=f"did you mean {near}?" if near else "")
         elif self.scope.unitless and unit[0] != NUMBER:
             self.report.error("E0304", "a file with `units none` has no units", m.unit.span)
@@ -222,7 +222,7 @@ class Checker(Questions):
         elif clause.word == "memory":
             word = clause.names[0]
             if word.text not in set(Memory):
-                near = nearest(word.text, list(Memory))
+                near = closest_match(word.text, list(Memory))
                 help = f"did you mean {near}?" if near else ""
                 self.report.error("E0207", "a memory is restart, resume or repeat", word.span, help=help)
         elif clause.value is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from spn.core.errors import nearest
+from spn.core.errors import closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.lang import ast
 from spn.lang.infer import Context, Inference, spell
@@ -33,7 +33,7 @@ def check_file(inference: Inference, node: ast.Call) -> None:
         return
     for a in rest:
         if a.name is None or a.name.text not in options:
-            near = nearest(a.name.text, options) if a.name else None
+            near = closest_match(a.name.text, options) if a.name else None
             help = f"did you mean {near} = …?" if near else f"options are {', '.join(options)}"
             report.error("E0207", f"{name}(…) does not take this", a.span, help=help)
         elif not isinstance(a.value, ast.Text | ast.Name):

@@ -15,7 +15,7 @@ from spn.core.distributions.families import FAMILIES, Deterministic, Exponential
 from spn.core.distributions.family import Argument, Family, Form, Parameter, Role, Shape
 from spn.core.distributions.joint import Column
 from spn.core.distributions.joint import joint as joint_distributions
-from spn.core.errors import Diagnostic, Severity, SpnError, nearest
+from spn.core.errors import Diagnostic, Severity, SpnError, closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.lang import ast, joint
@@ -89,7 +89,7 @@ def check_distribution(inference: Inference, node: ast.Expr, due: Dimension | No
         return _from_file(inference, node, due, where)
     family = FAMILIES.get(name)
     if family is None:
-        near = _OTHER_NAMES.get(name.casefold()) or nearest(name, DISTRIBUTIONS)
+        near = _OTHER_NAMES.get(name.casefold()) or closest_match(name, DISTRIBUTIONS)
         known = f"distributions are {', '.join(DISTRIBUTIONS)}"
         inference.report.error(
             "E0201", f"there is no distribution {quoted(name)}", node.function.span, help=f"did you mean {near}?" if near else known
@@ -196,7 +196,7 @@ def _no_form(family: Family, node: ast.Call, positional: Sequence[ast.Argument],
     known = {p.name for form in family.forms for p in form.parameters}
     for name, a in named.items():
         if name not in known:
-            near = nearest(name, known)
+            near = closest_match(name, known)
             help = f"did you mean {near}?" if near else f"it takes {family.signatures()}"
             report.error("E0207", f"{family.name}(…) has no parameter {quoted(name)}", a.name.span if a.name else a.span, help=help)
             return

@@ -23,7 +23,7 @@ HANGING = 24  # columns: a continued line begins below the first value, but not 
 _OPEN, _SHUT = Piece("mark", "{", -1, 0), Piece("mark", "}", -1, 0)
 
 
-def formatted(source: Source) -> str:
+def format_source(source: Source) -> str:
     """The canonical text of a model; ModelError where it has syntax errors."""
     text = "".join(line.rstrip() + "\n" for line in _lines(structure(parse(source)), ""))
     if _signature(text) != _signature(source.text):

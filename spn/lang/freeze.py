@@ -10,11 +10,11 @@ from spn.lang import ast
 from spn.lang.concrete_syntax import nodes, statements
 from spn.lang.distribution_files import file_arguments
 from spn.lang.distributions import Resolver
-from spn.lang.format import WIDTH, formatted
+from spn.lang.format import WIDTH, format_source
 from spn.lang.parse import parse
 
 
-def frozen(source: Source, resolver: Resolver) -> str:
+def freeze_distributions(source: Source, resolver: Resolver) -> str:
     """The canonical text of a model with every ``fit("file", …)`` replaced by the distribution it gives, to the last digit, and a comment above the
     statement that says what it was fitted to. DataError where a file cannot be read, ModelError for syntax errors."""
     file = parse(source)
@@ -30,7 +30,7 @@ def frozen(source: Source, resolver: Resolver) -> str:
         if notes:
             at = _above(text, statement.span.start)
             text = text[:at] + _comment(notes, at > 0 and text[at - 1] != "\n") + text[at:]
-    return formatted(Source(source.name, text))
+    return format_source(Source(source.name, text))
 
 
 def _own_parts(statement: ast.Statement) -> list[object]:

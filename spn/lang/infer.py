@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 
 from spn.core.distributions.families import FAMILIES
-from spn.core.errors import nearest
+from spn.core.errors import closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import BinaryOp, Number, UnaryOp
@@ -146,7 +146,7 @@ class Inference:
     def _unit(self, word: ast.Name, span: Span, *, after_number: bool = False) -> Type | None:
         unit = None if word.in_quotes else UNITS.get(word.text)
         if unit is None:
-            near = ALIASES.get(word.text) or nearest(word.text, UNITS)
+            near = ALIASES.get(word.text) or closest_match(word.text, UNITS)
             help = f"did you mean {near}?" if near else "between a number and a name stands an operator, or a comma"
             if after_number and (word.text in self.scope.values or word.text in self.scope.places):
                 help = "between a number and a name stands an operator, as in 2 * n, or a comma"
@@ -217,7 +217,7 @@ class Inference:
     def _reduction(self, node: ast.Reduction, where: Context) -> Type | None:
         name = node.function.text
         if name not in REDUCTIONS:
-            near = nearest(name, REDUCTIONS)
+            near = closest_match(name, REDUCTIONS)
             help = f"did you mean {near}?" if near else f"over an index go {', '.join(REDUCTIONS)}"
             self.report.error("E0201", f"{quoted(name)}(…) does not go over an index", node.function.span, help=help)
         with self.indexed(node.ranges):
@@ -330,7 +330,7 @@ class Inference:
             help = "distributions stand after `~` and in `dist`; scale(distribution, factor) multiplies one"
             self.report.error("E0204", f"{name}(…) is a distribution, but {where.what} is a value", node.span, help=help)
             return
-        near = nearest(name, [*FUNCTIONS, *MEASURES])
+        near = closest_match(name, [*FUNCTIONS, *MEASURES])
         help = f"did you mean {near}?" if near else f"functions are {', '.join(FUNCTIONS)}; measures are {', '.join(MEASURES)}"
         if name in self.scope.places or self.scope.values.get(name):
             help = f"{quoted(name)} is no function; multiply with *"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from spn.core.errors import nearest
+from spn.core.errors import closest_match
 from spn.core.expr.dimensions import DATA, TIME, Dimension
 from spn.lang import ast
 from spn.lang.distribution_files import agreed, check_file
@@ -151,7 +151,7 @@ def _no_column(inference: Inference, name: str, has: list[str], table: str, node
 
 def column_help(name: str, has: list[str]) -> str:
     """What to write instead of a column that does not exist."""
-    near = nearest(name, has)
+    near = closest_match(name, has)
     listed = ", ".join(map(quoted, has[:20])) + (" …" if len(has) > 20 else "")
     return f"did you mean {quoted(near)}?" if near else f"it has {listed}" if has else ""
 

@@ -6,7 +6,7 @@ import math
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from spn.core.expr.evaluate import Undefined, arithmetic, fold
+from spn.core.expr.evaluate import UndefinedError, arithmetic, fold
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Call, Conditional, Exact, Function, Node, Number, Tokens, Unary, children
 from spn.core.measure import Average, Delay, Horizon, Passage, Quantile, Sojourn, Throughput, Utilisation, expressions_in
 from spn.core.source import Span
@@ -107,7 +107,7 @@ def _exactly(node: ast.Expr, values: Values) -> Exact:
     """The value of a constant inside a question."""
     found = fold(lower(node, values))
     if not isinstance(found, Number):
-        raise Undefined("not a constant")
+        raise UndefinedError("not a constant")
     return shortened(found.value)
 
 
@@ -147,7 +147,7 @@ def _undefined(node: Node) -> str:
         return ""
     try:
         arithmetic(node, lambda n: Fraction(0))
-    except Undefined as e:
+    except UndefinedError as e:
         return f"is undefined: {e}"
     except ArithmeticError:
         return "is out of range"

@@ -9,7 +9,7 @@ from spn.core.distributions.families import Deterministic, Empirical, Gamma, Log
 from spn.core.expr import nodes
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import ONE, Exact
-from spn.core.net.joint import Row, rows
+from spn.core.net.joint import JointDraw, rows
 from spn.core.net.model import Arc, ArcKind, Link, Memory, Net, Place, Servers, Timed, Transition
 from spn.core.source import Source, Span
 from spn.lang import ast
@@ -40,7 +40,7 @@ def _value(value: Exact) -> ast.Expr:
     return ast.Value(value, NUMBER, _SPAN)
 
 
-def _table(row: Row) -> ast.Dist:
+def _table(row: JointDraw) -> ast.Dist:
     """The table of a joint distribution, of its columns in use."""
     listed = (ast.Argument(ast.ListOf(tuple(map(_value, c.values)), _SPAN), _SPAN, name=_name(c.column)) for c in row.columns)
     return ast.Dist(name=_name(row.name), distribution=ast.Call(_name(TABLE), tuple(listed), _SPAN), span=_SPAN)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from spn.core.distributions.base import Distribution
-from spn.core.errors import Diagnostic, ModelError, nearest
+from spn.core.errors import Diagnostic, ModelError, closest_match
 from spn.core.source import Source
 from spn.lang import ast
 from spn.lang.keywords import quoted
@@ -63,7 +63,7 @@ def _with_distribution(s: ast.Dist, value: Setting, distributions: dict[str, Dis
 
 def _unknown(name: str, file: ast.File) -> Diagnostic:
     known = names(file)
-    near = nearest(name, known)
+    near = closest_match(name, known)
     listed = f"there are {', '.join(map(quoted, known))}" if known else "the model has none"
     return _error(f"there is no parameter or distribution {quoted(name)}", f"did you mean {quoted(near)}?" if near else listed)
 

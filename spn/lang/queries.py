@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from spn.core.errors import nearest
+from spn.core.errors import closest_match
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.nodes import COMPARISONS, BinaryOp
 from spn.lang import ast
@@ -103,7 +103,7 @@ class Questions(Inference):
         """A claim has the arguments it takes, all of them about markings."""
         word = p.claim.text
         if word not in CLAIMS or (word in ("always", "invariant") and p.called):
-            near = nearest(word, CLAIMS)
+            near = closest_match(word, CLAIMS)
             help = f"did you mean {CLAIM_USAGE.get(near, near)}?" if near else f"claims are {', '.join(CLAIMS)}"
             self.report.error("E0221", f"{quoted(word)} is no claim", p.claim.span, help=help)
             return

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from spn.core.errors import Diagnostic, nearest
+from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.core.expr.nodes import Exact
 from spn.core.source import Span
@@ -47,7 +47,7 @@ class Report:
     def nearest(self, name: str, known: Collection[str]) -> str | None:
         """The known name most like ``name``."""
         self.patience -= len(known)
-        return nearest(name, known) if self.patience > 0 else None
+        return closest_match(name, known) if self.patience > 0 else None
 
     def error(self, code: str, message: str, span: Span | None, *, label: str = "", help: str = "", notes: Iterable[str] = ()) -> None:
         if self.instance and span is not None:

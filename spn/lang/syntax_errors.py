@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from spn.core.distributions.families import FAMILIES
-from spn.core.errors import Diagnostic, nearest
+from spn.core.errors import Diagnostic, closest_match
 from spn.core.source import Source, Span
 from spn.lang.check import KINDS
 from spn.lang.keywords import AFTER_ARCS, CLAIMS, COMBINATORS, CONTINUED, RESERVED, STATEMENTS, TIMED_ONLY, TRANSFER_ONLY
@@ -515,7 +515,7 @@ def _clause(m: Mistake) -> Diagnostic | None:
     word = m.found.text
     if m.keyword == "timed" and word in AFTER_ARCS and not m.has("~") and any(t.text == "~" for t in m.after):
         return m.error("E0113", f"the distribution comes right after the arcs, before `{word}`", f"write ~ DISTRIBUTION {word} …")
-    near = _CLAUSE_WORDS.get(word.casefold()) or nearest(word, AFTER_ARCS)
+    near = _CLAUSE_WORDS.get(word.casefold()) or closest_match(word, AFTER_ARCS)
     if near and word not in RESERVED | AFTER_ARCS | DISTRIBUTION_WORDS and m.last.text not in (",", *_BEFORE_NAMES):
         return m.error("E0101", f"`{word}` begins no clause of a transition", f"did you mean {near}?")
     return None
@@ -570,8 +570,8 @@ _COMPARE = ("==", "!=", "<", ">", "<=", ">=")
 def _statement(m: Mistake) -> Diagnostic | None:
     """A word where a statement is due: the one found, or the one before it, taken for a unit or a place."""
     if m.found.kind == "word" and m.found.text not in RESERVED and {"PLACE", "TIMED"} <= m.expected and (m.found.first or not m.before):
-        return _no_statement(m, m.found, nearest(m.found.text, STATEMENTS))
-    near = nearest(m.last.text, STATEMENTS)
+        return _no_statement(m, m.found, closest_match(m.found.text, STATEMENTS))
+    near = closest_match(m.last.text, STATEMENTS)
     if m.last.kind == "word" and m.last.first and len(m.before) > 1 and (near or m.last.text in _STATEMENT_WORDS):
         return _no_statement(m, m.last, near)
     return None

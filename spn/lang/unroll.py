@@ -12,7 +12,7 @@ from fractions import Fraction
 from typing import Any
 
 from spn.core.expr.dimensions import NUMBER, Dimension
-from spn.core.expr.evaluate import Undefined, binary
+from spn.core.expr.evaluate import UndefinedError, binary
 from spn.core.expr.nodes import LOGICAL, BinaryOp, UnaryOp
 from spn.core.model import Parameter
 from spn.core.source import Source
@@ -20,7 +20,7 @@ from spn.lang import ast
 from spn.lang.distributions import Resolver
 from spn.lang.elaborate import flat
 from spn.lang.expand import TARGETS
-from spn.lang.format import formatted
+from spn.lang.format import format_source
 from spn.lang.libraries import Reader
 from spn.lang.overrides import Setting
 from spn.lang.units import UNITS
@@ -30,7 +30,7 @@ _CONDITIONS = ("always", "home", "leads")  # claims of conditions
 _ARITHMETIC = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.DIV, BinaryOp.IDIV, BinaryOp.MOD, BinaryOp.POW})
 
 
-def unrolled(file: ast.File, *, name: str, given: Mapping[str, Setting], resolver: Resolver, reader: Reader | None = None) -> str:
+def unroll_file(file: ast.File, *, name: str, given: Mapping[str, Setting], resolver: Resolver, reader: Reader | None = None) -> str:
     """The canonical text of the flat model; a ModelError holds all that is wrong with the file."""
     found, model = flat(file, name=name, given=given, resolver=resolver, reader=reader)
     kept = [s for s in found if not isinstance(s, ast.Param | ast.Sweep) and not (isinstance(s, ast.Expect) and s.where)]
@@ -40,7 +40,7 @@ def unrolled(file: ast.File, *, name: str, given: Mapping[str, Setting], resolve
     values = _Values(model.parameters, found)
     plain = ast.File(source=file.source, statements=tuple(values.put(s) for s in kept), doc=file.doc)
     dropped = [s for s in found if s not in kept and not isinstance(s, ast.Param)]
-    return formatted(Source(name, _head(file, model.parameters, dropped) + write(plain)))
+    return format_source(Source(name, _head(file, model.parameters, dropped) + write(plain)))
 
 
 def _section(s: ast.Statement) -> int:
@@ -127,7 +127,7 @@ def _reduced(node: ast.Binary) -> ast.Expr:
         return node
     try:
         value = binary(node.op, left[0], right[0])
-    except (Undefined, ArithmeticError):
+    except (UndefinedError, ArithmeticError):
         return node
     dimension = _dimension(node.op, left[1], right[1])
     if dimension is None or not isinstance(value, Fraction) or value < 0 or "/" in decimal(value) or len(decimal(value)) > 20:

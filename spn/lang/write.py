@@ -16,7 +16,7 @@ from spn.core.expr.nodes import COMPARISONS, BinaryOp, Exact, UnaryOp
 from spn.core.net.model import ArcKind
 from spn.core.source import Source
 from spn.lang import ast
-from spn.lang.format import formatted
+from spn.lang.format import format_source
 from spn.lang.keywords import AFTER_ARCS, RESERVED
 
 # How tightly a form binds; one that binds more loosely than its place asks for is put in parentheses.
@@ -33,7 +33,7 @@ _BINDS = {
 
 def written(file: ast.File) -> str:
     """A file as canonical text."""
-    return formatted(Source(file.source.name, write(file)))
+    return format_source(Source(file.source.name, write(file)))
 
 
 def write(node: object) -> str:

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.core.errors import DataError, SpnError, refuse
+from spn.core.errors import DataError, SpnError, make_error
 from spn.core.source import Source
 from spn.lang.elaborate import declarations
-from spn.lang.format import formatted
+from spn.lang.format import format_source
 from spn.lang.parameters import Given
 from spn.lang.parse import parse
 from spn.sgd import closed_form as form
@@ -19,7 +19,7 @@ from spn.sgd.nettext import written
 from spn.sgd.observed import rounds_of_rings
 from spn.sgd.opextract import step_graph, worker_node
 from spn.sgd.opgraph import Course, Floats, Operation, StepGraph, contract, course, least
-from spn.sgd.plan import APART, COLLECTIVES, DETAILS, INSIDE, DISTRIBUTIONS, MECHANISMS, PER_NODE, SEGMENTED, SERVED, Plan
+from spn.sgd.plan import APART, COLLECTIVES, DETAILS, DISTRIBUTIONS, INSIDE, MECHANISMS, PER_NODE, SEGMENTED, SERVED, Plan
 from spn.sgd.transmission import ORDERS, bucketed, one_of, ordered, placed
 from spn.traces import Trace, phases, read, steps
 from spn.traces.fitting.link import fit_link
@@ -117,7 +117,7 @@ def build_model(
         ("bucket", bucket is not None, COLLECTIVES),
     ):
         if changed and mechanism not in mechanisms:
-            raise refuse(DataError, "E0842", f"{name} has no effect on {mechanism}", help=f"it applies to {', '.join(mechanisms)}")
+            raise make_error(DataError, "E0842", f"{name} has no effect on {mechanism}", help=f"it applies to {', '.join(mechanisms)}")
     trace = source if isinstance(source, Trace) else read(source)
     recorded = step_graph(trace, sizes=sizes, free=free)
     (down, up, latency), doubts = _links(trace, recorded, bandwidth, bandwidth_up, delay)
@@ -146,7 +146,7 @@ def build_model(
     own = fitting is recorded and bandwidth is bandwidth_up is delay is None and _as_traced(plan, recorded)
     text = written(plan, detail, graph, alone, _origin(trace), own=own)
     return Built(
-        text=formatted(Source("model", text)),
+        text=format_source(Source("model", text)),
         plan=plan,
         graph=graph,
         recorded=recorded,
@@ -186,7 +186,7 @@ def _segment(given: Given | None, mechanism: str, shards: int) -> float:
         raise ValueError("a segment has at least 1 B")
     if mechanism not in SEGMENTED or shards > 1:
         what = f"{shards} servers" if mechanism in SEGMENTED else mechanism
-        raise refuse(DataError, "E0842", f"there is no model of segments for {what}", help=f"one server, and one of {', '.join(SEGMENTED)}")
+        raise make_error(DataError, "E0842", f"there is no model of segments for {what}", help=f"one server, and one of {', '.join(SEGMENTED)}")
     return size
 
 
@@ -291,7 +291,7 @@ def _of_one_rank(sizes: Floats, seconds: Floats) -> tuple[float, float]:
 
 
 def _unknown(trace: Trace) -> SpnError:
-    return refuse(
+    return make_error(
         DataError,
         "E0843",
         f"{trace.origin.path} does not tell the capacity of the links",

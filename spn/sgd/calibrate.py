@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from spn.core.distributions.base import Distribution
-from spn.core.errors import DataError, refuse
-from spn.core.result import plain_value
+from spn.core.errors import DataError, make_error
+from spn.core.result import value_to_json
 from spn.sgd.observed import Direction, Messages, Observed, Sample, observe
 from spn.traces import read
 from spn.traces.files import digest_of
@@ -88,7 +88,7 @@ class Calibration:
         """Plain data for JSON; seconds, bytes, and bytes/s."""
         link = None
         if self.link is not None:
-            link = {name: plain_value(getattr(self.link, name)) for name in LinkFit.__slots__} | {"of": self.link_label}
+            link = {name: value_to_json(getattr(self.link, name)) for name in LinkFit.__slots__} | {"of": self.link_label}
         return {
             "sources": [asdict(s) for s in self.sources],
             "steps": {"used": self.steps, "marked_by": self.marked_by, "left_out": [asdict(p) for p in self.left_out]},
@@ -181,7 +181,7 @@ def _given(bandwidth: float | None, delay: float | None) -> LinkFit | None:
     """The link of which the traces tell nothing, as far as it is known."""
     if bandwidth is None:
         if delay is not None:
-            raise refuse(DataError, "E0804", "delay has no effect: the traces contain no transfers", help="set it on the model: -p delay=…")
+            raise make_error(DataError, "E0804", "delay has no effect: the traces contain no transfers", help="set it on the model: -p delay=…")
         return None
     return LinkFit(capacity=bandwidth, latency=delay, n=0, outliers=0, given="capacity", note="no transfers in the traces: as given")
 

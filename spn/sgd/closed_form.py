@@ -16,9 +16,9 @@ from typing import Literal
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
-from spn.core.distributions.order_statistics import breakpoints, integrate, mean_of_largest
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.distributions.base import Distribution, Floats
+from spn.core.distributions.order_statistics import breakpoints, expected_maximum, integrate
+from spn.core.errors import AnalysisError, SpnError, make_error
 
 CODE = "E0696"
 MAX_WORKERS = 10_000_000
@@ -43,7 +43,7 @@ def barrier(distributions: Sequence[Distribution]) -> float:
     :func:`order_statistic`."""
     if not distributions:
         raise _refused("a barrier of no worker", "give the distributions of the workers' times, at least one")
-    return mean_of_largest([(distribution, distributions.count(distribution)) for distribution in dict.fromkeys(distributions)])[0]
+    return expected_maximum([(distribution, distributions.count(distribution)) for distribution in dict.fromkeys(distributions)])[0]
 
 
 def order_statistic(distribution: Distribution, k: int, n: int) -> float:
@@ -56,7 +56,7 @@ def order_statistic(distribution: Distribution, k: int, n: int) -> float:
     if k > n:
         raise _refused(f"the first {k} of {n}", "k is at most n")
     if k == n:
-        return mean_of_largest([(distribution, n)])[0]
+        return expected_maximum([(distribution, n)])[0]
     from scipy.special import bdtr
 
     def fewer(t: Floats) -> Floats:
@@ -325,4 +325,4 @@ def _not_negative(**values: float) -> None:
 
 
 def _refused(message: str, help: str) -> SpnError:
-    return refuse(AnalysisError, CODE, message, help=help)
+    return make_error(AnalysisError, CODE, message, help=help)

@@ -9,7 +9,7 @@ from spn.sgd.joinnet import dropped, joined, parameters, race_begins
 from spn.sgd.opgraph import Course, StepGraph
 from spn.sgd.opnet import Worker, arcs, arrived, worker
 from spn.sgd.phasenet import phases_of
-from spn.sgd.plan import Plan, duration, distribution
+from spn.sgd.plan import Plan, distribution, duration
 from spn.sgd.transmission import placed
 
 TITLES = {

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.core.errors import DataError, SpnError, refuse
+from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.collectives import collectives
 from spn.traces.records import Collective, Flags, Ints, Kind, Problem, Trace
 from spn.traces.steps import MARKS, PHASES, Steps, members, steps, unknown_operation
@@ -161,10 +161,10 @@ def _missing(trace: Trace, name: str, why: SpnError | None) -> SpnError:
     if why is not None:
         message = f"{path} has neither step marks nor an operation called {name}"
         help = "call profiler.step() once a step when recording, name the operation that begins a step with --mark, or say which one it is "
-        return refuse(DataError, "E0805", message, help=f"{help}with --phase, of: {_listed(trace)}")
+        return make_error(DataError, "E0805", message, help=f"{help}with --phase, of: {_listed(trace)}")
     if name in PHASES:
         help = f"say which operation it is with --phase, of: {_listed(trace)}"
-        return refuse(DataError, "E0804", f"no step of {path} holds any {name}", help=help)
+        return make_error(DataError, "E0804", f"no step of {path} holds any {name}", help=help)
     return unknown_operation(trace, name)
 
 

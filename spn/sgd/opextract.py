@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.sgd.opgraph import Floats, Job, Message, Operation, StepGraph
 from spn.traces import NO_TIME, Collective, Kind, Layer, Trace, steps
 from spn.traces.records import Flags, Ints
@@ -75,7 +75,7 @@ def step_graph(trace: Trace, *, sizes: Mapping[str, int] | None = None, free: bo
     exchanges = found.of("exchange") if not up else []
     if not work or not (down or up or exchanges):
         what = "sends anything to another node" if work else "computes"
-        raise refuse(
+        raise make_error(
             DataError,
             "E0840",
             f"nothing in the steps of {trace.origin.path} {what}",
@@ -120,7 +120,7 @@ def _with_exchanges(
     after = [p for p in work if np.mean(p.start >= known) >= USUAL]
     work = [p for p in work if np.mean(p.start >= known) < USUAL]
     if not work:
-        raise refuse(DataError, "E0840", f"nothing in the steps of {trace.origin.path} computes before its collectives")
+        raise make_error(DataError, "E0840", f"nothing in the steps of {trace.origin.path} computes before its collectives")
     waits = _waits(trace, work, [], free)
     made = _made(exchanges, work)
     own = np.nansum(np.stack([p.end - p.start for p in after]), axis=0) if after else np.zeros(len(found.length))
@@ -252,7 +252,7 @@ def _jobs(updates: list[_Part], up: list[_Part], n: int) -> tuple[Job, ...]:
 def _size(trace: Trace, part: _Part, sizes: Mapping[str, int]) -> int:
     size = sizes.get(part.name, part.size())
     if size <= 0:
-        raise refuse(
+        raise make_error(
             DataError,
             "E0841",
             f"{trace.origin.path} does not tell the bytes of {part.name!r}",
@@ -330,7 +330,7 @@ def _spans(trace: Trace) -> Iterator[tuple[int, int, Ints]]:
     """Begin, end and records of each complete step of the first rank: on the device from the end of the step before."""
     if not trace.timed().any():
         help = "graphs of execution tell what ran and in which order, not for how long; record a profile"
-        raise refuse(DataError, "E0805", f"{trace.origin.path} tells no times", help=help)
+        raise make_error(DataError, "E0805", f"{trace.origin.path} tells no times", help=help)
     found = steps(trace)
     rank = found.rank.min(initial=2**31)
     previous: tuple[int, int, int] | None = None
@@ -348,7 +348,7 @@ def _spans(trace: Trace) -> Iterator[tuple[int, int, Ints]]:
             inside = (trace.part == found.part[i]) & (trace.start_ns >= start) & (trace.start_ns < end) & trace.timed()
             yield start, end, np.flatnonzero(inside)
     if not len(found):
-        raise refuse(DataError, "E0805", f"{trace.origin.path} has no complete step", help="record more steps")
+        raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help="record more steps")
 
 
 def _launched(trace: Trace, part: int, start: int) -> Ints:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from spn import __version__
 from spn.core.distributions.base import Distribution
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.core.model import RECORDED_STEPS
 from spn.core.source import Source
 from spn.lang import ast
@@ -159,7 +159,7 @@ def settings(path: str | Path) -> dict[str, str]:
     try:
         text = Path(path).read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as e:
-        raise refuse(DataError, "E0801", f"{path} cannot be read: {e}") from None
+        raise make_error(DataError, "E0801", f"{path} cannot be read: {e}") from None
     values: dict[str, str] = {}
     for s in parse(Source(str(path), text)).statements:
         match s:
@@ -168,15 +168,15 @@ def settings(path: str | Path) -> dict[str, str]:
             case ast.Param(name=name, default=value) if value is not None:
                 given = value.span.text
             case _:
-                raise refuse(
+                raise make_error(
                     DataError, "E0802", f"{path} is no file of parameters: it holds more than param and dist with values", span=s.span
                 )
         if name.text in values:
-            raise refuse(DataError, "E0802", f"{path} gives {name.text} twice", span=name.span, help="keep one of them")
+            raise make_error(DataError, "E0802", f"{path} gives {name.text} twice", span=name.span, help="keep one of them")
         values[name.text] = given
     size = values.pop(RECORDED_STEPS, "0")
     if not size.isdecimal():
-        raise refuse(DataError, "E0802", f"{RECORDED_STEPS} in {path} must be a non-negative integer, got {size}")
+        raise make_error(DataError, "E0802", f"{RECORDED_STEPS} in {path} must be a non-negative integer, got {size}")
     for key in values.keys() - KINDS.keys():
         values[key] = fitted = _FittedText(values[key])
         fitted.sample_size = int(size)

@@ -16,15 +16,15 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
-from spn.core.errors import DataError, SpnError, refuse
+from spn.core.distributions.base import Distribution, Floats
+from spn.core.errors import DataError, SpnError, make_error
 from spn.sgd.calibrate import Calibration, link_of, values_of
 from spn.sgd.observed import Messages, Sample
 from spn.sgd.parameters import settings, texts_of
 from spn.traces.fitting import Fit
 from spn.traces.fitting.independence import in_blocks, length_of_blocks
 from spn.traces.fitting.link import LinkFit
-from spn.traces.fitting.resample import again
+from spn.traces.fitting.resample import refit_sample
 from spn.traces.records import Ints
 
 SUFFIX = ".bootstrap.csv"
@@ -61,7 +61,7 @@ def bootstrap(found: Calibration, replicates: int = 200, *, seed: int = 0) -> Re
     DataError E0813 for fewer than :data:`LEAST` replicates, or where more than a tenth of the draws cannot be fitted.
     """
     if isinstance(replicates, bool) or not isinstance(replicates, int) or replicates < LEAST:
-        raise refuse(DataError, "E0813", f"{replicates!r} replicates are too few for an interval", help=f"at least {LEAST}, better 200")
+        raise make_error(DataError, "E0813", f"{replicates!r} replicates are too few for an interval", help=f"at least {LEAST}, better 200")
     generator = np.random.default_rng(seed)
     block = block_length(found)
     sets: list[Mapping[str, str]] = []
@@ -73,7 +73,7 @@ def bootstrap(found: Calibration, replicates: int = 200, *, seed: int = 0) -> Re
             lost += 1
             if lost > max(1, LOST * replicates):
                 why = error.diagnostics[0].message if isinstance(error, SpnError) else error
-                raise refuse(
+                raise make_error(
                     DataError,
                     "E0813",
                     f"{lost} of {lost + len(sets)} bootstrap samples cannot be fitted: {why}",
@@ -128,8 +128,8 @@ def _indices(step: Ints, drawn: Ints, block: int, generator: np.random.Generator
 def _again(original: Fit, sample: Sample, steps: Ints, block: int, generator: np.random.Generator) -> Distribution:
     values = sample.values[_indices(sample.step, steps, block, generator)]
     if not len(values):
-        raise refuse(DataError, "E0810", f"no {sample.label} in a bootstrap sample")
-    return again(original, values)
+        raise make_error(DataError, "E0810", f"no {sample.label} in a bootstrap sample")
+    return refit_sample(original, values)
 
 
 def _link_again(found: Calibration, steps: Ints, block: int, generator: np.random.Generator) -> LinkFit | None:
@@ -172,14 +172,14 @@ def replicates_of(path: str | Path) -> tuple[Replicates, tuple[str, ...]]:
         text = file.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError):
         help = f"write them with `spn calibrate … --bootstrap 200 -o {Path(path).name}`"
-        raise refuse(DataError, "E0801", f"{path} has no replicates beside it: {file} cannot be read", help=help) from None
+        raise make_error(DataError, "E0801", f"{path} has no replicates beside it: {file} cannot be read", help=help) from None
     found = _parsed(text, file)
     given = settings(path)
     certain = [n for n in found.fitted if given.get(n) != found.fitted[n]]
     sets = tuple({n: v for n, v in s.items() if n not in certain} for s in found.sets)
     fitted = {n: v for n, v in found.fitted.items() if n not in certain}
     if not fitted:
-        raise refuse(DataError, "E0802", f"{file} does not belong to {path}: no value of it is that of {path}", help="calibrate again")
+        raise make_error(DataError, "E0802", f"{file} does not belong to {path}: no value of it is that of {path}", help="calibrate again")
     name = Path(path).name
     notes = tuple(f"{n} was changed in {name} after the replicates were drawn: it is taken as certain" for n in certain if n in given)
     return Replicates(fitted=fitted, sets=sets, seed=found.seed, block=found.block, drawn=found.drawn), notes
@@ -191,7 +191,7 @@ def _parsed(text: str, file: Path) -> Replicates:
     body = rows[1:]
     if not names or len(body) < 1 + LEAST or body[0][0] != "fitted" or any(len(r) != len(names) + 1 for r in body):
         help = "the header is replicate and the names, then a line with the fitted values, then at least 20 replicates; calibrate again"
-        raise refuse(DataError, "E0802", f"{file} is no file of bootstrap replicates", help=help)
+        raise make_error(DataError, "E0802", f"{file} is no file of bootstrap replicates", help=help)
     drawn = _DRAWN.search(text)
     how, seed, block = drawn.groups() if drawn is not None else ("", "0", "1")
     return Replicates(

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from spn.core.errors import DataError, nearest, refuse
+from spn.core.errors import DataError, closest_match, make_error
 from spn.sgd.opgraph import Message, StepGraph, received
 
 ORDERS = ("recorded", "random", "layer", "tic")
@@ -17,9 +17,9 @@ PLACEMENTS = ("round-robin", "balanced")
 def one_of(what: str, value: str, known: Sequence[str], more: str = "") -> None:
     """DataError E0842 where a word is none of those known; ``more`` is what else the message offers."""
     if value not in known:
-        near = nearest(value, known)
+        near = closest_match(value, known)
         help = f"did you mean {near}?" if near else f"it is one of {', '.join(known)}{more}"
-        raise refuse(DataError, "E0842", f"there is no {what} {value!r}", help=help)
+        raise make_error(DataError, "E0842", f"there is no {what} {value!r}", help=help)
 
 
 def ordered(graph: StepGraph, order: str) -> StepGraph:
@@ -126,13 +126,13 @@ def table(path: str | Path) -> dict[str, int]:
     try:
         rows = [row for row in csv.reader(Path(path).read_text(encoding="utf-8").splitlines()) if row]
     except (OSError, UnicodeDecodeError) as e:
-        raise refuse(DataError, "E0801", f"{path} cannot be read: {e}") from None
+        raise make_error(DataError, "E0801", f"{path} cannot be read: {e}") from None
     found: dict[str, int] = {}
     for i, row in enumerate(rows):
         if len(row) == 2 and row[1].strip().isdecimal():
             found[row[0].strip()] = int(row[1])
         elif i > 0:
-            raise refuse(
+            raise make_error(
                 DataError, "E0807", f"{path}: line {i + 1} is no name and integer: {','.join(row)}", help="write: name,number"
             )
     return found
@@ -144,9 +144,9 @@ def _given(names: Sequence[str], pairs: Mapping[str, str], shards: int, placemen
     for name in names:
         server = placement.get(name, placement.get(partner.get(name, "")))
         if server is None:
-            raise refuse(DataError, "E0842", f"the placement does not tell the server of {name!r}", help="name every tensor")
+            raise make_error(DataError, "E0842", f"the placement does not tell the server of {name!r}", help="name every tensor")
         if not 0 <= server < shards:
-            raise refuse(DataError, "E0842", f"the placement puts {name!r} on server {server + 1} of {shards}", help="servers count from 1")
+            raise make_error(DataError, "E0842", f"the placement puts {name!r} on server {server + 1} of {shards}", help="servers count from 1")
         found[name] = server
     return found
 

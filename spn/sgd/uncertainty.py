@@ -26,12 +26,12 @@ import numpy as np
 
 from spn.core.budget import TimeLimitError, share
 from spn.core.distributions.base import Floats
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.model import Model
-from spn.core.result import Result, Value, plain_value
+from spn.core.result import Estimate, Result, value_to_json
 from spn.experiments.compare import Comparison, compare
 from spn.experiments.study_result import Reading
-from spn.io.loading import Setting, load, settable
+from spn.io.loading import Setting, load, overridable_names
 from spn.sgd.parameters import settings
 from spn.sgd.replicates import LEAST, Replicates, replicates_of
 from spn.simulation.streams import fresh_seed
@@ -71,7 +71,7 @@ class Spread:
         """Plain data for JSON, in ``unit``."""
         factor = self.unit_factor
         names = ("value", "half_width", "low", "high", "deviation", "noise", "total_low", "total_high")
-        shown = {n: None if (v := getattr(self, n)) is None else plain_value(v / factor) for n in names}
+        shown = {n: None if (v := getattr(self, n)) is None else value_to_json(v / factor) for n in names}
         return {**shown, "replicates": self.replicates, "undefined": self.undefined, "unit": self.unit}
 
 
@@ -209,7 +209,7 @@ class UncertainComparison:
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON, of the uncertainty alone; a row for each of the comparison."""
         rows = [
-            {"mechanism": r.mechanism, "at": plain_value(r.at / self.comparison.over_factor), **s.to_dict(), "largest": plain_value(share)}
+            {"mechanism": r.mechanism, "at": value_to_json(r.at / self.comparison.over_factor), **s.to_dict(), "largest": value_to_json(share)}
             for r, s, share in zip(self.comparison.rows, self.spreads, self.largest, strict=True)
         ]
         return {
@@ -254,7 +254,7 @@ def uncertain_comparison(
         found = ask(parameters=plan.sets[k], precision=min(LOOSER * precision, 0.5), seed=_seed(master, k))
         for f in found.failures:
             if (f.mechanism, f.parameters[name]) in keys:
-                raise refuse(AnalysisError, f.code, f.reason, help=f.help)
+                raise make_error(AnalysisError, f.code, f.reason, help=f.help)
         return found
 
     tried = _each(plan, replicate, lambda c: not c.complete, budget, watch)
@@ -275,11 +275,11 @@ def uncertain_comparison(
     )
 
 
-def _value(row: Reading) -> Value:
-    return Value(value=row.value, half_width=row.half_width, confidence=row.confidence, unit=row.unit, unit_factor=row.unit_factor)
+def _value(row: Reading) -> Estimate:
+    return Estimate(value=row.value, half_width=row.half_width, confidence=row.confidence, unit=row.unit, unit_factor=row.unit_factor)
 
 
-def _largest(key: tuple[str, float], keys: Sequence[tuple[str, float]], found: Sequence[Mapping[tuple[str, float], Value]]) -> float:
+def _largest(key: tuple[str, float], keys: Sequence[tuple[str, float]], found: Sequence[Mapping[tuple[str, float], Estimate]]) -> float:
     rivals = [k for k in keys if k[1] == key[1]]
     return sum(f[key].value >= max(f[k].value for k in rivals) for f in found) / len(found)
 
@@ -303,16 +303,16 @@ def planned(
     """The values of the parameter file that any of the models has a use for, with ``parameters`` before them, in every replicate."""
     found, notes = (params, ()) if isinstance(params, Replicates) else replicates_of(params)
     rest = {} if isinstance(params, Replicates) else settings(params)
-    known = {name for m in models for name in settable(m)} - {without}
+    known = {name for m in models for name in overridable_names(m)} - {without}
     certain: dict[str, Setting] = {**{k: v for k, v in rest.items() if k in known and k not in found.fitted}, **parameters}
     uncertain = [n for n in found.fitted if n in known and n not in parameters]
     if not uncertain:
         has = ", ".join(found.fitted)
         help = "leave out --uncertainty, or give no -p for them"
-        raise refuse(AnalysisError, "E0692", f"no parameter of the model is uncertain: the replicates hold {has}", help=help)
+        raise make_error(AnalysisError, "E0692", f"no parameter of the model is uncertain: the replicates hold {has}", help=help)
     chosen = found.sets if most is None else found.sets[:most]
     if len(chosen) < LEAST:
-        raise refuse(AnalysisError, "E0692", f"{len(chosen)} replicates tell no interval", help=f"take at least {LEAST}, better 200")
+        raise make_error(AnalysisError, "E0692", f"{len(chosen)} replicates tell no interval", help=f"take at least {LEAST}, better 200")
     return Plan(
         fitted={**{n: found.fitted[n] for n in uncertain}, **certain},
         sets=tuple({**{n: s[n] for n in uncertain}, **certain} for s in chosen),
@@ -368,13 +368,13 @@ def _each(plan: Plan, replicate: Callable[[int], T], broken: Callable[[T], bool]
     if len(answers) < max(LEAST, FAILED * (len(answers) + failed.total())):
         _uninterrupted(not interrupted)
         why = "; ".join(f"{n} times, for instance: {m}" for m, n in failures.items()) or "time ran out"
-        raise refuse(AnalysisError, "E0692", f"only {len(answers)} of {len(plan.sets)} replicates have an answer", help=why)
+        raise make_error(AnalysisError, "E0692", f"only {len(answers)} of {len(plan.sets)} replicates have an answer", help=why)
     return _Tried(answers=answers, failures=failures, complete=complete)
 
 
 def _uninterrupted(done: bool) -> None:
     if not done:
-        raise refuse(AnalysisError, "E0690", "interrupted before there were replicates enough to tell an interval")
+        raise make_error(AnalysisError, "E0690", "interrupted before there were replicates enough to tell an interval")
 
 
 def _looser(options: Mapping[str, Any], result: Result) -> dict[str, Any]:
@@ -396,7 +396,7 @@ def _seed(master: int, replicate: int) -> int:
 # --- intervals ------------------------------------------------------------------------------------------------------------------------
 
 
-def spread_of(fitted: Value, replicates: Sequence[Value], confidence: float) -> Spread:
+def spread_of(fitted: Estimate, replicates: Sequence[Estimate], confidence: float) -> Spread:
     """The parts of the uncertainty of a measure: its value at the fitted parameters, and those of the replicates. An infinite one counts
     as larger than all others; one that is not a number is left out and counted."""
     values = np.array([v.value for v in replicates if not math.isnan(v.value)])
@@ -428,7 +428,7 @@ def spread_of(fitted: Value, replicates: Sequence[Value], confidence: float) -> 
     )
 
 
-def _standard_error(v: Value) -> float:
+def _standard_error(v: Estimate) -> float:
     """Of an estimate, by its interval (Student's quantile is taken as the normal one: with few batches a little too much); else 0."""
     if v.half_width is None or v.confidence is None or not math.isfinite(v.half_width):
         return 0.0

@@ -8,20 +8,20 @@ from typing import TYPE_CHECKING
 
 from spn.core.formatting import count, duration, estimate, number, percent, with_unit
 from spn.core.result_format import marked, unit_text
-from spn.core.table import Align, Column, Grid, plain
+from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
     from spn.sgd.uncertainty import Spread, UncertainComparison, Uncertainty
 
 
-def uncertainty_grid(found: Uncertainty) -> Grid:
+def uncertainty_grid(found: Uncertainty) -> Table:
     """A row a measure."""
     sampled = any(s.half_width is not None for s in found.measures.values())
     rows = tuple((name, *_cells(s, sampled), unit_text(s.unit)) for name, s in found.measures.items())
-    return Grid((Column("measure"), *_columns(found.confidence, sampled), Column("unit")), rows, _title(found.uncertain))
+    return Table((Column("measure"), *_columns(found.confidence, sampled), Column("unit")), rows, _title(found.uncertain))
 
 
-def uncertain_comparison_grid(found: UncertainComparison) -> Grid:
+def uncertain_comparison_grid(found: UncertainComparison) -> Table:
     """A row a point of the comparison."""
     over = found.comparison
     sampled = any(s.half_width is not None for s in found.spreads)
@@ -33,7 +33,7 @@ def uncertain_comparison_grid(found: UncertainComparison) -> Grid:
         (marked(r.mechanism, over.uneven), number(r.at / over.over_factor), *_cells(s, sampled), unit_text(s.unit), *([share] * several))
         for r, s, share in zip(over.rows, found.spreads, shares, strict=True)
     )
-    return Grid((*columns, *([Column("largest in", Align.RIGHT)] if several else [])), rows, _title(found.uncertain))
+    return Table((*columns, *([Column("largest in", Align.RIGHT)] if several else [])), rows, _title(found.uncertain))
 
 
 def uncertainty_lines(found: Uncertainty | UncertainComparison, spreads: Iterable[tuple[str, Spread]]) -> tuple[str, ...]:
@@ -52,7 +52,7 @@ def uncertainty_lines(found: Uncertainty | UncertainComparison, spreads: Iterabl
 
 def uncertainty_text(found: Uncertainty) -> str:
     """The whole answer as plain text."""
-    return "\n\n".join([plain(uncertainty_grid(found)), "\n".join(uncertainty_lines(found, found.measures.items()))])
+    return "\n\n".join([format_table(uncertainty_grid(found)), "\n".join(uncertainty_lines(found, found.measures.items()))])
 
 
 def point_names(found: UncertainComparison) -> tuple[str, ...]:

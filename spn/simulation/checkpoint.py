@@ -21,7 +21,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from spn.core.errors import DataError, SpnError, refuse
+from spn.core.errors import DataError, SpnError, make_error
 from spn.core.model import Model
 from spn.core.provenance import digest
 from spn.simulation.engines.snapshot import Snapshot
@@ -134,7 +134,7 @@ def _replace(path: Path, content: bytes) -> None:
 
 def _unusable(path: Path, done: str, why: str) -> SpnError:
     help = "name a file in a folder where you may write"
-    return refuse(DataError, "E0722", f"the checkpoint {path} cannot be {done}: {why}", help=help)
+    return make_error(DataError, "E0722", f"the checkpoint {path} cannot be {done}: {why}", help=help)
 
 
 def _same(path: Path, there: Identity, here: Identity) -> None:
@@ -151,7 +151,7 @@ def _same(path: Path, there: Identity, here: Identity) -> None:
         different.insert(0, f"its model is {other}: the net, parameters or measures are not those of now")
     if different:
         help = "ask as it was asked then, or name another file, or delete this one to begin anew"
-        raise refuse(DataError, "E0720", f"the checkpoint {path} is of another run: {'; '.join(different)}", help=help)
+        raise make_error(DataError, "E0720", f"the checkpoint {path} is of another run: {'; '.join(different)}", help=help)
 
 
 def _parsed(path: Path, content: bytes) -> tuple[Identity, Record]:
@@ -159,11 +159,11 @@ def _parsed(path: Path, content: bytes) -> tuple[Identity, Record]:
     if not content.startswith(FORMAT):
         other = content.startswith(FORMAT[:-2])
         message = f"{path} is a checkpoint in the format of another version of spn" if other else f"{path} is no checkpoint"
-        raise refuse(DataError, "E0721", message, help="name another file, or delete this one to begin anew")
+        raise make_error(DataError, "E0721", message, help="name another file, or delete this one to begin anew")
     sum_, _, rest = content[len(FORMAT) :].partition(b"\n")
     if sha256(rest).hexdigest().encode() != sum_:
         help = "use a copy of it, or delete it to begin anew"
-        raise refuse(DataError, "E0721", f"the checkpoint {path} is damaged: it is not as it was written", help=help)
+        raise make_error(DataError, "E0721", f"the checkpoint {path} is damaged: it is not as it was written", help=help)
     with np.load(io.BytesIO(rest), allow_pickle=False) as arrays:
         data = {name: arrays[name] for name in arrays.files}
     head = json.loads(data.pop("head").tobytes())

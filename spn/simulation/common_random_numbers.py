@@ -20,12 +20,12 @@ import numpy as np
 from spn.core.compiled import CompiledNet
 from spn.core.distributions.joint import Column
 from spn.core.distributions.random import Random, Words
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.measure import Measure, Primitive
 from spn.core.model import Model
-from spn.simulation.control import Control, Stopped
-from spn.simulation.engines.protocol import Ending, Floats
-from spn.simulation.engines.reference import Station, Trajectory
+from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.engines.reference import Trajectory, TransitionClocks
 from spn.simulation.estimators.intervals import Function, measure_function
 from spn.simulation.estimators.transient import LONG_RUN, sorts_of
 from spn.simulation.options import check_types
@@ -98,7 +98,7 @@ class Synchronised(Trajectory):
         self.random = Random(choice_words(key, ""))
         self.row_streams = {name: Random(choice_words(key, row_name(name))) for name in compiled.clockwork.joint}
 
-    def _draw(self, s: Station) -> float:
+    def _draw(self, s: TransitionClocks) -> float:
         rows, name = self.compiled.clockwork.rows[s.index], s.transition.name
         which = 0
         if len(rows) > 1:
@@ -125,7 +125,7 @@ class Synchronised(Trajectory):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Span:
+class TimeWindow:
     """What replications average over: ``warmup`` to ``horizon``, in seconds; ``seed`` of all their random numbers."""
 
     horizon: float
@@ -133,13 +133,13 @@ class Span:
     seed: int
 
 
-class Runs:
+class PairedRuns:
     """The replications of one model over a span, made as they are asked for: rows of the averages of the primitives behind ``measures``.
 
     ``functions``: the measures as functions of these averages. The work of several models is told by one ``control``, which ends all of it
-    (:class:`spn.simulation.control.Stopped`)."""
+    (:class:`spn.simulation.control.SimulationStoppedError`)."""
 
-    def __init__(self, model: Model, measures: Sequence[Measure], wanted: Sequence[Primitive], span: Span, control: Control) -> None:
+    def __init__(self, model: Model, measures: Sequence[Measure], wanted: Sequence[Primitive], span: TimeWindow, control: Control) -> None:
         self.span = span
         self.simulator = Simulator(model.net, wanted, span.seed, control)
         self.simulator.kernels = KERNELS  # works are recorded for clocks, whatever the distributions
@@ -210,7 +210,7 @@ class Runs:
 
     def _until(self, engine: Synchronised | Recorded, time: float) -> None:
         try:
-            while self.simulator.run(engine, LOOK, time) is Ending.FIRINGS:
+            while self.simulator.run(engine, LOOK, time) is StopReason.FIRINGS:
                 _whole(engine)
         except SpnError:
             _whole(engine)  # an error that works led to which ran out means nothing
@@ -223,7 +223,7 @@ def _whole(engine: Synchronised | Recorded) -> None:
         engine.check()
 
 
-def all_done(runs: Sequence[Runs], count: int, *, offsets: Sequence[int] | None = None) -> int:
+def run_replications(runs: Sequence[PairedRuns], count: int, *, offsets: Sequence[int] | None = None) -> int:
     """Make ``count`` replications of all runs, replication by replication, as far as the limits allow: how many there are of each."""
     begins = offsets or [0] * len(runs)
     simulator = runs[0].simulator
@@ -239,22 +239,22 @@ def all_done(runs: Sequence[Runs], count: int, *, offsets: Sequence[int] | None 
             lot = range(done, min(count, done + (LOT if threads else 1)))
             simulator.each(one, lot, kernel=threads)
             done = lot.stop
-    except Stopped:
+    except SimulationStoppedError:
         pass
     except KeyboardInterrupt:
         simulator.control.interrupt()
     return next((k for k in range(done, count) if not all(r.has(b + k) for r, b in zip(runs, begins, strict=True))), count)
 
 
-def asked(model: Model, name: str) -> Measure:
+def find_measure(model: Model, name: str) -> Measure:
     """The measure of that name, once it is certain to be a long-run average; AnalysisError else."""
     found = next((m for m in model.measures if m.name == name), None)
     if found is None:
         known = ", ".join(m.name for m in model.measures) or "none"
-        raise refuse(AnalysisError, "E0201", f"{model.name} has no measure {name}", help=f"it has {known}")
+        raise make_error(AnalysisError, "E0201", f"{model.name} has no measure {name}", help=f"it has {known}")
     if any(sort != LONG_RUN for sort in sorts_of(found.body)):
         message = f"measure {name} is no average over time, of which alone differences are estimated"
-        raise refuse(AnalysisError, "E0624", message, span=found.span)
+        raise make_error(AnalysisError, "E0624", message, span=found.span)
     return found
 
 
@@ -271,4 +271,4 @@ def check_span(horizon: float, warmup: float, replications: int, confidence: flo
     ]
     for is_wrong, message in wrong:
         if is_wrong:
-            raise refuse(AnalysisError, "E0705", message)
+            raise make_error(AnalysisError, "E0705", message)

@@ -9,14 +9,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from spn.simulation.executors import Site
+from spn.simulation.executors import ExecutionBackend
 from spn.simulation.progress import Progress, Reporter
 from spn.simulation.record import Record
 
-__all__ = ["Control", "Progress", "Stopped", "all_cores"]
+__all__ = ["Control", "Progress", "SimulationStoppedError", "available_cores"]
 
 
-class Stopped(Exception):
+class SimulationStoppedError(Exception):
     """A limit was reached or the user interrupted; internal, never escapes the simulator."""
 
 
@@ -30,7 +30,7 @@ class Control:
     max_firings: float
     progress: Callable[[Progress], None] | None = None
     record: Record | None = None
-    site: Site | None = None
+    site: ExecutionBackend | None = None
     firings: int = 0
     interrupted: bool = False
     abandoned: bool = False  # a unit has failed: the others need not go on
@@ -85,7 +85,7 @@ class Control:
     def check(self) -> None:
         """Raises Stopped where the run has to end. Ticks, in the thread that made it."""
         if self.abandoned or self.exhausted():
-            raise Stopped
+            raise SimulationStoppedError
         if threading.get_ident() == self._owner:
             self.tick()
 
@@ -96,7 +96,7 @@ class Control:
         self.reporter.tick(self.firings, self.seconds())
 
 
-def all_cores() -> int:
+def available_cores() -> int:
     """The cores that this process may use."""
     count = getattr(os, "sched_getaffinity", None)
     return len(count(0)) if count else os.cpu_count() or 1

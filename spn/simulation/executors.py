@@ -16,7 +16,7 @@ from importlib import import_module
 from queue import Empty, SimpleQueue
 from typing import Any, Protocol
 
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 
 LOOK = 0.25  # seconds between two looks at the clock while units are done elsewhere
 TRIES = 4  # of a unit whose workers are lost
@@ -32,7 +32,7 @@ class Signal(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Unit:
+class WorkUnit:
     """A call to be made elsewhere: a function of a module, and its arguments."""
 
     function: Function
@@ -40,7 +40,7 @@ class Unit:
 
 
 @dataclass(slots=True)
-class Site:
+class ExecutionBackend:
     """An executor. ``workers`` says how many there are at the moment, None if it cannot; ``notes`` what went wrong without harm."""
 
     executor: Executor
@@ -69,17 +69,17 @@ class Patient:
         """Nothing ends the wait."""
 
 
-def site_of(given: object) -> Site:
+def make_backend(given: object) -> ExecutionBackend:
     """The site behind an executor or a Dask client; AnalysisError for anything else."""
-    if isinstance(given, Site):
+    if isinstance(given, ExecutionBackend):
         return given
     if isinstance(given, Executor):
-        return Site(given, lambda: getattr(given, "_max_workers", None))
+        return ExecutionBackend(given, lambda: getattr(given, "_max_workers", None))
     executor, nthreads = getattr(given, "get_executor", None), getattr(given, "nthreads", None)
     if executor is not None and nthreads is not None:
-        return Site(executor(pure=False), _Counted(nthreads))
+        return ExecutionBackend(executor(pure=False), _Counted(nthreads))
     message = f"executor is {type(given).__name__}; it is a concurrent.futures.Executor or a Dask Client"
-    raise refuse(AnalysisError, "E0705", message)
+    raise make_error(AnalysisError, "E0705", message)
 
 
 @dataclass(slots=True)
@@ -106,13 +106,13 @@ def cluster(address: str) -> Any:
         client_of: Callable[..., Any] = import_module("distributed").Client
     except ImportError:
         message = "units are sent to a cluster by Dask's distributed, which is not installed"
-        raise refuse(AnalysisError, "E0724", message, help="pip install 'spn[cluster]' (or: pip install distributed)") from None
+        raise make_error(AnalysisError, "E0724", message, help="pip install 'spn[cluster]' (or: pip install distributed)") from None
     try:
         client = client_of(address, timeout=REACH)
         client.nthreads()
     except (OSError, ValueError, TypeError, TimeoutError) as error:
         help = "is its scheduler running there, and is it the scheduler's address, such as tcp://10.0.0.1:8786?"
-        raise refuse(AnalysisError, "E0725", f"no cluster answers at {address}: {_text(error)}", help=help) from None
+        raise make_error(AnalysisError, "E0725", f"no cluster answers at {address}: {_text(error)}", help=help) from None
     return client
 
 
@@ -121,17 +121,17 @@ def cluster(address: str) -> Any:
 
 @dataclass(slots=True)
 class _Job:
-    unit: Unit
+    unit: WorkUnit
     number: int
     tries: int = 1
     future: Future[Any] | None = None
 
 
-def do_all(
-    site: Site,
-    units: Sequence[Unit],
+def run_units(
+    site: ExecutionBackend,
+    units: Sequence[WorkUnit],
     watch: Watch,
-    take: Callable[[int, Any], Unit | None],
+    take: Callable[[int, Any], WorkUnit | None],
     lose: Callable[[int, SpnError], object] | None = None,
 ) -> None:
     """Have all units done, in any order. ``take`` is given each one's number and result, and returns what is left of it to do.
@@ -183,7 +183,7 @@ def do_all(
                     job.future.cancel()
 
 
-def _result(site: Site, job: _Job, take: Callable[[int, Any], Unit | None]) -> _Job | None:
+def _result(site: ExecutionBackend, job: _Job, take: Callable[[int, Any], WorkUnit | None]) -> _Job | None:
     """Take a result; what has to be done next of that unit, or again."""
     assert job.future is not None
     try:
@@ -196,7 +196,7 @@ def _result(site: Site, job: _Job, take: Callable[[int, Any], Unit | None]) -> _
     except Exception as error:
         if not _lost(error):
             message = f"a unit of work failed on a worker: {type(error).__name__}: {_text(error)}"
-            raise refuse(AnalysisError, "E0727", message, help="is the same spn installed for all workers, with what it needs?") from error
+            raise make_error(AnalysisError, "E0727", message, help="is the same spn installed for all workers, with what it needs?") from error
         return _again(job, error)
     except CancelledError as error:  # no Exception in the standard library's sense
         return _again(job, error)
@@ -210,7 +210,7 @@ def _result(site: Site, job: _Job, take: Callable[[int, Any], Unit | None]) -> _
 def _again(job: _Job, error: BaseException) -> _Job:
     if job.tries == TRIES:
         message = f"a unit of work was lost with its worker {TRIES} times: {_text(error)}"
-        raise refuse(AnalysisError, "E0726", message, help="do the workers run out of memory? their logs may tell") from None
+        raise make_error(AnalysisError, "E0726", message, help="do the workers run out of memory? their logs may tell") from None
     job.tries += 1
     return job
 
@@ -221,13 +221,13 @@ def _lost(error: BaseException) -> bool:
     return any(k.__name__ in lost for k in type(error).__mro__) or isinstance(error, ConnectionError)
 
 
-def _break(site: Site, error: BaseException) -> None:
+def _break(site: ExecutionBackend, error: BaseException) -> None:
     if not site.broken:
         site.broken = True
         site.notes.append(f"the executor broke down ({_text(error).rstrip('.')}); what it left was done in this process")
 
 
-def _here(unit: Unit) -> Future[Any]:
+def _here(unit: WorkUnit) -> Future[Any]:
     """A unit done at once, in this process."""
     done: Future[Any] = Future()
     try:
@@ -237,12 +237,12 @@ def _here(unit: Unit) -> Future[Any]:
     return done
 
 
-def _patience(site: Site, since: float) -> float:
+def _patience(site: ExecutionBackend, since: float) -> float:
     """When a worker was there last; AnalysisError where that is too long ago."""
     if site.workers() != 0:
         return time.monotonic()
     if time.monotonic() - since > ALONE:
-        raise refuse(AnalysisError, "E0726", f"the cluster has had no worker for {ALONE:g} s", help="start workers and run it again")
+        raise make_error(AnalysisError, "E0726", f"the cluster has had no worker for {ALONE:g} s", help="start workers and run it again")
     return since
 
 

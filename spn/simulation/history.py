@@ -17,13 +17,13 @@ from typing import Any, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from spn.core.errors import AnalysisError, DataError, refuse
+from spn.core.errors import AnalysisError, DataError, make_error
 from spn.core.keywords import strict_keywords
-from spn.core.model import Model, checked
+from spn.core.model import Model, validate_model
 from spn.core.net.model import Immediate, Marking, Net
-from spn.simulation.control import Control, Stopped
+from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.direct.reference import DirectTrajectory
-from spn.simulation.engines.protocol import Ending, Engine, Floats
+from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.options import check_engine
 from spn.simulation.streams import Choice, Simulator, fresh_seed
@@ -50,7 +50,7 @@ class History:
     fired: Ints
     markings: Ints
     time: float
-    ending: Ending
+    ending: StopReason
     seed: int | None
 
     def __repr__(self) -> str:
@@ -105,12 +105,12 @@ class _Follower:
         self.engine: Engine = self.simulator.trajectory(0, kernel=kernel)
         self.engine.run(0, horizon)
         self.initial = self.engine.marking
-        self.ending = Ending.FIRINGS
+        self.ending = StopReason.FIRINGS
 
     def lots(self, most: float) -> Iterator[_Lot]:
         """The firings up to the horizon, but no more than ``most``. Raises Stopped at a limit of the control."""
         left = most
-        while left > 0 and self.ending is Ending.FIRINGS:
+        while left > 0 and self.ending is StopReason.FIRINGS:
             lot = _Lot()
             try:
                 self._follow(lot, int(min(LOT, left)))
@@ -126,7 +126,7 @@ class _Follower:
         before = self._counts().copy()
         for _ in range(count):
             self.ending = self.simulator.run(self.engine, 1, self.horizon)
-            if self.ending is not Ending.FIRINGS:
+            if self.ending is not StopReason.FIRINGS:
                 return
             now = self._counts()
             lot.times.append(self.engine.time)
@@ -168,11 +168,11 @@ def path(
     ``max_seconds`` of computing: ``History.time`` and ``ending`` tell. For what does not fit in memory see ``spn simulate --path``.
     AnalysisError for a horizon that is no positive time and for a seed that is no integer from 0.
     """
-    seed = checked_run(checked(model), horizon, seed, engine)
+    seed = checked_run(validate_model(model), horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Follower(model, float(horizon), seed, control, engine)
     lots: list[_Lot] = []
-    with suppress(Stopped, KeyboardInterrupt):
+    with suppress(SimulationStoppedError, KeyboardInterrupt):
         for lot in follower.lots(max_firings):
             lots.append(lot)
     count = len(model.net.places)
@@ -193,14 +193,14 @@ def path(
 def checked_run(model: Model, horizon: object, seed: object, engine: object) -> int:
     """The seed of a run whose options are right; a fresh one where none is given."""
     if isinstance(horizon, bool) or not isinstance(horizon, int | float) or not 0 < horizon < math.inf:
-        raise refuse(
+        raise make_error(
             AnalysisError,
             "E0705",
             f"horizon is {horizon!r}; it is a positive time in seconds",
             help="say how long to follow it (--horizon)",
         )
     if seed is not None and (isinstance(seed, bool) or not isinstance(seed, int) or seed < 0):
-        raise refuse(AnalysisError, "E0705", f"seed is {seed!r}; it is an integer from 0")
+        raise make_error(AnalysisError, "E0705", f"seed is {seed!r}; it is an integer from 0")
     check_engine(engine)
     return fresh_seed() if seed is None else seed
 
@@ -270,7 +270,7 @@ def pyarrow_of() -> tuple[Any, Any]:
         import pyarrow.parquet
     except ImportError:
         help = "install it (pip install 'spn[parquet]'), or write .csv"
-        raise refuse(DataError, "E0916", "a Parquet file takes the package pyarrow, which is not installed", help=help) from None
+        raise make_error(DataError, "E0916", "a Parquet file takes the package pyarrow, which is not installed", help=help) from None
     return pyarrow, pyarrow.parquet
 
 
@@ -296,8 +296,8 @@ def write_path(
     target = Path(file)
     kind = SINKS.get(target.suffix.lower())
     if kind is None:
-        raise refuse(DataError, "E0916", f"no trajectory is written to {target.name}", help="give it the suffix .csv or .parquet")
-    seed = checked_run(checked(model), horizon, seed, engine)
+        raise make_error(DataError, "E0916", f"no trajectory is written to {target.name}", help="give it the suffix .csv or .parquet")
+    seed = checked_run(validate_model(model), horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Follower(model, float(horizon), seed, control, engine)
     firings, stopped = 0, ""
@@ -307,15 +307,15 @@ def write_path(
             for lot in follower.lots(max_firings):
                 sink.put(lot)
                 firings += len(lot.times)
-            stopped = control.exhausted() if follower.ending is Ending.FIRINGS else ""
-        except Stopped:
+            stopped = control.exhausted() if follower.ending is StopReason.FIRINGS else ""
+        except SimulationStoppedError:
             stopped = control.exhausted()
         except KeyboardInterrupt:
             control.interrupt()
         finally:
             sink.close()
     except OSError as error:
-        raise refuse(DataError, "E0914", f"cannot write {target}: {error.strerror or error}", help="give another path") from None
+        raise make_error(DataError, "E0914", f"cannot write {target}: {error.strerror or error}", help="give another path") from None
     return Written(
         path=str(target),
         firings=firings,

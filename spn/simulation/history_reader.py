@@ -11,11 +11,11 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import DataError, SpnError, nearest, refuse
+from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.core.keywords import strict_keywords
-from spn.core.model import Model, checked
+from spn.core.model import Model, validate_model
 from spn.core.net.model import transition_index
-from spn.simulation.engines.protocol import Ending
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.history import History, pyarrow_of
 
 LINE = 2  # of the first row of a CSV file
@@ -27,9 +27,9 @@ def read_path(model: Model, file: str | os.PathLike[str], *, most: int | None = 
 
     The file does not tell the seed, nor what happened after the last firing. DataError E0901 where there is no such file, E0930 where it
     holds no trajectory of this model."""
-    path, net = Path(file), checked(model).net
+    path, net = Path(file), validate_model(model).net
     if not path.is_file():
-        raise refuse(DataError, "E0901", f"there is no file {path}")
+        raise make_error(DataError, "E0901", f"there is no file {path}")
     rows = _parquet(path) if path.suffix.lower() == ".parquet" else _csv(path)
     _check_header(model, path, next(rows, ()))
     index = transition_index(net)
@@ -57,7 +57,7 @@ def read_path(model: Model, file: str | os.PathLike[str], *, most: int | None = 
         fired=np.array(fired[1:], dtype=np.int64),
         markings=np.array(markings[1:], dtype=np.int64).reshape(-1, len(net.places)),
         time=times[-1],
-        ending=Ending.FIRINGS,
+        ending=StopReason.FIRINGS,
         seed=None,
     )
 
@@ -68,14 +68,14 @@ def _check_header(model: Model, path: Path, header: Sequence[Any]) -> None:
         return
     strange = next((str(name) for name in header if name not in wanted), None)
     if strange is not None:
-        near = nearest(strange, wanted)
+        near = closest_match(strange, wanted)
         raise _strange(model, path, f"there is no place {strange[:80]}" + (f", only {near}" if near else ""))
     raise _strange(model, path, "its columns are not time, transition and the places of the model in their order")
 
 
 def _strange(model: Model, path: Path, what: str) -> SpnError:
     help = "write one with `spn simulate MODEL --path run.csv`"
-    return refuse(DataError, "E0930", f"{path} holds no trajectory of {model.name}: {what}", help=help)
+    return make_error(DataError, "E0930", f"{path} holds no trajectory of {model.name}: {what}", help=help)
 
 
 def _csv(path: Path) -> Iterator[Sequence[Any]]:

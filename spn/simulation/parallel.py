@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from threading import Lock
 
-from spn.simulation.executors import Unit, do_all
+from spn.simulation.executors import WorkUnit, run_units
 from spn.simulation.record import Finished, Track
 from spn.simulation.remote import Stretch, Task, limits, recipe, replication, replications, stretch
 from spn.simulation.streams import CHUNK, Simulator, Stream
@@ -48,10 +48,10 @@ def _take_turns(simulator: Simulator, streams: Sequence[Stream], count: int) -> 
 
 
 def _extend_elsewhere(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
-    def unit(s: Stream) -> Unit:
-        return Unit(stretch, (recipe(s.simulator), _asked(s, count), limits(simulator.control)))
+    def unit(s: Stream) -> WorkUnit:
+        return WorkUnit(stretch, (recipe(s.simulator), _asked(s, count), limits(simulator.control)))
 
-    def take(k: int, found: Track) -> Unit | None:
+    def take(k: int, found: Track) -> WorkUnit | None:
         s = streams[k]
         assert s.track is not None
         s.track.join(found)
@@ -59,7 +59,7 @@ def _extend_elsewhere(simulator: Simulator, streams: Sequence[Stream], count: in
         return None if s.still or len(s.rows) >= count else unit(s)
 
     assert simulator.control.site is not None
-    do_all(simulator.control.site, [unit(s) for s in streams], simulator.control, take)
+    run_units(simulator.control.site, [unit(s) for s in streams], simulator.control, take)
 
 
 def _asked(s: Stream, count: int) -> Stretch:
@@ -112,10 +112,10 @@ class Runs:
         size = -(-len(numbers) // (LOTS * control.site.size))
         lots = [list(numbers[k : k + size]) for k in range(0, len(numbers), size)]
 
-        def unit(k: int) -> Unit:
-            return Unit(replications, (recipe(self.simulator), self.task, tuple(lots[k]), limits(control), self.repeats))
+        def unit(k: int) -> WorkUnit:
+            return WorkUnit(replications, (recipe(self.simulator), self.task, tuple(lots[k]), limits(control), self.repeats))
 
-        def take(k: int, found: dict[int, Finished]) -> Unit | None:
+        def take(k: int, found: dict[int, Finished]) -> WorkUnit | None:
             for number, finished in found.items():
                 if number not in self.done:
                     self._take(number, finished)
@@ -123,4 +123,4 @@ class Runs:
             lots[k] = [n for n in lots[k] if n not in self.done]
             return unit(k) if lots[k] else None
 
-        do_all(control.site, [unit(k) for k in range(len(lots))], control, take)
+        run_units(control.site, [unit(k) for k in range(len(lots))], control, take)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from spn.core.formatting import count, number
-from spn.core.result import Value
+from spn.core.result import Estimate
 
 TICK = 0.25  # seconds between two reports while nothing is estimated anew
 WINDOW = 5.0  # seconds over which the rate of firing is measured
@@ -24,7 +24,7 @@ class Progress:
 
     firings: int
     seconds: float
-    measures: Mapping[str, Value]
+    measures: Mapping[str, Estimate]
     worst: float
     precision: float
     relative: bool = True

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from spn.simulation.control import Control, Stopped
+from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.record import Finished, Track
@@ -91,7 +91,7 @@ def stretch(made_of: bytes, asked: Stretch, left: Limits) -> Track:
     stream.batch, stream.firings, stream.last = asked.batch, asked.firings, asked.last
     stream.catch_up()
     simulator.control.started = time.monotonic()  # catching up is not the run's time
-    with suppress(Stopped):
+    with suppress(SimulationStoppedError):
         stream.extend(asked.missing)
         track.take(stream.engine)
     return track
@@ -102,7 +102,7 @@ def replications(made_of: bytes, task: Task, numbers: Sequence[int], left: Limit
     simulator = simulator_of(made_of, left)
     one = task(simulator)
     done: dict[int, Finished] = {}
-    with suppress(Stopped):
+    with suppress(SimulationStoppedError):
         for k in numbers:
             done[k] = replication(simulator, one, k, kernel=True, repeats=repeats)
             if simulator.control.seconds() > LONGEST:

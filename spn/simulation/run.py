@@ -12,7 +12,7 @@ from typing import Any, get_args
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, nearest, refuse
+from spn.core.errors import AnalysisError, closest_match, make_error
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node, constant
 from spn.core.keywords import strict_keywords
@@ -30,14 +30,14 @@ from spn.core.measure import (
     primitives,
     ratio,
 )
-from spn.core.model import Model, checked
+from spn.core.model import Model, validate_model
 from spn.core.net import semantics
-from spn.core.net.absorbing import stopped_when
+from spn.core.net.absorbing import make_absorbing
 from spn.core.provenance import provenance
-from spn.core.result import RecurrentClass, Result, Value
+from spn.core.result import Estimate, RecurrentClass, Result
 from spn.simulation.checkpoint import Identity, identity, opened, seed_in
-from spn.simulation.control import Control, Progress, Stopped, all_cores
-from spn.simulation.engines.protocol import Counter, Ending, Floats
+from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
+from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
     STREAMS,
@@ -69,14 +69,14 @@ from spn.simulation.estimators.regenerative import (
     find_point,
     unregenerative,
 )
-from spn.simulation.estimators.transient import LONG_RUN, TIMES, Sort, at_times, by_sort, length, read_along, refusals
+from spn.simulation.estimators.transient import LONG_RUN, TIMES, Sort, at_times, by_sort, check_measures_supported, length, read_along
 from spn.simulation.estimators.transient import until as until_met
 from spn.simulation.estimators.value_ranges import FEW, Proofs
-from spn.simulation.executors import site_of
+from spn.simulation.executors import make_backend
 from spn.simulation.options import check_engine, check_types
 from spn.simulation.record import in_memory
 from spn.simulation.streams import ALL_KERNELS, Choice, Simulator, Stream, fresh_seed
-from spn.structural.token_delay import with_means
+from spn.structural.token_delay import expand_mean_delays
 
 PRECISION = 0.01  # relative half-width, where nothing else is asked for
 NEAR_ZERO = 0.001  # default absolute half-width of probabilities, utilisations and mean token counts
@@ -86,7 +86,7 @@ REPEATS = 64  # short trajectories that share one set-up
 CORRELATED = 0.3  # lag-1 autocorrelation of the groups above which batches count as too short
 MARGIN = 1.1  # how much more than the estimated need is simulated
 
-Estimates = Mapping[str, Value]
+Estimates = Mapping[str, Estimate]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -163,8 +163,8 @@ def simulate(
     zero-time loop, AnalysisError for questions that are not estimated, for options out of range, where not even two replications were
     done and where a cluster has lost its workers for good, DataError for a checkpoint that is damaged or of another run.
     """
-    model = with_means(checked(model))
-    refused = list(refusals(model))
+    model = expand_mean_delays(validate_model(model))
+    refused = list(check_measures_supported(model))
     if refused:
         raise AnalysisError(*refused)
     check_types(
@@ -181,7 +181,7 @@ def simulate(
     )
     check_engine(engine)
     if estimator not in get_args(Estimator):
-        raise refuse(AnalysisError, "E0705", f"estimator is {estimator!r}; it is one of {', '.join(get_args(Estimator))}")
+        raise make_error(AnalysisError, "E0705", f"estimator is {estimator!r}; it is one of {', '.join(get_args(Estimator))}")
     options = Options(
         seed=chosen_seed(seed, checkpoint),
         precision=PRECISION if precision is None and absolute is None else precision,
@@ -196,13 +196,13 @@ def simulate(
     )
     _check(options)
     kept = None if checkpoint is None else opened(checkpoint, _identity(model, options, engine), in_memory(ALL_KERNELS))
-    site = None if executor is None else site_of(executor)
+    site = None if executor is None else make_backend(executor)
     parts = by_sort(model) or {LONG_RUN: model}
     results = []
     try:
         for sort, part in parts.items():
             control = Control(
-                n_jobs=n_jobs or all_cores(),
+                n_jobs=n_jobs or available_cores(),
                 max_seconds=max_seconds / len(parts),
                 max_firings=max_firings / len(parts),
                 progress=progress,
@@ -212,7 +212,7 @@ def simulate(
             results.append(_run_of(sort)(part, options, control, until, engine).result())
             if control.interrupted:
                 break
-    except Stopped:  # during a pilot run
+    except SimulationStoppedError:  # during a pilot run
         raise _no_estimate(control) from None
     finally:
         if kept is not None:
@@ -224,7 +224,7 @@ def simulate(
 
 def _no_estimate(control: Control) -> Exception:
     message = f"{control.exhausted() or 'stopped'} before there was anything to estimate from"
-    return refuse(AnalysisError, "E0706", message, help="allow more seconds or firings, or a shorter horizon")
+    return make_error(AnalysisError, "E0706", message, help="allow more seconds or firings, or a shorter horizon")
 
 
 def chosen_seed(given: int | None, checkpoint: str | PathLike[str] | None) -> int:
@@ -244,13 +244,13 @@ def _chosen(model: Model, names: Sequence[str] | None) -> tuple[str, ...] | None
     if isinstance(names, str):
         raise TypeError(f"precise_for is a list of names of measures, not {names!r}")
     if names is not None and not names:
-        raise refuse(AnalysisError, "E0705", "precise_for must name at least one measure", help="leave it out to select all")
+        raise make_error(AnalysisError, "E0705", "precise_for must name at least one measure", help="leave it out to select all")
     known = [m.name for m in model.measures]
     for name in names or ():
         if name not in known:
-            near = nearest(name, known)
+            near = closest_match(name, known)
             help = f"did you mean {near}?" if near else f"it has {', '.join(known) or 'none'}"
-            raise refuse(AnalysisError, "E0201", f"{model.name} has no measure {name} to be precise for", help=help)
+            raise make_error(AnalysisError, "E0201", f"{model.name} has no measure {name} to be precise for", help=help)
     return tuple(names) if names else None
 
 
@@ -310,10 +310,10 @@ def _check(o: Options) -> None:
     ]
     for is_wrong, message in wrong:
         if is_wrong:
-            raise refuse(AnalysisError, "E0705", message)
+            raise make_error(AnalysisError, "E0705", message)
 
 
-def questions(bodies: Iterable[Node], model: Model) -> tuple[Primitive, ...]:
+def required_primitives(bodies: Iterable[Node], model: Model) -> tuple[Primitive, ...]:
     """The distinct primitives behind the bodies of measures, in order."""
     return tuple(dict.fromkeys(p for body in bodies for p in primitives(body, model.net)))
 
@@ -334,7 +334,7 @@ class _Run:
         self.control = control
         self.until = until
         terms = {m.name: size for m in model.measures if (size := magnitude(m.body)) is not None}
-        self.wanted = questions([m.body for m in model.measures] + list(terms.values()), model)
+        self.wanted = required_primitives([m.body for m in model.measures] + list(terms.values()), model)
         self.functions = {m.name: measure_function(m.body, model.net, self.wanted) for m in model.measures}
         self.magnitudes = {name: measure_function(body, model.net, self.wanted) for name, body in terms.items()}
         self.units = {m.name: float(m.unit_factor) for m in model.measures}
@@ -678,11 +678,11 @@ class _Run:
 
     # --- the answer ----------------------------------------------------------------------------------------------------
 
-    def _values(self) -> dict[str, Value]:
+    def _values(self) -> dict[str, Estimate]:
         return {m.name: self._value(m, self.intervals[m.name]) for m in self.model.measures}
 
-    def _value(self, m: Measure, i: Interval) -> Value:
-        return Value(
+    def _value(self, m: Measure, i: Interval) -> Estimate:
+        return Estimate(
             value=i.value,
             half_width=math.nan if math.isnan(i.value) else i.half_width,
             confidence=i.confidence,
@@ -791,7 +791,7 @@ class _Times(_Run):
         task = partial(at_times, questions=self.wanted, net=self.model.net)
         end = max(float(p.end) for p in self.wanted if isinstance(p, Horizon))
         trial = self.simulator.trajectory(0, kernel=self.simulator.use_kernel(0))
-        short = self.options.replications is None and trial.run(SHORT_TRAJECTORY, end) is not Ending.FIRINGS
+        short = self.options.replications is None and trial.run(SHORT_TRAJECTORY, end) is not StopReason.FIRINGS
         return self._collect(Replications(self.simulator, task, self.options.replications, repeats=REPEATS if short else 1))
 
     def _may_vary(self, p: Primitive, value: float) -> bool:
@@ -819,7 +819,7 @@ class _Passages(_Times):
 
     def _simulator(self, engine: Choice) -> Simulator:
         self.condition = next(p.condition for p in self.wanted if isinstance(p, Passage))
-        self.stopped = stopped_when(self.model.net, self.condition)
+        self.stopped = make_absorbing(self.model.net, self.condition)
         return Simulator(self.stopped, (), self.options.seed, self.control, engine)
 
     def _sample(self) -> Outcome | None:
@@ -881,19 +881,19 @@ class Path:
     marking: Mapping[str, int]
     measures: Mapping[str, float]
     averages: Mapping[Primitive, float]
-    ending: Ending
+    ending: StopReason
 
 
 def trajectory(model: Model, horizon: float, seed: int, *, engine: Choice = "auto", extra: Iterable[Primitive] = ()) -> Path:
     """Follow one trajectory from 0 to ``horizon`` (events at exactly that time included, the state held to it).
 
     ``averages`` has the time averages, or firings per second, of the primitives of the measures and of ``extra``."""
-    wanted = tuple(dict.fromkeys((*questions([m.body for m in model.measures], model), *extra)))
+    wanted = tuple(dict.fromkeys((*required_primitives([m.body for m in model.measures], model), *extra)))
     control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
     simulator = Simulator(model.net, wanted, seed, control, engine)
     followed = simulator.trajectory(0, kernel=engine == "compiled")
     ending = simulator.run(followed, 2**62 if engine == "python" else 20_000, horizon)
-    if ending is Ending.FIRINGS:
+    if ending is StopReason.FIRINGS:
         followed = simulator.trajectory(0, kernel=True)
         ending = simulator.run(followed, 2**62, horizon)
     known = followed.totals() / horizon

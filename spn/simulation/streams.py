@@ -12,13 +12,13 @@ from typing import Any, ClassVar, Literal, TypeVar
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Primitive
-from spn.core.net.model import INFINITE, Marking, Net, timed
-from spn.simulation.control import Control, Stopped
+from spn.core.net.model import INFINITE, Marking, Net, timed_transitions
+from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.direct.plan import Plan, obstacle, plan, slower
 from spn.simulation.engines.direct.reference import DirectTrajectory
-from spn.simulation.engines.protocol import Ending, Engine, Floats
+from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
 from spn.simulation.estimators.activity import ActivityLog
@@ -54,7 +54,7 @@ def fresh_seed() -> int:
 def _clocks(net: Net) -> int:
     """About how many clocks start with a run; each costs as much as a firing."""
     tokens = sum(p.initial for p in net.places)
-    return sum(tokens if t.servers == INFINITE else min(tokens, t.servers) for t in timed(net))
+    return sum(tokens if t.servers == INFINITE else min(tokens, t.servers) for t in timed_transitions(net))
 
 
 class Simulator:
@@ -74,8 +74,8 @@ class Simulator:
         self.method = f"event queue ({hindered})" if hindered else "direct method (all distributions are exponential)"
         self.kernels = KERNELS if hindered else DIRECT_KERNELS
         self.clocks = _clocks(net) if hindered else 0
-        transfers = sum(t.transfer is not None for t in timed(net))  # their rates are found anew at every firing
-        self.dearer = 1 + sum(1 for _ in timed(net)) // 20 + transfers // 2  # a firing in Python, the more there is to look at
+        transfers = sum(t.transfer is not None for t in timed_transitions(net))  # their rates are found anew at every firing
+        self.dearer = 1 + sum(1 for _ in timed_transitions(net)) // 20 + transfers // 2  # a firing in Python, the more there is to look at
         self.patience: int | None = None  # firings of a trajectory in plain Python, during a trial
         self._start: Any = None
         self.pickled: bytes | None = None  # see spn.simulation.remote.recipe
@@ -161,8 +161,8 @@ class Simulator:
         """Whether the trajectory of that number drew anything. What does without is the same in every replication."""
         return engine.drew
 
-    def run(self, engine: Engine, firings: int, horizon: float) -> Ending:
-        """Run an engine in chunks, so that an interruption is noticed. Raises :class:`spn.simulation.control.Stopped`."""
+    def run(self, engine: Engine, firings: int, horizon: float) -> StopReason:
+        """Run an engine in chunks, so that an interruption is noticed. Raises :class:`spn.simulation.control.SimulationStoppedError`."""
         in_python = isinstance(engine, IN_PYTHON)
         most = CHUNK // 100 if in_python else CHUNK
         if in_python and self.patience is not None:
@@ -172,13 +172,13 @@ class Simulator:
             before = engine.firings
             ending = engine.run(min(firings, most), horizon)
             self.control.count(engine.firings - before)
-            if ending is not Ending.FIRINGS:
+            if ending is not StopReason.FIRINGS:
                 return ending
             firings -= most
             if in_python and self.patience is not None and engine.firings > self.patience:
                 self.control.count(-engine.firings)
                 raise TooLongError
-        return Ending.FIRINGS
+        return StopReason.FIRINGS
 
     def each(self, work: Callable[[int], T], items: Sequence[int], *, kernel: bool) -> list[T]:
         """``work`` of every item, in order; by threads where the kernel runs (it does not hold the interpreter's lock)."""
@@ -196,10 +196,10 @@ class Simulator:
             pool.shutdown(wait=True, cancel_futures=True)  # after a failure or an interruption nothing more is begun
         self.control.abandoned = False
         failed = [e for t in tasks if not t.cancelled() and (e := t.exception()) is not None]
-        for error in sorted(failed, key=lambda e: isinstance(e, Stopped)):  # those that were told to stop are not why
+        for error in sorted(failed, key=lambda e: isinstance(e, SimulationStoppedError)):  # those that were told to stop are not why
             raise error
         if any(t.cancelled() for t in tasks):
-            raise Stopped
+            raise SimulationStoppedError
         return [x for t in tasks for x in t.result()]
 
     def _wait(self, tasks: Sequence[Future[Any]]) -> None:
@@ -287,9 +287,9 @@ class Stream:
         still = False
         try:
             while engine.firings < target and not still:
-                still = self.simulator.run(engine, min(CHUNK, target - engine.firings), np.inf) is Ending.STILL
+                still = self.simulator.run(engine, min(CHUNK, target - engine.firings), np.inf) is StopReason.STILL
                 self._trace(engine)
-        except Stopped:
+        except SimulationStoppedError:
             if self.track is not None:
                 self.track.take(engine)
             raise
@@ -336,7 +336,7 @@ def refuse_equal(generators: Sequence[np.random.Generator]) -> None:
     """Replications from equal streams would look exact: refuse them."""
     states: list[Any] = [repr(g.bit_generator.state) for g in generators]
     if len(set(states)) < len(states):
-        raise refuse(
+        raise make_error(
             AnalysisError,
             "E0704",
             "two replications would use one and the same stream of random numbers",

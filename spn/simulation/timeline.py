@@ -24,15 +24,15 @@ from typing import IO, Any
 import numpy as np
 
 from spn.core.compiled import CompiledNet
-from spn.core.errors import AnalysisError, DataError, nearest, refuse
+from spn.core.errors import AnalysisError, DataError, closest_match, make_error
 from spn.core.expr.nodes import constant
 from spn.core.keywords import strict_keywords
 from spn.core.measure import FiringRate, Measure, primitives
-from spn.core.model import Model, checked
+from spn.core.model import Model, validate_model
 from spn.core.net.model import Marking, Net, Timed
-from spn.simulation.control import Control, Stopped
-from spn.simulation.engines.protocol import Ending
-from spn.simulation.engines.reference import Station, Trajectory
+from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.engines.protocol import StopReason
+from spn.simulation.engines.reference import Trajectory, TransitionClocks
 from spn.simulation.history import MAX_KNOWN, Written, checked_run
 from spn.simulation.streams import Simulator, generator
 from spn.traces.classify import SENT, SIMULATED, TIMELINE
@@ -127,7 +127,7 @@ class Recording(Trajectory):
         self._cause: Slice | None = None
         self.on_firing = self._fired
 
-    def _start_one(self, s: Station) -> None:
+    def _start_one(self, s: TransitionClocks) -> None:
         super()._start_one(s)
         self._begun[id(s.running[-1])] = nanoseconds(self.time), self._cause
 
@@ -206,9 +206,9 @@ def completing(model: Model, name: str | None) -> tuple[str, ...]:
         return asked[name]
     if name in transitions:
         return (name,)
-    near = nearest(name, [*asked, *transitions])
+    near = closest_match(name, [*asked, *transitions])
     help = f"did you mean {near}?" if near else f"name a transition, or a measure of throughputs{_listed(asked)}"
-    raise refuse(AnalysisError, "E0705", f"nothing tells steps by the name {name}", help=help)
+    raise make_error(AnalysisError, "E0705", f"nothing tells steps by the name {name}", help=help)
 
 
 def _listed(names: Iterable[str]) -> str:
@@ -278,30 +278,30 @@ def write_timeline(
 
     DataError E0914 where the file cannot be written, or is there and no timeline of ours; AnalysisError E0705 for a horizon, seed or step
     that is none."""
-    target, model = Path(file), checked(model)
+    target, model = Path(file), validate_model(model)
     if not replaceable(target):
         message = f"{target} is there already, and no timeline that was simulated: it is not written over"
-        raise refuse(DataError, "E0914", message, help="give another path, or remove it")
+        raise make_error(DataError, "E0914", message, help="give another path, or remove it")
     seed = checked_run(model, horizon, seed, "auto")
     if horizon > FURTHEST:
-        raise refuse(AnalysisError, "E0705", f"a trace has no times after {FURTHEST:g} s", help="give a nearer --horizon")
+        raise make_error(AnalysisError, "E0705", f"a trace has no times after {FURTHEST:g} s", help="give a nearer --horizon")
     steps = completing(model, step)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     number = {t.name: i for i, t in enumerate(model.net.transitions)}
     tracks = Tracks(model.net, model.name or "model")
     simulator = Simulator(model.net, (), seed, control)
     engine = Recording(simulator.compiled, generator(seed, 0), tracks, (number[name] for name in steps))
-    stopped, ending = "", Ending.FIRINGS
+    stopped, ending = "", StopReason.FIRINGS
     about = {"writer": TIMELINE, "model": model.name, "seed": seed, "steps": list(steps)}
     try:
         out = _File(target, about)
         try:
-            while ending is Ending.FIRINGS and engine.firings < max_firings:
+            while ending is StopReason.FIRINGS and engine.firings < max_firings:
                 ending = simulator.run(engine, int(min(LOT, max_firings - engine.firings)), float(horizon))
                 engine.forget(MAX_KNOWN)
                 out.put(engine.taken())
-            stopped = control.exhausted() if ending is Ending.FIRINGS else ""
-        except Stopped:
+            stopped = control.exhausted() if ending is StopReason.FIRINGS else ""
+        except SimulationStoppedError:
             stopped = control.exhausted()
         except KeyboardInterrupt:
             control.interrupt()
@@ -309,7 +309,7 @@ def write_timeline(
             out.put(engine.taken())
             out.close()
     except OSError as error:
-        raise refuse(DataError, "E0914", f"cannot write {target}: {error.strerror or error}", help="give another path") from None
+        raise make_error(DataError, "E0914", f"cannot write {target}: {error.strerror or error}", help="give another path") from None
     notes = [stopped] if stopped else []
     if not steps:
         notes.append("no steps are marked: no measure asks for throughputs alone; --step names a transition that completes one")

@@ -10,8 +10,8 @@ import math
 
 from spn.core.formatting import number
 from spn.core.model import Model
-from spn.core.net.general_clock import general
-from spn.core.net.model import Net, timed
+from spn.core.net.general_clock import general_transitions
+from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Result
 from spn.solvers import simulation
 from spn.solvers.ctmc import solver as ctmc
@@ -20,7 +20,7 @@ from spn.solvers.mrp import solver as mrp
 from spn.solvers.phase_type import solver as phasetype
 from spn.solvers.state_classes import semi_markov
 from spn.solvers.state_classes import solver as stateclasses
-from spn.statespace.bounded_search import together
+from spn.statespace.bounded_search import max_concurrent_clocks
 
 STAGES = (128, 32, 16)  # a distribution, of one, two, and more clocks at once
 FIRINGS = 50_000.0  # of each timed transition, for 1 %
@@ -32,7 +32,7 @@ MAX_SECONDS = 86_400.0
 def alternatives(model: Model, result: Result) -> str:
     """``phase-type about 500 states, approximate; simulation about 0.3 s for 1 %``; empty where no other method is worth a word."""
     found = []
-    if result.method not in (ctmc.NAME, phasetype.NAME, meanfield.NAME) and general(model.net) and not phasetype.may(model):
+    if result.method not in (ctmc.NAME, phasetype.NAME, meanfield.NAME) and general_transitions(model.net) and not phasetype.may(model):
         found.append(f"{phasetype.NAME}{_states(model, result)}, approximate")
     if result.method != simulation.NAME:
         found.append(f"simulation {simulated(model, result)}")
@@ -49,7 +49,7 @@ def _states(model: Model, result: Result) -> str:
 
 def chain_of_phases(net: Net) -> str:
     """How many states of phases there are in a marking."""
-    return f"about {_shown(_phases(net))} states for each marking" if general(net) else "as ctmc: there is nothing to approximate"
+    return f"about {_shown(_phases(net))} states for each marking" if general_transitions(net) else "as ctmc: there is nothing to approximate"
 
 
 def _shown(states: float) -> str:
@@ -58,7 +58,7 @@ def _shown(states: float) -> str:
 
 def _phases(net: Net) -> float:
     """In how many states of phases the general clocks are that run at once; those of one transition are exchangeable."""
-    clocks = together(net, general(net))
+    clocks = max_concurrent_clocks(net, general_transitions(net))
     stages = STAGES[min(max(1, sum(clocks)), len(STAGES)) - 1]
     return math.exp(math.fsum(math.lgamma(n + stages) - math.lgamma(n + 1) - math.lgamma(stages) for n in clocks if n))
 
@@ -73,7 +73,7 @@ def simulated(model: Model, result: Result | None = None) -> str:
     """How long a simulation takes, longer where a ``result`` shows fractions that are small."""
     values = result.measures.values() if result is not None else ()
     rare = max((1 / v.value for v in values if not v.unit and 0 < v.value < 1), default=1.0)
-    seconds = START + FIRINGS * len(timed(model.net)) * rare / SPEED
+    seconds = START + FIRINGS * len(timed_transitions(model.net)) * rare / SPEED
     if seconds > MAX_SECONDS:
         return "more than a day for 1 %"
     return f"about {number(seconds, 1)} s for 1 %"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import ONE, Tokens
 from spn.core.measure import FiringRate, Primitive, TimeAverage
 from spn.core.net.model import Net
@@ -28,7 +28,7 @@ def check(net: Net, known: Mapping[Primitive, float], states: int) -> None:
         shown = ", ".join(
             [*(f"throughput({t}) = {v:.6g}" for t, v in means.items()), *(f"E(#{p}) = {v:.6g}" for p, v in tokens.items())][:6]
         )
-        raise refuse(
+        raise make_error(
             AnalysisError,
             "E0680",
             f"internal error: the values found lie outside their bounds, by {gap:.1e} of their size: {shown}",

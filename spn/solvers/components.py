@@ -15,12 +15,24 @@ from typing import Any
 
 from spn.core.errors import AnalysisError, Diagnostic
 from spn.core.expr.nodes import Atom, Node, constant, places_of
-from spn.core.measure import Average, Delay, Horizon, Measure, Quantile, Sojourn, Throughput, Utilisation, atoms, evaluated, expressions_in
+from spn.core.measure import (
+    Average,
+    Delay,
+    Horizon,
+    Measure,
+    Quantile,
+    Sojourn,
+    Throughput,
+    Utilisation,
+    atoms,
+    evaluate_measure,
+    expressions_in,
+)
 from spn.core.model import Model
-from spn.core.net.components import parts
+from spn.core.net.components import independent_components
 from spn.core.net.model import Net, Timed
 from spn.core.provenance import provenance
-from spn.core.result import Result, Value
+from spn.core.result import Estimate, Result
 
 NAME = "parts"
 CODE = "E0658"
@@ -86,15 +98,15 @@ def compute(model: Model, options: Mapping[str, Any], *, reason: str = "") -> Re
     )
 
 
-def _value(m: Measure, names: Mapping[Atom, str] | None, values: Mapping[str, Value]) -> Value:
+def _value(m: Measure, names: Mapping[Atom, str] | None, values: Mapping[str, Estimate]) -> Estimate:
     """The value of a measure that one part answers, or else by those of its averages, with their errors to first order."""
     if names is None:
         return values[m.name]
     known: dict[Node, float] = {atom: values[name].value for atom, name in names.items()}
     errors = {atom: width for atom, name in names.items() if (width := values[name].half_width) is not None}
-    best = evaluated(m.body, known.__getitem__)
-    off = math.fsum(abs(evaluated(m.body, {**known, atom: known[atom] + width}.__getitem__) - best) for atom, width in errors.items())
-    return Value(value=best, half_width=off if errors else None, unit=m.unit, unit_factor=float(m.unit_factor))
+    best = evaluate_measure(m.body, known.__getitem__)
+    off = math.fsum(abs(evaluate_measure(m.body, {**known, atom: known[atom] + width}.__getitem__) - best) for atom, width in errors.items())
+    return Estimate(value=best, half_width=off if errors else None, unit=m.unit, unit_factor=float(m.unit_factor))
 
 
 def _solved(part: Model, options: Mapping[str, Any]) -> Result:
@@ -125,7 +137,7 @@ def _name(part: Net) -> str:
 
 def _asked(model: Model) -> _Asked | None:
     """None where the net is one piece."""
-    found = parts(model.net)
+    found = independent_components(model.net)
     if sum(bool(part.transitions) for part in found) < 2:  # a place that nothing touches is no part worth a word
         return None
     owner = {name: k for k, part in enumerate(found) for name in _names(part)}

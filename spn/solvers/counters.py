@@ -12,15 +12,15 @@ from dataclasses import replace
 from fractions import Fraction
 from typing import Any
 
-from spn.core.expr.linear import linear
+from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Atom, Node, Number, as_node, conditional, places_of
-from spn.core.measure import Average, Horizon, Measure, Sojourn, Throughput, atoms, evaluated, expressions_in
+from spn.core.measure import Average, Horizon, Measure, Sojourn, Throughput, atoms, evaluate_measure, expressions_in
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.components import expressions
 from spn.core.net.model import ArcKind, Net, initial_marking
 from spn.core.provenance import provenance
-from spn.core.result import Result, Value
+from spn.core.result import Estimate, Result
 from spn.solvers import simulation
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.mean_field import solver as meanfield
@@ -94,10 +94,10 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: Solver) -> R
     values = {m.name: result.measures[m.name] for m in independent}
     for m in means:
         if all(_places_read(atom) & growing.keys() for atom in atoms(m.body)):
-            limit = evaluated(m.body, lambda _: math.inf)
+            limit = evaluate_measure(m.body, lambda _: math.inf)
             if len(atoms(m.body)) > 1 and math.isfinite(limit):
                 limit = math.nan  # a comparison of two infinite means
-            values[m.name] = Value(value=limit, unit=m.unit, unit_factor=float(m.unit_factor))
+            values[m.name] = Estimate(value=limit, unit=m.unit, unit_factor=float(m.unit_factor))
     result = replace(
         result,
         measures={name: values[name] for name in names if name in values},
@@ -110,7 +110,7 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: Solver) -> R
 
 def _is_always_count(node: Node) -> bool:
     """Whether an expression is known to be a non-negative integer in every marking."""
-    form = linear(node)
+    form = linear_form(node)
     return form is not None and all(c >= 0 and c.denominator == 1 for c in (*form[0].values(), form[1]))
 
 
@@ -123,7 +123,7 @@ def _is_counter_mean(atom: Atom, counters: Set[str]) -> bool:
     """Whether an atom reads counters and is infinite as soon as one of them keeps growing."""
     if isinstance(atom, Sojourn):
         return atom.place in counters
-    form = linear(atom.value) if isinstance(atom, Average) and atom.given is None else None
+    form = linear_form(atom.value) if isinstance(atom, Average) and atom.given is None else None
     return form is not None and bool(form[0].keys() & counters) and min(form[0].values()) > 0
 
 
@@ -153,7 +153,7 @@ def _count_firings(body: Node, model: Model, counters: Set[str]) -> Node:
     """Rewrite the mean of counters at a time as a number of firings; return other measures as is."""
     if not (isinstance(body, Horizon) and body.start is None and body.end > 0 and isinstance(body.measure, Average)):
         return body
-    net, form = model.net, linear(body.measure.value)
+    net, form = model.net, linear_form(body.measure.value)
     if form is None or not form[0] or not form[0].keys() <= counters:
         return body
     # Firings at either end of the interval must be impossible.
@@ -186,7 +186,7 @@ def _restrict(model: Model, measures: Iterable[Measure], counters: Set[str]) -> 
     return replace(model, net=net, properties=(), expectations=())
 
 
-def _growth_note(place: str, rate: Value, unitless: bool) -> str:
+def _growth_note(place: str, rate: Estimate, unitless: bool) -> str:
     amount = f"{rate.value:.6g}" + (f" ± {rate.half_width:.2g}" if rate.half_width else "")
     unit = "time unit" if unitless else "second"
     return f"{place} has no steady state: it grows by {amount} tokens per {unit}, so its long-run mean is infinite"

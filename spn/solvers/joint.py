@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from spn.core.errors import Diagnostic
 from spn.core.model import Model
-from spn.core.net.joint import correlated
+from spn.core.net.joint import correlated_rows
 
 CODE = "E0684"
 
@@ -19,6 +19,6 @@ def refusals(model: Model) -> list[Diagnostic]:
             span=t.distribution_span or t.span,
             help="simulate, or give each of them a distribution of its own, such as empirical(…) or fit(…), to leave their correlation out",
         )
-        for row in correlated(model.net)
+        for row in correlated_rows(model.net)
         for t in row.transitions
     ]

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.model import Model
 from spn.core.result import Result
 from spn.solvers.methods import METHODS
@@ -22,7 +22,7 @@ def check_precise_for(model: Model, options: Mapping[str, Any]) -> None:
         raise TypeError(f"precise_for must be a list of measure names, got {names!r}")
     if names is not None and (not names or not set(names) <= set(measures)):
         message = f"precise_for (--for) must name measures of {model.name}, got {', '.join(names) or 'none'}"
-        raise refuse(AnalysisError, "E0201", message, help=f"its measures are {', '.join(measures)}")
+        raise make_error(AnalysisError, "E0201", message, help=f"its measures are {', '.join(measures)}")
 
 
 def check_targets(options: Mapping[str, Any]) -> None:
@@ -30,7 +30,7 @@ def check_targets(options: Mapping[str, Any]) -> None:
     for name, upper in (("confidence", 1.0), ("precision", float("inf")), ("absolute", float("inf"))):
         value = options.get(name)
         if isinstance(value, int | float) and not 0 < value < upper:
-            raise refuse(
+            raise make_error(
                 AnalysisError, "E0705", f"{name} must be {'between 0 and 1' if upper == 1 else 'positive and finite'}, got {value!r}"
             )
 

@@ -24,13 +24,13 @@ from spn.core.distributions.leaves import leaves
 from spn.core.errors import AnalysisError
 from spn.core.model import Model, Property
 from spn.core.net import semantics
-from spn.core.net.joint import correlated
-from spn.core.net.model import Marking, Net, Timed, initial_marking, timed
+from spn.core.net.joint import correlated_rows
+from spn.core.net.model import Marking, Net, Timed, initial_marking, timed_transitions
 from spn.core.provenance import provenance
-from spn.core.result import Finding, Result
+from spn.core.result import PropertyResult, Result
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
-from spn.statespace.packing import packed
+from spn.statespace.packing import pack_markings
 from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
 from spn.statespace.space import Graph, Limits
 from spn.statespace.unboundedness import path_to, sequence
@@ -50,7 +50,7 @@ def check_properties(net: Net, properties: Sequence[Property], limits: Limits) -
 
 def _check_schedule(net: Net, properties: dict[int, Property], limits: Limits, _: GraphChecker | None) -> Iterator[tuple[int, Verdict]]:
     """Decide properties on the graph of markings and remaining delays."""
-    if any(t.distribution.atoms() is None for t in timed(net)) or any(True for _ in correlated(net)):
+    if any(t.distribution.atoms() is None for t in timed_transitions(net)) or any(True for _ in correlated_rows(net)):
         return
     steps = Steps(net)
     states, graph, complete = _explore_schedule(steps, limits)
@@ -93,7 +93,7 @@ def _explore_schedule(steps: Steps, limits: Limits) -> tuple[list[State], Graph,
             arcs.append((source, target, fired))
     sources, targets, transitions = np.array(arcs, dtype=np.int64).reshape(-1, 3).T.copy()
     graph = Graph(
-        markings=packed(np.array([s.marking for s in states], dtype=np.int64)),
+        markings=pack_markings(np.array([s.marking for s in states], dtype=np.int64)),
         vanishing=np.array([s.kind != TANGIBLE for s in states]),
         parent=np.array(parents),
         via=np.array(via),
@@ -164,7 +164,7 @@ def _favour_extremes(distribution: Distribution) -> Distribution:
 
 def _simulate_run(compiled: CompiledNet, rules: semantics.Rules, seed: int) -> Iterator[tuple[int | None, Marking, bool]]:
     """Yield (transition fired or None, marking, whether the run has ended) along a timed run."""
-    from spn.simulation.engines.protocol import Ending
+    from spn.simulation.engines.protocol import StopReason
     from spn.simulation.engines.reference import Trajectory
 
     rng = np.random.default_rng(seed)
@@ -179,21 +179,21 @@ def _simulate_run(compiled: CompiledNet, rules: semantics.Rules, seed: int) -> I
     events: list[tuple[int, Marking, bool]] = []
     trajectory.marking = marking
     trajectory.on_firing = lambda t, after, _: events.append((t, after, False))
-    while trajectory.run(1, math.inf) is Ending.FIRINGS:
+    while trajectory.run(1, math.inf) is StopReason.FIRINGS:
         yield from events
         events.clear()
     yield None, trajectory.marking, not semantics.may_fire(rules, trajectory.marking)
 
 
-def findings(model: Model, limits: Limits) -> dict[str, Finding]:
+def findings(model: Model, limits: Limits) -> dict[str, PropertyResult]:
     """What is found about every property, by name."""
     verdicts = check_properties(model.net, model.properties, limits)
     return {p.name: _finding(model, p, v) for p, v in zip(model.properties, verdicts, strict=True)}
 
 
-def _finding(model: Model, p: Property, v: Verdict) -> Finding:
+def _finding(model: Model, p: Property, v: Verdict) -> PropertyResult:
     marking = None if v.marking is None else {q.name: k for q, k in zip(model.net.places, v.marking, strict=True) if k}
-    return Finding(holds=v.holds, claim=p.text or p.claim, reason=v.reason, firings=v.firings, marking=marking, untimed=v.untimed)
+    return PropertyResult(holds=v.holds, claim=p.text or p.claim, reason=v.reason, firings=v.firings, marking=marking, untimed=v.untimed)
 
 
 def only(model: Model, limits: Limits) -> Result:

@@ -9,11 +9,11 @@ from dataclasses import replace
 from typing import Any
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, Diagnostic, SpnError, nearest, refuse
+from spn.core.errors import AnalysisError, Diagnostic, SpnError, closest_match, make_error
 from spn.core.keywords import check_keywords
 from spn.core.measure import Measure
-from spn.core.model import Model, checked
-from spn.core.net.model import Net, timed
+from spn.core.model import Model, validate_model
+from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Result
 from spn.solvers import components, counters, joint, simulation
 from spn.solvers.alternatives import alternatives
@@ -30,8 +30,8 @@ from spn.solvers.properties import findings, only
 from spn.solvers.state_classes import semi_markov
 from spn.solvers.state_classes import solver as stateclasses
 from spn.solvers.state_limit import state_limit
-from spn.statespace.bounded_search import together
-from spn.structural.token_delay import with_means
+from spn.statespace.bounded_search import max_concurrent_clocks
+from spn.structural.token_delay import expand_mean_delays
 
 AUTO_STATES = 2_000_000  # for properties and second opinions; the limit for measures is `state_limit`
 AUTO_REGENERATIVE = 200_000  # markings up to which `auto` solves a net with one general clock at a time
@@ -90,7 +90,7 @@ def solve(model: Model, method: str = AUTO, *, max_seconds: float | None = None,
 def solve_measures(model: Model, method: str, options: Mapping[str, Any]) -> Result | None:
     """Run the first stage of :func:`solve`. Return None if the model has only properties."""
     _known(method, options)
-    model = with_means(checked(model))
+    model = expand_mean_delays(validate_model(model))
     if model.properties and not model.measures:
         return None
     with budget.share(MEASURES_SHARE if model.properties else 1):
@@ -176,7 +176,7 @@ def exactly(model: Model, options: Mapping[str, Any] | None = None) -> Result | 
     """The answer of the first exact method that applies and is quick, as ``auto`` takes it; or why there is none and the simulator answers.
 
     AnalysisError where that does not answer either."""
-    model = counters.drop_unmeasured(with_means(model))
+    model = counters.drop_unmeasured(expand_mean_delays(model))
     can_simulate = math.isfinite(budget.remaining()) and not simulation.may(model)
     try:
         with budget.share(0.5 if can_simulate else 1):
@@ -256,9 +256,9 @@ def _rounds(model: Model) -> Iterator[tuple[str, dict[str, Any]]]:
 
 def _with_phases(net: Net) -> float:
     """In how many states of their phases the clocks may be that run at once."""
-    chains = [(t, t.distribution.phase_type()) for t in timed(net)]
+    chains = [(t, t.distribution.phase_type()) for t in timed_transitions(net)]
     clocks = [(t, len(chain.alpha)) for t, chain in chains if chain is not None and len(chain.alpha) > 1]
-    most = together(net, [t for t, _ in clocks]) if clocks else []
+    most = max_concurrent_clocks(net, [t for t, _ in clocks]) if clocks else []
     return math.prod(math.comb(k + phases - 1, k) for k, (_, phases) in zip(most, clocks, strict=True))
 
 
@@ -306,7 +306,7 @@ def _known(method: str, options: Mapping[str, Any]) -> None:
             owners = [m.name for m in METHODS.values() if name in m.options]
             if owners:
                 message = f"{name} is no option of method {method}, but of {' and '.join(owners)}"
-                raise refuse(AnalysisError, "E0616", message, help=f"leave it out, or choose the method: {owners[0]}")
+                raise make_error(AnalysisError, "E0616", message, help=f"leave it out, or choose the method: {owners[0]}")
             check_keywords([name], allowed, f"method {method}")
 
 
@@ -316,6 +316,6 @@ def one_thread(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _unknown(what: str, name: str, known: list[str]) -> SpnError:
-    near = nearest(name, known)
+    near = closest_match(name, known)
     proposal = f"did you mean {near}? " if near else ""
-    return refuse(AnalysisError, "E0616", f"unknown {what}: {name}", help=f"{proposal}known are {', '.join(known)}")
+    return make_error(AnalysisError, "E0616", f"unknown {what}: {name}", help=f"{proposal}known are {', '.join(known)}")

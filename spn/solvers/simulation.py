@@ -16,9 +16,9 @@ NAME = "simulate"
 
 def may(model: Model) -> list[Diagnostic]:
     """The questions that are not estimated, each with its place in the text."""
-    from spn.simulation.estimators.transient import refusals
+    from spn.simulation.estimators.transient import check_measures_supported
 
-    return list(refusals(model))
+    return list(check_measures_supported(model))
 
 
 def compute(model: Model, *, reason: str = "", **options: Any) -> Result:

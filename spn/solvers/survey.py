@@ -12,8 +12,8 @@ from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic, SpnError
 from spn.core.formatting import count
 from spn.core.keywords import strict_keywords
-from spn.core.model import Model, checked
-from spn.core.result import Result, plain
+from spn.core.model import Model, validate_model
+from spn.core.result import Result, record_to_json
 from spn.solvers import components, simulation
 from spn.solvers.alternatives import chain_of_phases, simulated
 from spn.solvers.counters import drop_unmeasured, solve_reduced
@@ -65,7 +65,7 @@ def methods(model: Model) -> tuple[Offer, ...]:
     """What every method says to a model, in the order in which they are listed everywhere; a few thousand markings at most are explored.
 
     Raises what is wrong with the model itself (SemanticsError, ModelError)."""
-    model = drop_unmeasured(checked(model))
+    model = drop_unmeasured(validate_model(model))
     return tuple(_offer(m, model) for m in METHODS.values())
 
 
@@ -168,7 +168,7 @@ class Verification:
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON."""
-        found = plain(self)
+        found = record_to_json(self)
         for name, c in self.checks.items():
             found["checks"][name]["agrees"] = c.agrees
         return {**found, "agrees": self.agrees}

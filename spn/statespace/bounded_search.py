@@ -49,7 +49,7 @@ def _met(r: Rules, m: Marking) -> Met:
     return m, vanishing, [(t, semantics.fire(r, t, m)) for t in ways]
 
 
-def together(net: Net, chosen: Sequence[Timed]) -> tuple[int, ...]:
+def max_concurrent_clocks(net: Net, chosen: Sequence[Timed]) -> tuple[int, ...]:
     """Of each transition chosen how many clocks run, in the one of the first markings in which most of them do."""
     r, index = semantics.rules(net), transition_index(net)
     places = [index[t.name] for t in chosen]

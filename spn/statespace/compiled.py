@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.core.net.semantics import Rules
@@ -325,7 +325,7 @@ class Search:
                 semantics.fire(self.rules, t, m)
         except SpnError as error:
             return error
-        return refuse(
+        return make_error(
             AnalysisError,
             "E0603",
             f"a rate or a number of tokens is too large to compute with in marking {semantics.marking_text(self.rules.net, m)}",

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from spn.core.expr.evaluate import Undefined
+from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Node, places_of
 from spn.core.measure import FiringRate, LinkRate, Primitive, RunningClocks, TimeAverage
 from spn.core.net import semantics
@@ -121,7 +121,7 @@ def expression_values(r: Rules, node: Node, markings: Ints | Markings) -> Floats
     def f(m: Marking) -> float:
         try:
             return float(semantics.value(r, node, m))
-        except Undefined:
+        except UndefinedError:
             return float("nan")
 
     return many.tabulate(markings, sorted(r.places[p] for p in places_of(node)), f)

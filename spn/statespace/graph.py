@@ -16,14 +16,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.kernel_cache import exploration_is_compiled
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, initial_marking
 from spn.core.net.semantics import Rules
 from spn.statespace import batch as many
 from spn.statespace.limits import Watch
-from spn.statespace.packing import packed
+from spn.statespace.packing import pack_markings
 from spn.statespace.space import Bools, Floats, Graph, Ints, Limits
 from spn.statespace.unboundedness import Unconnected, fullest, path_to
 
@@ -269,7 +269,7 @@ class _Search:
     def _graph(self) -> Graph:
         source, target, transition, weight = (np.concatenate(x) for x in zip(*self.levels, strict=True))
         return Graph(
-            markings=packed(self._rows()),
+            markings=pack_markings(self._rows()),
             vanishing=np.concatenate(self.vanishing),
             parent=np.concatenate(self.parent),
             via=np.concatenate(self.via),
@@ -356,7 +356,7 @@ class _Search:
 
 def _overflow(net: Net, index: int) -> SpnError:
     place = net.places[index]
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0603",
         f"place {place.name} gets more than {MAX_TOKENS:,} tokens",
@@ -368,7 +368,7 @@ def _overflow(net: Net, index: int) -> SpnError:
 def _finite(net: Net, t: int, weight: float) -> float:
     if not math.isfinite(weight):
         transition = net.transitions[t]
-        raise refuse(
+        raise make_error(
             AnalysisError, "E0603", f"the rate of {transition.name} overflows", span=transition.span, help="scale the model's units"
         )
     return weight

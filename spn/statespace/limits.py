@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.net.semantics import Rules
 from spn.statespace.space import Limits
 from spn.statespace.unboundedness import History, find_growth
@@ -55,7 +55,7 @@ class Watch:
         )
         bound = self.bounds.get(place.name)
         why = f"the net's structure lets it have {bound:,}" if bound is not None else "if it has no bound the net is unbounded"
-        return refuse(
+        return make_error(
             AnalysisError,
             "E0602",
             f"the state space is larger than {reason}: {count:,} markings and {arcs:,} firings found so far",

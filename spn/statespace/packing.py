@@ -126,7 +126,7 @@ class Markings:
         return found
 
 
-def packed(rows: Ints) -> Markings:
+def pack_markings(rows: Ints) -> Markings:
     """The rows (markings, places) of an array, each number from 0 to 2^63 - 1, packed as tightly as they allow."""
     found = fields(rows.max(axis=0).tolist() if len(rows) else [1] * rows.shape[1])
     words = np.zeros((len(rows), found.width), dtype=np.int64)

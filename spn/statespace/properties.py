@@ -22,12 +22,12 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import AnalysisError, Diagnostic, SpnError
-from spn.core.expr.evaluate import Undefined, fold
-from spn.core.expr.linear import added, linear, scaled
+from spn.core.expr.evaluate import UndefinedError, fold
+from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node, constant
 from spn.core.model import Property
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Memory, Net, Timed, Transition, initial_marking, timed
+from spn.core.net.model import Marking, Memory, Net, Timed, Transition, initial_marking, timed_transitions
 from spn.core.net.semantics import Rules
 from spn.statespace import batch as many
 from spn.statespace.components import closed, strong_components
@@ -96,7 +96,7 @@ def decide(net: Net, properties: Sequence[Property], limits: Limits, timed_check
     try:
         with suppress(budget.TimeLimitError), budget.share(0.5):
             budget.check()
-            rules = semantics.rules(untimed(net))
+            rules = semantics.rules(untimed_net(net))
             checker = GraphChecker(rules, explore_graph(rules.net, limits))
             restricting = time_limited(net, rules, checker.graph)
             for i, p in undecided().items():
@@ -125,7 +125,7 @@ def _carry_over(p: Property, verdict: Verdict, restricting: str) -> Verdict:
     return Verdict(holds=None, reason=reason, untimed=verdict.holds)
 
 
-def untimed(net: Net) -> Net:
+def untimed_net(net: Net) -> Net:
     """The same net with exponential clocks: every enabled transition whose clocks run may fire next. Links are left out where every
     transfer gets some of them in every marking."""
 
@@ -177,7 +177,7 @@ def _heavy_tailed(net: Net, p: Property) -> str:
     """
     if p.claim != "leads":
         return ""
-    heavy = [t for t in timed(net) if math.isinf(t.distribution.mean()) or (t.memory is Memory.REPEAT and np.isinf(t.distribution.quantile(1.0)))]
+    heavy = [t for t in timed_transitions(net) if math.isinf(t.distribution.mean()) or (t.memory is Memory.REPEAT and np.isinf(t.distribution.quantile(1.0)))]
     return _list_names(heavy) if sum(1 if t.servers == 1 else 2 for t in heavy) > 1 else ""
 
 
@@ -201,13 +201,13 @@ def _may_be_instant(t: Timed) -> bool:
 
 def _growth_in_timed_net(net: Net, growth: Diagnostic, limits: Limits) -> Diagnostic | None:
     """Given that the untimed net is unbounded, return evidence that the timed one is, if any."""
-    bounded = {t.name: t for t in timed(net) if is_bounded(t)}
+    bounded = {t.name: t for t in timed_transitions(net) if is_bounded(t)}
     if any(_may_be_instant(t) for t in bounded.values()):
         return None
     if len(bounded) <= 1 and all(t.servers == 1 for t in bounded.values()):
         return growth
     # Any number of unrestricted clocks can expire before the first restricted one does.
-    transitions = tuple(replace(t, guard=as_node(0)) if t.name in bounded else t for t in untimed(net).transitions)
+    transitions = tuple(replace(t, guard=as_node(0)) if t.name in bounded else t for t in untimed_net(net).transitions)
     try:
         with budget.share(0.5):
             explore_graph(replace(net, transitions=transitions), replace(limits, states=min(limits.states, SEARCHED)))
@@ -218,7 +218,7 @@ def _growth_in_timed_net(net: Net, growth: Diagnostic, limits: Limits) -> Diagno
 
 
 def _untimed_growth(net: Net, growth: Diagnostic) -> Diagnostic:
-    names = _list_names([t for t in timed(net) if is_bounded(t)])
+    names = _list_names([t for t in timed_transitions(net) if is_bounded(t)])
     return replace(growth, message=f"the untimed net is unbounded, but the delays of {names} may bound the timed net")
 
 
@@ -264,7 +264,7 @@ class Monitor:
     def _truth(self, condition: Node, m: Marking) -> bool | None:
         try:
             return semantics.value(self.rules, condition, m) != 0
-        except Undefined:
+        except UndefinedError:
             return None
 
     def is_waiting(self, m: Marking, before: bool) -> bool:
@@ -368,7 +368,7 @@ def _always_by_structure(net: Net, condition: Node) -> Verdict | None:
 def _kept(net: Net, p: Property) -> Verdict | None:
     """An invariant that is wrong from the start, and that no firing changes."""
     left, right = p.conditions
-    gap = added(linear(fold(left)), scaled(linear(fold(right)), Fraction(-1)))
+    gap = add_forms(linear_form(fold(left)), scale_form(linear_form(fold(right)), Fraction(-1)))
     if gap is None or not unchanged(incidence(net), gap[0]):
         return None
     initial = {q.name: q.initial for q in net.places}

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.display import Rich
+from spn.core.display import NotebookDisplay
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
 from spn.core.net import semantics
@@ -17,7 +17,7 @@ from spn.core.net.semantics import Rules
 from spn.statespace import batch as many
 from spn.statespace.components import closed, strong_components
 from spn.statespace.graph import explore_graph
-from spn.statespace.properties import firing_in, qualify_growth, time_limited, untimed
+from spn.statespace.properties import firing_in, qualify_growth, time_limited, untimed_net
 from spn.statespace.space import Bools, Graph, Ints, Limits
 from spn.statespace.summary_format import states_headline, states_notes
 from spn.statespace.unboundedness import path_to
@@ -40,7 +40,7 @@ class Recurrent:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class States(Rich):
+class States(NotebookDisplay):
     """All reachable markings of a net, counted.
 
     ``tangible`` and ``vanishing`` count markings, ``timed_firings`` and ``immediate_firings`` the firings out of each. ``dead`` and
@@ -123,7 +123,7 @@ def states(model: Model | Net, *, max_states: int | None = None, max_memory: flo
     net, name = (model.net, model.name) if isinstance(model, Model) else (model, model.name)
     usual = Limits()
     limits = Limits(states=usual.states if max_states is None else max_states, memory=usual.memory if max_memory is None else max_memory)
-    r = semantics.rules(untimed(net))
+    r = semantics.rules(untimed_net(net))
     with qualify_growth(net):
         graph = explore_graph(r.net, limits)
     return _summary(name, net, r, graph)

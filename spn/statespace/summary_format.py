@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from spn.core.formatting import count
 from spn.core.result_format import marking_text
-from spn.core.table import Align, Column, Grid
+from spn.core.table import Align, Column, Table
 
 if TYPE_CHECKING:
     from spn.statespace.states import States
@@ -25,26 +25,26 @@ def states_headline(found: States) -> str:
     return f"{found.name}{' (untimed net)' if found.approximate else ''}: {count(len(found), 'marking')}{kinds}, {firings}"
 
 
-def never_left_grid(found: States) -> Grid:
+def never_left_grid(found: States) -> Table:
     """The sets of markings that are never left; none where it is all markings."""
     columns = (Column("never left"), Column("markings", Align.RIGHT), Column("first marking met"), Column("reached by"))
     if found.reversible and not found.dead + found.stuck:
-        return Grid(columns, ())
-    return Grid(columns, tuple((c.kind, f"{c.size:,}", marking_text(c.marking), _listed(c.firings) or "(initial)") for c in found.classes))
+        return Table(columns, ())
+    return Table(columns, tuple((c.kind, f"{c.size:,}", marking_text(c.marking), _listed(c.firings) or "(initial)") for c in found.classes))
 
 
-def bounds_grid(found: States) -> Grid:
+def bounds_grid(found: States) -> Table:
     """The least and the most tokens of every place."""
     columns = (Column("place"), Column("least", Align.RIGHT), Column("most", Align.RIGHT))
-    return Grid(columns, tuple((name, f"{low:,}", f"{high:,}") for name, (low, high) in found.bounds.items()))
+    return Table(columns, tuple((name, f"{low:,}", f"{high:,}") for name, (low, high) in found.bounds.items()))
 
 
-def markings_grid(found: States, listed: int) -> Grid:
+def markings_grid(found: States, listed: int) -> Table:
     """The first markings, one by one."""
     columns = (Column("", Align.RIGHT), Column("marking"), Column("kind"))
     shown = zip(islice(found.markings(), listed), found.graph.vanishing[:listed].tolist(), strict=False)
     rows = [(f"{i:,}", marking_text(m, limit=len(m)), "vanishing" if v else "") for i, (m, v) in enumerate(shown)]
-    return Grid(columns, tuple(rows))
+    return Table(columns, tuple(rows))
 
 
 def _listed(names: Sequence[str]) -> str:

@@ -18,7 +18,7 @@ from typing import Protocol
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SemanticsError, SpnError, refuse
+from spn.core.errors import AnalysisError, SemanticsError, SpnError, make_error
 from spn.core.expr.nodes import Node, Number, places_of
 from spn.core.net import semantics
 from spn.core.net.model import Immediate, Marking, Timed, Transition
@@ -224,7 +224,7 @@ def _unbounded(r: Rules, growth: Growth, path: Path, before: Sequence[int]) -> S
     )
     if growth.timeless:
         loop = ", ".join(dict.fromkeys(_transition(r, t).name for t in growth.cycle))
-        return refuse(
+        return make_error(
             SemanticsError,
             "E0601",
             f"zero-time loop without exit: {loop} can fire for ever in no time, and {named} grows without bound",
@@ -232,7 +232,7 @@ def _unbounded(r: Rules, growth: Growth, path: Path, before: Sequence[int]) -> S
             help="let time pass in the loop, or give its immediate transitions an input that runs out",
             notes=notes,
         )
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0600",
         f"the net is unbounded: {transition.name} puts ever more tokens into {named}",

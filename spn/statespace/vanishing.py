@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, SemanticsError, SpnError, refuse
+from spn.core.errors import AnalysisError, SemanticsError, SpnError, make_error
 from spn.core.net import semantics
 from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
@@ -189,7 +189,7 @@ def reduce_loop(inside: Floats, exits: Floats, gain: Floats) -> tuple[Floats, Fl
 
 def _too_large(r: Rules, graph: Graph, states: Ints) -> SpnError:
     first = semantics.marking_text(r.net, tuple(graph.markings[states[0]].tolist()))
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0605",
         f"a zero-time loop runs through {len(states):,} vanishing markings, {first} among them; at most {LARGEST_LOOP:,} are solved",
@@ -198,7 +198,7 @@ def _too_large(r: Rules, graph: Graph, states: Ints) -> SpnError:
 
 
 def _too_much(memory: float, graph: Graph) -> SpnError:
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0602",
         f"the ways through {int(graph.vanishing.sum()):,} vanishing markings take more than {memory / 1e9:.2g} GB of memory",
@@ -214,7 +214,7 @@ def _trap(r: Rules, graph: Graph, states: Ints) -> SpnError:
     way: Sequence[int] = [int(graph.via[s]) for s in path[1:]]
     entered = semantics.marking_text(r.net, tuple(graph.markings[first].tolist()))
     reached = f"entered in marking {entered}, " + (f"reached by {sequence(r, way)}" if way else "the initial one")
-    return refuse(
+    return make_error(
         SemanticsError,
         "E0604",
         f"zero-time loop without exit: {', '.join(names)}",

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.keywords import strict_keywords
 from spn.core.net.model import Net
 from spn.structural import semiflows as search
@@ -146,7 +146,7 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
     ``most`` and ``seconds`` limit each search for minimal semiflows, siphons and traps, which can be exponentially many: where one stops,
     the record says so, and a basis of the flows stands in for the minimal ones. AnalysisError E0682 for limits that are not positive."""
     if isinstance(most, bool) or not isinstance(most, int) or most < 1 or not seconds > 0:
-        raise refuse(AnalysisError, "E0682", f"the limits are most = {most!r}, seconds = {seconds!r}; they are positive numbers")
+        raise make_error(AnalysisError, "E0682", f"the limits are most = {most!r}, seconds = {seconds!r}; they are positive numbers")
     net = net_of(model)
     matrix, limits = incidence(net), search.Limits(most=most, seconds=seconds)
     p_flows = _place_flows(matrix, limits)

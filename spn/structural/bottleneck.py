@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.expr.nodes import Number
-from spn.core.net.model import INFINITE, Immediate, Net, Timed, place_index, timed
+from spn.core.net.model import INFINITE, Immediate, Net, Timed, place_index, timed_transitions
 from spn.structural.algebra import Clock, TooLong, kernel
 from spn.structural.bounds import place_bounds
 from spn.structural.conflicts import condition
@@ -63,7 +63,7 @@ def asymptotic(net: Net, reference: str | None = None) -> Asymptotic | None:
         return None
     relative = {t: float(v / visits[chosen]) for t, v in visits.items()}
     demands = {t.name: relative[t.name] * s for t in net.transitions if (s := _demanded(net, t)) is not None}
-    busy = [(t.servers / d, t.name) for t in timed(net) if t.servers != INFINITE and (d := demands.get(t.name, 0.0)) > 0]
+    busy = [(t.servers / d, t.name) for t in timed_transitions(net) if t.servers != INFINITE and (d := demands.get(t.name, 0.0)) > 0]
     saturation, bottleneck = min(busy, default=(math.inf, ""))
     populations = _populations(net, demands)
     upper = min([saturation, *(p.upper for p in populations)])

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.expr.evaluate import fold
-from spn.core.expr.linear import linear
+from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, Number, Tokens
 from spn.core.net.model import Arc, ArcKind, Net, Transition, place_index
 
@@ -108,7 +108,7 @@ def _add_arc(found: Parts, a: Arc, place: int, sign: int) -> None:
         _add(found, None, place, sign * whole)
         return
     node = fold(a.multiplicity)
-    as_sum = linear(node)
+    as_sum = linear_form(node)
     if as_sum is None:
         _add(found, node, place, sign)
         return

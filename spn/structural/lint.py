@@ -10,8 +10,8 @@ from spn.core.distributions.deterministic import Deterministic
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.expr.nodes import ONE, Number, places_of
 from spn.core.net import semantics
-from spn.core.net.joint import correlated
-from spn.core.net.model import ArcKind, Immediate, Net, Timed, Transition, immediates, initial_marking, timed
+from spn.core.net.joint import correlated_rows
+from spn.core.net.model import ArcKind, Immediate, Net, Timed, Transition, immediate_transitions, initial_marking, timed_transitions
 from spn.core.source import Span
 from spn.structural.bounds import Bounds, allowed, bounds
 from spn.structural.incidence import constant
@@ -29,7 +29,7 @@ class Said:
     varying: Set[str] = frozenset()
 
 
-def advise(net: Net, said: Said) -> Iterator[Diagnostic]:
+def lint_net(net: Net, said: Said) -> Iterator[Diagnostic]:
     """Warnings W0301 to W0308, each with its place in the text."""
     known = bounds(net)
     yield from _never(net, said, known)
@@ -130,7 +130,7 @@ def _inputs(t: Transition) -> dict[str, int]:
 
 def _servers(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
     """Transitions that are single-server without saying so, where more tokens can wait."""
-    silent = [t for t in timed(net) if t.name not in said.servers and t.transfer is None and t.servers == 1]
+    silent = [t for t in timed_transitions(net) if t.name not in said.servers and t.transfer is None and t.servers == 1]
     crowded = _crowded(net)
     degrees = {t.name: _degree(t, crowded, known) for t in silent if not places_of(t.speed) & _inputs(t).keys()}
     doubtful = {name for name, degree in degrees.items() if degree != 1}
@@ -149,7 +149,7 @@ def _servers(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
 
 def _mixed_rows(net: Net, known: Bounds) -> Iterator[Diagnostic]:
     """Transitions of several clocks that draw from a row: parts of one recorded step go to different tokens."""
-    drawing = {t.name: (t, row.name) for row in correlated(net) for t in row.transitions if t.servers != 1}
+    drawing = {t.name: (t, row.name) for row in correlated_rows(net) for t in row.transitions if t.servers != 1}
     crowded = _crowded(net) if drawing else frozenset()
     doubtful = {name for name, (t, _) in drawing.items() if _degree(t, crowded, known) != 1}
     for name in sorted(doubtful - (once_at_most(net, doubtful) if doubtful else frozenset()), key=list(drawing).index):
@@ -210,7 +210,7 @@ def _crowded(net: Net) -> Set[str]:
 
 def _sources(net: Net, said: Said) -> Iterator[Diagnostic]:
     """A transition without inputs has one clock, whatever its servers."""
-    for t in timed(net):
+    for t in timed_transitions(net):
         if t.name in said.servers and t.servers != 1 and not any(a.kind is ArcKind.INPUT for a in t.arcs):
             yield _warning(
                 "W0307",
@@ -229,7 +229,7 @@ def _returns(t: Transition, place: str) -> bool:
 def _twins(net: Net, said: Said) -> Iterator[Diagnostic]:
     """Two transitions that are alike in all, as if there were one for every server."""
     seen: dict[object, Timed] = {}
-    for t in timed(net):
+    for t in timed_transitions(net):
         if t.name in said.servers or t.transfer is not None or not _inputs(t):
             continue
         arcs = frozenset((a.kind, a.place, a.multiplicity) for a in t.arcs)
@@ -250,7 +250,7 @@ def _twins(net: Net, said: Said) -> Iterator[Diagnostic]:
 
 def _confusion(net: Net, known: Bounds) -> Iterator[Diagnostic]:
     """Immediates that are in no conflict, and yet the order of their firing decides between what."""
-    spans = {t.name: t.span for t in immediates(net)}
+    spans = {t.name: t.span for t in immediate_transitions(net)}
     for u, v, w in _confused(net, known):
         yield _warning(
             "W0305",
@@ -262,11 +262,11 @@ def _confusion(net: Net, known: Bounds) -> Iterator[Diagnostic]:
 
 def confusions(net: Net) -> Iterator[tuple[str, str, str]]:
     """Immediates u, v, w by name: u and v are in no conflict and may be enabled at once, but if u fires first, w competes with v."""
-    return _confused(net, bounds(net)) if len(immediates(net)) > 2 else iter(())
+    return _confused(net, bounds(net)) if len(immediate_transitions(net)) > 2 else iter(())
 
 
 def _confused(net: Net, known: Bounds) -> Iterator[tuple[str, str, str]]:
-    all_ = {t.name: t for t in immediates(net)}
+    all_ = {t.name: t for t in immediate_transitions(net)}
     takes = _by_place(all_, (ArcKind.INPUT,))
     reads = _by_place(all_, NEEDS)
     gives = _by_place(all_, (ArcKind.OUTPUT,))
@@ -342,7 +342,7 @@ def _needed(t: Transition) -> dict[str, int]:
 def _ties(net: Net) -> Iterator[Diagnostic]:
     """Constants of equal length that race for one token: every time a tie, settled by weights that nobody gave."""
     racing: dict[str, list[Timed]] = {}
-    for t in timed(net):
+    for t in timed_transitions(net):
         if isinstance(t.distribution, Deterministic) and t.transfer is None and t.speed == ONE and t.scale == ONE:
             for place in sorted(_places(t, (ArcKind.INPUT,))):
                 racing.setdefault(place, []).append(t)

@@ -20,7 +20,7 @@ from itertools import product as combinations
 
 from spn.core import budget
 from spn.core.expr.evaluate import fold
-from spn.core.expr.linear import added, linear, scaled
+from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Unary, UnaryOp
 from spn.core.expr.text import name
 from spn.core.net.model import Net
@@ -191,7 +191,7 @@ def _systems(node: Node, index: Mapping[str, int], *, want: bool) -> list[System
                 return None
             return _both(parts[0], parts[1]) if (op is BinaryOp.AND) is want else _few([*parts[0], *parts[1]])
         case Binary(op=op, left=x, right=y) if op in _COMPARED:
-            gap = added(linear(x), scaled(linear(y), Fraction(-1)))
+            gap = add_forms(linear_form(x), scale_form(linear_form(y), Fraction(-1)))
             return None if gap is None else _compared(op if want else _OPPOSITE[op], gap[0], gap[1], index)
         case Number(value=v):
             return [()] if (v != 0) is want else []

@@ -25,7 +25,7 @@ from fractions import Fraction
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic
-from spn.core.expr.evaluate import Undefined, evaluate
+from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.nodes import Node, Number, constant, places_of
 from spn.core.net.model import INFINITE, ArcKind, Immediate, Memory, Net, Servers, Timed, Transition, initial_marking
 from spn.core.source import Span
@@ -355,5 +355,5 @@ def _at(speed: Node, place: str, n: int) -> float:
         return float(speed.value)
     try:
         return float(evaluate(speed, {place: n}))
-    except (Undefined, OverflowError):
+    except (UndefinedError, OverflowError):
         return math.nan

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from spn.core.expr.text import name
 from spn.core.formatting import count, number
-from spn.core.table import Align, Column, Grid
+from spn.core.table import Align, Column, Table
 from spn.structural.proof import weighted_sum
 
 if TYPE_CHECKING:
@@ -30,14 +30,14 @@ def heading(found: Structure) -> str:
     return f"{size}{rank}; {kind}"
 
 
-def bounds_grid(found: Structure, everything: bool) -> Grid:
+def bounds_grid(found: Structure, everything: bool) -> Table:
     """The places with their initial tokens and bounds."""
     places = found.net.places if everything else found.net.places[: 4 * SHOWN]
     rows = [(name(p.name), str(p.initial), "none" if (b := found.bounds[p.name]) is None else str(b)) for p in places]
     left = len(found.net.places) - len(places)
     if left:
         rows.append((f"… {left} more", "", ""))
-    return Grid((Column("place"), Column("initial", Align.RIGHT), Column("at most", Align.RIGHT)), tuple(rows))
+    return Table((Column("place"), Column("initial", Align.RIGHT), Column("at most", Align.RIGHT)), tuple(rows))
 
 
 def sections(found: Structure, everything: bool) -> Iterator[Section]:
@@ -130,11 +130,11 @@ def _cut(lines: list[str], most: int) -> list[str]:
     return [*lines[:most], f"… {len(lines) - most} more (--all shows them)"] if 0 < most < len(lines) else lines
 
 
-def throughput_grid(found: Sequence[ThroughputBound], unit: str) -> Grid:
+def throughput_grid(found: Sequence[ThroughputBound], unit: str) -> Table:
     """The bounds as a table."""
     rows = tuple((name(b.transition), number(b.lower), _upper(b.upper), unit, ", ".join(b.limits)) for b in found)
     columns = (Column("transition"), Column("at least", Align.POINT), Column("at most", Align.POINT), Column("unit"), Column("limited by"))
-    return Grid(columns, rows)
+    return Table(columns, rows)
 
 
 def _upper(value: float) -> str:

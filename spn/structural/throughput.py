@@ -25,7 +25,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from spn.core.distributions.joint import columns_of
-from spn.core.errors import AnalysisError, nearest, refuse
+from spn.core.errors import AnalysisError, closest_match, make_error
 from spn.core.expr.nodes import Number
 from spn.core.net.model import INFINITE, ArcKind, Immediate, Memory, Net, Timed, Transition, place_index
 from spn.structural.bounds import bounds as quick_bounds
@@ -84,8 +84,8 @@ def throughput_bounds(net: Net, transitions: tuple[str, ...] | None = None, *, d
     chosen = tuple(index) if transitions is None else transitions
     for name in chosen:
         if name not in index:
-            near = nearest(name, index)
-            raise refuse(AnalysisError, "E0681", f"there is no transition {name}", help=f"did you mean {near}?" if near else "")
+            near = closest_match(name, index)
+            raise make_error(AnalysisError, "E0681", f"there is no transition {name}", help=f"did you mean {near}?" if near else "")
     program = constraints(net, deadlock_free=deadlock_free)
     return tuple(_bound(program, net, name, index[name]) for name in chosen)
 
@@ -109,8 +109,8 @@ def _solved(program: _Program, cost: Mapping[int, float], name: str) -> Solution
     if found.status == "infeasible":
         help = "`spn solve` names the loop; let time pass in it, or give it a way out"
         message = "there is no steady state to bound: in none can time pass, as where immediate transitions enable each other for ever"
-        raise refuse(AnalysisError, "E0681", message, help=help)
-    raise refuse(AnalysisError, "E0681", f"the linear program that bounds the throughput of {name} was not solved: {found.status}")
+        raise make_error(AnalysisError, "E0681", message, help=help)
+    raise make_error(AnalysisError, "E0681", f"the linear program that bounds the throughput of {name} was not solved: {found.status}")
 
 
 def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float]) -> float | None:
@@ -151,7 +151,7 @@ def _near(program: _Program, variable: tuple[str, int], value: float, slack: int
 def constraints(net: Net, *, deadlock_free: bool = False, bounds: tuple[int | None, ...] | None = None) -> _Program:
     """The linear program of a net, without an objective; ``bounds`` on places default to the best that the structure gives."""
     if len(net.places) + len(net.transitions) > MAX_SIZE:
-        raise refuse(AnalysisError, "E0681", f"throughput is bounded for nets of at most {MAX_SIZE:,} places and transitions")
+        raise make_error(AnalysisError, "E0681", f"throughput is bounded for nets of at most {MAX_SIZE:,} places and transitions")
     matrix = incidence(net)
     if bounds is None:
         bounds = place_bounds(net)

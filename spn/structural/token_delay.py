@@ -10,17 +10,17 @@ from spn.core.expr.nodes import Binary, Call, Conditional, Node, Unary
 from spn.core.measure import Average, Delay, Throughput, atoms
 from spn.core.model import Model
 from spn.core.net.model import Net
-from spn.structural.token_path import NoWay, way
+from spn.structural.token_path import NoTokenPathError, find_token_path
 
 LITTLE = "where every token takes the same way, the sum of sojourn(p) over the places between is its mean"
 
 
-def refusals(model: Model) -> Iterator[Diagnostic]:
+def check_token_delays(model: Model) -> Iterator[Diagnostic]:
     """The times of tokens that no method tells, each with its line and the reason."""
     for delay in dict.fromkeys(a for m in model.measures for a in atoms(m.body) if isinstance(a, Delay)):
         try:
-            found = way(model.net, delay.first, delay.second)
-        except NoWay as why:
+            found = find_token_path(model.net, delay.first, delay.second)
+        except NoTokenPathError as why:
             yield Diagnostic(
                 code="E0621", message=f"the time from {delay.first} to {delay.second} is not told: {why}", span=delay.span, help=LITTLE
             )
@@ -39,7 +39,7 @@ def is_mean(delay: Delay) -> bool:
     return delay.quantile is None and delay.within is None
 
 
-def with_means(model: Model) -> Model:
+def expand_mean_delays(model: Model) -> Model:
     """The model with every mean time of tokens whose way is told written as the mean number on the way over the throughput of its beginning
     (Little's law, which holds whatever the order of the tokens)."""
     if not any(isinstance(a, Delay) and is_mean(a) for m in model.measures for a in atoms(m.body)):
@@ -51,8 +51,8 @@ def _rewritten(node: Node, net: Net) -> Node:
     match node:
         case Delay(first=first, second=second) if is_mean(node):
             try:
-                found = way(net, first, second)
-            except NoWay:
+                found = find_token_path(net, first, second)
+            except NoTokenPathError:
                 return node
             return Average(found.held, span=node.span) / Throughput(first, span=node.span)
         case Unary(operand=x):

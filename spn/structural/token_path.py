@@ -29,7 +29,7 @@ Places = frozenset[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Way:
+class TokenPath:
     """The places between two transitions, in the order of the net; ``overtaking`` says why tokens may not keep their order, "" where they
     do."""
 
@@ -43,24 +43,24 @@ class Way:
         return reduce(lambda a, b: a + b, nodes)
 
 
-class NoWay(Exception):
+class NoTokenPathError(Exception):
     """Why no way is told, in words. Internal."""
 
 
-def way(net: Net, first: str, second: str) -> Way:
-    """The way from the transition ``first`` to ``second``. Raises :class:`NoWay`."""
+def find_token_path(net: Net, first: str, second: str) -> TokenPath:
+    """The way from the transition ``first`` to ``second``. Raises :class:`NoTokenPathError`."""
     if first == second:
-        raise NoWay(f"{first} is at both ends")
+        raise NoTokenPathError(f"{first} is at both ends")
     finder = _Finder(net, first, second)
     found = _least(finder.sets())
     if not found:
-        raise NoWay(finder.why())
+        raise NoTokenPathError(finder.why())
     held = {sum(finder.initial[p] for p in s) for s in found}
     if len(held) > 1:
-        raise NoWay(f"it is not told which of the tokens on the way from {first} to {second} go on and which stay")
+        raise NoTokenPathError(f"it is not told which of the tokens on the way from {first} to {second} go on and which stay")
     chosen = min(found, key=lambda s: (len(s), sorted(s)))
-    found_way = Way(places=tuple(p.name for p in net.places if p.name in chosen))
-    return Way(places=found_way.places, overtaking=_overtaking(net, found_way, second))
+    found_way = TokenPath(places=tuple(p.name for p in net.places if p.name in chosen))
+    return TokenPath(places=found_way.places, overtaking=_overtaking(net, found_way, second))
 
 
 class _Finder:
@@ -150,7 +150,7 @@ def _least(sets: list[Places]) -> list[Places]:
 # --- order ------------------------------------------------------------------------------------------------------------------------
 
 
-def _overtaking(net: Net, found: Way, second: str) -> str:
+def _overtaking(net: Net, found: TokenPath, second: str) -> str:
     places = frozenset(found.places)
     servers = [t for t in net.transitions if any(a.kind is ArcKind.INPUT and a.place in places for a in t.arcs)]
     why = next((w for t in servers if (w := _several_at_once(t, places))), "") or _branching(net, places)

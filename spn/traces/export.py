@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces.records import NO_TIME, Collective, Ints, Kind, Layer, Trace
 
 COLUMNS: Final = (
@@ -28,7 +28,7 @@ def write_records(trace: Trace, path: str | Path) -> int:
     try:
         write(trace, target)
     except OSError as error:
-        raise refuse(DataError, "E0914", f"cannot write {path}: {error.strerror or error}", help="give another path") from None
+        raise make_error(DataError, "E0914", f"cannot write {path}: {error.strerror or error}", help="give another path") from None
     return len(trace)
 
 
@@ -46,7 +46,7 @@ def _parquet(trace: Trace, target: Path) -> None:
         import pyarrow.parquet
     except ImportError:
         help = "pip install 'spn[parquet]', or name a .csv file"
-        raise refuse(DataError, "E0916", "a Parquet file takes the package pyarrow, which is not installed", help=help) from None
+        raise make_error(DataError, "E0916", "a Parquet file takes the package pyarrow, which is not installed", help=help) from None
     schema = pyarrow.schema([(name, pyarrow.int64() if name in _WHOLE else pyarrow.string()) for name in COLUMNS])
     with pyarrow.parquet.ParquetWriter(str(target), schema) as writer:
         for block in _blocks(trace):

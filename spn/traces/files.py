@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO
 
-from spn.core.errors import DataError, SpnError, refuse
+from spn.core.errors import DataError, SpnError, make_error
 
 GZIP = b"\x1f\x8b"
 CHUNK = 1 << 20
@@ -64,7 +64,7 @@ class Source:
         self.head = b"".join(parts)
         self._ahead = [self.head]
         if self.whole and not self.head.strip():
-            raise refuse(DataError, "E0803", f"{self.path} is empty")
+            raise make_error(DataError, "E0803", f"{self.path} is empty")
         return self
 
     def unpacked(self) -> Iterator[bytes]:
@@ -92,7 +92,7 @@ class Source:
             lines = (rest + chunk).splitlines(keepends=True)
             rest = lines.pop() if lines and not lines[-1].endswith("\n") else ""
             if len(rest) > WHOLE:
-                raise refuse(DataError, "E0802", f"{self.path} has a line of more than {WHOLE >> 20} MiB")
+                raise make_error(DataError, "E0802", f"{self.path} has a line of more than {WHOLE >> 20} MiB")
             yield from (line.rstrip("\r\n") for line in lines)
         if rest:
             yield rest.rstrip("\r\n")
@@ -103,7 +103,7 @@ class Source:
         for chunk in self.unpacked():
             data += chunk
             if len(data) > WHOLE:
-                raise refuse(DataError, "E0802", f"{self.path} holds more than {WHOLE >> 20} MiB", help="record fewer steps")
+                raise make_error(DataError, "E0802", f"{self.path} holds more than {WHOLE >> 20} MiB", help="record fewer steps")
         return data
 
     @property
@@ -154,11 +154,11 @@ def _raw(path: Path, shown: str, digest: hashlib._Hash) -> Iterator[bytes]:
     except FileNotFoundError:
         near = sorted(p.name for p in path.parent.glob("*") if p.suffix in (".json", ".gz", ".csv"))[:5] if path.parent.is_dir() else []
         help = f"in that folder: {', '.join(near)}" if near else ""
-        raise refuse(DataError, "E0801", f"there is no file {shown}", help=help) from None
+        raise make_error(DataError, "E0801", f"there is no file {shown}", help=help) from None
     except IsADirectoryError:
-        raise refuse(DataError, "E0801", f"{shown} is a folder, not a trace", help="name the files in it") from None
+        raise make_error(DataError, "E0801", f"{shown} is a folder, not a trace", help="name the files in it") from None
     except (OSError, ValueError) as error:
-        raise refuse(DataError, "E0801", f"{shown} cannot be read: {getattr(error, 'strerror', None) or error}") from None
+        raise make_error(DataError, "E0801", f"{shown} cannot be read: {getattr(error, 'strerror', None) or error}") from None
 
 
 def _unpacked(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
@@ -182,7 +182,7 @@ def _unpacked(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
 
 
 def _damaged(path: str, why: str) -> SpnError:
-    return refuse(DataError, "E0802", f"{path} is a damaged gzip file: {why}", help="copy or record it again")
+    return make_error(DataError, "E0802", f"{path} is a damaged gzip file: {why}", help="copy or record it again")
 
 
 class _Stream:
@@ -212,12 +212,12 @@ def _members(archive: Source) -> Iterator[Source]:
                     continue
                 count += 1
                 if count > MEMBERS:
-                    raise refuse(DataError, "E0802", f"{archive.path} holds more than {MEMBERS:,} files")
+                    raise make_error(DataError, "E0802", f"{archive.path} holds more than {MEMBERS:,} files")
                 yield _member(archive.path, member.name, data)
     except tarfile.TarError as error:
-        raise refuse(DataError, "E0802", f"{archive.path} is a damaged tar archive: {error}", help="copy it again") from None
+        raise make_error(DataError, "E0802", f"{archive.path} is a damaged tar archive: {error}", help="copy it again") from None
     if not count:
-        raise refuse(DataError, "E0803", f"{archive.path} is an archive without files")
+        raise make_error(DataError, "E0803", f"{archive.path} is an archive without files")
 
 
 def _member(archive: str, name: str, file: IO[bytes]) -> Source:
@@ -240,4 +240,4 @@ def _member(archive: str, name: str, file: IO[bytes]) -> Source:
 def _refuse_binary(data: bytes, path: str) -> None:
     found = next((what for magic, what in ARCHIVES.items() if data.startswith(magic)), None)
     if found:
-        raise refuse(DataError, "E0802", f"{path} is {found}", help="what is read unpacked: gzip, and tar archives of traces")
+        raise make_error(DataError, "E0802", f"{path} is {found}", help="what is read unpacked: gzip, and tar archives of traces")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import numpy as np
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces.files import Source, open_sources
 from spn.traces.readers import csv_durations
 from spn.traces.readers.registry import READERS, read
@@ -38,7 +38,7 @@ def rows(trace: Trace, mark: str | None = None) -> dict[str, Ints]:
     complete."""
     found = steps(trace, mark)
     if not len(found):
-        raise refuse(DataError, "E0803", f"{trace.origin.path} holds no complete step", help="; ".join(str(p) for p in found.problems))
+        raise make_error(DataError, "E0803", f"{trace.origin.path} holds no complete step", help="; ".join(str(p) for p in found.problems))
     of = members(trace, found, mark)
     inside = np.flatnonzero((of >= 0) & (trace.duration_ns > 0))
     totals = np.zeros((len(trace.operations), len(found)), dtype=np.int64)
@@ -62,5 +62,5 @@ def _table(source: Source, header: list[csv_durations.Column], unit: str | None)
     body = islice(csv_durations.numbered(source), 1, None)
     lines = [[csv_durations.nanoseconds(row, c, s, line, source.path) for c, s in zip(kept, scales, strict=True)] for line, row in body]
     if not lines or not kept:
-        raise refuse(DataError, "E0803", f"{source.path} holds no recorded step", help="a line for each step, a column for each operation")
+        raise make_error(DataError, "E0803", f"{source.path} holds no recorded step", help="a line for each step, a column for each operation")
     return {c.base: np.array([row[i] for row in lines], dtype=np.int64) for i, c in enumerate(kept)}

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from spn.core.errors import DataError, SpnError, nearest, refuse
+from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.traces.classify import TIMELINE
 from spn.traces.intervals import Intervals, beyond, clip, merge, union, without
 from spn.traces.periodicity import first_of_period
@@ -294,10 +294,10 @@ def _marks(trace: Trace, mark: str | None) -> _Marked:
         return _own(trace)
     if not trace.timed().any():
         help = "a graph of execution tells no times: record a profile; a table takes a column of starts"
-        raise refuse(DataError, "E0805", f"{trace.origin.path} does not tell when anything ran, so that nothing tells its steps", help=help)
+        raise make_error(DataError, "E0805", f"{trace.origin.path} does not tell when anything ran, so that nothing tells its steps", help=help)
     found = first_of_period(trace)
     if found is None:
-        raise refuse(
+        raise make_error(
             DataError,
             "E0805",
             f"{trace.origin.path} has no step marks (ProfilerStep#N) with a time, and its operations do not repeat regularly",
@@ -411,9 +411,9 @@ def unknown_operation(trace: Trace, name: str) -> SpnError:
     counts = trace.counts()
     if name in counts:
         help = "graphs of execution tell what ran and in which order, not for how long"
-        return refuse(DataError, "E0804", f"{trace.origin.path} tells no duration of {name!r}", help=help)
-    near = nearest(name, counts)
+        return make_error(DataError, "E0804", f"{trace.origin.path} tells no duration of {name!r}", help=help)
+    near = closest_match(name, counts)
     listed = ", ".join(f"{op} ({n})" for op, n in list(counts.items())[:8]) or "nothing"
     more = f" and {len(counts) - 8} more" if len(counts) > 8 else ""
     help = f"did you mean {near} ({counts[near]})? " if near else ""
-    return refuse(DataError, "E0804", f"{trace.origin.path} has no operation {name!r}", help=f"{help}operations: {listed}{more}")
+    return make_error(DataError, "E0804", f"{trace.origin.path} has no operation {name!r}", help=f"{help}operations: {listed}{more}")

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from spn.core.formatting import estimate, number
-from spn.core.result import plain_value
-from spn.core.table import Align, Column, Grid
+from spn.core.result import value_to_json
+from spn.core.table import Align, Column, Table
 
 Kind = Literal["line", "step", "curve", "points", "band", "ideal", "bars"]
 
@@ -67,7 +67,7 @@ class Chart:
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON; what is no finite number is null."""
         data = {name: getattr(self, name) for name in ("title", "categories", "stacked", "flat", "ringed", "interval", "note")}
-        axes = {name: {k: plain_value(getattr(a, k)) for k in a.__slots__} for name, a in (("x", self.x), ("y", self.y))}
+        axes = {name: {k: value_to_json(getattr(a, k)) for k in a.__slots__} for name, a in (("x", self.x), ("y", self.y))}
         return {**data, "categories": list(self.categories), **axes, "series": [_series(s) for s in self.series]}
 
     def _repr_svg_(self) -> str:
@@ -86,7 +86,7 @@ def _finite(values: Iterable[float]) -> list[float | None]:
     return [float(f"{v:.10g}") if math.isfinite(v) else None for v in values]
 
 
-def table(chart: Chart) -> Grid:
+def table(chart: Chart) -> Table:
     """The figures behind a chart: a row a point of the horizontal axis or a category, a column a series."""
     shown = [s for s in chart.series if s.kind != "ideal"]
     keys = list(dict.fromkeys(x for s in shown for x in s.x))
@@ -95,7 +95,7 @@ def table(chart: Chart) -> Grid:
     heads = [Column(chart.x.title if not chart.categories else "", Align.LEFT if chart.categories else Align.RIGHT)]
     cells = [dict(zip(s.x, _cells(s), strict=True)) for s in shown]
     rows = tuple((chart.categories[int(x)] if chart.categories else number(x), *(c.get(x, "") for c in cells)) for x in keys)
-    return Grid((*heads, *(Column(s.name or chart.y.title, Align.RIGHT) for s in shown)), rows, chart.title)
+    return Table((*heads, *(Column(s.name or chart.y.title, Align.RIGHT) for s in shown)), rows, chart.title)
 
 
 def _cells(s: Series) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from spn.core.table import Grid
+from spn.core.table import Table
 from spn.viz.chart import Chart
 from spn.viz.diagram.draw import Drawing
 
@@ -42,7 +42,7 @@ class Net:
     caption: str = ""
 
 
-Block = Prose | Verbatim | Folded | Net | Grid | Chart
+Block = Prose | Verbatim | Folded | Net | Table | Chart
 
 
 @dataclass(frozen=True, slots=True)

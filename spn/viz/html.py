@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from spn.core.errors import AnalysisError
-from spn.core.table import Align, Column, Grid, on_point, without_empty
+from spn.core.table import Align, Column, Table, align_decimals, drop_empty_columns
 from spn.viz.chart import Chart, table
 from spn.viz.document import Block, Document, Folded, Net, Prose, Section, Verbatim
 
@@ -122,7 +122,7 @@ class _Writer:
                 yield element("details", element("summary", block.title), *self.blocks(block.blocks))
             case Net():
                 yield self.net(block)
-            case Grid():
+            case Table():
                 yield grid(block)
             case Chart():
                 yield self.chart(block)
@@ -170,9 +170,9 @@ def _code(text: str) -> list[str]:
     return [element("code", part) if i % 2 else part for i, part in enumerate(parts)]
 
 
-def grid(given: Grid) -> Html:
+def grid(given: Table) -> Html:
     """A table with its title as caption; the first column names the rows."""
-    shown = without_empty(given)
+    shown = drop_empty_columns(given)
     texts = [[row[i] for row in shown.rows] for i in range(len(shown.columns))]
     classes = [_class(c, cells, first=i == 0) for i, (c, cells) in enumerate(zip(shown.columns, texts, strict=True))]
     columns = [_cells(c.align, cells) for c, cells in zip(shown.columns, texts, strict=True)]
@@ -196,7 +196,7 @@ def _cells(align: Align, texts: Sequence[str]) -> list[str]:
     """Numbers filled up so that their points meet."""
     if align is not Align.POINT:
         return list(texts)
-    return [t.rstrip(" ") + _FIGURE_SPACE * (len(t) - len(t.rstrip(" "))) for t in on_point(texts)]
+    return [t.rstrip(" ") + _FIGURE_SPACE * (len(t) - len(t.rstrip(" "))) for t in align_decimals(texts)]
 
 
 def _row(cells: Sequence[str], classes: Sequence[str | None]) -> Iterator[Html]:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.files import write
 from spn.core.formatting import common_unit, number, percent, quantity
@@ -19,7 +19,7 @@ from spn.viz.chart import Axis, Chart, Series, thinned
 from spn.viz.diagram.draw import chosen_format
 
 if TYPE_CHECKING:
-    from spn.core.result import Value
+    from spn.core.result import Estimate
     from spn.experiments.cdf import Cumulative
     from spn.experiments.sensitivity import Sensitivities, Sensitivity
     from spn.experiments.study_result import Study
@@ -68,7 +68,7 @@ def plot(found: object, path: str | os.PathLike[str] | None = None, *, form: str
     """
     shown = Plot(tuple(chart for one in (found if isinstance(found, tuple) else (found,)) for chart in _charts(one, choice)))
     if not shown.charts:
-        raise refuse(AnalysisError, "E0705", "there is nothing to plot: no figure differs from 0")
+        raise make_error(AnalysisError, "E0705", "there is nothing to plot: no figure differs from 0")
     if path is not None:
         shown.save(path, form)
     return shown
@@ -100,7 +100,7 @@ def scaling(comparison: Comparison, of: str = "measure") -> Chart:
         raise ValueError(f"of is {of!r}; it is measure or efficiency")
     if of == "efficiency" and not comparison.scaling:
         message = f"more {comparison.over} is not expected to give more {comparison.measure}: there is no efficiency to plot"
-        raise refuse(AnalysisError, "E0705", message, help="efficiency is of a rate over an amount of resources")
+        raise make_error(AnalysisError, "E0705", message, help="efficiency is of a rate over an amount of resources")
     mechanisms = tuple(dict.fromkeys([*(r.mechanism for r in comparison.rows), *(f.mechanism for f in comparison.failures)]))
     lines = tuple(_mechanism(comparison, m) for m in mechanisms)
     unit = unit_text(comparison.unit)
@@ -211,7 +211,7 @@ def sweeps(table: SweepTable, measures: Iterable[str] | None = None) -> tuple[Ch
     dimensions = {p.name: NUMBER if table.model.unitless else p.dimension for p in table.model.parameters}
     unit, factor = common_unit([float(r.parameters[over]) for r in table.rows], dimensions[over])
     others = [n for n in table.names if n != over]
-    lines: dict[str, list[tuple[float, Mapping[str, Value]]]] = {}
+    lines: dict[str, list[tuple[float, Mapping[str, Estimate]]]] = {}
     for r in table.rows:
         name = ", ".join(f"{n} = {quantity(r.parameters[n], dimensions[n])}" for n in others)
         lines.setdefault(name, []).append((float(r.parameters[over]) / factor, r.result.measures))
@@ -220,7 +220,7 @@ def sweeps(table: SweepTable, measures: Iterable[str] | None = None) -> tuple[Ch
     return tuple(_over(m, axis, lines) for m in asked)
 
 
-def _over(measure: str, axis: Axis, lines: Mapping[str, Sequence[tuple[float, Mapping[str, Value]]]]) -> Chart:
+def _over(measure: str, axis: Axis, lines: Mapping[str, Sequence[tuple[float, Mapping[str, Estimate]]]]) -> Chart:
     series = []
     for name, points in lines.items():
         found = sorted((x, values[measure]) for x, values in points if measure in values)
@@ -229,7 +229,7 @@ def _over(measure: str, axis: Axis, lines: Mapping[str, Sequence[tuple[float, Ma
     return Chart(title=measure, x=axis, y=Axis(title=f"{measure} [{unit}]" if unit else measure), series=tuple(series))
 
 
-def estimated(name: str, x: Sequence[float], values: Sequence[Value]) -> Series:
+def estimated(name: str, x: Sequence[float], values: Sequence[Estimate]) -> Series:
     """A line through values, each in its unit and with its interval if it has one."""
     halves = [math.nan if v.half_width is None else v.half_width / v.unit_factor for v in values]
     y = tuple(v.value / v.unit_factor for v in values)

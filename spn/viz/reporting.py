@@ -9,10 +9,10 @@ from contextlib import suppress
 from typing import Any, Final
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.files import writable, write
 from spn.core.keywords import check_keywords
-from spn.core.model import Model, checked
+from spn.core.model import Model, validate_model
 from spn.core.result import Result
 from spn.core.result_format import Comparison
 from spn.experiments.sensitivity import Sensitivities, sensitivity
@@ -49,7 +49,7 @@ def write_report(
         check_keywords([*options, *(["method"] if method != AUTO else [])], ("models", "commands"), "a report of finished results")
     if isinstance(subject, Model | Sequence):
         if not subject or models is not None:
-            raise refuse(AnalysisError, "E0705", "pass at least one model as the subject; models= is for comparisons and studies")
+            raise make_error(AnalysisError, "E0705", "pass at least one model as the subject; models= is for comparisons and studies")
         asked = [subject] if isinstance(subject, Model) else list(subject)
         put(of_models([answered(m, method, **options) for m in asked], commands), path)
     elif isinstance(subject, Study):
@@ -61,7 +61,7 @@ def write_report(
 def check_page(path: str | os.PathLike[str]) -> None:
     """Refuse before the work what could not be written after it."""
     if not os.fspath(path).lower().endswith((".html", ".htm")):
-        raise refuse(AnalysisError, "E0913", f"a report is an HTML page, not {os.fspath(path)}", help="give it a name that ends in .html")
+        raise make_error(AnalysisError, "E0913", f"a report is an HTML page, not {os.fspath(path)}", help="give it a name that ends in .html")
     writable(path)
 
 
@@ -74,7 +74,7 @@ def answered(model: Model, method: str = "auto", *, watch: Callable[[str, float]
     """A model with its answers; with what they depend on where that is quickly told. ``watch`` is told of the points of sweeps.
 
     ``max_seconds`` limits the call; the default is :data:`LONGEST` per point if it may simulate."""
-    checked(model)
+    validate_model(model)
     points = sum(len(s.points) for s in open_sweeps(model))
     with budget.limit(options.pop("max_seconds", None)):
         default = LONGEST * max(1, points) if method in (AUTO, simulation.NAME) and math.isinf(budget.remaining()) else None

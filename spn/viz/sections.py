@@ -27,7 +27,7 @@ from spn.core.result_format import (
     warnings_of,
 )
 from spn.core.source import Span
-from spn.core.table import Align, Column, Grid
+from spn.core.table import Align, Column, Table
 from spn.experiments.tables.sweep import sweep_grid, sweep_notes
 from spn.viz.diagram.draw import Drawing, draw
 from spn.viz.document import Block, Document, Folded, Net, Prose, Section, Verbatim
@@ -91,10 +91,10 @@ def _model(a: Answered, calibration: Sequence[str], *, several: bool) -> Iterato
     yield Section("The model", tuple(_net(a.model, calibration, drawing=a.drawing)), level)
 
 
-def _questions(model: Model) -> Grid:
+def _questions(model: Model) -> Table:
     """Every measure as the file has it, and what the file says it means."""
     rows = tuple((m.name, _definition(m.span), _meaning(m.doc, m.span)) for m in model.measures)
-    return Grid((Column("measure"), Column("is"), Column("meaning")), rows)
+    return Table((Column("measure"), Column("is"), Column("meaning")), rows)
 
 
 def _definition(span: Span | None) -> str:
@@ -153,7 +153,7 @@ def _net(
         yield Verbatim(model.source.text.rstrip(), "the text of the model")
 
 
-def _parameters(model: Model, calibration: Sequence[str], varied: Mapping[str, str]) -> Grid:
+def _parameters(model: Model, calibration: Sequence[str], varied: Mapping[str, str]) -> Table:
     """Every parameter with where its value is from; of those that are ``varied``, by name, the values."""
     columns = (Column("parameter"), Column("value", Align.RIGHT), Column("from"), Column("allowed"), Column("meaning"))
     traced = {p.name: line for p in model.parameters for line in calibration if re.match(rf"{re.escape(p.name)}\b", line)}
@@ -167,7 +167,7 @@ def _parameters(model: Model, calibration: Sequence[str], varied: Mapping[str, s
         if p.name in following:
             given = (p.text, "computed")
         rows.append((p.name, *given, " to ".join(ends) if any(ends) else "", _meaning(p.doc, p.span)))
-    return Grid(columns, tuple(rows))
+    return Table(columns, tuple(rows))
 
 
 def _following(parameters: Sequence[Parameter], varied: Mapping[str, str]) -> set[str]:
@@ -226,7 +226,7 @@ def _compared(comparison: Comparison) -> Iterator[Block]:
     yield Folded("how every point was answered", (_methods(comparison),))
 
 
-def _methods(comparison: Comparison | Slice) -> Grid:
+def _methods(comparison: Comparison | Slice) -> Table:
     """The points of each mechanism that were answered alike, with the reason."""
     rows: dict[tuple[str, str, str], list[str]] = {}
     for r in comparison.rows:
@@ -235,7 +235,7 @@ def _methods(comparison: Comparison | Slice) -> Grid:
     for f in comparison.failures:
         rows.setdefault((f.mechanism, FAILED, f.reason), []).append(f"{f.parameters[comparison.over] / comparison.over_factor:g}")
     columns = (Column("mechanism"), Column("method"), Column("why"), Column(f"at {comparison.over}"))
-    return Grid(columns, tuple((*key, ", ".join(ats)) for key, ats in rows.items()))
+    return Table(columns, tuple((*key, ", ".join(ats)) for key, ats in rows.items()))
 
 
 def _some(names: Sequence[str]) -> str:
@@ -326,7 +326,7 @@ def _repeat(commands: Sequence[str], provenances: Iterable[Provenance | None]) -
     known = {p.digest: p for p in provenances if p is not None}
     if known:
         rows = tuple((p.model, p.digest[:16], "" if p.seed is None else str(p.seed), p.version) for p in known.values())
-        grid = Grid((Column("model"), Column("digest"), Column("seed", Align.RIGHT), Column("spn")), rows)
+        grid = Table((Column("model"), Column("digest"), Column("seed", Align.RIGHT), Column("spn")), rows)
         blocks.append(grid if len(rows) < FOLDED_ROWS else Folded("where every figure is from", (grid,)))
         libraries = next(iter(known.values())).versions
         blocks.append(Prose(f"With {', '.join(f'{n} {v}' for n, v in libraries.items())}."))

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from spn.core.errors import DataError, ModelError, refuse
+from spn.core.errors import DataError, ModelError, make_error
 from spn.core.files import writable, write
 from spn.experiments.study_result import Study
 from spn.viz.plot import FORMATS, plot
@@ -34,7 +34,7 @@ def check_suffix(path: str | os.PathLike[str]) -> None:
     suffix = Path(path).suffix.lower().removeprefix(".")
     if suffix not in (*FORMATS, *DATA):
         help = f"formats: {', '.join((*FORMATS, *DATA))}"
-        raise refuse(ModelError, "E0913", f"a study is not written as {suffix or 'a file without a suffix'}", help=help)
+        raise make_error(ModelError, "E0913", f"a study is not written as {suffix or 'a file without a suffix'}", help=help)
     if suffix == "parquet":
         _pyarrow()
     writable(path)
@@ -69,7 +69,7 @@ def _pyarrow() -> tuple[Any, Any]:
         import pyarrow.parquet
     except ImportError:
         help = "pip install 'spn[parquet]', or name a .csv file"
-        raise refuse(DataError, "E0916", "a Parquet file takes the package pyarrow, which is not installed", help=help) from None
+        raise make_error(DataError, "E0916", "a Parquet file takes the package pyarrow, which is not installed", help=help) from None
     return pyarrow, pyarrow.parquet
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from spn.core.errors import ModelError, nearest, refuse
+from spn.core.errors import ModelError, closest_match, make_error
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,9 +68,9 @@ def theme_named(name: str) -> Theme:
     """The theme of that name; ``auto`` is the light one, which an SVG then lets the viewer change. E0925 for any other name."""
     if name in NAMES:
         return DARK if name == "dark" else LIGHT
-    near = nearest(name, NAMES)
+    near = closest_match(name, NAMES)
     help = (f"did you mean {near}? " if near else "") + f"themes: {', '.join(NAMES)}"
-    raise refuse(ModelError, "E0925", f"there is no theme {name!r}", help=help)
+    raise make_error(ModelError, "E0925", f"there is no theme {name!r}", help=help)
 
 
 def _mixed(scale: tuple[str, str, str], value: float) -> str:

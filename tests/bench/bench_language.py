@@ -18,7 +18,7 @@ from pathlib import Path
 from spn.cli.lsp.analysis import analyse
 from spn.core.source import Source
 from spn.io.loading import parse
-from spn.lang.format import formatted
+from spn.lang.format import format_source
 from spn.lang.parse import parse as parse_text
 
 TRANSITIONS = 20
@@ -85,7 +85,7 @@ def main() -> None:
             last = whole
     print("\n| what | time |\n| --- | --- |")
     text = instances(4) + "\n" + written(48)
-    print(f"| format {text.count(chr(10)):,} lines | {best(lambda: formatted(Source('bench', text))):.2f} s |")
+    print(f"| format {text.count(chr(10)):,} lines | {best(lambda: format_source(Source('bench', text))):.2f} s |")
     ring = Path(__file__).parents[2] / "models" / "sgd" / "ring.spn"
     source = Source(str(ring), ring.read_text(encoding="utf-8"))
     print(f"| language server: analyse {ring.name} | {best(lambda: analyse(source, ring.parent)):.3f} s |")

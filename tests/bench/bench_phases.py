@@ -11,7 +11,7 @@ import time
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Coxian, Erlang, Exponential, HyperExponential, Lognormal
-from spn.core.distributions.order_statistics import mean_of_largest
+from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.expr.nodes import equal, tokens
 from spn.core.model import Model
 from spn.core.net.builder import NetBuilder
@@ -82,7 +82,7 @@ def barriers() -> None:
     for distribution in (Lognormal(mu=0.0, sigma=0.08), Exponential(rate=1.0), Lognormal(mu=0.0, sigma=1.5)):
         for n in (64, 10**6):
             began = time.process_time()
-            value, error = mean_of_largest([(distribution, n)])
+            value, error = expected_maximum([(distribution, n)])
             print(f"largest of {n} {distribution.describe()}: {value:.12g}, stated {error:.1e}, {1e3 * (time.process_time() - began):.1f} ms")
 
 

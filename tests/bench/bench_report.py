@@ -6,7 +6,7 @@ import time
 
 import spn
 from spn.core.resources import folder
-from spn.core.result import Value
+from spn.core.result import Estimate
 from spn.experiments.study_result import Axis, Curve, Mechanism, Point, Study
 from spn.viz.html import page
 from spn.viz.sections import of_study
@@ -22,7 +22,7 @@ def study() -> Study:
         Point(
             mechanism=name,
             parameters={"workers": n, "bandwidth": b},
-            measures={"steps": Value(value=n / (1 + n / 50), unit="1/s"), "training": Value(value=1 / (1 + n / 50))},
+            measures={"steps": Estimate(value=n / (1 + n / 50), unit="1/s"), "training": Estimate(value=1 / (1 + n / 50))},
             method="ctmc",
             efficiency=1 / (1 + n / 50),
         )

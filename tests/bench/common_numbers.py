@@ -11,9 +11,9 @@ import time
 import spn
 from spn.core.model import Model
 from spn.simulation import load_kernels
-from spn.simulation.common_random_numbers import Runs, Span
+from spn.simulation.common_random_numbers import PairedRuns, TimeWindow
 from spn.simulation.control import Control
-from spn.simulation.run import questions
+from spn.simulation.run import required_primitives
 from spn.simulation.streams import Choice
 
 CASES = {
@@ -29,9 +29,9 @@ TURNS = 5
 def speed(model: Model, engine: Choice, horizon: float) -> float:
     """The best of a few replications after a first one, in which the lists of works find their lengths."""
     measures = model.measures[:1]
-    span = Span(horizon=horizon, warmup=0.0, seed=1)
+    span = TimeWindow(horizon=horizon, warmup=0.0, seed=1)
     control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
-    runs = Runs(model, measures, questions([m.body for m in measures], model), span, control)
+    runs = PairedRuns(model, measures, required_primitives([m.body for m in measures], model), span, control)
     runs.simulator.engine = engine
     runs.row(0)
     best = 0.0

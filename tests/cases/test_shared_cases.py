@@ -17,7 +17,7 @@ from spn.core.distributions.families import Exponential
 from spn.core.expr.nodes import Node, tokens
 from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
-from spn.core.net.model import Net, timed
+from spn.core.net.model import Net, timed_transitions
 from tests.cases.net_json import expression, load
 
 SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases"
@@ -94,7 +94,7 @@ def test_exact(folder: Path) -> None:
     assert result.converged
     for name, value in right.items():
         assert result[name] == pytest.approx(value, rel=1e-8, abs=1e-12), name
-    if "tangible_states" in expected and all(isinstance(t.distribution, Exponential) for t in timed(m.net)):
+    if "tangible_states" in expected and all(isinstance(t.distribution, Exponential) for t in timed_transitions(m.net)):
         assert result.details["states"] == expected["tangible_states"]
 
 

@@ -324,11 +324,11 @@ def test_a_run_over_a_horizon(spn: Run) -> None:
 def test_figures_short_of_the_precision_are_printed_and_said_to_be(
     interrupted: bool, code: int, spn: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from spn.core.result import Result, Value
+    from spn.core.result import Estimate, Result
 
     def cut_short(*_: object, **__: object) -> Result:
         details = {"interrupted": True} if interrupted else {}
-        return Result(method="simulate", reason="", measures={"rate": Value(value=0.4, half_width=0.1)}, converged=False, details=details)
+        return Result(method="simulate", reason="", measures={"rate": Estimate(value=0.4, half_width=0.1)}, converged=False, details=details)
 
     monkeypatch.setattr("spn.simulation.simulate", cut_short)
     done = spn("simulate", "mm1k.spn")

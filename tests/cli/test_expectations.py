@@ -17,7 +17,7 @@ from spn.core.expr.nodes import Number
 from spn.core.measure import Expectation, Throughput
 from spn.core.model import Model
 from spn.core.net.model import Net
-from spn.core.result import Result, Value
+from spn.core.result import Estimate, Result
 from tests.cli.conftest import Run
 
 PASS, FAIL, OPEN = Outcome.PASS, Outcome.FAIL, Outcome.UNDECIDED
@@ -80,13 +80,13 @@ class Estimator:
     def __init__(self, value: float, finest: float = 1e-3) -> None:
         self.value, self.finest, self.half_width = value, finest, 10.0
 
-    def __call__(self, model: Model, decided: Callable[[Mapping[str, Value]], bool]) -> Result:
+    def __call__(self, model: Model, decided: Callable[[Mapping[str, Estimate]], bool]) -> Result:
         while not decided(self._measures(model)) and self.half_width > self.finest:
             self.half_width /= 2
         return Result(method="simulate", reason="", measures=self._measures(model))
 
-    def _measures(self, model: Model) -> dict[str, Value]:
-        return {m.name: Value(value=self.value, half_width=self.half_width, confidence=CONFIDENCE) for m in model.measures}
+    def _measures(self, model: Model) -> dict[str, Estimate]:
+        return {m.name: Estimate(value=self.value, half_width=self.half_width, confidence=CONFIDENCE) for m in model.measures}
 
 
 def _model(*expectations: Expectation) -> Model:
@@ -119,8 +119,8 @@ def test_sides_that_go_up_and_down_together_are_judged_by_their_difference() -> 
     both = Expectation(left=Throughput("s"), op="==", right=Throughput("t"), tolerance=1e-3)
 
     def answer(model: Model, _: object) -> Result:
-        values = {"left 0": Value(value=10.0, half_width=5.0), "right 0": Value(value=10.001, half_width=5.0)}
-        return Result(method="simulate", reason="", measures={**values, "gap 0": Value(value=-0.001, half_width=1e-3)})
+        values = {"left 0": Estimate(value=10.0, half_width=5.0), "right 0": Estimate(value=10.001, half_width=5.0)}
+        return Result(method="simulate", reason="", measures={**values, "gap 0": Estimate(value=-0.001, half_width=1e-3)})
 
     assert judge(_model(both), answer)[0].outcome is PASS
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from spn.core.result import Result, Value
+from spn.core.result import Estimate, Result
 from spn.io.loading import load
 from spn.simulation import simulate
 from tests.cli.conftest import MM1K, Run
@@ -106,7 +106,7 @@ def test_an_interrupted_test_ends_there_and_prints_what_it_has(spn: Run, monkeyp
         Path(f"{name}.spn").write_text(SIMULATED)
 
     def cut_short(*_: Any, **__: Any) -> Result:
-        measures = {"left 0": Value(value=0.5, half_width=0.4)}
+        measures = {"left 0": Estimate(value=0.5, half_width=0.4)}
         return Result(method="simulate", reason="", measures=measures, converged=False, details={"interrupted": True})
 
     monkeypatch.setattr("spn.simulation.simulate", cut_short)

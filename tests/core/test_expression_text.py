@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from spn.core.expr.evaluate import Undefined, evaluate
+from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.nodes import (
     Atom,
     Binary,
@@ -68,7 +68,7 @@ def test_constants_that_no_decimal_states_keep_their_value(value: Fraction, n: i
         marking = {"a": n}
         try:
             expected = evaluate(as_node(tree), marking)
-        except Undefined:
+        except UndefinedError:
             continue
         assert evaluate(read(to_text(tree)), marking) == expected
 

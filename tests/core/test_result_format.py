@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from spn.core.result import Provenance, RecurrentClass, Result, Value
+from spn.core.result import Estimate, Provenance, RecurrentClass, Result
 from spn.core.result_format import (
     classes_grid,
     comparison_grid,
@@ -20,16 +20,16 @@ from spn.core.result_format import (
     result_text,
     saturation_lines,
 )
-from spn.core.table import Align, Column, Grid, cells_wide, plain, width
+from spn.core.table import Align, Column, Table, cells_wide, format_table, width
 from spn.viz.plot import plot_comparison, plot_fit
 
 RESULT = Result(
     method="simulate",
     reason="the distribution of train is not phase-type",
     measures={
-        "steps": Value(value=8.26994, half_width=0.0123, confidence=0.95, unit="1/s"),
-        "latency": Value(value=0.18123, half_width=0.00042, confidence=0.95, unit="ms", unit_factor=0.001, note="from 4 runs"),
-        "busy": Value(value=0.97, half_width=0.001, confidence=0.95),
+        "steps": Estimate(value=8.26994, half_width=0.0123, confidence=0.95, unit="1/s"),
+        "latency": Estimate(value=0.18123, half_width=0.00042, confidence=0.95, unit="ms", unit_factor=0.001, note="from 4 runs"),
+        "busy": Estimate(value=0.97, half_width=0.001, confidence=0.95),
     },
     details={"firings": 123456, "replications": 1, "warmup": 12.5, "phases": {"t": 4}, "vanishing": 0},
     seconds=0.0421,
@@ -38,11 +38,11 @@ RESULT = Result(
 
 
 def test_columns_meet_at_the_decimal_point_and_empty_ones_vanish() -> None:
-    grid = Grid(
+    grid = Table(
         (Column("name"), Column("value", Align.POINT), Column("unit"), Column("n", Align.RIGHT)),
         (("a", "1.25", "", "7"), ("longer", "100", "", "1,000"), ("c", "0.5", "", "")),
     )
-    assert plain(grid).split("\n") == [
+    assert format_table(grid).split("\n") == [
         "name     value      n",
         "------  ------  -----",
         "a         1.25      7",
@@ -54,16 +54,16 @@ def test_columns_meet_at_the_decimal_point_and_empty_ones_vanish() -> None:
 
 def test_wide_and_combining_characters_keep_columns_straight() -> None:
     assert [cells_wide(t) for t in ("abc", "漢字", "é")] == [3, 4, 1]
-    lines = plain(Grid((Column("名"), Column("x")), (("漢字", "1"), ("e\u0301", "2")))).split("\n")
+    lines = format_table(Table((Column("名"), Column("x")), (("漢字", "1"), ("e\u0301", "2")))).split("\n")
     assert {cells_wide(line) for line in lines} == {7}
 
 
 def test_a_table_without_rows_shows_its_head() -> None:
-    assert plain(Grid((Column("a"), Column("b")), ())) == "a  b\n-  -"
+    assert format_table(Table((Column("a"), Column("b")), ())) == "a  b\n-  -"
 
 
 def test_results_show_value_half_width_and_unit() -> None:
-    assert plain(measures_grid(RESULT)).split("\n") == [
+    assert format_table(measures_grid(RESULT)).split("\n") == [
         "measure     value  95 % interval  unit  note",
         "-------  --------  -------------  ----  -----------",
         "steps      8.270        ± 0.012   /s",
@@ -73,14 +73,14 @@ def test_results_show_value_half_width_and_unit() -> None:
 
 
 def test_exact_results_have_no_column_for_intervals() -> None:
-    exact = replace(RESULT, measures={"m": Value(value=1 / 3)})
-    assert plain(measures_grid(exact)).split("\n") == ["measure     value", "-------  --------", "m        0.333333"]
+    exact = replace(RESULT, measures={"m": Estimate(value=1 / 3)})
+    assert format_table(measures_grid(exact)).split("\n") == ["measure     value", "-------  --------", "m        0.333333"]
 
 
 def test_classes_are_listed_by_probability_with_their_measures() -> None:
     two = replace(
         RESULT,
-        measures={"steps": Value(value=1.0, unit="1/min", unit_factor=1 / 60)},
+        measures={"steps": Estimate(value=1.0, unit="1/min", unit_factor=1 / 60)},
         classes=(
             RecurrentClass(probability=0.25, size=1, kind="dead", marking={"stuck": 2}, measures={"steps": 0.0}),
             RecurrentClass(probability=0.75, size=1771, kind="recurrent", marking={"idle": 4}, measures={"steps": 4.0}),
@@ -88,7 +88,7 @@ def test_classes_are_listed_by_probability_with_their_measures() -> None:
     )
     grid = classes_grid(two)
     assert grid is not None
-    assert plain(grid).split("\n") == [
+    assert format_table(grid).split("\n") == [
         "ends in one of 2 classes:",
         "class      probability  markings  a marking  steps [/min]",
         "---------  -----------  --------  ---------  ------------",
@@ -180,7 +180,7 @@ COMPARISON = Comparison(
 
 
 def test_a_comparison_has_a_row_a_point_and_columns_a_mechanism() -> None:
-    assert plain(comparison_grid(COMPARISON)).split("\n") == [
+    assert format_table(comparison_grid(COMPARISON)).split("\n") == [
         "steps [/s] over workers",
         "workers  ring        eff.  async            eff.",
         "-------  ---- ----- -----  ----- --------- -----",
@@ -190,7 +190,7 @@ def test_a_comparison_has_a_row_a_point_and_columns_a_mechanism() -> None:
 
 
 def test_the_same_comparison_as_a_list() -> None:
-    lines = plain(comparison_list(COMPARISON)).split("\n")
+    lines = format_table(comparison_list(COMPARISON)).split("\n")
     assert len(lines) == 2 + 4
     assert lines[2].split() == ["ring", "1", "2.5", "exact", "/s", "100", "%", "ctmc"]
 

@@ -10,7 +10,7 @@ import pytest
 import spn
 from spn.core.errors import SpnError
 from spn.core.model import Model
-from spn.simulation.common_random_numbers import Key, Runs
+from spn.simulation.common_random_numbers import Key, PairedRuns
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.streams import Simulator
 
@@ -110,14 +110,14 @@ def test_what_is_refused(rates: tuple[float, ...], measure: str, options: dict[s
 def test_an_interruption_keeps_what_was_done(monkeypatch: pytest.MonkeyPatch) -> None:
     """The fifth replication is interrupted: the answer is that of four."""
     whole = spn.difference([queue(1.0), queue(1.1)], "n", horizon=HORIZON, seed=1, replications=4)
-    made = Runs._made
+    made = PairedRuns._made
 
-    def interrupted(self: Runs, key: Key) -> Floats:
+    def interrupted(self: PairedRuns, key: Key) -> Floats:
         if key[1] == 4:
             raise KeyboardInterrupt
         return made(self, key)
 
-    monkeypatch.setattr(Runs, "_made", interrupted)
+    monkeypatch.setattr(PairedRuns, "_made", interrupted)
     monkeypatch.setattr(Simulator, "use_kernel", lambda self, firings: False)
     found = spn.difference([queue(1.0), queue(1.1)], "n", horizon=HORIZON, seed=1, replications=8)
     assert found.interrupted and found.rows == whole.rows and found.notes == ("interrupted, with 4 replications",)

@@ -16,7 +16,7 @@ from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.model import Immediate, Timed
 from spn.io.greatspn import write
-from spn.io.loading import load, parse, settable
+from spn.io.loading import load, overridable_names, parse
 from spn.solvers import solve
 
 SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases"
@@ -138,7 +138,7 @@ def test_several_nets(tmp_path: Path) -> None:
     both = project(nodes='<place name="a" marking="1"/>', arcs="").replace("</project>", '<gspn name="h"><nodes/></gspn></project>')
     file.write_text(both)
     assert load(f"{file}#g").net.places[0].name == "a" and load(f"{file}#h").net.places == ()
-    assert settable(f"{file}#g") == ()
+    assert overridable_names(f"{file}#g") == ()
     for name in (str(file), f"{file}#k"):
         with pytest.raises(DataError, match="g, h") as caught:
             load(name)
@@ -208,7 +208,7 @@ def cases() -> list[tuple[str, Path]]:
 def test_shared_values(file: Path) -> None:
     case = json.loads((file.parent / "expected.json").read_text())
     notes = re.findall(r"'(\w+)': '([^']*)'", json.dumps(case["source"]))
-    known = settable(file)
+    known = overridable_names(file)
     model = load(file, params={k: v for k, v in notes if k in known})
     want: dict[str, Any] = case["expected"]
     ids = {x.doc.removeprefix("id ") or x.name: x.name for x in (*model.net.places, *model.net.transitions)}  # PIPE has names beside ids

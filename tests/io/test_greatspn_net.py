@@ -10,7 +10,7 @@ from spn.cli.output import asked
 from spn.core.distributions.families import Deterministic, Exponential, Uniform
 from spn.core.errors import DataError, ModelError
 from spn.core.net.model import INFINITE, Immediate, Timed
-from spn.io.loading import load, parse, settable
+from spn.io.loading import load, overridable_names, parse
 from spn.solvers import solve
 
 HEAD = "|0|\n\n\n|\n"
@@ -63,7 +63,7 @@ def test_parameters_and_the_def(tmp_path: Path) -> None:
     file = tmp_path / "x.net"
     rows = "N 4 0 0 0\n" + P("p", -1) + P("q", 0) + "mu -7134.0 0 0 0\n" + t("a", "-510.0", 1, 0, "1;2;") + t("b", "2", 0, 0, "2;1;")
     file.write_text(net(rows, 1, 2, 1, 2))
-    assert settable(file) == ("N", "mu")
+    assert overridable_names(file) == ("N", "mu")
     with pytest.raises(ModelError, match="-p mu=1"):
         load(file)
     with pytest.raises(DataError, match=r"x\.def"):

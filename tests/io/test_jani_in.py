@@ -13,7 +13,7 @@ from spn.cli.output import asked
 from spn.core.errors import DataError, ModelError
 from spn.core.net.model import Immediate
 from spn.io.jani import write
-from spn.io.loading import load, parse, settable
+from spn.io.loading import load, overridable_names, parse
 from spn.solvers import solve
 from tests.io.test_export import RICH
 
@@ -148,7 +148,7 @@ def test_open_choices_are_told() -> None:
 def test_constants(tmp_path: Path) -> None:
     file = tmp_path / "x.jani"
     file.write_text(jani(automaton("a", "l"), constants=[{"name": "n", "type": "int", "value": 3}], variables=[variable("x", 0, 9, "n")]))
-    assert settable(file) == ("n",)
+    assert overridable_names(file) == ("n",)
     assert load(file, n=5).net.places[0].initial == 5
     with pytest.raises(ModelError, match="there are n"):
         load(file, m=5)

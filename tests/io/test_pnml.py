@@ -15,7 +15,7 @@ from spn.core.expr.nodes import Number
 from spn.core.model import Model
 from spn.core.net.model import ArcKind, Immediate, Net, Timed
 from spn.core.source import position
-from spn.io.loading import formatted, load, parse, settable
+from spn.io.loading import format_model, load, overridable_names, parse
 from spn.statespace import Limits
 from spn.statespace.graph import explore_graph
 
@@ -174,11 +174,11 @@ def test_content_decides_and_suffixes_help(tmp_path: Path) -> None:
     file = tmp_path / "net.txt"
     file.write_text(document(P + FLOW))
     assert load(file).name == "n"
-    assert settable(file) == ()
+    assert overridable_names(file) == ()
     with pytest.raises(ModelError, match=r"E0828.*no parameters"):
         load(file, n=3)
     with pytest.raises(ModelError, match="E0829"):
-        formatted(file)
+        format_model(file)
     (tmp_path / "empty.pnml").write_bytes(b"")
     with pytest.raises(DataError, match=r"E0820.*empty"):
         load(tmp_path / "empty.pnml")

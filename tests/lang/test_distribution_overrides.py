@@ -9,7 +9,7 @@ import pytest
 from spn.core.distributions.families import Deterministic, Exponential
 from spn.core.errors import ModelError
 from spn.core.net.model import Timed
-from spn.io.loading import load, parse, settable
+from spn.io.loading import load, overridable_names, parse
 
 TEXT = """
 param mean : time = 2 s
@@ -56,7 +56,7 @@ def test_wrong_distributions_are_refused(given, message):
 def test_settable_names_are_parameters_and_distributions(tmp_path: Path):
     file = tmp_path / "m.spn"
     file.write_text(TEXT)
-    assert settable(file) == ("mean", "work")
+    assert overridable_names(file) == ("mean", "work")
 
 
 def test_shipped_models_are_found_from_anywhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

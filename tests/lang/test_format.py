@@ -16,7 +16,7 @@ from spn.core.errors import ModelError
 from spn.core.source import Source
 from spn.lang import ast
 from spn.lang.concrete_syntax import pieces
-from spn.lang.format import WIDTH, formatted
+from spn.lang.format import WIDTH, format_source
 from spn.lang.parse import parse
 from spn.lang.write import RULES, written
 
@@ -32,7 +32,7 @@ GOLDEN = Path(__file__).parent / "golden" / "format"
 
 
 def tidy(text: str) -> str:
-    return formatted(Source("m.spn", text))
+    return format_source(Source("m.spn", text))
 
 
 def tree(text: str) -> tuple[str, tuple[ast.Statement, ...]]:

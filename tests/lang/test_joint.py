@@ -10,9 +10,9 @@ import pytest
 from spn.cli.lsp.names import names_of
 from spn.core.distributions.joint import Column
 from spn.core.errors import ModelError
-from spn.core.net.model import Timed, timed
+from spn.core.net.model import Timed, timed_transitions
 from spn.core.source import Source
-from spn.io.loading import load, parse, unrolled
+from spn.io.loading import load, parse, unroll_model
 from spn.lang.netfile import net_text
 from spn.lang.parse import parse as tree_of
 
@@ -31,7 +31,7 @@ use worker own(joint(forward = [1 ms], backward = [2 ms]), slow = 2)
 def columns(text: str, base: Path | None = None) -> dict[str, Column]:
     """The distributions of the transitions that are columns, bare."""
     net = parse(text, base=base).net
-    return {t.name: t.distribution for t in timed(net) if isinstance(t.distribution, Column)}
+    return {t.name: t.distribution for t in timed_transitions(net) if isinstance(t.distribution, Column)}
 
 
 def test_every_instance_has_a_row_of_its_own_from_one_table() -> None:
@@ -62,7 +62,7 @@ def test_a_table_is_handed_on_through_components() -> None:
 
 def test_unrolled_and_written_nets_are_the_same_net() -> None:
     model = parse(LISTED, name="m.spn")
-    _, flat = unrolled(Source("m.spn", LISTED))
+    _, flat = unroll_model(Source("m.spn", LISTED))
     assert parse(flat, name="m.spn").net == model.net
     assert parse(net_text(model.net), name="m.spn").net.transitions == model.net.transitions
 

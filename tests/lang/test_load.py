@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from spn.core.distributions.families import Empirical, Exponential, Lognormal
-from spn.core.errors import DataError, ModelError, refuse
+from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH, NUMBER, TIME
 from spn.core.expr.nodes import Exact
 from spn.core.model import Model
@@ -207,7 +207,7 @@ class FakeFiles:
     def fit(self, file: str, options: Mapping[str, str]) -> Fitted:
         self.asked.append(("fit", file, dict(options)))
         if file == "missing.csv":
-            raise refuse(DataError, "E0801", "there is no file missing.csv")
+            raise make_error(DataError, "E0801", "there is no file missing.csv")
         return Fitted(distribution=Exponential(rate=2.0), description="exp from 10 durations", warnings=("few durations",))
 
     def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:

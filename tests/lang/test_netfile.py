@@ -17,7 +17,7 @@ from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Memory, Net
 from spn.core.source import Source
 from spn.io.loading import load, parse
-from spn.lang.format import formatted
+from spn.lang.format import format_source
 from spn.lang.netfile import distribution_text, net_text
 
 from ..dist.distributions import ALL, identify
@@ -105,7 +105,7 @@ def test_nets_survive(net: Net) -> None:
         assume(any(d.code != "E0408" for d in error.diagnostics))
         raise
     assert found == net, text
-    assert formatted(Source("made.spn", text)) == text
+    assert format_source(Source("made.spn", text)) == text
 
 
 @pytest.mark.parametrize("distribution", ALL, ids=identify)

@@ -10,10 +10,10 @@ import pytest
 from spn.core.model import Model
 from spn.core.net.model import Timed
 from spn.core.source import Source
-from spn.io.loading import formatted, load, parse, unrolled
+from spn.io.loading import format_model, load, parse, unroll_model
 from spn.lang import ast
 from spn.lang.concrete_syntax import nodes
-from spn.lang.format import formatted as canonical
+from spn.lang.format import format_source as canonical
 from spn.lang.parse import parse as tree
 from spn.lang.write import decimal
 
@@ -25,7 +25,7 @@ MODELS = sorted(ROOT.glob("models/**/*.spn"))
 
 def flat(path: Path, **params: str) -> tuple[Model, Model, str]:
     """A model, what its flat text loads to, and the text."""
-    _, text = unrolled(path, params=params)
+    _, text = unroll_model(path, params=params)
     return load(path, params=params), parse(text, name=f"{path.stem}.spn", base=path.parent), text
 
 
@@ -105,7 +105,7 @@ def test_freezing_a_fit(tmp_path: Path) -> None:
         'dist step = scale(fit("d.csv", family = lognormal), 2)  // note\n'
         'timed t : a -> a ~ fit("d.csv", family = "gamma") servers 1\nmeasure m = throughput(t)\n'
     )
-    source, text = formatted(path, freeze=True)
+    source, text = format_model(path, freeze=True)
     assert not [n for n in nodes(tree(Source("m", text))) if isinstance(n, ast.Call) and n.function.text == "fit"]
     before, after = parse(source.text, base=tmp_path), parse(text)
     for old, new in zip(before.net.transitions, after.net.transitions, strict=True):

@@ -15,7 +15,7 @@ from spn.core.errors import DataError, ModelError
 from spn.sgd.build import Built, build_model
 from spn.sgd.nettext import written
 from spn.sgd.opgraph import Message, Operation, StepGraph, course, reduced
-from spn.sgd.plan import MECHANISMS, SERVED, Plan, duration, distribution
+from spn.sgd.plan import MECHANISMS, SERVED, Plan, distribution, duration
 from tests.bench.resnet_trace import Layer, write_trace
 from tests.oracles.clusters import Cluster
 from tests.sgd.graphs import as_step, random_graph
@@ -231,10 +231,10 @@ def test_staleness_is_bounded_by_proof(trace):
 
 def test_the_text_is_canonical_and_says_where_it_is_from(trace):
     from spn.core.source import Source
-    from spn.lang.format import formatted
+    from spn.lang.format import format_source
 
     found = build_model(trace, batch=32)
-    assert formatted(Source("x", found.text)) == found.text
+    assert format_source(Source("x", found.text)) == found.text
     assert "SHA-256" in found.text
     assert "measure examples" in found.text
 

@@ -10,7 +10,7 @@ import pytest
 from spn.core.distributions.families import Deterministic
 from spn.core.errors import DataError
 from spn.core.net.model import Timed
-from spn.io.loading import load, settable
+from spn.io.loading import load, overridable_names
 from spn.sgd.calibrate import calibrate
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -32,7 +32,7 @@ def test_settings_reach_the_models():
     found = calibrate(TRACE)
     for name in ("async_ps", "sync_ps", "ring"):
         path = ROOT / f"models/sgd/{name}.spn"
-        model = load(path, params={k: v for k, v in found.settings().items() if k in settable(path)})
+        model = load(path, params={k: v for k, v in found.settings().items() if k in overridable_names(path)})
         distributions = {t.name: t.distribution for t in model.net.transitions if isinstance(t, Timed)}
         assert distributions["train"] == found.distributions["step"].distribution
         assert distributions["absorb"] == found.distributions["apply"].distribution
@@ -77,7 +77,7 @@ def test_three_steps_are_enough_for_a_distribution(tmp_path: Path):
     assert (distribution.family, distribution.n, distribution.distribution.mean()) == ("gamma", 3, pytest.approx(0.0034))
     assert "too few to choose a family" in distribution.reason and any("only 3 durations" in w for w in distribution.warnings)
     path = ROOT / "models/sgd/ring.spn"
-    load(path, params={k: v for k, v in found.settings().items() if k in settable(path)})
+    load(path, params={k: v for k, v in found.settings().items() if k in overridable_names(path)})
 
 
 def test_what_one_step_tells_and_what_equal_ones_do(tmp_path: Path):
@@ -86,4 +86,4 @@ def test_what_one_step_tells_and_what_equal_ones_do(tmp_path: Path):
     settings = calibrate(profile(tmp_path, 3000, 3000, 3000)).settings()
     assert settings["spread"] == 1e-6
     path = ROOT / "models/sgd/ring.spn"
-    load(path, params={k: v for k, v in settings.items() if k in settable(path)})
+    load(path, params={k: v for k, v in settings.items() if k in overridable_names(path)})

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from spn.core.errors import AnalysisError
-from spn.core.result import Value
+from spn.core.result import Estimate
 from spn.sgd.replicates import Replicates
 from spn.sgd.uncertainty import input_uncertainty, spread_of, uncertain_comparison
 
@@ -71,8 +71,8 @@ def test_parts_are_added_as_variances():
     inputs, noise = generator.normal(10, 3, 4000), generator.normal(0, 4, 4000)
     half = 4 * 1.959964
     found = spread_of(
-        Value(value=10, half_width=half, confidence=0.95),
-        [Value(value=v, half_width=half, confidence=0.95) for v in (inputs + noise).tolist()],
+        Estimate(value=10, half_width=half, confidence=0.95),
+        [Estimate(value=v, half_width=half, confidence=0.95) for v in (inputs + noise).tolist()],
         0.95,
     )
     assert found.deviation == pytest.approx(3, rel=0.1) and found.noise == pytest.approx(4)
@@ -81,8 +81,8 @@ def test_parts_are_added_as_variances():
 
 
 def test_infinite_and_undefined_values_are_not_hidden():
-    values = [Value(value=float(v)) for v in range(97)] + [Value(value=math.inf)] * 4 + [Value(value=math.nan)] * 3
-    found = spread_of(Value(value=50.0), values, 0.95)
+    values = [Estimate(value=float(v)) for v in range(97)] + [Estimate(value=math.inf)] * 4 + [Estimate(value=math.nan)] * 3
+    found = spread_of(Estimate(value=50.0), values, 0.95)
     assert found.high == math.inf and found.low == 1.0 and found.undefined == 3 and found.replicates == 101
 
 

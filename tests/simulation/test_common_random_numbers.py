@@ -11,11 +11,11 @@ import spn.simulation.common_random_numbers as module
 from spn.core.compiled import compile_net
 from spn.core.model import Model
 from spn.simulation import load_kernels
-from spn.simulation.common_random_numbers import Key, Runs, Span, Works, all_done
+from spn.simulation.common_random_numbers import Key, PairedRuns, TimeWindow, Works, run_replications
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.recorded import FIRST, recordable
-from spn.simulation.run import questions
+from spn.simulation.run import required_primitives
 
 MANY = """
 link line(capacity = 100 B/s)
@@ -36,10 +36,10 @@ measure used = utilisation(line)
 """
 
 
-def runs(model: Model, seed: int, horizon: float = 60.0) -> Runs:
-    span = Span(horizon=horizon, warmup=5.0, seed=seed)
-    wanted = questions([m.body for m in model.measures], model)
-    return Runs(model, model.measures, wanted, span, Control(n_jobs=1, max_seconds=600, max_firings=math.inf))
+def runs(model: Model, seed: int, horizon: float = 60.0) -> PairedRuns:
+    span = TimeWindow(horizon=horizon, warmup=5.0, seed=seed)
+    wanted = required_primitives([m.body for m in model.measures], model)
+    return PairedRuns(model, model.measures, wanted, span, Control(n_jobs=1, max_seconds=600, max_firings=math.inf))
 
 
 def test_the_kernel_makes_the_same_runs() -> None:
@@ -81,17 +81,17 @@ def test_threads_make_the_same_runs_and_limits_end_them(monkeypatch: pytest.Monk
     model = spn.parse(MANY)
     one, two = runs(model, 5, horizon=20.0), runs(model, 5, horizon=20.0)
     two.simulator.control.n_jobs = 2
-    assert all_done([one], 40) == all_done([two], 40) == 40
+    assert run_replications([one], 40) == run_replications([two], 40) == 40
     assert one.rows(40).tolist() == two.rows(40).tolist()
-    broken, made = runs(model, 5, horizon=20.0), Runs._made
+    broken, made = runs(model, 5, horizon=20.0), PairedRuns._made
 
-    def interrupted(self: Runs, key: Key) -> Floats:
+    def interrupted(self: PairedRuns, key: Key) -> Floats:
         if key[1] == 7:
             raise KeyboardInterrupt
         return made(self, key)
 
-    monkeypatch.setattr(Runs, "_made", interrupted)
-    assert 1 <= all_done([broken], 40) <= 7 and broken.simulator.control.interrupted
+    monkeypatch.setattr(PairedRuns, "_made", interrupted)
+    assert 1 <= run_replications([broken], 40) <= 7 and broken.simulator.control.interrupted
 
 
 def test_too_many_works_are_not_recorded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -25,7 +25,7 @@ from spn.core.result import Result
 from spn.experiments.compare import compare
 from spn.experiments.sweep import sweep
 from spn.simulation import remote, streams
-from spn.simulation.executors import Patient, Unit, do_all, site_of
+from spn.simulation.executors import Patient, WorkUnit, make_backend, run_units
 
 ROOT = Path(__file__).parents[2]
 
@@ -247,13 +247,13 @@ def double(x: int) -> int:
 
 def test_lost_units_are_done_again_and_counted_once() -> None:
     taken: list[tuple[int, int]] = []
-    do_all(site_of(Forgetful(2)), [Unit(double, (x,)) for x in range(9)], Patient(), lambda k, y: taken.append((k, y)))
+    run_units(make_backend(Forgetful(2)), [WorkUnit(double, (x,)) for x in range(9)], Patient(), lambda k, y: taken.append((k, y)))
     assert sorted(taken) == [(k, 2 * k) for k in range(9)]
 
 
 def test_what_is_lost_again_and_again_is_given_up() -> None:
     with pytest.raises(AnalysisError, match=r"E0726.*lost with its worker 4 times"):
-        do_all(site_of(Forgetful(99)), [Unit(double, (1,))], Patient(), lambda _k, _y: None)
+        run_units(make_backend(Forgetful(99)), [WorkUnit(double, (1,))], Patient(), lambda _k, _y: None)
 
 
 def fails(x: int) -> int:
@@ -262,7 +262,7 @@ def fails(x: int) -> int:
 
 def test_a_unit_that_fails() -> None:
     with ThreadPoolExecutor(1) as pool, pytest.raises(AnalysisError, match=r"E0727.*No module named 'spn'"):
-        do_all(site_of(pool), [Unit(fails, (1,))], Patient(), lambda _k, _y: None)
+        run_units(make_backend(pool), [WorkUnit(fails, (1,))], Patient(), lambda _k, _y: None)
 
 
 def test_no_executor() -> None:

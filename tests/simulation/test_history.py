@@ -16,7 +16,7 @@ from spn.cli.main import main
 from spn.core.errors import SpnError
 from spn.core.net import semantics
 from spn.simulation import trajectory
-from spn.simulation.engines.protocol import Ending
+from spn.simulation.engines.protocol import StopReason
 
 QUEUE = """
 units none
@@ -44,7 +44,7 @@ def test_a_path_is_the_trajectory(text: str, engine: str) -> None:
     model = spn.parse(text)
     found = spn.path(model, 50.0, seed=3, engine=engine)  # type: ignore[arg-type]
     same = trajectory(model, 50.0, 3)
-    assert (found.ending, found.time, len(found.times)) == (Ending.HORIZON, 50.0, same.firings)
+    assert (found.ending, found.time, len(found.times)) == (StopReason.HORIZON, 50.0, same.firings)
     assert tuple(found.markings[-1]) == tuple(same.marking.values())
     assert (np.diff(found.times) >= 0).all() and found.times[0] > 0 and found.times[-1] <= 50
     r = semantics.rules(model.net)
@@ -62,12 +62,12 @@ def test_a_path_that_ends() -> None:
     """One firing, after which nothing happens; one that a limit ends; an initial marking that vanishes."""
     model = spn.parse("units none place s = 1, a, b immediate i : s -> a timed t : a -> b ~ det(2)")
     found = spn.path(model, 10.0, seed=1)
-    assert (found.initial, found.ending, found.time) == ((0, 1, 0), Ending.STILL, 10.0)
+    assert (found.initial, found.ending, found.time) == ((0, 1, 0), StopReason.STILL, 10.0)
     assert (found.times.tolist(), found.fired.tolist(), found.markings.tolist()) == ([2.0], [1], [[0, 0, 1]])
     cut = spn.path(spn.parse(QUEUE), 1e9, seed=1, max_firings=5000)
-    assert cut.ending is Ending.FIRINGS and len(cut.times) == 5000 and cut.time == cut.times[-1]
+    assert cut.ending is StopReason.FIRINGS and len(cut.times) == 5000 and cut.time == cut.times[-1]
     empty = spn.path(spn.parse("units none place a = 1, b timed t : a -> b ~ det(2)"), 1.0, seed=1)
-    assert empty.markings.shape == (0, 2) and empty.ending is Ending.HORIZON
+    assert empty.markings.shape == (0, 2) and empty.ending is StopReason.HORIZON
 
 
 def test_csv(tmp_path: Path) -> None:

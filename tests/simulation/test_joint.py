@@ -19,7 +19,7 @@ from spn.core.expr.nodes import tokens
 from spn.core.measure import FiringRate, TimeAverage
 from spn.core.net.check import check
 from spn.core.net.model import Net, Place, Timed
-from spn.core.result import Value
+from spn.core.result import Estimate
 from spn.io.loading import parse
 from spn.simulation import simulate
 from spn.simulation.common_random_numbers import Synchronised, choice_name, choice_words, row_name, uniform_source, work_name
@@ -89,7 +89,7 @@ def test_variance_of_a_step_has_the_covariance_of_its_parts() -> None:
     assert variance > 1.5 * apart  # which independent parts would miss
 
 
-def inside(found: Value, value: float) -> bool:
+def inside(found: Estimate, value: float) -> bool:
     """Whether an estimate's interval holds a value."""
     assert found.half_width is not None
     return abs(found.value - value) <= found.half_width

@@ -8,7 +8,7 @@ import time
 import pytest
 
 import spn
-from spn.core.result import Value
+from spn.core.result import Estimate
 from spn.simulation.progress import Progress, Reporter, span
 
 
@@ -21,7 +21,7 @@ def test_spans(seconds: float, text: str) -> None:
 
 
 def state(worst: float, firings: int, seconds: float) -> Progress:
-    measures = {"lost": Value(value=0.02349, half_width=worst * 0.02349)}
+    measures = {"lost": Estimate(value=0.02349, half_width=worst * 0.02349)}
     return Progress(firings=firings, seconds=seconds, measures=measures, worst=worst, precision=0.001, measure="lost")
 
 

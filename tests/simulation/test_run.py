@@ -18,7 +18,7 @@ from spn.core.net.model import INFINITE, Immediate, Net, Place, Timed, Transitio
 from spn.simulation import simulate, trajectory
 from spn.simulation.control import Progress
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Ending, Engine
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
 from spn.simulation.estimators.recurrent_classes import closed_classes
@@ -169,7 +169,7 @@ def test_net_that_dies_within_a_horizon() -> None:
     assert abs(n.value - 0.55) <= n.half_width
     assert x.value == pytest.approx(0.1)
     path = trajectory(dying(), 100.0, 1)
-    assert (path.firings, path.time, path.ending) == (10, 100.0, Ending.STILL)
+    assert (path.firings, path.time, path.ending) == (10, 100.0, StopReason.STILL)
     assert path.averages[FiringRate("t")] == pytest.approx(0.1)
 
 

@@ -19,7 +19,7 @@ from spn.core.measure import Average, Sojourn, Throughput, Utilisation
 from spn.simulation import simulate
 from spn.simulation.control import Control
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Ending
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.absorption import chances
 from spn.simulation.estimators.intervals import NEARBY, Part, combined, interval, never_seen
 from spn.simulation.estimators.magnitude import magnitude
@@ -414,7 +414,7 @@ def test_waiting_for_the_kernel_costs_no_seconds(monkeypatch: pytest.MonkeyPatch
             yield
         aside[0] -= 1
 
-    def run(self: CompiledTrajectory, firings: int, horizon: float) -> Ending:
+    def run(self: CompiledTrajectory, firings: int, horizon: float) -> StopReason:
         counted.append(not aside[0])
         return call(self, firings, horizon)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from spn.core.errors import AnalysisError, SemanticsError
-from spn.core.net.components import parts
+from spn.core.net.components import independent_components
 from spn.io.loading import parse
 from spn.solvers import solve
 
@@ -66,8 +66,8 @@ def test_the_whole_says_the_same(text):
 def test_what_ties_two_parts(tie):
     text = "units none\nlink wire(capacity = 1)\nplace a = 1, b, c = 1, d\ntimed u : a -> b ~ det(1) {}\ntimed v : b -> a ~ det(2)\n"
     rest = "timed w : c -> d ~ det(3) over wire\ntimed x : d -> c ~ det(1)\n"
-    assert len(parts(parse(text.format(tie) + rest).net)) == 1
-    assert len(parts(parse(text.format("") + rest).net)) == 2
+    assert len(independent_components(parse(text.format(tie) + rest).net)) == 1
+    assert len(independent_components(parse(text.format("") + rest).net)) == 2
 
 
 def test_a_part_that_stops_the_time_is_not_overlooked():

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from spn.core.errors import AnalysisError
-from spn.core.net.model import timed
+from spn.core.net.model import timed_transitions
 from spn.io.loading import parse
 from spn.solvers.state_classes.semi_markov_space import drawn_anew
-from spn.statespace.bounded_search import MOST, early, together
+from spn.statespace.bounded_search import MOST, early, max_concurrent_clocks
 from spn.statespace.space import Limits
 
 MANY = """units none
@@ -29,7 +29,7 @@ def test_markings_are_met_once_up_to_a_number():
 
 def test_how_many_clocks_run_together():
     net = parse(MANY.format(n=3, more="servers inf")).net
-    assert together(net, timed(net)) == (1, 1, 2)
+    assert max_concurrent_clocks(net, timed_transitions(net)) == (1, 1, 2)
 
 
 @pytest.mark.parametrize(("more", "said"), [("servers inf", "several clocks of z run"), ("", "the clock of z goes on when x fires")])

@@ -13,7 +13,7 @@ from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Net
 from spn.statespace import Limits, explore, large
 from spn.statespace.graph import explore_graph
-from spn.statespace.packing import fields, packed
+from spn.statespace.packing import fields, pack_markings
 from spn.statespace.space import Graph
 from spn.structural.bounds import Bounds
 from tests.statespace.test_explore import ALWAYS_NARROW, nets
@@ -30,7 +30,7 @@ def equal(found: Graph, right: Graph) -> None:
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.lists(st.one_of(st.integers(0, 9), st.integers(0, 2**63 - 1)), min_size=3, max_size=3), min_size=1, max_size=6))
 def test_packing_keeps_every_number(rows: list[list[int]]) -> None:
-    found = packed(np.array(rows, dtype=np.int64))
+    found = pack_markings(np.array(rows, dtype=np.int64))
     assert found.tolist() == rows and found[-1].tolist() == rows[-1]
     assert found.columns([2, 0]).tolist() == [[r[2], r[0]] for r in rows]
     assert found.first(2).tolist() == [r[:2] for r in rows]

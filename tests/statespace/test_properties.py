@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 
 from spn.core.model import Model
 from spn.core.net import semantics
-from spn.core.net.model import initial_marking, timed
+from spn.core.net.model import initial_marking, timed_transitions
 from spn.io.loading import load, parse
 from spn.statespace import graph
-from spn.statespace.properties import Verdict, decide, takes_any_time, untimed
+from spn.statespace.properties import Verdict, decide, takes_any_time, untimed_net
 from spn.statespace.space import Limits
 
 SMALL = Limits(states=2_000)
@@ -112,7 +112,7 @@ def test_one_constant_at_a_time_takes_no_part_in_the_order() -> None:
     ],
 )  # fmt: skip
 def test_distributions_that_take_any_time(text: str, free: bool) -> None:
-    (t,) = timed(parse(f"place a = 1 timed t : a -> a ~ {text}").net)
+    (t,) = timed_transitions(parse(f"place a = 1 timed t : a -> a ~ {text}").net)
     assert takes_any_time(t.distribution) is free
 
 
@@ -134,7 +134,7 @@ def nets(draw: st.DrawFn) -> str:
 
 def brute(model: Model) -> tuple[np.ndarray, list[tuple[int, ...]], list[dict[int, set[int]]]]:
     """Reachability between all reachable markings; the markings; and for each its firings."""
-    r = semantics.rules(untimed(model.net))
+    r = semantics.rules(untimed_net(model.net))
     markings = [initial_marking(model.net)]
     arcs: list[dict[int, set[int]]] = []
     for m in markings:

@@ -12,7 +12,7 @@ from spn.core.errors import AnalysisError, SpnError
 from spn.core.expr.nodes import tokens
 from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
-from spn.core.net.model import Net, timed
+from spn.core.net.model import Net, timed_transitions
 from spn.io.loading import load, parse
 from spn.solvers import may_solve, solve
 from spn.structural.analysis import bounds
@@ -57,7 +57,7 @@ def test_they_hold_the_exact_values_of_the_models(path: Path) -> None:
 @settings(max_examples=60, deadline=None)
 @given(conserving())
 def test_they_hold_the_exact_values_of_random_nets(net: Net) -> None:
-    if not timed(net):
+    if not timed_transitions(net):
         return
     values = exact(Model(name="random", net=net))
     if values is None:
@@ -154,7 +154,7 @@ def test_the_linear_program_is_as_sharp_as_the_asymptotic_bounds(path: Path) -> 
 @settings(max_examples=40, deadline=None)
 @given(conserving())
 def test_asymptotic_bounds_hold_the_exact_values_of_random_nets(net: Net) -> None:
-    found = asymptotic(net) if timed(net) else None
+    found = asymptotic(net) if timed_transitions(net) else None
     values = exact(Model(name="random", net=net)) if found is not None else None
     if found is None or values is None:
         return

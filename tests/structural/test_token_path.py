@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import spn
-from spn.structural.token_path import NoWay, way
+from spn.structural.token_path import NoTokenPathError, find_token_path
 
 FOUND = [
     ("place f = 3, q timed a : f -> q ~ exp(rate = 1) timed s : q -> f ~ exp(rate = 1)", "a", "s", ("q",), True),
@@ -41,7 +41,7 @@ FOUND = [
 
 @pytest.mark.parametrize(("text", "first", "second", "places", "ordered"), FOUND)
 def test_ways(text: str, first: str, second: str, places: tuple[str, ...], ordered: bool) -> None:
-    found = way(spn.parse(f"units none {text}").net, first, second)
+    found = find_token_path(spn.parse(f"units none {text}").net, first, second)
     assert found.places == places
     assert (found.overtaking == "") is ordered
 
@@ -61,5 +61,5 @@ LOST = "place f = 3, q, r timed a : f -> q ~ exp(rate = 1) timed s : q -> r ~ ex
     ],
 )
 def test_no_way(text: str, first: str, second: str, why: str) -> None:
-    with pytest.raises(NoWay, match=why):
-        way(spn.parse(f"units none {text}").net, first, second)
+    with pytest.raises(NoTokenPathError, match=why):
+        find_token_path(spn.parse(f"units none {text}").net, first, second)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from spn.core.errors import DataError
-from spn.io.loading import load, settable
+from spn.io.loading import load, overridable_names
 from spn.sgd.calibrate import calibrate
 from spn.sgd.parameters import settings, written
 
@@ -26,7 +26,7 @@ def test_a_sample_calibrates_a_model_or_is_refused(sample: Path, tmp_path: Path)
         return
     file, model = tmp_path / "params.spn", ROOT / "models/sgd/sync_ps.spn"
     file.write_text(written(found))
-    values = {k: v for k, v in settings(file).items() if k in settable(model)}
+    values = {k: v for k, v in settings(file).items() if k in overridable_names(model)}
     assert {"step", "compute"} <= set(values)
     assert "spread" in values or found.distributions["step"].n == 1  # one duration tells none
     assert load(model, params=values).parameters

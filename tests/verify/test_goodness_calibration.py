@@ -9,7 +9,7 @@ import pytest
 import scipy.stats
 from scipy.optimize import minimize
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.families import Coxian, Erlang, Gamma, HyperExponential, HypoExponential, Lognormal, Mixture, Shifted, Weibull
 from spn.traces.fitting import fit
 from spn.traces.fitting.density import log_density

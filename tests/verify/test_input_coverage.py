@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from spn.core.result import Value
+from spn.core.result import Estimate
 from spn.sgd.calibrate import calibrate
 from spn.sgd.parameters import quantity_of
 from spn.sgd.replicates import bootstrap
@@ -45,10 +45,10 @@ def test_intervals_of_a_queue_from_traces(tmp_path: Path, noise: float) -> None:
     for k in range(SETS):
         found = calibrate(recorded(tmp_path / "t.json", generator.gamma(4, MEAN / 4, 80)))
 
-        def answer(compute: float) -> Value:
+        def answer(compute: float) -> Estimate:
             exact = length(compute)
             half = None if not noise else 1.96 * noise * truth
-            return Value(value=exact + noise * truth * generator.normal(), half_width=half, confidence=None if half is None else 0.95)
+            return Estimate(value=exact + noise * truth * generator.normal(), half_width=half, confidence=None if half is None else 0.95)
 
         sets = bootstrap(found, 100, seed=k).sets
         spread = spread_of(answer(float(found.settings()["compute"])), [answer(quantity_of("compute", s["compute"])) for s in sets], 0.95)  # type: ignore[arg-type]  # the mean is a number

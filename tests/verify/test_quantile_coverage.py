@@ -12,7 +12,7 @@ import math
 
 import pytest
 
-from spn.core.result import Value
+from spn.core.result import Estimate
 from spn.io.loading import parse
 from spn.simulation import load_kernels, simulate
 
@@ -30,7 +30,7 @@ CASES = [
 ]
 
 
-def ends(v: Value) -> tuple[float, float]:
+def ends(v: Estimate) -> tuple[float, float]:
     """The ends of the interval; the note has them, to six digits."""
     if not v.note:
         assert v.half_width == 0

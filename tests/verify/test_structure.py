@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, given, settings
 
 from spn.core.expr.nodes import Node
 from spn.core.model import Model
-from spn.core.net.model import Net, timed
+from spn.core.net.model import Net, timed_transitions
 from spn.io.loading import load
 from spn.statespace import Limits
 from spn.statespace.graph import explore_graph
@@ -28,7 +28,7 @@ SLACK = test_throughput.SLACK
 @MANY
 @given(conserving())
 def test_throughput_bounds(net: Net) -> None:
-    values = test_throughput.exact(Model(name="random", net=net)) if timed(net) else None
+    values = test_throughput.exact(Model(name="random", net=net)) if timed_transitions(net) else None
     if values is None:
         return
     for b in bounds(net):

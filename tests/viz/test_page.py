@@ -12,7 +12,7 @@ import pytest
 
 import spn
 from spn.core.distributions.families import Deterministic, Uniform
-from spn.core.table import Column, Grid
+from spn.core.table import Column, Table
 from spn.experiments.compare import Comparison
 from spn.experiments.study_result import Reading
 from spn.viz.chart import Axis, Chart, Series
@@ -84,7 +84,7 @@ def shown(browser: Browser, text: str, folder: Path, **look: int | bool) -> Page
 def test_markup_is_escaped_wherever_it_comes_from() -> None:
     assert element("td", "<b>&", title='"x"', hidden=False, data_i=0) == '<td title="&quot;x&quot;" data-i="0">&lt;b&gt;&amp;</td>'
     chart = Chart(title=HOSTILE, x=Axis(title=HOSTILE), y=Axis(title=HOSTILE), series=(Series(name=HOSTILE, x=(1.0,), y=(1.0,)),))
-    grid = Grid((Column(HOSTILE),), ((HOSTILE,),), HOSTILE)
+    grid = Table((Column(HOSTILE),), ((HOSTILE,),), HOSTILE)
     blocks = (Prose(HOSTILE), Prose(f"`{HOSTILE}`"), Verbatim(HOSTILE), Verbatim(HOSTILE, HOSTILE), grid, chart)
     text = page(Document(HOSTILE, blocks, (Section(HOSTILE, blocks),), HOSTILE))
     assert "<script>window" not in text and "<img" not in text

@@ -11,7 +11,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from spn.core.errors import AnalysisError
-from spn.core.table import plain
+from spn.core.table import format_table
 from spn.viz.chart import Axis, Chart, Series, table
 from spn.viz.plot import fit, shares
 
@@ -99,7 +99,7 @@ def test_the_table_behind_a_chart() -> None:
             Series(name="ideal", kind="ideal", x=(0.0, 9.0), y=(0.0, 9.0)),
         ),
     )
-    assert plain(table(lines)).split("\n") == [
+    assert format_table(table(lines)).split("\n") == [
         "both",
         "n  exact    simulated",
         "-  -----  -----------",
@@ -107,7 +107,7 @@ def test_the_table_behind_a_chart() -> None:
         "2    4.5  4.40 ± 0.10",
     ]
     stacked = shares("time", ["1", "2"], {"busy": [0.25, 0.5], "idle": [0.75, 0.5]})
-    assert plain(table(stacked)).split("\n")[3:] == ["1    25    75", "2    50    50"]
+    assert format_table(table(stacked)).split("\n")[3:] == ["1    25    75", "2    50    50"]
 
 
 def test_what_has_no_plot_is_refused_by_name() -> None:

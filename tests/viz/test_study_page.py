@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import spn
-from spn.core.result import Value
+from spn.core.result import Estimate
 from spn.experiments.study_result import Axis, Bottleneck, Crossing, Curve, Mechanism, Point, Proof, Share, Study
 from spn.experiments.tables.study import crossing_lines
 from spn.viz.html import page
@@ -24,7 +24,7 @@ def point(name: str, workers: float, steps: float, training: float) -> Point:
     return Point(
         mechanism=name,
         parameters={"workers": workers},
-        measures={"steps": Value(value=steps, unit="1/s"), "training": Value(value=training), "waiting": Value(value=0.1)},
+        measures={"steps": Estimate(value=steps, unit="1/s"), "training": Estimate(value=training), "waiting": Estimate(value=0.1)},
         method="ctmc",
         efficiency=steps / workers,
         bottleneck=Bottleneck(name="server", by="utilisation", share=0.9),

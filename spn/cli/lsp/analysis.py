@@ -9,7 +9,7 @@ from spn.cli.lsp.names import Names, names_of
 from spn.core.errors import Diagnostic, ModelError, SpnError
 from spn.core.model import Model
 from spn.core.source import Source, Span
-from spn.io.loading import Files, elaborated
+from spn.io.loading import Files, elaborate_file
 from spn.lang import ast
 from spn.lang.parse import parse
 from spn.lang.scan import begins_statement, depth_after, tokens
@@ -37,7 +37,7 @@ def analyse(source: Source, base: Path) -> Analysis:
         return Analysis(source, _names(readable(source, error.diagnostics), files), error.diagnostics)
     names = _names(file, files)
     try:
-        model = elaborated(file, base)
+        model = elaborate_file(file, base)
     except SpnError as error:
         return Analysis(source, names, tuple(_here(d, source) for d in error.diagnostics))
     return Analysis(source, names, tuple(_here(d, source) for d in model.warnings), model)

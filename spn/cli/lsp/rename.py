@@ -7,7 +7,7 @@ from pathlib import Path
 
 from spn.cli.lsp.analysis import Analysis, analyse
 from spn.cli.lsp.names import Names, Occurrence, Space, Symbol
-from spn.core.errors import ModelError, Severity, refuse
+from spn.core.errors import ModelError, Severity, make_error
 from spn.core.source import Source, Span
 from spn.lang.keywords import RESERVED
 from spn.lang.units import is_unit
@@ -75,4 +75,4 @@ def applied(text: str, edits: list[Edit]) -> str:
 
 
 def _refused(message: str) -> Exception:
-    return refuse(ModelError, "E0915", message)
+    return make_error(ModelError, "E0915", message)

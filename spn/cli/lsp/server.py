@@ -26,7 +26,7 @@ from spn.cli.lsp.analysis import Analysis, analyse
 from spn.cli.lsp.text import Lines, lines
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.source import Source, Span
-from spn.lang.format import formatted
+from spn.lang.format import format_source
 
 PAUSE = 0.05  # seconds without a key before diagnostics
 
@@ -218,7 +218,7 @@ class _Features:
         document = self.server.workspace.get_text_document(params.text_document.uri)
         text = document.source.replace("\r\n", "\n").replace("\r", "\n")
         try:
-            after = formatted(Source(_name_of(document.uri), text))
+            after = format_source(Source(_name_of(document.uri), text))
         except SpnError:
             return None  # the diagnostics say why
         if after == document.source:

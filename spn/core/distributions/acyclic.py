@@ -12,7 +12,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.family import Role, assign, positive, probabilities, spell
 from spn.core.distributions.random import Source
 

@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import ZERO, Floats, Distribution, Style
+from spn.core.distributions.base import ZERO, Distribution, Floats, Style
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, finite, not_negative, positive, scalar, spell
 from spn.core.distributions.random import Source
 

@@ -12,7 +12,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import FULL, Floats, Distribution, Style
+from spn.core.distributions.base import FULL, Distribution, Floats, Style
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, Shape, assign, finite, not_negative, spell, vector, written
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact

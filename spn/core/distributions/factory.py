@@ -9,7 +9,7 @@ from typing import Any
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.family import Argument, Family
-from spn.core.errors import ModelError, nearest, refuse
+from spn.core.errors import ModelError, closest_match, make_error
 from spn.core.expr.nodes import exact
 
 
@@ -20,14 +20,14 @@ def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
         raise TypeError(f"the family of a distribution is given by its name, as in distribution('exp', mean=1), not by {family!r}")
     known = FAMILIES.get(family)
     if known is None:
-        near = nearest(family, FAMILIES)
+        near = closest_match(family, FAMILIES)
         hint = f"did you mean {near}?" if near else f"there are {', '.join(sorted(FAMILIES))}"
-        raise refuse(ModelError, "E0203", f"no family of distributions is called {family}", help=hint)
+        raise make_error(ModelError, "E0203", f"no family of distributions is called {family}", help=hint)
     try:
         given = {name: _argument(v) for name, v in _named(known, positional, named).items()}
         return known.build(given)
     except (TypeError, ValueError) as error:
-        raise refuse(ModelError, "E0401", f"{family}: {error}", help=f"write {known.signatures()}") from None
+        raise make_error(ModelError, "E0401", f"{family}: {error}", help=f"write {known.signatures()}") from None
 
 
 def _named(family: Family, positional: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import Family, Form, Given, Parameter, Role, Shape, assign, positive, spell, vector
 from spn.core.distributions.hyperexponential import positive_rates

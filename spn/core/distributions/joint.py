@@ -16,7 +16,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from spn.core.distributions.base import Floats, Distribution, Style
+from spn.core.distributions.base import Distribution, Floats, Style
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.family import assign, not_negative
 from spn.core.distributions.random import Source

@@ -10,7 +10,7 @@ from functools import lru_cache
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution, PhaseType
+from spn.core.distributions.base import Distribution, Floats, PhaseType
 from spn.core.distributions.inversion import unbounded
 
 BLOCK = 1 << 20  # numbers of a stack of matrices that are exponentiated at once

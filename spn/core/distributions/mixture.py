@@ -8,7 +8,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.family import Role, assign, probabilities, written
 from spn.core.distributions.inversion import invert
 from spn.core.distributions.leaves import ONE, ZERO, Leaf, draw, leaves

@@ -9,7 +9,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions import kinds
-from spn.core.distributions.base import Floats, Distribution, Style
+from spn.core.distributions.base import Distribution, Floats, Style
 from spn.core.distributions.family import Family, Form, Parameter, Role, assign, finite, scalar, spell, spread
 from spn.core.distributions.random import Source
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.leaves import leaves
 
@@ -29,7 +29,7 @@ FARTHEST = 1e290
 LEVER = 16  # powers of two over which the fall of a tail is measured
 
 
-def mean_of_largest(distributions: Sequence[tuple[Distribution, int]]) -> tuple[float, float]:
+def expected_maximum(distributions: Sequence[tuple[Distribution, int]]) -> tuple[float, float]:
     """The mean of the largest of ``n`` independent variables of each distribution, and an estimate of its absolute error; inf where a mean is.
 
     ValueError without any variable."""

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.family import Role, assign, finite, written
 from spn.core.distributions.leaves import ONE, Leaf, draw, leaves
 from spn.core.distributions.random import Source

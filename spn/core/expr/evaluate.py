@@ -1,7 +1,7 @@
 """The reference evaluator of expressions: exact where the numbers are exact.
 
 Rational arithmetic stays rational (so that three times 0.1 s meets 0.3 s); roots, logarithms and exponentials give floats. Undefined
-operations (division by zero, root of a negative number) raise :class:`Undefined`, whose text says what was undefined.
+operations (division by zero, root of a negative number) raise :class:`UndefinedError`, whose text says what was undefined.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from spn.core.expr.nodes import Atom, Binary, BinaryOp, Call, Conditional, Exact
 MAX_BITS = 4096  # of an exact power; beyond it the power is a float
 
 
-class Undefined(ArithmeticError):
+class UndefinedError(ArithmeticError):
     """An expression has no value: what was undefined is the message."""
 
 
@@ -106,7 +106,7 @@ def function(f: Function, args: Sequence[Exact]) -> Exact:
             return _root(args[0])
         case Function.LN:
             if args[0] <= 0:
-                raise Undefined(f"logarithm of {float(args[0]):g}")
+                raise UndefinedError(f"logarithm of {float(args[0]):g}")
             return math.log(args[0])
         case Function.EXP:
             return _overflow_is_infinite(math.exp, float(args[0]))
@@ -120,12 +120,12 @@ def _within_range(operation: Callable[P, Exact], *args: P.args, **kwargs: P.kwar
     try:
         return operation(*args, **kwargs)
     except OverflowError:
-        raise Undefined("a number beyond 1e308") from None
+        raise UndefinedError("a number beyond 1e308") from None
 
 
 def _divide(a: Exact, b: Exact) -> Exact:
     if b == 0:
-        raise Undefined("division by zero")
+        raise UndefinedError("division by zero")
     return a / b
 
 
@@ -135,12 +135,12 @@ def _whole(x: Exact, rounding: Callable[[Exact], int]) -> Exact:
 
 def _power(a: Exact, b: Exact) -> Exact:
     if a == 0 and b < 0:
-        raise Undefined("zero to a negative power")
+        raise UndefinedError("zero to a negative power")
     if isinstance(a, Fraction) and isinstance(b, Fraction) and b.denominator == 1:
         bits = abs(b.numerator) * max(a.numerator.bit_length(), a.denominator.bit_length())
         return Fraction(a**b.numerator) if bits < MAX_BITS else _float_power(a, b)
     if a < 0 and b != int(b):
-        raise Undefined(f"fractional power of {float(a):g}")
+        raise UndefinedError(f"fractional power of {float(a):g}")
     return _float_power(a, b)
 
 
@@ -150,7 +150,7 @@ def _float_power(a: Exact, b: Exact) -> float:
 
 def _root(x: Exact) -> Exact:
     if x < 0:
-        raise Undefined(f"square root of {float(x):g}")
+        raise UndefinedError(f"square root of {float(x):g}")
     return math.sqrt(x)
 
 
@@ -187,7 +187,7 @@ def _reduced(node: Node) -> Node:
         return node
     try:
         return Number(arithmetic(node, _no_leaf), span=getattr(node, "span", None))
-    except Undefined:
+    except UndefinedError:
         return node
 
 

@@ -8,7 +8,7 @@ from spn.core.expr.nodes import Binary, BinaryOp, Node, Unary, UnaryOp
 from spn.core.net.model import Net, Timed, Transition
 
 
-def stopped_when(net: Net, condition: Node) -> Net:
+def make_absorbing(net: Net, condition: Node) -> Net:
     """The same net, but in a tangible marking that meets the condition nothing happens any more.
 
     Only timed transitions are guarded, so that vanishing markings are passed through. Until the condition holds for the first time the net

@@ -9,7 +9,7 @@ from numbers import Integral, Real
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Exponential
-from spn.core.errors import ModelError, SpnError, refuse
+from spn.core.errors import ModelError, SpnError, make_error
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, Number, Operand, as_node, exact
 from spn.core.net.check import check
@@ -136,7 +136,7 @@ class NetBuilder:
 
 
 def _wrong(message: str, help: str = "") -> SpnError:
-    return refuse(ModelError, "E0401", message, help=help)
+    return make_error(ModelError, "E0401", message, help=help)
 
 
 def _name(kind: str, name: object) -> str:

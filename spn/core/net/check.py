@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from spn.core.distributions.family import SUPPORTED_RANGE, is_extreme
-from spn.core.errors import Diagnostic, nearest
+from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.nodes import Exact, Node, Number, places_of
 from spn.core.net.joint import drawn
-from spn.core.net.model import INFINITE, Arc, Link, Net, Place, Timed, Transition, timed
+from spn.core.net.model import INFINITE, Arc, Link, Net, Place, Timed, Transition, timed_transitions
 from spn.core.source import Span
 
 MAX_COUNT = 2**63 - 1
@@ -57,7 +57,7 @@ def _check_ranges(net: Net) -> Iterator[Diagnostic]:
             if t.transfer is not None:
                 magnitudes += [("cap", t, t.transfer.cap or 0.0), ("latency", t, t.transfer.latency)]
     # Replicas share their distribution, whose mean may be costly.
-    magnitudes += [("mean of the distribution", t, t.distribution.mean()) for t in {id(t.distribution): t for t in timed(net)}.values()]
+    magnitudes += [("mean of the distribution", t, t.distribution.mean()) for t in {id(t.distribution): t for t in timed_transitions(net)}.values()]
     for what, owner, count in counts:
         if count > MAX_COUNT:
             yield _error(
@@ -107,7 +107,7 @@ def _place(place: Place) -> Iterator[Diagnostic]:
 
 
 def _unknown(kind: str, name: str, user: str, known: set[str], span: Span | None) -> Diagnostic:
-    near = nearest(name, known)
+    near = closest_match(name, known)
     return _error(
         "E0201",
         f"{user} uses the {kind} {name}, which is not declared",

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from spn.core.expr.nodes import Node, places_of
-from spn.core.net.joint import correlated
+from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Immediate, Net, Transition
 
 Name = tuple[str, str]  # what it is, and its name: a place and a transition may have one name
 
 
-def parts(net: Net) -> tuple[Net, ...]:
+def independent_components(net: Net) -> tuple[Net, ...]:
     """The connected parts of a net, in the order of their first places, links and transitions; the net itself where it is one piece.
 
     A transition belongs to all that its arcs, expressions, links and resets name. Priorities and weights bind nobody: they settle who of
@@ -31,7 +31,7 @@ def _ties(net: Net) -> Iterator[tuple[Name, Name]]:
     """Pairs of names that belong to one part."""
     for t in net.transitions:
         yield from ((("transition", t.name), other) for other in _named(t))
-    for row in correlated(net):
+    for row in correlated_rows(net):
         first, *others = row.transitions
         yield from ((("transition", first.name), ("transition", t.name)) for t in others)
 

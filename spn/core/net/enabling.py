@@ -14,7 +14,7 @@ from spn.core.net.model import INFINITE, Arc, ArcKind, Net, Timed, Transition
 MANY = 2**31  # more clocks than any marking has: what stands for infinitely many servers
 
 
-def enabled(t: Transition, net: Net) -> Node:
+def enabling_condition(t: Transition, net: Net) -> Node:
     """The condition that a transition is enabled, as an expression over markings."""
     takes = _inputs(t)
     parts: list[Node] = [] if t.guard is None else [t.guard]
@@ -33,12 +33,12 @@ def enabled(t: Transition, net: Net) -> Node:
     return reduce(lambda a, b: Binary(BinaryOp.AND, a, b), parts) if parts else ONE
 
 
-def running(t: Timed, net: Net) -> Node:
+def clock_count_expression(t: Timed, net: Net) -> Node:
     """The number of running clocks of a transition, as an expression over markings."""
     most = MANY if t.servers == INFINITE else t.servers
     limits = [conditional(a > 0, Tokens(p) // call("max", a, 1), most) for p, a in _inputs(t).items()]
     degree = call("min", most, *limits) if limits else ONE
-    return conditional(enabled(t, net), degree, 0)
+    return conditional(enabling_condition(t, net), degree, 0)
 
 
 def _below(arc: Arc) -> Node:

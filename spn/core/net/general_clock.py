@@ -13,12 +13,12 @@ from dataclasses import dataclass, replace
 
 from spn.core.distributions.exponential import Exponential
 from spn.core.expr.nodes import Call, Function, Tokens, as_node
-from spn.core.net.model import Arc, ArcKind, Immediate, Memory, Net, Place, Timed, Transition, timed
+from spn.core.net.model import Arc, ArcKind, Immediate, Memory, Net, Place, Timed, Transition, timed_transitions
 from spn.core.net.phase_expansion import Expansion, expand, running_clocks
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Clocked:
+class GeneralClockNet:
     """``net`` has exponential distributions only; ``expansion`` says what became of the phase-type distributions. ``general`` are the transitions with
     another distribution, in the order of the net; ``place`` names the place of the clock of those that have one."""
 
@@ -28,9 +28,9 @@ class Clocked:
     place: Mapping[str, str]
 
 
-def general(net: Net) -> tuple[Timed, ...]:
+def general_transitions(net: Net) -> tuple[Timed, ...]:
     """The timed transitions whose distribution is not phase-type, or whose work is repeated."""
-    return tuple(t for t in timed(net) if t.distribution.phase_type() is None or repeats(t))
+    return tuple(t for t in timed_transitions(net) if t.distribution.phase_type() is None or repeats(t))
 
 
 def repeats(t: Timed) -> bool:
@@ -39,16 +39,16 @@ def repeats(t: Timed) -> bool:
     return t.memory is Memory.REPEAT and (atoms is None or len(atoms) > 1)
 
 
-def clocked(net: Net) -> Clocked:
+def extract_general_clocks(net: Net) -> GeneralClockNet:
     """The net made ready. Raises ValueError where :func:`spn.core.net.phase_expansion.expand` does."""
-    chosen = general(net)
+    chosen = general_transitions(net)
     names = {t.name for t in chosen}
     plain = tuple(_exponential(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions)
     expansion = expand(replace(net, transitions=plain))
     reset = {name for t in net.transitions for name in t.resets}
     kept = [t for t in chosen if t.memory is Memory.RESUME or repeats(t) or t.name in reset]
     place = {t.name: _free(f"{t.name} clock", expansion.net) for t in kept}
-    return Clocked(net=_with_places(net, expansion, kept, place), expansion=expansion, general=chosen, place=place)
+    return GeneralClockNet(net=_with_places(net, expansion, kept, place), expansion=expansion, general=chosen, place=place)
 
 
 def _exponential(t: Timed) -> Timed:

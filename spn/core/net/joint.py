@@ -10,7 +10,7 @@ from spn.core.net.model import Net, Timed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Row:
+class JointDraw:
     """A row by its name: the columns in use, in the order of the net, and the transitions whose distributions draw from them."""
 
     name: str
@@ -24,17 +24,17 @@ class Row:
         return len(self.columns) > 1
 
 
-def rows(net: Net) -> tuple[Row, ...]:
+def rows(net: Net) -> tuple[JointDraw, ...]:
     """The rows of a net, in the order in which its transitions name them."""
     columns: dict[str, dict[str, Column]] = {}
     drawing: dict[str, dict[str, Timed]] = {}
     for t, c in drawn(net):
         columns.setdefault(c.row, {}).setdefault(c.column, c)
         drawing.setdefault(c.row, {}).setdefault(t.name, t)
-    return tuple(Row(name=r, columns=tuple(found.values()), transitions=tuple(drawing[r].values())) for r, found in columns.items())
+    return tuple(JointDraw(name=r, columns=tuple(found.values()), transitions=tuple(drawing[r].values())) for r, found in columns.items())
 
 
-def correlated(net: Net) -> tuple[Row, ...]:
+def correlated_rows(net: Net) -> tuple[JointDraw, ...]:
     """The rows of which more than one column is in use."""
     return tuple(row for row in rows(net) if row.correlated)
 

@@ -179,9 +179,9 @@ def transition_index(net: Net) -> dict[str, int]:
     return {t.name: i for i, t in enumerate(net.transitions)}
 
 
-def timed(net: Net) -> tuple[Timed, ...]:
+def timed_transitions(net: Net) -> tuple[Timed, ...]:
     return tuple(t for t in net.transitions if isinstance(t, Timed))
 
 
-def immediates(net: Net) -> tuple[Immediate, ...]:
+def immediate_transitions(net: Net) -> tuple[Immediate, ...]:
     return tuple(t for t in net.transitions if isinstance(t, Immediate))

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core import budget
-from spn.core.errors import SemanticsError, SpnError, refuse
-from spn.core.expr.evaluate import Undefined, arithmetic
+from spn.core.errors import SemanticsError, SpnError, make_error
+from spn.core.expr.evaluate import UndefinedError, arithmetic
 from spn.core.expr.nodes import Atom, Exact, Node, Number, Tokens
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Marking, Net, Timed, Transition, place_index
 from spn.core.source import Span
@@ -126,7 +126,7 @@ def marking_text(net: Net, m: Marking) -> str:
 
 
 def value(r: Rules, node: Node, m: Marking) -> Exact:
-    """A marking expression in a marking; :class:`spn.core.expr.evaluate.Undefined` where it has no value."""
+    """A marking expression in a marking; :class:`spn.core.expr.evaluate.UndefinedError` where it has no value."""
     if isinstance(node, Number):
         return node.value
 
@@ -140,7 +140,7 @@ def value(r: Rules, node: Node, m: Marking) -> Exact:
 
 
 def _wrong(r: Rules, t: Transition, m: Marking, what: str, problem: str, span: Span | None) -> SpnError:
-    return refuse(
+    return make_error(
         SemanticsError,
         "E0501",
         f"{what} of {t.name} is {problem} in marking {marking_text(r.net, m)}",
@@ -156,7 +156,7 @@ def _checked(r: Rules, t: Transition, node: Node, m: Marking, what: str) -> Exac
     span = getattr(node, "span", None)
     try:
         v = value(r, node, m)
-    except Undefined as error:
+    except UndefinedError as error:
         raise _wrong(r, t, m, what, f"undefined ({error})", span) from None
     if not v >= 0 or v == math.inf:
         raise _wrong(r, t, m, what, f"{float(v):g}", span)
@@ -186,7 +186,7 @@ def _guarded(r: Rules, t: Transition, m: Marking) -> bool:
         return True
     try:
         return value(r, t.guard, m) != 0
-    except Undefined as error:
+    except UndefinedError as error:
         raise _wrong(r, t, m, "guard", f"undefined ({error})", getattr(t.guard, "span", None)) from None
 
 
@@ -298,7 +298,7 @@ def positive_weights(r: Rules, candidates: list[int], m: Marking) -> list[tuple[
     if candidates and not chosen:
         names = ", ".join(r.transitions[t].transition.name for t in candidates)
         transition = r.transitions[candidates[0]].transition
-        raise refuse(
+        raise make_error(
             SemanticsError,
             "E0502",
             f"the weights of {names} sum to 0 in marking {marking_text(r.net, m)}",

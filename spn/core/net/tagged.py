@@ -9,7 +9,7 @@ from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, Transition
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Tagged:
+class TaggedNet:
     """``free`` holds a token until one of the net is followed; ``ahead`` then counts the tokens on the way up to and with it, those behind
     not; ``over`` is the condition that it has left."""
 
@@ -19,7 +19,7 @@ class Tagged:
     over: Node
 
 
-def tagged(net: Net, first: str, second: str, held: Node) -> Tagged:
+def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
     """The net that may begin, after any firing of ``first``, to follow the token brought: an immediate of the highest priority decides
     with probability 1/2, once for all. ``held`` is the number of tokens on the way, which keep their order, so that each firing of
     ``second`` takes the foremost. Nothing of what happened before is changed, in markings or in clocks: a passing vanishing marking
@@ -37,7 +37,7 @@ def tagged(net: Net, first: str, second: str, held: Node) -> Tagged:
 
     taking = Arc(kind=ArcKind.INPUT, place=brought)
     begins = (taking, Arc(kind=ArcKind.INPUT, place=free), Arc(kind=ArcKind.OUTPUT, place=ahead, multiplicity=held))
-    return Tagged(
+    return TaggedNet(
         net=replace(
             net,
             places=(*net.places, Place(name=brought), Place(name=free, initial=1), Place(name=ahead)),

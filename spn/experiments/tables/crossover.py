@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from spn.core.formatting import estimate, number, percent, with_unit
-from spn.core.table import Align, Column, Grid, plain
+from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
     from spn.experiments.crossover import Crossing, Crossings, Point
 
 
-def crossing_grid(found: Crossings) -> Grid:
+def crossing_grid(found: Crossings) -> Table:
     """The points of the scan: both values, their difference, and which is larger."""
     unit = f", {found.unit}" if found.unit else ""
     columns = (
@@ -22,7 +22,7 @@ def crossing_grid(found: Crossings) -> Grid:
         Column("", Align.POINT, 1),
         Column("larger"),
     )
-    return Grid(columns, tuple(_row(p, found) for p in found.points))
+    return Table(columns, tuple(_row(p, found) for p in found.points))
 
 
 def _row(p: Point, found: Crossings) -> tuple[str, ...]:
@@ -86,4 +86,4 @@ def _at(x: float, found: Crossings, digits: int = 6) -> str:
 
 def crossing_text(found: Crossings) -> str:
     """The whole answer as plain text."""
-    return "\n\n".join([plain(crossing_grid(found)), "\n".join(crossing_lines(found))])
+    return "\n\n".join([format_table(crossing_grid(found)), "\n".join(crossing_lines(found))])

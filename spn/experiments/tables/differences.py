@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from spn.core.formatting import estimate, number, percent
-from spn.core.table import Align, Column, Grid, plain
+from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
     from spn.experiments.paired import Difference, Differences
 
 
-def differences_grid(found: Differences) -> Grid:
+def differences_grid(found: Differences) -> Table:
     """One row an alternative: the difference and the ratio with their intervals, and the gain in variance."""
     unit = f", {found.unit}" if found.unit else ""
     head = f"{percent(found.each)} interval"
@@ -25,13 +25,13 @@ def differences_grid(found: Differences) -> Grid:
         Column(head, Align.POINT),
         Column("gain", Align.RIGHT),
     )
-    return Grid(columns, tuple(_row(d, found.unit_factor) for d in found.rows))
+    return Table(columns, tuple(_row(d, found.unit_factor) for d in found.rows))
 
 
-def contrast_grid(over: str, points: Sequence[tuple[str, Differences]]) -> Grid:
+def contrast_grid(over: str, points: Sequence[tuple[str, Differences]]) -> Table:
     """The same at several values of a parameter, which stand in the first column."""
     columns = (Column(over, Align.RIGHT), *differences_grid(points[0][1]).columns)
-    return Grid(columns, tuple((at, *row) for at, found in points for row in differences_grid(found).rows))
+    return Table(columns, tuple((at, *row) for at, found in points for row in differences_grid(found).rows))
 
 
 def _row(d: Difference, factor: float) -> tuple[str, ...]:
@@ -52,4 +52,4 @@ def differences_lines(found: Differences) -> tuple[str, ...]:
 
 def differences_text(found: Differences) -> str:
     """The whole answer as plain text."""
-    return "\n\n".join([plain(differences_grid(found)), "\n".join(differences_lines(found))])
+    return "\n\n".join([format_table(differences_grid(found)), "\n".join(differences_lines(found))])

@@ -5,19 +5,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from spn.core.formatting import count, number, percent, with_unit
-from spn.core.table import Align, Column, Grid, plain
+from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
     from spn.experiments.ranking import Candidate, Selection
 
 
-def selection_grid(found: Selection) -> Grid:
+def selection_grid(found: Selection) -> Table:
     """The candidates, best first, then the longer they stayed."""
     unit = f", {found.unit}" if found.unit else ""
     columns = (Column("candidate"), Column(f"{found.measure}{unit}", Align.POINT), Column("runs", Align.RIGHT), Column(""))
     sign = 1 if found.goal == "min" else -1
     order = sorted(found.candidates, key=lambda c: (c.left is not None, -c.replications, sign * c.value))
-    return Grid(columns, tuple(_row(c, found) for c in order))
+    return Table(columns, tuple(_row(c, found) for c in order))
 
 
 def _row(c: Candidate, found: Selection) -> tuple[str, ...]:
@@ -44,4 +44,4 @@ def selection_lines(found: Selection) -> tuple[str, ...]:
 
 def selection_text(found: Selection) -> str:
     """The whole answer as plain text."""
-    return "\n\n".join([plain(selection_grid(found)), "\n".join(selection_lines(found))])
+    return "\n\n".join([format_table(selection_grid(found)), "\n".join(selection_lines(found))])

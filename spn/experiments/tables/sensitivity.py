@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import count, duration, number, quantity
-from spn.core.table import Align, Column, Grid, plain
+from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
     from spn.experiments.sensitivity import Sensitivities, Sensitivity
@@ -17,7 +17,7 @@ LEAST = 1e-12  # an elasticity below is rounding
 SAME = 1e-8  # relative difference below which two elasticities are one
 
 
-def sensitivity_grid(found: Sensitivities, names: Sequence[str] | None = None) -> Grid:
+def sensitivity_grid(found: Sensitivities, names: Sequence[str] | None = None) -> Table:
     """A row a measure and parameter, then its transitions' speeds, strongest first."""
     dimensions = {p.name: (p.value, NUMBER if found.model.unitless else p.dimension, p.kind) for p in found.model.parameters}
     rows = []
@@ -29,7 +29,7 @@ def sensitivity_grid(found: Sensitivities, names: Sequence[str] | None = None) -
                 what = s.note or ("for the other value" if kind == "bool" else KINDS[s.kind])
                 rows.append((measure, s.parameter, at, _elasticity(s), what))
     columns = (Column("measure"), Column("depends on"), Column("at", Align.RIGHT), Column("elasticity", Align.POINT), Column("of what"))
-    return Grid(columns, tuple(rows))
+    return Table(columns, tuple(rows))
 
 
 def _elasticity(s: Sensitivity) -> str:
@@ -60,4 +60,4 @@ def _some(names: Sequence[str], limit: int = 4) -> str:
 
 def sensitivity_text(found: Sensitivities) -> str:
     """The whole as plain text."""
-    return "\n".join([plain(sensitivity_grid(found)), "", *sensitivity_notes(found)])
+    return "\n".join([format_table(sensitivity_grid(found)), "", *sensitivity_notes(found)])

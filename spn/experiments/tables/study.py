@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 
 from spn.core.formatting import estimate, number, percent, with_unit
 from spn.core.result_format import COST, FAILED, comparison_grid, holds_text, leaders, marked, marking_text
-from spn.core.table import Align, Column, Grid, plain
+from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
-    from spn.core.result import Value
+    from spn.core.result import Estimate
     from spn.experiments.study_result import Axis, Bottleneck, Crossing, Proof, Share, Study
 
 LINKS = ("uplink", "downlink", "network")
 MAX_CROSSINGS = 20
 
 
-def points_grids(study: Study) -> Iterator[Grid]:
+def points_grids(study: Study) -> Iterator[Table]:
     """The measure of the study at every point, and the cost where there are prices: a table for each slice."""
     priced = [COST] if study.prices and study.measure != COST else []
     for s in (s for measure in (study.measure, *priced) for s in study.slices(measure)):
@@ -26,11 +26,11 @@ def points_grids(study: Study) -> Iterator[Grid]:
         yield replace(grid, title=f"{grid.title} at {s.title}" if s.title else grid.title)
 
 
-def _shown(v: Value) -> tuple[str, str]:
+def _shown(v: Estimate) -> tuple[str, str]:
     return estimate(v.value / v.unit_factor, None if v.half_width is None else v.half_width / v.unit_factor)
 
 
-def curves_grid(study: Study) -> Grid:
+def curves_grid(study: Study) -> Table:
     """A row a mechanism and combination of the other parameters: where it saturates, and its figures at the last value of the first."""
     first, *others = study.axes
     columns = (
@@ -75,7 +75,7 @@ def curves_grid(study: Study) -> Grid:
                 number(p.measures[COST].value, 4) if COST in p.measures and study.measure != COST else "",
             )
         )
-    return Grid(columns, tuple(rows), f"at {first.name} = {last}:")
+    return Table(columns, tuple(rows), f"at {first.name} = {last}:")
 
 
 def quantile(distribution: Sequence[Share], level: float) -> int:
@@ -88,7 +88,7 @@ def quantile(distribution: Sequence[Share], level: float) -> int:
     return distribution[-1].updates
 
 
-def _share(measures: Mapping[str, Value], name: str) -> str:
+def _share(measures: Mapping[str, Estimate], name: str) -> str:
     return percent(max(0.0, measures[name].value)) if name in measures else ""
 
 
@@ -135,7 +135,7 @@ def _crossing(c: Crossing, measure: str, first: Axis, others: list[Axis]) -> str
     return f"{higher} has more {measure} than {lower} from {first.name} = {start} on, less up to {end}{where}"
 
 
-def proofs_grid(study: Study) -> Grid | None:
+def proofs_grid(study: Study) -> Table | None:
     """A row a claim of each mechanism and verdict."""
     if not study.proofs:
         return None
@@ -143,7 +143,7 @@ def proofs_grid(study: Study) -> Grid | None:
     for p in study.proofs:
         together.setdefault((p.mechanism, p.name, p.holds), []).append(p)
     columns = (Column("mechanism"), Column("property"), Column("found"), Column("by"), Column("at"), Column("because"))
-    return Grid(columns, tuple(_proof(found, study) for found in together.values()))
+    return Table(columns, tuple(_proof(found, study) for found in together.values()))
 
 
 def _proof(found: Sequence[Proof], study: Study) -> tuple[str, ...]:
@@ -183,4 +183,4 @@ def study_lines(study: Study) -> Iterator[str]:
 def study_text(study: Study) -> str:
     """The whole study as plain text."""
     grids = [*points_grids(study), curves_grid(study), *([g] if (g := proofs_grid(study)) is not None else [])]
-    return "\n\n".join([*map(plain, grids), "\n".join(study_lines(study))])
+    return "\n\n".join([*map(format_table, grids), "\n".join(study_lines(study))])

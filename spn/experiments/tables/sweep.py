@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Any, Protocol
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.formatting import estimate, quantity
 from spn.core.result_format import holds_text, unit_text
-from spn.core.table import Align, Column, Grid, plain
+from spn.core.table import Align, Column, format_table
+from spn.core.table import Table as Grid
 
 if TYPE_CHECKING:
     from spn.core.model import Model
-    from spn.core.result import Finding, Result, Value
+    from spn.core.result import Estimate, PropertyResult, Result
 
 
 MAX_NOTES = 6
@@ -78,7 +79,7 @@ def _dimensions(model: Model) -> dict[str, Dimension]:
     return {p.name: NUMBER if model.unitless else p.dimension for p in model.parameters}
 
 
-def _cells(value: Value | None, converged: bool) -> tuple[str, str]:
+def _cells(value: Estimate | None, converged: bool) -> tuple[str, str]:
     if value is None:
         return "", ""
     half = None if value.half_width is None else value.half_width / value.unit_factor
@@ -87,7 +88,7 @@ def _cells(value: Value | None, converged: bool) -> tuple[str, str]:
     return shown, (f"± {width}" if width else "") + mark
 
 
-def _found(finding: Finding | None) -> str:
+def _found(finding: PropertyResult | None) -> str:
     return "" if finding is None else holds_text(finding.holds)
 
 
@@ -118,4 +119,4 @@ def _notes_of_points(table: Table) -> Iterable[str]:
 
 def sweep_text(table: Table) -> str:
     """The whole sweep as plain text."""
-    return "\n".join([plain(sweep_grid(table)), "", *(f"note: {line}" for line in sweep_notes(table))])
+    return "\n".join([format_table(sweep_grid(table)), "", *(f"note: {line}" for line in sweep_notes(table))])

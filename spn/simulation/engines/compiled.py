@@ -19,12 +19,12 @@ from spn.core.net.model import INFINITE, Immediate, Marking
 from spn.simulation.engines import layout as z
 from spn.simulation.engines.errors import explain
 from spn.simulation.engines.memory import ALWAYS, most_clocks, too_many
-from spn.simulation.engines.protocol import Ending, Floats, zero_time_limit
+from spn.simulation.engines.protocol import Floats, StopReason, zero_time_limit
 from spn.simulation.engines.snapshot import Snapshot, kind
 from spn.simulation.engines.zero_time import zero_time_loop
 
 Words = NDArray[np.int64]
-ENDINGS = {z.DONE: Ending.FIRINGS, z.HORIZON: Ending.HORIZON, z.STILL: Ending.STILL, z.CROSSED: Ending.CROSSED}
+ENDINGS = {z.DONE: StopReason.FIRINGS, z.HORIZON: StopReason.HORIZON, z.STILL: StopReason.STILL, z.CROSSED: StopReason.CROSSED}
 LOOK = 1000  # further firings watched to see who takes part in a zero-time loop
 FIRST_ROOM = 4  # clocks for which a transition of several servers has room at first
 
@@ -123,14 +123,14 @@ class CompiledTrajectory:
         begin = int(self.state[z.Z_MARKING])
         return tuple(self.state[begin : begin + len(self.compiled.initial)].tolist())
 
-    def run(self, firings: int, horizon: float) -> Ending:
+    def run(self, firings: int, horizon: float) -> StopReason:
         """See :meth:`spn.simulation.engines.protocol.Engine.run`."""
         until = self.firings + firings
         while (status := self._call(until, horizon)) == z.GROW:
             self._grow(int(self.state[z.Z_PROBLEM]))
         return self.ending(status, until, horizon)
 
-    def ending(self, status: int, until: int, horizon: float) -> Ending:
+    def ending(self, status: int, until: int, horizon: float) -> StopReason:
         """What a kernel's status means; an error where it is one. The run was to make ``until`` firings in all, or come to the horizon."""
         if status == z.LOOP:
             raise self._loop(until, horizon)

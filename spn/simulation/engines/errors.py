@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.measure import FiringRate, Primitive, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net
-from spn.simulation.engines.rewards import measured
+from spn.simulation.engines.rewards import evaluate_reward
 
 MAX_TOKENS = 2**53  # expressions read token counts as doubles
 
@@ -17,7 +17,7 @@ def check_token_counts(net: Net, marking: Marking) -> None:
     """Raise an AnalysisError if a place holds more tokens than can be counted exactly."""
     if marking and max(marking) > MAX_TOKENS:
         place = net.places[marking.index(max(marking))]
-        raise refuse(
+        raise make_error(
             AnalysisError,
             "E0703",
             f"token count overflow: place {place.name} holds more than 2^53 tokens",
@@ -35,10 +35,10 @@ def explain(net: Net, m: Marking, t: int, primitives: Sequence[Primitive]) -> Sp
             pass
         for p in primitives:
             if isinstance(p, TimeAverage | FiringRate):
-                measured(r, p.value, m)
+                evaluate_reward(r, p.value, m)
     except SpnError as error:
         return error
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0703",
         f"a quantity left the range of double precision in marking {semantics.marking_text(net, m)}",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.net.model import Transition
 from spn.statespace.space import SHARE_OF_MEMORY, available_memory
 
@@ -16,7 +16,7 @@ def most_clocks() -> int:
 
 
 def too_many(t: Transition, clocks: int) -> SpnError:
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0707",
         f"{clocks:,} clocks of {t.name} would run at once, too many for the memory of this machine",

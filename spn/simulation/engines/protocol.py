@@ -14,7 +14,7 @@ from spn.simulation.engines.snapshot import Snapshot
 Floats = NDArray[np.float64]
 
 
-class Ending(StrEnum):
+class StopReason(StrEnum):
     """Why a run stopped."""
 
     FIRINGS = "firings"  # as many as asked for
@@ -52,7 +52,7 @@ class Engine(Protocol):
     @property
     def marking(self) -> Marking: ...
 
-    def run(self, firings: int, horizon: float) -> Ending:
+    def run(self, firings: int, horizon: float) -> StopReason:
         """Go on for at most so many further firings and not beyond the horizon (events at exactly that time included)."""
         ...
 

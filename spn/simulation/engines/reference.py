@@ -45,8 +45,8 @@ from spn.core.net.model import Marking, Memory, Timed, initial_marking
 from spn.simulation.engines.errors import check_token_counts, explain
 from spn.simulation.engines.instants import ZERO, Instant, add, elapsed, snap
 from spn.simulation.engines.memory import ALWAYS, most_clocks, too_many
-from spn.simulation.engines.protocol import Ending, Floats, zero_time_limit
-from spn.simulation.engines.rewards import Meter
+from spn.simulation.engines.protocol import Floats, StopReason, zero_time_limit
+from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
 from spn.simulation.engines.zero_time import zero_time_loop
 
@@ -66,7 +66,7 @@ class Clock:
 
 
 @dataclass(slots=True)
-class Suspended:
+class SuspendedClock:
     """A stopped clock: ``left`` of its latency while ``entering``, else of its work."""
 
     left: Instant
@@ -76,7 +76,7 @@ class Suspended:
 
 
 @dataclass(slots=True)
-class Station:
+class TransitionClocks:
     """The clocks of one timed transition."""
 
     index: int
@@ -86,7 +86,7 @@ class Station:
     scaled: bool
     latency: float
     running: list[Clock] = field(default_factory=list)
-    suspended: list[Suspended] = field(default_factory=list)
+    suspended: list[SuspendedClock] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -98,7 +98,7 @@ class CurrentRow:
 
 
 @dataclass(slots=True)
-class Pace:
+class SpeedGroup:
     """The common progress of a group: attained work ``attained`` at instant ``since``, growing at ``rate``; ``share`` is the links'
     part of the rate; ``due`` is the real instant of the next finish."""
 
@@ -136,8 +136,8 @@ class Trajectory:
         self.firings = 0
         self.marking: Marking = initial_marking(compiled.net)
         self.stations = {i: self._station(i, t) for i, t in enumerate(compiled.net.transitions) if isinstance(t, Timed)}
-        self.paces = [Pace(members=g.members, transfer=bool(g.links)) for g in compiled.groups]
-        self.meter = Meter(self.rules, primitives)
+        self.paces = [SpeedGroup(members=g.members, transfer=bool(g.links)) for g in compiled.groups]
+        self.meter = RewardAccumulator(self.rules, primitives)
         self.on_firing: Callable[[int, Marking, float], None] | None = None
         self.expired: Clock | None = None  # the clock whose transition fired last
         self._clocks: dict[Marking, dict[int, int]] = {}
@@ -146,10 +146,10 @@ class Trajectory:
         self._started = False
         self._limit = 0
 
-    def _station(self, index: int, t: Timed) -> Station:
+    def _station(self, index: int, t: Timed) -> TransitionClocks:
         group = next((k for k, g in enumerate(self.compiled.groups) if index in g.members), None)
         scale = constant(fold(t.scale))
-        return Station(
+        return TransitionClocks(
             index=index,
             transition=t,
             group=group,
@@ -160,7 +160,7 @@ class Trajectory:
 
     # --- the course of events ------------------------------------------------------------------------------------------
 
-    def run(self, firings: int, horizon: float) -> Ending:
+    def run(self, firings: int, horizon: float) -> StopReason:
         """See :meth:`spn.simulation.engines.protocol.Engine.run`."""
         if not self._started:
             self._start()
@@ -169,11 +169,11 @@ class Trajectory:
             instant = self._next()
             if instant is None or self.seconds(instant) > horizon:
                 self._hold(horizon)
-                return Ending.STILL if instant is None else Ending.HORIZON
+                return StopReason.STILL if instant is None else StopReason.HORIZON
             self._advance(instant)
             if not self._enter_links():
                 self._expire()
-        return Ending.FIRINGS
+        return StopReason.FIRINGS
 
     def totals(self) -> Floats:
         """See :meth:`spn.simulation.engines.protocol.Engine.totals`."""
@@ -217,7 +217,7 @@ class Trajectory:
         self._started, self._limit, self._at_instant = rest["started"], rest["limit"], list(rest["at_instant"])
         for s, running, suspended in zip(self.stations.values(), rest["running"], rest["suspended"], strict=True):
             s.running = [Clock(_instant(due), total, _instant(started), entering) for due, total, started, entering in running]
-            s.suspended = [Suspended(_instant(left), total, _instant(started), entering) for left, total, started, entering in suspended]
+            s.suspended = [SuspendedClock(_instant(left), total, _instant(started), entering) for left, total, started, entering in suspended]
         for pace, held in zip(self.paces, rest["paces"], strict=True):
             for name in PROGRESS:
                 setattr(pace, name, _instant(held[name]) if isinstance(held[name], Sequence) else held[name])
@@ -286,7 +286,7 @@ class Trajectory:
             if pace.due is not None:
                 yield pace.due
 
-    def _finishes(self, pace: Pace) -> Iterable[Instant]:
+    def _finishes(self, pace: SpeedGroup) -> Iterable[Instant]:
         return (c.due for t in pace.members for c in self.stations[t].running if not c.entering)
 
     def _enter_links(self) -> bool:
@@ -303,7 +303,7 @@ class Trajectory:
             self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
         return entered
 
-    def _expired(self, s: Station) -> list[int]:
+    def _expired(self, s: TransitionClocks) -> list[int]:
         """The clocks of a transition that expire now, by their places in the list."""
         if s.group is None:
             return [i for i, c in enumerate(s.running) if c.due == self.now]
@@ -409,14 +409,14 @@ class Trajectory:
 
     # --- clocks --------------------------------------------------------------------------------------------------------
 
-    def _forget(self, s: Station) -> None:
+    def _forget(self, s: TransitionClocks) -> None:
         while s.running:
             if s.group is not None and not s.running[-1].entering:
                 self._end_work(self.paces[s.group])
             s.running.pop()
         s.suspended.clear()
 
-    def _stop_one(self, s: Station, keep: int) -> None:
+    def _stop_one(self, s: TransitionClocks, keep: int) -> None:
         """Stop one clock, chosen at random; where all have to stop no choice is drawn."""
         which = self._pick(len(s.running)) if keep > 0 else len(s.running) - 1
         clock = s.running[which]
@@ -427,11 +427,11 @@ class Trajectory:
             reached = self.now
         _take(s.running, which)
         if s.transition.memory is Memory.RESUME:
-            s.suspended.append(Suspended(add(add(clock.due, -reached[0]), -reached[1]), clock.total, clock.started, clock.entering))
+            s.suspended.append(SuspendedClock(add(add(clock.due, -reached[0]), -reached[1]), clock.total, clock.started, clock.entering))
         elif s.transition.memory is Memory.REPEAT:
-            s.suspended.append(Suspended(ZERO, clock.total, clock.started))
+            s.suspended.append(SuspendedClock(ZERO, clock.total, clock.started))
 
-    def _start_one(self, s: Station) -> None:
+    def _start_one(self, s: TransitionClocks) -> None:
         if not s.suspended:
             self.meter.record_start(s.index)
             self._start_work(s, self._draw(s))
@@ -443,20 +443,20 @@ class Trajectory:
             due = add(add(self._join_group(s, entering=suspended.entering), suspended.left[0]), suspended.left[1])
             s.running.append(Clock(due, suspended.total, suspended.started, suspended.entering))
 
-    def _start_work(self, s: Station, work: float) -> None:
+    def _start_work(self, s: TransitionClocks, work: float) -> None:
         """Start a clock with all its work (and latency) before it."""
         entering = s.latency > 0
         due = add(self._join_group(s, entering=entering), s.latency if entering else work)
         s.running.append(Clock(due, work, self.now, entering))
 
-    def _join_group(self, s: Station, *, entering: bool) -> Instant:
+    def _join_group(self, s: TransitionClocks, *, entering: bool) -> Instant:
         """Return the origin of a starting clock: the attained work of the group that it joins, or now."""
         if s.group is None or entering:
             return self.now
         self._begin_work(self.paces[s.group])
         return self.paces[s.group].attained
 
-    def _draw(self, s: Station) -> float:
+    def _draw(self, s: TransitionClocks) -> float:
         """Draw the work of a new clock, in ticks."""
         rows, source = self.compiled.clockwork.rows[s.index], self.work_streams.get(s.index, self.random)
         row = rows[0]
@@ -465,7 +465,7 @@ class Trajectory:
             row = next(r for r in rows if u < r.upto)
         return self._to_ticks(s, self._draw_leaf(row.leaf, source), discrete=row.discrete)
 
-    def _to_ticks(self, s: Station, work: float, *, discrete: bool) -> float:
+    def _to_ticks(self, s: TransitionClocks, work: float, *, discrete: bool) -> float:
         ticks = work * s.factor * self.ticks
         scale = float(semantics.scale(self.rules, s.index, self.marking)) if s.scaled else 1.0
         return snap(round(ticks, 0) * scale) if discrete else ticks * scale
@@ -484,20 +484,20 @@ class Trajectory:
 
     # --- groups --------------------------------------------------------------------------------------------------------
 
-    def _touch(self, pace: Pace) -> None:
+    def _touch(self, pace: SpeedGroup) -> None:
         """Bring the attained work of a group up to now."""
         pace.attained = add(pace.attained, snap(pace.rate * elapsed(pace.since, self.now)))
         pace.since = self.now
         pace.touched = True
 
-    def _begin_work(self, pace: Pace) -> None:
+    def _begin_work(self, pace: SpeedGroup) -> None:
         """A clock joins a group; an idle group begins again at 0."""
         if pace.working == 0:
             pace.attained, pace.since = ZERO, self.now
         self._touch(pace)
         pace.working += 1
 
-    def _end_work(self, pace: Pace) -> None:
+    def _end_work(self, pace: SpeedGroup) -> None:
         self._touch(pace)
         pace.working -= 1
 
@@ -534,7 +534,7 @@ class Trajectory:
         transfers = {p.members[0]: p.working for p, v in zip(self.paces, speeds, strict=True) if p.transfer and p.working and v > 0}
         return semantics.link_rates(self.rules, self.marking, transfers) if transfers else {}
 
-    def _due(self, pace: Pace) -> Instant | None:
+    def _due(self, pace: SpeedGroup) -> Instant | None:
         if not pace.working or pace.rate == 0:
             return None
         clock = min((c for t in pace.members for c in self.stations[t].running if not c.entering), key=lambda c: c.due)

@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import SemanticsError, refuse
-from spn.core.expr.evaluate import Undefined
+from spn.core.errors import SemanticsError, make_error
+from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Node
 from spn.core.measure import FiringRate, LinkRate, Primitive, RunningClocks, TimeAverage
 from spn.core.net import semantics
@@ -18,12 +18,12 @@ from spn.simulation.engines.layout import UNLIKELY
 from spn.simulation.engines.protocol import Counter, Floats
 
 
-def measured(r: Rules, node: Node, m: Marking) -> float:
+def evaluate_reward(r: Rules, node: Node, m: Marking) -> float:
     """A measured expression in a marking; a SemanticsError where it is undefined."""
     try:
         return float(semantics.value(r, node, m))
-    except Undefined as error:
-        raise refuse(
+    except UndefinedError as error:
+        raise make_error(
             SemanticsError,
             "E0702",
             f"a measure reads an expression that is undefined ({error}) in marking {semantics.marking_text(r.net, m)}",
@@ -32,7 +32,7 @@ def measured(r: Rules, node: Node, m: Marking) -> float:
         ) from None
 
 
-class Meter:
+class RewardAccumulator:
     """Accumulates, for each primitive, its integral over time or its sum over firings."""
 
     def __init__(self, rules: Rules, primitives: Sequence[Primitive]) -> None:
@@ -53,7 +53,7 @@ class Meter:
     def _read(self, i: int, node: Node, m: Marking) -> float:
         key = (i, m)
         if key not in self._known:
-            self._known[key] = measured(self.rules, node, m)
+            self._known[key] = evaluate_reward(self.rules, node, m)
         return self._known[key]
 
     def forget(self, most: int) -> None:

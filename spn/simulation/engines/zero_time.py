@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from spn.core.errors import SemanticsError, SpnError, refuse
+from spn.core.errors import SemanticsError, SpnError, make_error
 from spn.core.net.model import Marking, Net
 from spn.core.net.semantics import marking_text
 
@@ -14,7 +14,7 @@ def zero_time_loop(net: Net, m: Marking, fired: Sequence[int], time: float) -> S
     loop = sorted(set(fired))
     names = ", ".join(net.transitions[t].name for t in loop)
     fire = "fires" if len(loop) == 1 else "fire"
-    return refuse(
+    return make_error(
         SemanticsError,
         "E0701",
         f"{names} {fire} again and again at time {time:g} and time never passes (a zero-time loop)",

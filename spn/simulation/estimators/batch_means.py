@@ -18,8 +18,8 @@ from typing import Protocol
 import numpy as np
 
 from spn.core.net.model import Marking
-from spn.simulation.control import Control, Stopped
-from spn.simulation.engines.protocol import Ending, Engine, Floats
+from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.intervals import UNLIKE, Function, Interval, averages, disagreement, halves, interval, regroup, warm_up
 from spn.simulation.estimators.recurrent_classes import ClosedClass
@@ -328,7 +328,7 @@ def over_horizon(simulator: Simulator, horizon: float, start: float) -> Callable
             before = engine.totals()
         ending = simulator.run(engine, 2**62, horizon)
         rates = (engine.totals() - before) / (horizon - start)
-        return np.array([1.0, *rates]), Ended(key=None, marking=engine.marking, still=ending is Ending.STILL, size=0)
+        return np.array([1.0, *rates]), Ended(key=None, marking=engine.marking, still=ending is StopReason.STILL, size=0)
 
     return one
 
@@ -347,9 +347,9 @@ def until_settled(
     def settle(engine: Engine) -> bool:
         """Whether the engine came to rest."""
         if warmup is not None:
-            return simulator.run(engine, 2**62, warmup) is Ending.STILL
+            return simulator.run(engine, 2**62, warmup) is StopReason.STILL
         for _ in range(NEVER_SETTLES):
-            if simulator.run(engine, length, np.inf) is Ending.STILL:
+            if simulator.run(engine, length, np.inf) is StopReason.STILL:
                 return True
             if classes is None or _class_of(classes, engine.marking) is not None:
                 break
@@ -359,9 +359,9 @@ def until_settled(
         if not settle(engine):
             time, before = engine.time, engine.totals()
             ending = simulator.run(engine, length, np.inf)
-            while ending is not Ending.STILL and engine.time == time:
+            while ending is not StopReason.STILL and engine.time == time:
                 ending = simulator.run(engine, length, np.inf)  # until time passes, or the engine says that it never does
-            if ending is not Ending.STILL:
+            if ending is not StopReason.STILL:
                 row = np.array([1.0, *(engine.totals() - before) / (engine.time - time)])
                 return row, _ended(classes, engine.marking, still=False)
         return np.array([1.0, *engine.rates()]), _ended(classes, engine.marking, still=True)
@@ -394,7 +394,7 @@ def collect(collector: Collector, judge: Callable[[Outcome], Sequence[float]], c
             factors = judge(sample) if sample is not None else [2.0]
             if max(factors) <= 1 or control.exhausted() or not collector.grow([min(f, 4.0) for f in factors]):
                 return sample
-    except Stopped:
+    except SimulationStoppedError:
         pass
     except KeyboardInterrupt:
         control.interrupt()

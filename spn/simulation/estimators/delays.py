@@ -15,19 +15,19 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Delay, FiringRate, Primitive, primitives
 from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Ending, Engine, Floats
+from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.estimators.batch_means import FIRST_BATCH, GROUPS, STREAMS, Batches, Irregular, Outcome, Sample
 from spn.simulation.estimators.intervals import Function, Interval, regroup, unseen_chance
 from spn.simulation.estimators.quantiles import QuantileInterval, between
 from spn.simulation.record import now_of
 from spn.simulation.run import Estimates, Options, _Run
 from spn.simulation.streams import Choice, Simulator, Stream
-from spn.structural.token_path import Way, way
+from spn.structural.token_path import TokenPath, find_token_path
 
 LOOK = 1000  # firings between two looks at the limits
 
@@ -35,7 +35,7 @@ LOOK = 1000  # firings between two looks at the limits
 class Tokens:
     """The tokens on the way in one run, by their times of arrival, nan for those that were there at the beginning."""
 
-    def __init__(self, net: Net, found: Way, engine: Engine) -> None:
+    def __init__(self, net: Net, found: TokenPath, engine: Engine) -> None:
         places = {p.name: i for i, p in enumerate(net.places)}
         self.at = [places[p] for p in found.places]
         self.waiting: deque[float] = deque()
@@ -60,7 +60,7 @@ class TokenStream(Stream):
 
     TRACED: ClassVar[bool] = False
 
-    def __init__(self, simulator: Simulator, number: int, batch: int, found: Way, tell: Callable[[Floats], Floats]) -> None:
+    def __init__(self, simulator: Simulator, number: int, batch: int, found: TokenPath, tell: Callable[[Floats], Floats]) -> None:
         super().__init__(simulator, number, batch)
         self.tell = tell
         self.tokens = Tokens(simulator.net, found, self.engine)
@@ -82,7 +82,7 @@ class TokenStream(Stream):
         self.simulator.control.check()
         engine, begin = self.engine, self.engine.firings
         for _ in range(LOOK):
-            if engine.run(1, np.inf) is Ending.STILL:
+            if engine.run(1, np.inf) is StopReason.STILL:
                 self.still = True
                 break
             self.open.extend(self.tokens.step(engine))
@@ -99,7 +99,7 @@ class TokenStream(Stream):
 class TokenBatches(Batches):
     """Long runs with the times of all their tokens."""
 
-    def __init__(self, simulator: Simulator, warmup: float | None, found: Way, tell: Callable[[Floats], Floats]) -> None:
+    def __init__(self, simulator: Simulator, warmup: float | None, found: TokenPath, tell: Callable[[Floats], Floats]) -> None:
         self.of_tokens = [TokenStream(simulator, k, FIRST_BATCH, found, tell) for k in range(STREAMS)]
         super().__init__(simulator, None if warmup is None else 0.0, self.of_tokens)
 
@@ -116,16 +116,16 @@ class Delays(_Run):
         super().__init__(model, options, control, until, engine)
         if options.horizon is not None or options.replications is not None or options.warmup is not None:
             message = "the times of tokens are those of long runs, without a horizon, a warm-up or a number of replications"
-            raise refuse(AnalysisError, "E0705", message, help="leave horizon, warmup and replications out")
+            raise make_error(AnalysisError, "E0705", message, help="leave horizon, warmup and replications out")
         if self.graph is not None and not self.graph.one_long_run:
-            raise refuse(AnalysisError, "E0628", f"the times of tokens are not estimated where {self._ends()}", span=self._asked_for().span)
+            raise make_error(AnalysisError, "E0628", f"the times of tokens are not estimated where {self._ends()}", span=self._asked_for().span)
 
     def _asked_for(self) -> Delay:
         return next(p for p in self.wanted if isinstance(p, Delay))
 
     def _simulator(self, engine: Choice) -> Simulator:
         about = self._asked_for()
-        self.found = way(self.model.net, about.first, about.second)
+        self.found = find_token_path(self.model.net, about.first, about.second)
         return Simulator(self.model.net, (FiringRate(about.first), FiringRate(about.second)), self.options.seed, self.control, engine)
 
     def _tell(self, times: Floats) -> Floats:
@@ -143,7 +143,7 @@ class Delays(_Run):
         try:
             return self._collect(self.runs)
         except Irregular as why:
-            raise refuse(
+            raise make_error(
                 AnalysisError, "E0628", f"the times of tokens are not estimated, since {why.why}", span=self._asked_for().span
             ) from None
 

@@ -8,12 +8,12 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Any
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Number, Operators, exact
 from spn.core.expr.text import to_text
 from spn.core.measure import Average, Measure
-from spn.core.model import Model, checked
-from spn.core.result import Provenance, plain
+from spn.core.model import Model, validate_model
+from spn.core.result import Provenance, record_to_json
 from spn.simulation.control import Control
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.support import Trial
@@ -60,7 +60,7 @@ class Histogram:
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON; infinite ends as the strings ``"inf"``, ``"-inf"``."""
-        return plain(self)
+        return record_to_json(self)
 
 
 def histogram(
@@ -77,7 +77,7 @@ def histogram(
     ``options`` (seed, confidence, horizon, max_seconds …) these are. Raises what it raises, and ModelError where the text is no expression.
     """
     _check(bins)
-    average, text = _asked(checked(model), of)
+    average, text = _asked(validate_model(model), of)
     options = {**options, "seed": chosen_seed(options.get("seed"), options.get("checkpoint"))}
     ranges = _ranges(model, average, bins, options)
     measures = tuple(Measure(name=f"bin {k}", body=_share(average, r)) for k, r in enumerate(ranges))
@@ -107,15 +107,15 @@ def _check(bins: object) -> None:
     given = list(bins) if isinstance(bins, Sequence) and not isinstance(bins, str) else []
     numbers = all(isinstance(x, int | float) and math.isfinite(x) for x in given)
     if not given or not numbers or any(a >= b for a, b in pairwise(given)):
-        raise refuse(AnalysisError, "E0705", f"bins is {bins!r}; it is an integer from 1 on, or rising edges")
+        raise make_error(AnalysisError, "E0705", f"bins is {bins!r}; it is an integer from 1 on, or rising edges")
 
 
 def _asked(model: Model, of: str | Operators) -> tuple[Average, str]:
     """The mean whose distribution is asked for, and its text."""
     body = mean_of(model, of)
     if not isinstance(body, Average):
-        raise refuse(AnalysisError, "E0705", f"a histogram is of an expression over markings, not of {of!r}", help="for instance of '#q'")
-    checked(replace(model, measures=(Measure(name="the histogram", body=body),)))
+        raise make_error(AnalysisError, "E0705", f"a histogram is of an expression over markings, not of {of!r}", help="for instance of '#q'")
+    validate_model(replace(model, measures=(Measure(name="the histogram", body=body),)))
     return body, of if isinstance(of, str) else to_text(body.value)
 
 

@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from spn.core.formatting import count, duration, number, percent
-from spn.core.table import Align, Column, Grid, plain
+from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
     from spn.simulation.estimators.histogram import Bin, Histogram
@@ -14,14 +14,14 @@ if TYPE_CHECKING:
 _BAR: Final = 40  # characters of the longest bar
 
 
-def histogram_grid(found: Histogram) -> Grid:
+def histogram_grid(found: Histogram) -> Table:
     """One row a bin: its values, the share with its interval, a bar."""
     most = max((b.share for b in found.bins if b.share > 0), default=1.0)
     rows = tuple(_row(b, most) for b in found.bins)
     head = f"{percent(found.confidence)} interval"
     share = "of time" if found.given is None else "of firings"
     columns = (Column(found.expression, Align.RIGHT), Column(share, Align.POINT), Column(head, Align.POINT), Column(""))
-    return Grid(columns, rows)
+    return Table(columns, rows)
 
 
 def _row(b: Bin, most: float) -> tuple[str, ...]:
@@ -51,4 +51,4 @@ def histogram_lines(found: Histogram) -> tuple[str, ...]:
 
 def histogram_text(found: Histogram) -> str:
     """The whole histogram as plain text."""
-    return "\n\n".join([plain(histogram_grid(found)), "\n".join(histogram_lines(found))])
+    return "\n\n".join([format_table(histogram_grid(found)), "\n".join(histogram_lines(found))])

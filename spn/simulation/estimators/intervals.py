@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.expr.nodes import Atom, Node, walk
-from spn.core.measure import Primitive, Ratio, evaluated, quotient, ratio
+from spn.core.measure import Primitive, Ratio, evaluate_measure, quotient, ratio
 from spn.core.net.model import Net
 
 Floats = NDArray[np.float64]
@@ -110,7 +110,7 @@ def measure_function(body: Node, net: Net, primitives: Sequence[Primitive]) -> F
             factor, tops, bottoms = ratios[id(atom)]
             return quotient(factor, [values[k] for k in tops], None if bottoms is None else [values[k] for k in bottoms])
 
-        return evaluated(body, leaf)
+        return evaluate_measure(body, leaf)
 
     return function
 

@@ -19,8 +19,8 @@ import numpy as np
 from spn.core.measure import Primitive, RunningClocks, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net
-from spn.simulation.engines.protocol import Ending, Engine, Floats
-from spn.simulation.engines.rewards import measured
+from spn.simulation.engines.protocol import Engine, Floats, StopReason
+from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.absorption import chances, entries
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.batch_means import FIRST_BATCH, REPLICATIONS, STREAMS, Batches, Ended, Group, Irregular, Sample
@@ -226,7 +226,7 @@ def until_inside(simulator: Simulator, home: Mapping[Marking, int], most: int | 
     def one(engine: Engine) -> tuple[Floats, Ended]:
         firings = 1
         while True:
-            still = simulator.run(engine, firings, math.inf) is Ending.STILL
+            still = simulator.run(engine, firings, math.inf) is StopReason.STILL
             c = home.get(engine.marking)
             if c is not None:
                 return np.array([float(c)]), Ended(key=c, marking=engine.marking, still=still, size=0)
@@ -247,7 +247,7 @@ def resting(net: Net, primitives: Sequence[Primitive], m: Marking) -> Floats:
     def value(p: Primitive) -> float:
         match p:
             case TimeAverage(value=v):
-                return measured(r, v, m)
+                return evaluate_reward(r, v, m)
             case RunningClocks(transition=t):
                 return float(semantics.running_clocks(r, index[t], m))
         return 0.0  # no link is used, nothing fires

@@ -31,11 +31,11 @@ from typing import Literal
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.net import semantics
-from spn.core.net.joint import correlated
+from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Marking, Memory, Net, Timed
-from spn.simulation.engines.protocol import Ending, Engine
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.absorption import memoryless
 from spn.simulation.estimators.batch_means import FIRST_BATCH, STREAMS, Batches, Sample
 from spn.simulation.estimators.intervals import regroup
@@ -69,7 +69,7 @@ class Entries:
     def __init__(self, net: Net) -> None:
         self.rules = semantics.rules(net)
         self.ageing = tuple(i for i in self.rules.timed if memoryless(_timed(self.rules, i)) is None)
-        self.row = next((row.name for row in correlated(net)), "")
+        self.row = next((row.name for row in correlated_rows(net)), "")
         self._enders = {u: self._resetting(u) for u in self.ageing}
         self._running: dict[Marking, dict[int, int] | None] = {}
         self._known: dict[tuple[Marking, Marking], bool] = {}
@@ -195,7 +195,7 @@ def described(net: Net, point: Point) -> str:
 
 def unregenerative(why: Unregenerative) -> SpnError:
     """The error where regenerative estimates were asked for."""
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0708",
         f"there are no regenerative estimates: {why.why}",
@@ -208,11 +208,11 @@ def _trial(simulator: Simulator, entries: Entries, length: int) -> tuple[Counter
     engine = simulator.trajectory(STREAMS, kernel=simulator.use_kernel(0))
     counts: Counter[Marking] = Counter()
     culprits: Counter[str] = Counter()
-    if simulator.run(engine, length // 4, np.inf) is Ending.STILL:
+    if simulator.run(engine, length // 4, np.inf) is StopReason.STILL:
         return counts, culprits
     done = engine.firings
     before = engine.marking
-    while engine.firings - done < length - length // 4 and engine.run(1, np.inf) is not Ending.STILL:
+    while engine.firings - done < length - length // 4 and engine.run(1, np.inf) is not StopReason.STILL:
         after = engine.marking
         if entries.clean(before, after):
             counts[after] += 1
@@ -263,7 +263,7 @@ def _reach(engine: Engine, entries: Entries, point: Point) -> bool:
     """Step on to the next regeneration point; False where nothing happens any more."""
     before, most = engine.marking, engine.firings + int(PATIENCE * point.every) + PATIENCE
     while engine.firings < most:
-        if engine.run(1, np.inf) is Ending.STILL:
+        if engine.run(1, np.inf) is StopReason.STILL:
             return False
         after = engine.marking
         if after == point.marking and entries.clean(before, after):

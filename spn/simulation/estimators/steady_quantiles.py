@@ -21,7 +21,7 @@ from spn.simulation.estimators.intervals import Function, Interval
 from spn.simulation.estimators.quantiles import Crossing, QuantileInterval, between, crossing
 from spn.simulation.estimators.support import Trial
 from spn.simulation.estimators.value_ranges import FEW
-from spn.simulation.run import _Run, questions
+from spn.simulation.run import _Run, required_primitives
 from spn.simulation.streams import Choice, Simulator
 
 ROUNDS = 40  # at most so many beginnings
@@ -79,7 +79,7 @@ class SteadyStateQuantiles(_Run):
         """A simulator that follows the distribution function at these cuts; the measures are read off it."""
         net = self.model.net
         bodies = [at_most(self.expression, x, self.given) for x in at]
-        self.wanted = questions(bodies, Model(name=self.model.name, net=net))
+        self.wanted = required_primitives(bodies, Model(name=self.model.name, net=net))
         self.cuts = Cuts(at=tuple(at), shares=tuple(_share(b, net, self.wanted) for b in bodies))
         self.functions = {m.name: self._function(m) for m in self.model.measures}
         self.magnitudes = {}

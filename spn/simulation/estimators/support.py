@@ -13,8 +13,8 @@ from spn.core.measure import FiringRate, Primitive, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Net
 from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Ending, Floats
-from spn.simulation.engines.rewards import measured
+from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.quantiles import Support, integral
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.streams import Choice, Simulator
@@ -44,7 +44,7 @@ class Trial:
             r = semantics.rules(graph.net)
             inside = graph.lasting if self.horizon is None else graph.successors
             try:
-                every = {measured(r, self.expression, m) for m in inside}
+                every = {evaluate_reward(r, self.expression, m) for m in inside}
                 return Support(tuple(sorted(every)), integral(self.expression), complete=True)
             except SpnError:
                 pass  # undefined in a marking that may not count; what counts is met in the run
@@ -68,7 +68,7 @@ class Trial:
                 ending = simulator.run(engine, 1, self.horizon or np.inf)
                 self.seen |= self._read(engine.rates(), engine.totals() - last)
                 last = engine.totals()
-                if ending is not Ending.FIRINGS:
+                if ending is not StopReason.FIRINGS:
                     break
         return Support(tuple(sorted(self.seen)) or (0.0,), integral(of), complete=False)
 

@@ -13,17 +13,17 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, Diagnostic, refuse
+from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Node, Operators, as_node
 from spn.core.measure import Average, Delay, Horizon, Measure, Passage, Primitive, Quantile, Throughput, atoms, ratio
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Net
-from spn.simulation.engines.protocol import Ending, Engine, Floats
+from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.estimators.batch_means import Ended
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.streams import Simulator
-from spn.structural.token_delay import refusals as untold
+from spn.structural.token_delay import check_token_delays as untold
 
 LONG_RUN = "long run"
 TIMES = "times"
@@ -66,11 +66,11 @@ def mean_of(model: Model, of: str | Operators) -> Operators:
         return of if isinstance(of, Average) else Average(as_node(of))
     if model.reader is None:
         help = "give a tree: spn.tokens('q')"
-        raise refuse(AnalysisError, "E0705", "only a model written in the model language reads expressions", help=help)
+        raise make_error(AnalysisError, "E0705", "only a model written in the model language reads expressions", help=help)
     return model.reader(f"E({of})")
 
 
-def refusals(model: Model) -> Iterator[Diagnostic]:
+def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
     """What the simulator does not estimate, each with its line."""
     yield from untold(model)
     for m in model.measures:
@@ -121,14 +121,14 @@ def at_times(simulator: Simulator, questions: tuple[Primitive, ...], net: Net) -
     def one(engine: Engine) -> tuple[Floats, Ended]:
         totals: dict[float, Floats] = {}
         rates: dict[float, Floats] = {}
-        ending = Ending.HORIZON
+        ending = StopReason.HORIZON
         for time in times:
             ending = simulator.run(engine, 2**62, time)
             rates[time] = engine.rates()
             if integrates:
                 totals[time] = engine.totals()
         row = [_read(q, totals, rates, column) for q, column in zip(asked, columns, strict=True)]
-        return np.array([1.0, *row]), Ended(key=None, marking=engine.marking, still=ending is Ending.STILL, size=0)
+        return np.array([1.0, *row]), Ended(key=None, marking=engine.marking, still=ending is StopReason.STILL, size=0)
 
     return one
 
@@ -154,10 +154,10 @@ def until(simulator: Simulator, questions: tuple[Primitive, ...], condition: Nod
 
     def one(engine: Engine) -> tuple[Floats, Ended]:
         look = LOOK
-        still = simulator.run(engine, look, np.inf) is Ending.STILL
+        still = simulator.run(engine, look, np.inf) is StopReason.STILL
         while not still and not any(engine.marking in c.markings for c in lost):
             look *= 2
-            still = simulator.run(engine, look, np.inf) is Ending.STILL
+            still = simulator.run(engine, look, np.inf) is StopReason.STILL
         met = still and semantics.value(r, condition, engine.marking) != 0
         time = engine.time if met else math.inf
         row = [time if q.within is None else float(time <= float(q.within)) for q in asked]

@@ -13,7 +13,7 @@ from spn.core.errors import SpnError
 from spn.core.measure import FiringRate, LinkRate, Primitive, RunningClocks, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Timed, transition_index
-from spn.simulation.engines.rewards import measured
+from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 
 FEW = 1_000_000  # firings below which something may well not have been seen by chance
@@ -59,7 +59,7 @@ class Proofs:
             case FiringRate(transition=name):
                 return (float(_fires(r, index[name], m)) for m in self._markings)
             case TimeAverage(value=v):
-                return (measured(r, v, m) for m in tangible)
+                return (evaluate_reward(r, v, m) for m in tangible)
             case RunningClocks(transition=name):
                 return (float(semantics.running_clocks(r, index[name], m)) for m in tangible)
             case LinkRate(link=link):

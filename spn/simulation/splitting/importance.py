@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     COMPARISONS,
@@ -30,7 +30,7 @@ from spn.core.expr.text import to_text
 from spn.core.measure import Average, FiringRate, Horizon, Measure, Passage, TimeAverage, primitives, ratio
 from spn.core.model import Model
 from spn.core.net import semantics
-from spn.core.net.enabling import enabled
+from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import Net, initial_marking
 from spn.simulation.estimators.transient import mean_of
 
@@ -57,7 +57,7 @@ def given(model: Model, of: str | Operators) -> Importance:
     body = mean_of(model, of)
     if not isinstance(body, Average) or body.given is not None:
         help = "for instance '#q', or '#q1 + 2*#q2'"
-        raise refuse(AnalysisError, "E0731", f"importance is an expression over markings, not {of!r}", help=help)
+        raise make_error(AnalysisError, "E0731", f"importance is an expression over markings, not {of!r}", help=help)
     return Importance(node=fold(body.value), how=f"{of if isinstance(of, str) else to_text(body.value)}, as given")
 
 
@@ -68,7 +68,7 @@ def derived(measure: Measure, net: Net) -> Importance:
     if not found:
         help = "give an importance: an expression over markings that is larger the nearer the rare event is, such as '#q'"
         message = f"no importance can be derived for {measure.name}: it asks about no condition and no firing"
-        raise refuse(AnalysisError, "E0731", message, span=measure.span, help=help)
+        raise make_error(AnalysisError, "E0731", message, span=measure.span, help=help)
     condition, distance = max(found, key=lambda pair: _initially(pair[1], net))
     how = f"minus the distance {to_text(distance)} to {to_text(condition)}, derived from {measure.name}"
     return Importance(node=fold(Unary(UnaryOp.NEGATE, distance)), how=how)
@@ -90,7 +90,7 @@ def _conditions(measure: Measure, net: Net) -> Iterator[Node]:
                 case TimeAverage(value=v):
                     yield v
                 case FiringRate(transition=t):
-                    yield fold(enabled(next(u for u in net.transitions if u.name == t), net))
+                    yield fold(enabling_condition(next(u for u in net.transitions if u.name == t), net))
                 case Passage(condition=c):
                     yield c
 

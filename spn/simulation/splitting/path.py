@@ -12,7 +12,7 @@ from spn.simulation.engines import layout as z
 from spn.simulation.engines.direct import layout as at
 from spn.simulation.engines.direct.compiled import CompiledDirect
 from spn.simulation.engines.direct.reference import DirectTrajectory
-from spn.simulation.engines.protocol import Ending, Engine
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.splitting.layout import CLOCKS, COUNT, SUM, TRACK
 
@@ -27,7 +27,7 @@ class Stop(Enum):
 
 
 KINDS = {"track": TRACK, "clocks": CLOCKS, "count": COUNT}
-_STOPS = {Ending.FIRINGS: Stop.FIRINGS, Ending.HORIZON: Stop.HORIZON, Ending.STILL: Stop.STILL}
+_STOPS = {StopReason.FIRINGS: Stop.FIRINGS, StopReason.HORIZON: Stop.HORIZON, StopReason.STILL: Stop.STILL}
 
 
 class Kept(Protocol):
@@ -73,7 +73,7 @@ class Stepped:
         until = self.engine.firings + firings
         while self.engine.firings < until:
             ending = self.engine.run(1, horizon)
-            if ending is not Ending.FIRINGS:
+            if ending is not StopReason.FIRINGS:
                 return _STOPS[ending]
             if not low <= self.value < high:
                 return Stop.CROSSED

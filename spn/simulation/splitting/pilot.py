@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.simulation.control import Stopped
+from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.splitting.path import Kept, Path, Stop
 from spn.simulation.splitting.restart import Levels
@@ -196,7 +196,7 @@ class Pilot:
                         break
         except _Enough:
             pass
-        except Stopped:
+        except SimulationStoppedError:
             self.simulator.set_levels(kept)
             raise
         self.simulator.set_levels(kept)

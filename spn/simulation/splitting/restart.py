@@ -21,7 +21,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.net.model import Marking
-from spn.simulation.engines.protocol import Ending, Floats
+from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.splitting import layout as at
 from spn.simulation.splitting.path import Kept, Path, Stop, Watched
@@ -140,7 +140,7 @@ class Restart(ABC):
         """See :meth:`spn.simulation.engines.protocol.Engine.reseed`."""
         self.path.engine.reseed(rng)
 
-    def run(self, firings: int, horizon: float) -> Ending:
+    def run(self, firings: int, horizon: float) -> StopReason:
         """Go on for so many firings of the original path, with all that it is split into on the way."""
         self.sums[at.ENDS] = 0.0
         until = min(self.firings + firings, 2**62)
@@ -151,7 +151,7 @@ class Restart(ABC):
         return self._run(until, horizon)
 
     @abstractmethod
-    def _run(self, until: int, horizon: float) -> Ending:
+    def _run(self, until: int, horizon: float) -> StopReason:
         """:meth:`run`, once it has begun."""
 
     @abstractmethod
@@ -169,17 +169,17 @@ class PlainRestart(Restart):
         self.floor = 0
         self.whole = whole
 
-    def _run(self, until: int, horizon: float) -> Ending:
+    def _run(self, until: int, horizon: float) -> StopReason:
         while self.frames or self.firings < until:
             stop = self._follow(LOT if self.frames else min(LOT, until - self.firings), horizon)
             if stop is Stop.CROSSED:
                 self._crossed()
             elif stop is not Stop.FIRINGS:
                 if stop is Stop.STILL and math.isinf(horizon):
-                    return Ending.STILL
+                    return StopReason.STILL
                 if self._over():
-                    return Ending.STILL if stop is Stop.STILL else Ending.HORIZON
-        return Ending.FIRINGS
+                    return StopReason.STILL if stop is Stop.STILL else StopReason.HORIZON
+        return StopReason.FIRINGS
 
     def _follow(self, firings: int, horizon: float) -> Stop:
         """One stretch of the present path inside its region."""
@@ -289,7 +289,7 @@ class KernelRestart(Restart):
     def _climb(self) -> None:
         """The kernel climbs when it begins."""
 
-    def _run(self, until: int, horizon: float) -> Ending:
+    def _run(self, until: int, horizon: float) -> StopReason:
         from spn.simulation.splitting.kernels import restart
 
         engine, tally, book = self.path.engine, self.tally, self.book

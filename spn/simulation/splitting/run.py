@@ -10,18 +10,18 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, Diagnostic, refuse
+from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Node, Operators
 from spn.core.keywords import strict_keywords
 from spn.core.measure import Delay, Horizon, Measure, Passage, Primitive, Quantile, TimeAverage, primitives, ratio
-from spn.core.model import Model, checked
-from spn.core.net.absorbing import stopped_when
+from spn.core.model import Model, validate_model
+from spn.core.net.absorbing import make_absorbing
 from spn.core.result import Result
-from spn.simulation.control import Control, Progress, Stopped
+from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.estimators.batch_means import Batches, Ended, Irregular, Outcome, Replications
 from spn.simulation.estimators.intervals import unseen_chance
-from spn.simulation.estimators.transient import length, read_along, refusals
+from spn.simulation.estimators.transient import check_measures_supported, length, read_along
 from spn.simulation.estimators.value_ranges import Proofs
 from spn.simulation.options import check_engine, check_types
 from spn.simulation.run import Options, _check, _Run
@@ -32,7 +32,7 @@ from spn.simulation.splitting.pilot import MAX_LEVELS, Pilot
 from spn.simulation.splitting.restart import Restart, Tally
 from spn.simulation.splitting.simulator import SplittingSimulator
 from spn.simulation.streams import Choice, fresh_seed
-from spn.structural.token_delay import with_means
+from spn.structural.token_delay import expand_mean_delays
 
 PRECISION = 0.1  # relative half-width, where nothing else is asked for
 FEW_ROOTS = 30  # independent roots that contribute, below which an estimate is not to be trusted
@@ -80,8 +80,8 @@ def splitting(
     quantiles of times of tokens, times that do not begin at 0, long runs that come to rest or end in different ways; E0731 where no
     importance can be derived.
     """
-    model = with_means(checked(model))
-    refused = [*refusals(model), *_refusals(model)]
+    model = expand_mean_delays(validate_model(model))
+    refused = [*check_measures_supported(model), *_refusals(model)]
     if refused:
         raise AnalysisError(*refused)
     check_types(
@@ -121,7 +121,7 @@ def _thresholds(levels: Sequence[float] | None) -> tuple[float, ...] | None:
         return None
     found = tuple(float(x) if isinstance(x, Real) else math.nan for x in levels)
     if not found or any(not math.isfinite(x) for x in found) or list(found) != sorted(set(found)) or len(found) > MAX_LEVELS:
-        raise refuse(AnalysisError, "E0705", f"levels is {list(levels)}; they are rising values of the importance, {MAX_LEVELS} at most")
+        raise make_error(AnalysisError, "E0705", f"levels is {list(levels)}; they are rising values of the importance, {MAX_LEVELS} at most")
     return found
 
 
@@ -210,7 +210,7 @@ class _Split(_Run):
         pilot = Pilot(simulator, self.sort.horizon)
         try:
             simulator.set_levels(pilot.find(self.thresholds))
-        except (Stopped, KeyboardInterrupt) as why:
+        except (SimulationStoppedError, KeyboardInterrupt) as why:
             if isinstance(why, KeyboardInterrupt):
                 self.control.interrupt()
             return False
@@ -310,7 +310,7 @@ class _LongRun(_Split):
 
     def _no_long_run(self, why: str) -> Exception:
         help = "ask for a probability at a time, or of a first passage within one: P(time until … <= 10 h)"
-        return refuse(AnalysisError, "E0732", f"splitting estimates the averages of one long run, and {why}", help=help)
+        return make_error(AnalysisError, "E0732", f"splitting estimates the averages of one long run, and {why}", help=help)
 
 
 class _ToHorizon(_Split):
@@ -321,7 +321,7 @@ class _ToHorizon(_Split):
     def _simulator(self, engine: Choice) -> SplittingSimulator:
         self.proofs = Proofs(self.graph, closed=False)
         c = self.sort.condition
-        net = self.model.net if c is None else stopped_when(self.model.net, c)
+        net = self.model.net if c is None else make_absorbing(self.model.net, c)
         return SplittingSimulator(net, self._carried(), self.importance, self.options.seed, self.control, engine, whole=True)
 
     def _carried(self) -> tuple[Primitive, ...]:

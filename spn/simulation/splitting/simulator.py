@@ -9,7 +9,7 @@ import numpy as np
 from spn.core.measure import Primitive, TimeAverage
 from spn.core.net.model import Net
 from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Ending, Engine
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.splitting.importance import Importance
 from spn.simulation.splitting.path import Path, path_of
 from spn.simulation.splitting.restart import Levels, Restart, Tally, restart_of
@@ -62,7 +62,7 @@ class SplittingSimulator(Simulator):
             restart_of(self.path(0), Levels(), Tally(Levels(), self.width), lambda _: None, whole=self.whole).run(0, 0.0)
 
     def made(self, firings: int) -> None:
-        """Count firings; :class:`spn.simulation.control.Stopped` at a limit."""
+        """Count firings; :class:`spn.simulation.control.SimulationStoppedError` at a limit."""
         self.control.count(firings)
         self.control.check()
 
@@ -70,6 +70,6 @@ class SplittingSimulator(Simulator):
         """Whether anything was drawn: a run that is worth splitting draws."""
         return True
 
-    def run(self, engine: Engine, firings: int, horizon: float) -> Ending:
+    def run(self, engine: Engine, firings: int, horizon: float) -> StopReason:
         """Run an engine, which counts and looks at the clock itself."""
         return engine.run(firings, horizon)

@@ -21,8 +21,8 @@ from spn.statespace.graph import Covered, explore_graph
 from spn.statespace.rewards import Sums
 from spn.statespace.space import Floats, Ints
 from spn.structural.symmetry.groups import Group
-from spn.structural.symmetry.images import TooMany
-from spn.structural.symmetry.reduce import Reduction, described, reduction, seen, stands_for, unfolded
+from spn.structural.symmetry.images import TooManyImagesError
+from spn.structural.symmetry.reduce import Reduction, describe_reduction, reduction, seen, stands_for, unfolded
 
 LIMITS = frozenset({"E0602", "E0605"})  # too many states, too little memory: no matter of names
 RETRIED = 20_000  # states of the unlumped net in which an error is looked for again
@@ -56,7 +56,7 @@ def state_space(net: Net, wanted: Sequence[Primitive], limits: Limits, groups: S
         return _plain(net, wanted, limits)
     try:
         return _lumped(net, wanted, limits, groups)
-    except TooMany:
+    except TooManyImagesError:
         return _plain(net, wanted, limits)
     except (Covered, SpnError) as error:
         if isinstance(error, SpnError) and error.diagnostics[0].code in LIMITS:
@@ -124,7 +124,7 @@ def _lumped(net: Net, wanted: Sequence[Primitive], limits: Limits, groups: Seque
         markings=lambda states: frozenset(seen(small, net, space.markings[states])),
         averaged=frozenset(p for p, below in parts.items() if any(q in small.averaged for q in below)),
         stands_for=_unlumped(small, space),
-        notes=(*described(small), *small.notes),
+        notes=(*describe_reduction(small), *small.notes),
     )
 
 

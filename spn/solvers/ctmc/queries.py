@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, Diagnostic, SpnError, refuse
+from spn.core.errors import AnalysisError, Diagnostic, SpnError, make_error
 from spn.core.expr.nodes import Node
 from spn.core.measure import (
     Delay,
@@ -34,7 +34,7 @@ from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import TooStiff, course
 from spn.statespace import StateSpace
 from spn.statespace.space import Bools, Floats
-from spn.structural.token_delay import refusals as untold
+from spn.structural.token_delay import check_token_delays as untold
 
 SLACK = 1e-12  # of a distribution's sum, which a quantile must not depend on
 
@@ -117,7 +117,7 @@ def _mean(reward: Floats, weights: Floats) -> float:
 
 
 def too_stiff(q: Special, stiff: TooStiff) -> SpnError:
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0630",
         f"the fastest rates are too fast for the time asked about: {stiff.steps:.2g} steps",

@@ -10,15 +10,15 @@ from itertools import chain
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, Diagnostic, nearest, refuse
+from spn.core.errors import AnalysisError, Diagnostic, closest_match, make_error
 from spn.core.expr.nodes import Node, Number
 from spn.core.formatting import count
 from spn.core.measure import Delay, Horizon, Measure, Passage, Primitive, Quantile, Special, TimeAverage, primitives, value
 from spn.core.model import Model
-from spn.core.net.absorbing import stopped_when
-from spn.core.net.model import Memory, Net, Timed, timed
+from spn.core.net.absorbing import make_absorbing
+from spn.core.net.model import Memory, Net, Timed, timed_transitions
 from spn.core.provenance import provenance
-from spn.core.result import RecurrentClass, Result, Value
+from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import bounds_check, recurrent_classes
 from spn.solvers.ctmc import queries, token_delay
 from spn.solvers.ctmc.chain import Explored, linear_in, state_space
@@ -27,7 +27,7 @@ from spn.statespace import Limits
 from spn.statespace.space import LARGE, Floats
 from spn.statespace.states import states
 from spn.structural.symmetry.groups import reasons, symmetry
-from spn.structural.token_delay import with_means
+from spn.structural.token_delay import expand_mean_delays
 
 NAME = "ctmc"
 TOLERANCE = 1e-10
@@ -47,17 +47,17 @@ class Options:
 
     def __post_init__(self) -> None:
         if self.solver not in ("auto", *METHODS):
-            near = nearest(str(self.solver), ["auto", *METHODS])
+            near = closest_match(str(self.solver), ["auto", *METHODS])
             known = f"{f'did you mean {near}? ' if near else ''}known are auto, {', '.join(METHODS)}"
-            raise refuse(AnalysisError, "E0616", f"unknown solver: {self.solver}", help=known)
+            raise make_error(AnalysisError, "E0616", f"unknown solver: {self.solver}", help=known)
         if self.lump not in ("auto", "off"):
-            raise refuse(AnalysisError, "E0617", f"lump is {self.lump!r}; it is auto or off")
+            raise make_error(AnalysisError, "E0617", f"lump is {self.lump!r}; it is auto or off")
         least = (("tolerance", self.tolerance, 0), ("max_states", self.max_states, 1), ("max_memory", self.max_memory, 0))
         for name, given, low in least:
             if given is None and name == "max_memory":
                 continue
             if isinstance(given, bool) or not isinstance(given, int | float) or not low <= given < math.inf or given == 0:
-                raise refuse(AnalysisError, "E0617", f"{name} is {given!r}; it is a positive number{' from 1 on' if low else ''}")
+                raise make_error(AnalysisError, "E0617", f"{name} is {given!r}; it is a positive number{' from 1 on' if low else ''}")
 
     def limits(self) -> Limits:
         return Limits(states=self.max_states) if self.max_memory is None else Limits(states=self.max_states, memory=self.max_memory)
@@ -67,7 +67,7 @@ def may(model: Model) -> list[Diagnostic]:
     """All reasons why the net is no Markov chain, each with its place in the text; empty where the method applies.
 
     That the net is bounded shows only while its state space is built."""
-    own = chain.from_iterable(refusals_of(t) for t in timed(model.net))
+    own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
     return [*own, *queries.refusals(model), *token_delay.refusals(model.net, queries.asked(model))]
 
 
@@ -129,7 +129,7 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     """
     began = time.perf_counter()
     options = options or Options()
-    model = with_means(model)
+    model = expand_mean_delays(model)
     refused = may(model)
     if refused:
         raise AnalysisError(*refused)
@@ -140,7 +140,7 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     return Result(
         method=NAME,
         reason=reason or "all distributions are exponential or phase-type",
-        measures={m.name: Value(value=found.value(m), unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures},
+        measures={m.name: Estimate(value=found.value(m), unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures},
         residual=found.residual(),
         converged=found.converged(),
         classes=classes,
@@ -192,7 +192,7 @@ class _Answer:
 
     def _passages(self, condition: Node, asked: Sequence[Passage]) -> None:
         met = TimeAverage(condition)
-        found = self._explored(stopped_when(self.model.net, condition), (met,))
+        found = self._explored(make_absorbing(self.model.net, condition), (met,))
         queries.passages(asked, found.space, found.rewards[met] != 0, self.others, self.options.tolerance)
         self.first = self.first or found
         self.solvers.append("first passage")
@@ -322,7 +322,7 @@ def _notes(found: Explored, solved: LongRun | None, classes: Sequence[RecurrentC
 
 def unsolved(result: Result) -> AnalysisError:
     """The error for a result that did not converge, where none but a right figure will do."""
-    error = refuse(
+    error = make_error(
         AnalysisError,
         "E0615",
         f"the steady state was not reached: residual {result.residual:.1e} with {result.details.get('solver')}",

@@ -13,17 +13,17 @@ import numpy as np
 
 from spn.core.errors import Diagnostic
 from spn.core.measure import Delay, Special
-from spn.core.net.absorbing import stopped_when
+from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Immediate, Net
 from spn.core.net.phase_expansion import expand
-from spn.core.net.tagged import Tagged, tagged
+from spn.core.net.tagged import TaggedNet, tag_token
 from spn.solvers.ctmc.queries import Answers
 from spn.solvers.markov import long_run
 from spn.solvers.markov.passage import Passage
 from spn.statespace import Limits, StateSpace, explore
 from spn.statespace.space import Floats, compressed
 from spn.structural.token_delay import is_mean
-from spn.structural.token_path import way
+from spn.structural.token_path import find_token_path
 
 
 def refusals(net: Net, asked: Iterable[Special]) -> Iterator[Diagnostic]:
@@ -42,10 +42,10 @@ def refusals(net: Net, asked: Iterable[Special]) -> Iterator[Diagnostic]:
 def delays(asked: Sequence[Delay], net: Net, answers: Answers, limits: Limits, tolerance: float) -> None:
     """Shares and quantiles of the times between two transitions, one and the same pair for all; the way and its order are taken as told."""
     first, second = asked[0].first, asked[0].second
-    followed = tagged(net, first, second, way(net, first, second).held)
+    followed = tag_token(net, first, second, find_token_path(net, first, second).held)
     plain = explore(expand(net).net, [], limits)
     solved = long_run(plain.rates, plain.initial, tolerance)
-    space = explore(expand(stopped_when(followed.net, followed.over)).net, [], limits)
+    space = explore(expand(make_absorbing(followed.net, followed.over)).net, [], limits)
     chain, chance = _passage(space, followed, plain, solved.pi, tolerance)
     answers.residual = max(answers.residual, solved.residual)
     answers.converged = answers.converged and solved.converged
@@ -60,7 +60,7 @@ def delays(asked: Sequence[Delay], net: Net, answers: Answers, limits: Limits, t
     answers.methods.extend(chain.methods)
 
 
-def _passage(space: StateSpace, followed: Tagged, plain: StateSpace, pi: Floats, tolerance: float) -> tuple[Passage, bool]:
+def _passage(space: StateSpace, followed: TaggedNet, plain: StateSpace, pi: Floats, tolerance: float) -> tuple[Passage, bool]:
     """The chain of the followed token from where it arrives, and whether any does."""
     columns = {p.name: i for i, p in enumerate(space.net.places)}
     markings = np.asarray(space.markings)

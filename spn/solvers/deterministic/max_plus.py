@@ -13,7 +13,7 @@ from spn.core.measure import FiringRate, Measure, Primitive, RunningClocks, prim
 from spn.core.model import Model
 from spn.core.net.model import initial_marking
 from spn.core.provenance import provenance
-from spn.core.result import Result, Value
+from spn.core.result import Estimate, Result
 from spn.simulation.engines.zero_time import zero_time_loop
 from spn.solvers.deterministic.event_graph import Rhythm, delay, obstacles, rhythm
 from spn.solvers.deterministic.rational_measures import exact_value, fraction_text, once, rational
@@ -71,10 +71,10 @@ def _value(p: Primitive, model: Model, found: Rhythm) -> Fraction:
     return rate if isinstance(p, FiringRate) else rate * (delay(model.net.transitions[k]) or 0)
 
 
-def _shown(m: Measure, found: Fraction | None) -> Value:
+def _shown(m: Measure, found: Fraction | None) -> Estimate:
     factor = rational(m.unit_factor)
     value = float("nan") if found is None else float(found)
-    return Value(value=value, unit=m.unit, unit_factor=float(factor), note="" if found is None else fraction_text(found / factor))
+    return Estimate(value=value, unit=m.unit, unit_factor=float(factor), note="" if found is None else fraction_text(found / factor))
 
 
 def _timeless(model: Model, found: Rhythm) -> None:

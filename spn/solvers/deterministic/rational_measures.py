@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from fractions import Fraction
 
 from spn.core.errors import Diagnostic
-from spn.core.expr.evaluate import Undefined, arithmetic
+from spn.core.expr.evaluate import UndefinedError, arithmetic
 from spn.core.expr.nodes import Atom, Exact, Node, exact
 from spn.core.measure import Primitive, ratio
 from spn.core.net.model import Net
@@ -41,12 +41,12 @@ def exact_value(body: Node, net: Net, known: Mapping[Primitive, Fraction | float
             return top
         bottom = sum((known[p] for p in r.denominators), Fraction(0))
         if not bottom:
-            raise Undefined("a ratio of two values that are 0")
+            raise UndefinedError("a ratio of two values that are 0")
         return top / bottom
 
     try:
         found = arithmetic(body, leaf)
-    except (Undefined, OverflowError):
+    except (UndefinedError, OverflowError):
         return None
     return found if isinstance(found, Fraction) else None
 

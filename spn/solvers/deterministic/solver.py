@@ -14,8 +14,8 @@ from dataclasses import asdict, dataclass
 from fractions import Fraction
 from itertools import chain
 
-from spn.core.errors import AnalysisError, Diagnostic, refuse
-from spn.core.expr.evaluate import Undefined
+from spn.core.errors import AnalysisError, Diagnostic, make_error
+from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Atom, Exact, Node, exact, places_of
 from spn.core.measure import (
     Delay,
@@ -35,9 +35,9 @@ from spn.core.measure import (
 from spn.core.measure import value as value_of
 from spn.core.model import Model
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Timed, timed
+from spn.core.net.model import Marking, Timed, timed_transitions
 from spn.core.provenance import provenance
-from spn.core.result import RecurrentClass, Result, Value
+from spn.core.result import Estimate, RecurrentClass, Result
 from spn.simulation.engines.zero_time import zero_time_loop
 from spn.solvers.ctmc import queries
 from spn.solvers.deterministic.rational_measures import exact_value, fraction_text, once, rational
@@ -58,12 +58,12 @@ class Options:
 
     def __post_init__(self) -> None:
         if isinstance(self.max_states, bool) or not isinstance(self.max_states, int) or self.max_states < 1:
-            raise refuse(AnalysisError, "E0617", f"max_states is {self.max_states!r}; it is an integer from 1 on")
+            raise make_error(AnalysisError, "E0617", f"max_states is {self.max_states!r}; it is an integer from 1 on")
 
 
 def may(model: Model) -> list[Diagnostic]:
     """All reasons why there is no schedule, each with its place in the text. That it repeats shows only while it is enumerated."""
-    own = chain.from_iterable(refusals_of(t) for t in timed(model.net))
+    own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
     return [*once(own), *queries.refusals(model), *_questions(model)]
 
 
@@ -134,7 +134,7 @@ def _gathering(model: Model, growth: Growth) -> None:
     for m in model.measures:
         for p in primitives(m.body, model.net):
             if isinstance(p, TimeAverage | FiringRate) and places_of(p.value) & growth.more.keys():
-                raise refuse(
+                raise make_error(
                     AnalysisError,
                     "E0695",
                     f"measure {m.name} has no long-run value: {_gathered(growth, model)}, without end",
@@ -154,7 +154,7 @@ class _Answer:
     def __init__(self, model: Model, graph: Graph) -> None:
         self.model, self.graph = model, graph
         self.read: dict[tuple[Node, Marking], Fraction] = {}
-        self.running = {t.name: k for k, t in enumerate(timed(model.net))}
+        self.running = {t.name: k for k, t in enumerate(timed_transitions(model.net))}
         self.classes = classes(graph)
         for c in self.classes:
             self._moving(c)
@@ -181,7 +181,7 @@ class _Answer:
         if key not in self.read:
             try:
                 found: Exact = exact(semantics.value(self.graph.steps.rules, node, m))
-            except Undefined:
+            except UndefinedError:
                 found = math.nan
             if not isinstance(found, Fraction):
                 raise _undefined(self.model, node, m)
@@ -227,7 +227,7 @@ class _Answer:
                     return self._quantile(q)
         except TooLong:
             message = "the time asked about lies too many firings ahead to be followed one by one"
-            raise refuse(AnalysisError, "E0672", message, span=q.span, help="ask about the long run, or simulate") from None
+            raise make_error(AnalysisError, "E0672", message, span=q.span, help="ask about the long run, or simulate") from None
         raise AssertionError("refused before")
 
     def _at_times(self, q: Horizon) -> Fraction:
@@ -281,12 +281,12 @@ class _Answer:
 
     # --- results
 
-    def shown(self, m: Measure) -> Value:
+    def shown(self, m: Measure) -> Estimate:
         found = exact_value(m.body, self.model.net, self.known)
         value = value_of(m.body, self.model.net, {p: float(v) for p, v in self.known.items()}) if found is None else float(found)
         factor = m.unit_factor
         note = "" if not isinstance(found, Fraction) else fraction_text(found / rational(factor))
-        return Value(value=value, unit=m.unit, unit_factor=float(factor), note=note)
+        return Estimate(value=value, unit=m.unit, unit_factor=float(factor), note=note)
 
     def told(self) -> tuple[RecurrentClass, ...]:
         kinds = [self._kind(c) for c in self.classes]
@@ -314,7 +314,7 @@ class _Answer:
         return "dead" if semantics.is_dead(self.graph.steps.rules, self.graph.states[c.states[0]].marking) else "stuck"
 
     def said(self) -> str:
-        if all(t.distribution.family == "det" for t in timed(self.model.net)):
+        if all(t.distribution.family == "det" for t in timed_transitions(self.model.net)):
             return "all delays are constant, and the schedule repeats"
         return "all delays have finitely many values"
 
@@ -362,4 +362,4 @@ def _seconds(t: Weight, model: Model) -> str:
 def _undefined(model: Model, node: Node, m: Marking) -> Exception:
     shown = semantics.marking_text(model.net, m)
     message = f"an expression of a measure has no finite value in marking {shown}"
-    return refuse(AnalysisError, "E0672", message, span=getattr(node, "span", None), help="exclude the marking by a condition, or simulate")
+    return make_error(AnalysisError, "E0672", message, span=getattr(node, "span", None), help="exclude the marking by a condition, or simulate")

@@ -13,7 +13,7 @@ from fractions import Fraction
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.net.model import Net
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO, State, Step, Steps
 from spn.solvers.deterministic.unboundedness import Growth, gathering, plenty
@@ -381,7 +381,7 @@ def growing(net: Net, state: State, most: int) -> SpnError:
     """The refusal where no end of states was found, naming the places that hold most tokens."""
     full = sorted(((k, p) for p, k in zip(net.places, state.marking, strict=True) if k), key=lambda x: -x[0])[:3]
     shown = ", ".join(f"{p.name}={k}" for k, p in full) or "(empty)"
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0671",
         f"no schedule within {most:,} states: markings with remaining times do not repeat soon enough",

@@ -22,7 +22,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.order_statistics import breakpoints
 from spn.core.distributions.scaled import Scaled
-from spn.core.expr.linear import linear
+from spn.core.expr.linear import linear_form
 from spn.core.measure import Primitive, RunningClocks, TimeAverage
 from spn.core.net.model import INFINITE, Timed
 from spn.solvers.fork_join.lattice import Time
@@ -124,7 +124,7 @@ class Contention:
         queues = [(branches[k].stages[r.steps[n].stage], branches[k].end) for r in self.routes for n in r.visits for k in r.branches]
         match reward:
             case TimeAverage(value=expression):
-                weights = (linear(expression) or ({}, 0))[0]
+                weights = (linear_form(expression) or ({}, 0))[0]
                 return any(weights.get(stage.place, 0) != weights.get(barrier, 0) for stage, barrier in queues)
             case RunningClocks(transition=name):
                 return not self.station.servers and any(stage.transition == name for stage, _ in queues)

@@ -19,7 +19,7 @@ from itertools import pairwise
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.nodes import Exact
 

@@ -9,7 +9,7 @@ from fractions import Fraction
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
-from spn.core.distributions.order_statistics import mean_of_largest
+from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.distributions.scaled import Scaled
 from spn.core.distributions.shifted import Shifted
 from spn.core.expr.nodes import Exact, constant
@@ -73,7 +73,7 @@ class Times:
             together[part] = together.get(part, 0) + n
         distributions = [(part, n) for part, n in together.items() if isinstance(part, Distribution)]
         if len(distributions) == len(together):
-            return mean_of_largest(distributions)
+            return expected_maximum(distributions)
         self.grids = True
         return mean_of_largest_time(list(together.items()))
 

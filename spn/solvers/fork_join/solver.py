@@ -13,15 +13,15 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from spn.core.errors import AnalysisError, Diagnostic, refuse
+from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.evaluate import evaluate
-from spn.core.expr.linear import linear
+from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.measure import FiringRate, LinkRate, Measure, Primitive, RunningClocks, TimeAverage, primitives, value
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed
 from spn.core.provenance import provenance
-from spn.core.result import Result, Value
+from spn.core.result import Estimate, Result
 from spn.solvers.fork_join.contention import Contention, find_contention, unsupported_transfers
 from spn.solvers.fork_join.round_times import Times, Timing, work_factor
 from spn.structural.rounds import CODE, Phase, rounds
@@ -69,7 +69,7 @@ def _check_measure(m: Measure, model: Model, phases: Sequence[Phase], contended:
             yield Diagnostic(code=CODE, message=message, span=m.span, help=help)
             return
         match p:
-            case TimeAverage(value=v) if linear(v) is not None:
+            case TimeAverage(value=v) if linear_form(v) is not None:
                 pass
             case FiringRate(transition=t, value=v) if constant(v) is not None or t in gates:
                 pass
@@ -124,14 +124,14 @@ def compute(model: Model, *, reason: str = "") -> Result:
     )
 
 
-def answers(model: Model, done: Round, phases: Sequence[Phase]) -> dict[str, Value]:
+def answers(model: Model, done: Round, phases: Sequence[Phase]) -> dict[str, Estimate]:
     """The measures of a model from the sums over a cycle."""
     if not done.seconds > 0:
         span = next((t.span for t in model.net.transitions), None)
         help = "give one of the transitions in the round a delay above 0"
-        raise refuse(AnalysisError, "E0701", "a round of fork and join takes no time", span=span, help=help)
+        raise make_error(AnalysisError, "E0701", "a round of fork and join takes no time", span=span, help=help)
     known = {p: _value(p, done, phases) for m in model.measures for p in primitives(m.body, model.net)}
-    return {m.name: Value(value=value(m.body, model.net, known), unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures}
+    return {m.name: Estimate(value=value(m.body, model.net, known), unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures}
 
 
 def most_tokens(phases: Sequence[Phase]) -> int:
@@ -183,7 +183,7 @@ def _add(sums: dict[str, float], name: str, x: float) -> None:
 def _value(p: Primitive, done: Round, phases: Sequence[Phase]) -> float:
     match p:
         case TimeAverage(value=v):
-            found = linear(v)
+            found = linear_form(v)
             assert found is not None
             return math.fsum([float(found[1]), *(float(c) * done.tokens.get(q, 0.0) / done.seconds for q, c in found[0].items())])
         case FiringRate(transition=t, value=v):

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.solvers.markov.aggregation import LARGEST_GROUP, by_aggregation
 from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
 from spn.solvers.markov.direct import by_lu
@@ -103,7 +103,7 @@ def _sound(rates: Rates) -> None:
     what = (
         f"a rate is {wrong:g}" if not (low > 0 and math.isfinite(high)) else f"rates of {low:g} and {high:g} meet: out of double precision"
     )
-    raise refuse(
+    raise make_error(
         AnalysisError, "E0640", f"the chain cannot be solved: {what}", help="rates are positive and finite; choose another unit of time"
     )
 

@@ -159,11 +159,11 @@ class Point:
 
 
 def _constant(node: Node) -> float:
-    from spn.core.expr.evaluate import Undefined, evaluate
+    from spn.core.expr.evaluate import UndefinedError, evaluate
 
     try:
         return float(evaluate(node, {}))
-    except (Undefined, OverflowError) as error:
+    except (UndefinedError, OverflowError) as error:
         raise NotSmooth(f"it is undefined ({error})") from None
 
 

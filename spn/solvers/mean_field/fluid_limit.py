@@ -24,7 +24,7 @@ from spn.core import budget
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, Number
 from spn.core.measure import FiringRate, LinkRate, Primitive, RunningClocks, TimeAverage
-from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition, place_index, timed
+from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition, place_index, timed_transitions
 from spn.solvers.mean_field.autodiff import Floats, Jet, NotSmooth, Point, Switch
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ def _refusal(t: Transition, what: str, help: str) -> Diagnostic:
 def _refused_links(net: Net) -> Iterator[Diagnostic]:
     """Sharing of links is smooth where every transfer uses one link, and all on it have one cap and share, or none has a cap."""
     for link in net.links:
-        users = [t for t in timed(net) if t.transfer is not None and link.name in t.transfer.links]
+        users = [t for t in timed_transitions(net) if t.transfer is not None and link.name in t.transfer.links]
         found = [t.transfer for t in users if t.transfer is not None]
         if any(len(x.links) > 1 for x in found):
             yield _refusal(users[0], "goes over several links", "let every transfer use one link")
@@ -94,7 +94,7 @@ def is_compartmental(net: Net) -> bool:
     def simple(t: Transition) -> bool:
         if not isinstance(t, Timed) or t.guard is not None or not isinstance(t.speed, Number):
             return False
-        alone = t.transfer is None or [u for u in timed(net) if u.transfer and set(u.transfer.links) & set(t.transfer.links)] == [t]
+        alone = t.transfer is None or [u for u in timed_transitions(net) if u.transfer and set(u.transfer.links) & set(t.transfer.links)] == [t]
         return alone and sorted((a.kind.name, a.multiplicity == ONE) for a in t.arcs) == [("INPUT", True), ("OUTPUT", True)]
 
     taken = [a.place for t in net.transitions for a in t.arcs if a.kind is ArcKind.INPUT]
@@ -120,7 +120,7 @@ class Fluid:
 
     def __post_init__(self) -> None:
         self.index = place_index(self.net)
-        self.flows = timed(self.net)
+        self.flows = timed_transitions(self.net)
         self.needs = {t.name: _needs(t) for t in self.flows}
         self.paces = {t.name: _pace(t) for t in self.flows}
         self.start = np.array([p.initial for p in self.net.places], dtype=np.float64)

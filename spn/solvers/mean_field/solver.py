@@ -12,22 +12,22 @@ from itertools import chain
 import numpy as np
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import AnalysisError, Diagnostic, refuse
+from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.formatting import number
 from spn.core.measure import Average, FiringRate, Horizon, LinkRate, Primitive, RunningClocks, Throughput, TimeAverage, primitives, value
 from spn.core.model import Model
-from spn.core.net.model import INFINITE, ArcKind, Timed, Transition, timed
+from spn.core.net.model import INFINITE, ArcKind, Timed, Transition, timed_transitions
 from spn.core.net.phase_expansion import expand
 from spn.core.provenance import provenance
-from spn.core.result import Result, Value
+from spn.core.result import Estimate, Result
 from spn.core.source import Span
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.mean_field import fluid_limit as fluid
 from spn.solvers.mean_field.autodiff import Floats, NotSmooth
 from spn.solvers.mean_field.fluid_limit import Fluid, NoEnd, Refined, Unstable
 from spn.structural.symmetry.groups import symmetry
-from spn.structural.symmetry.images import TooMany
-from spn.structural.symmetry.reduce import Reduction, described, reduction
+from spn.structural.symmetry.images import TooManyImagesError
+from spn.structural.symmetry.reduce import Reduction, describe_reduction, reduction
 
 NAME = "meanfield"
 FEW = 10  # tokens in the fullest place below which a warning is due
@@ -44,7 +44,7 @@ class Options:
 
     def __post_init__(self) -> None:
         if isinstance(self.compare, bool) or not isinstance(self.compare, int) or self.compare < 0:
-            raise refuse(AnalysisError, "E0617", f"compare is {self.compare!r}; it is an integer of states, 0 for never")
+            raise make_error(AnalysisError, "E0617", f"compare is {self.compare!r}; it is an integer of states, 0 for never")
 
 
 def may(model: Model) -> list[Diagnostic]:
@@ -56,7 +56,7 @@ def _by_means(model: Model) -> tuple[Model, tuple[str, ...]]:
     """The model with exponential distributions in place of others where only their means count, and which these are: delays without limit and
     transfers that share a link, in closed networks of such and of exponential servers (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22,
     248), in the long run."""
-    general = {t.name for t in timed(model.net) if t.distribution.phase_type() is None and (t.servers == INFINITE or t.transfer) and not t.resets}
+    general = {t.name for t in timed_transitions(model.net) if t.distribution.phase_type() is None and (t.servers == INFINITE or t.transfer) and not t.resets}
     lasting = not any(isinstance(p, Horizon) for m in model.measures for p in primitives(m.body, model.net))
     if not general or not lasting or not fluid.is_compartmental(model.net):
         return model, ()
@@ -70,7 +70,7 @@ def _by_means(model: Model) -> tuple[Model, tuple[str, ...]]:
 def _begin(model: Model) -> tuple[list[Diagnostic], Reduction | None]:
     """The refusals, and the net with replicas folded where it could be."""
     model, _ = _by_means(model)
-    refused = list(chain.from_iterable(ctmc.refusals_of(t) for t in timed(model.net)))
+    refused = list(chain.from_iterable(ctmc.refusals_of(t) for t in timed_transitions(model.net)))
     if refused:
         return _once(refused), None
     small = _small(model)
@@ -97,7 +97,7 @@ def _small(model: Model) -> Reduction:
             parts.append(p)
     try:
         return reduction(model.net, expansion, found.groups, parts)
-    except TooMany:
+    except TooManyImagesError:
         return reduction(model.net, expansion, (), parts)
 
 
@@ -125,7 +125,7 @@ def _sharing(small: Reduction) -> list[Diagnostic]:
     """Replicas that take a token which all share: they are switched on and off by it."""
     made = {name for step in small.steps for name in step.folded.transitions}
     found = []
-    for t in timed(small.net):
+    for t in timed_transitions(small.net):
         inputs = [a.place for a in t.arcs if a.kind is ArcKind.INPUT]
         if t.name in made and len(inputs) > 1:
             message = f"no fluid limit: {t.name} is switched on and off by the tokens of {inputs[1]}, which all replicas share"
@@ -157,7 +157,7 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     measures = {}
     for m in model.measures:
         note = found.note(m.name, float(m.unit_factor), None if exact is None else exact[m.name])
-        measures[m.name] = Value(value=found.best[m.name], unit=m.unit, unit_factor=float(m.unit_factor), note=note)
+        measures[m.name] = Estimate(value=found.best[m.name], unit=m.unit, unit_factor=float(m.unit_factor), note=note)
     return Result(
         method=NAME,
         reason=reason or found.said(),
@@ -203,7 +203,7 @@ class _Answer:
     def __init__(self, model: Model, small: Reduction) -> None:
         self.model, self.small = model, small
         self.fluid = Fluid(self.small.net)
-        self.notes = list(described(self.small))
+        self.notes = list(describe_reduction(self.small))
         self.converged = True
         self.residual: float | None = None
         self.cycle: list[Floats] = []
@@ -214,10 +214,10 @@ class _Answer:
             self._look()
         except NoEnd:
             message = "the fluid limit cannot be followed: it grows without limit, or too fast"
-            raise refuse(AnalysisError, "E0652", message, help="bound the populations, or simulate") from None
+            raise make_error(AnalysisError, "E0652", message, help="bound the populations, or simulate") from None
         except NotSmooth as jump:
             message = f"no fluid limit: a rate is not smooth along the trajectory: {jump}"
-            raise refuse(AnalysisError, "E0650", message, help="solve or simulate the net") from None
+            raise make_error(AnalysisError, "E0650", message, help="solve or simulate the net") from None
         self.plain = self._measures(None)
         self.best = self._measures(self.refined) if self.refined is not None else self.plain
 
@@ -244,7 +244,7 @@ class _Answer:
         except Unstable:
             self.notes.append("the fixed point is not isolated or not attractive: no correction for finite populations is given")
             return
-        if any(a.kind is ArcKind.INPUT and float(getattr(a.multiplicity, "value", 1)) > 1 for t in timed(self.small.net) for a in t.arcs):
+        if any(a.kind is ArcKind.INPUT and float(getattr(a.multiplicity, "value", 1)) > 1 for t in timed_transitions(self.small.net) for a in t.arcs):
             self.notes.append("a transition takes several tokens at once, whose rounding is of the order of the correction: none is given")
             return
         at = self.fluid.point(self.end.x)
@@ -253,7 +253,7 @@ class _Answer:
         near = fluid.nearest_switch(at.switches, by)
         if near < fluid.NEAR:
             if near < fluid.AT and self._few():
-                raise refuse(
+                raise make_error(
                     AnalysisError,
                     "E0650",
                     f"no fluid limit: the populations are small, and the fixed point lies {near:.1f} standard deviations from where a"

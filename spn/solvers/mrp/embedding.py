@@ -15,7 +15,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.solvers.markov.direct import flow_matrix
 from spn.solvers.markov.reduction import plan
 from spn.solvers.mrp.renewal import Renewal
@@ -207,7 +207,7 @@ class _System:
 
 def too_large(states: int) -> SpnError:
     """The preconditioner does not fit."""
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0664",
         f"the equations of {states:,} states with exponential clocks, by which the embedded chain is solved, are too large to be factored",

@@ -9,7 +9,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.families import (
     Beta,
     Deterministic,

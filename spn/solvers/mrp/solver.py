@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass, replace
 from fractions import Fraction
 from itertools import chain
 
-from spn.core.errors import AnalysisError, Diagnostic, SpnError, refuse
+from spn.core.errors import AnalysisError, Diagnostic, SpnError, make_error
 from spn.core.expr.nodes import Node, constant, exact
 from spn.core.formatting import count
 from spn.core.measure import (
@@ -30,12 +30,12 @@ from spn.core.measure import (
     value,
 )
 from spn.core.model import Model
-from spn.core.net.absorbing import stopped_when
-from spn.core.net.general_clock import Clocked, clocked, general, repeats
-from spn.core.net.model import Net, Timed, timed
+from spn.core.net.absorbing import make_absorbing
+from spn.core.net.general_clock import GeneralClockNet, extract_general_clocks, general_transitions, repeats
+from spn.core.net.model import Net, Timed, timed_transitions
 from spn.core.net.phase_expansion import skeleton
 from spn.core.provenance import provenance
-from spn.core.result import RecurrentClass, Result, Value
+from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
@@ -59,7 +59,7 @@ NOT_ONE = frozenset({"E0660", "E0662", "E0663", "E0664", "E0630"})  # found in t
 
 def may(model: Model) -> list[Diagnostic]:
     """Why the method does not apply, as far as shows without the state space; each reason with its place in the text."""
-    own = (d for t in timed(model.net) for d in refusals_of(t) if d.code != "E0611")
+    own = (d for t in timed_transitions(model.net) for d in refusals_of(t) if d.code != "E0611")
     return [*own, *queries.refusals(model), *_unanswered(model)]
 
 
@@ -115,13 +115,13 @@ def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = 
     try:
         found = _Answer(model, options)
     except Endless as why_not:
-        raise _endless(general(model.net)[why_not.owner], why_not.rate) from None
+        raise _endless(general_transitions(model.net)[why_not.owner], why_not.rate) from None
     classes = found.classes()
     return Result(
         method=NAME,
         reason=reason or why(model),
         measures={
-            m.name: Value(value=found.value(m.body), half_width=found.off(m), unit=m.unit, unit_factor=float(m.unit_factor))
+            m.name: Estimate(value=found.value(m.body), half_width=found.off(m), unit=m.unit, unit_factor=float(m.unit_factor))
             for m in model.measures
         },
         residual=found.others.residual,
@@ -135,7 +135,7 @@ def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = 
 
 
 def _endless(t: Timed, rate: float) -> SpnError:
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0678",
         f"the mean time of {t.name} to complete is infinite: long works are broken off again and again (at {rate:.4g} per unit of work, and"
@@ -147,7 +147,7 @@ def _endless(t: Timed, rate: float) -> SpnError:
 
 def why(model: Model) -> str:
     """Why this method, in one line."""
-    names = [t.name for t in general(model.net)]
+    names = [t.name for t in general_transitions(model.net)]
     if not names:
         return "all distributions are exponential or phase-type"
     shown = ", ".join(names[:4]) + (f" and {len(names) - 4} more" if len(names) > 4 else "")
@@ -159,13 +159,13 @@ def why(model: Model) -> str:
 class _Course:
     """A net explored and its long run."""
 
-    clocked: Clocked
+    clocked: GeneralClockNet
     process: Regenerative
     solved: Regeneration | None
 
 
-def _explored(net: Net, wanted: Sequence[Primitive], limits: Limits) -> tuple[Clocked, Regenerative]:
-    c = clocked(net)
+def _explored(net: Net, wanted: Sequence[Primitive], limits: Limits) -> tuple[GeneralClockNet, Regenerative]:
+    c = extract_general_clocks(net)
     if c.expansion.phases:
         explore_graph(skeleton(net), limits)  # so that errors speak of the net as it was written
     return c, regenerative(net, c, wanted, limits)
@@ -236,7 +236,7 @@ class _Answer:
         self.known.update(self.others.values)
 
     def _lasting(
-        self, c: Clocked, process: Regenerative, plain: Sequence[Primitive], lasting: Sequence[Quantile], always: bool
+        self, c: GeneralClockNet, process: Regenerative, plain: Sequence[Primitive], lasting: Sequence[Quantile], always: bool
     ) -> Regeneration | None:
         """Long-run averages and quantiles; None where none is asked for."""
         if not (plain or lasting or always):
@@ -250,7 +250,7 @@ class _Answer:
         self.others.methods.append(solved.method)
         return solved
 
-    def _at_times(self, asked: Sequence[Horizon], c: Clocked, process: Regenerative) -> None:
+    def _at_times(self, asked: Sequence[Horizon], c: GeneralClockNet, process: Regenerative) -> None:
         """Values at times and over times, all along one course."""
         if not asked:
             return
@@ -261,7 +261,7 @@ class _Answer:
             self.others.values[q] = _horizon(process, reward, q, times, found.fine)
             self.errors[q] = apart(self.others.values[q], _horizon(process, reward, q, times, found.coarse))
 
-    def _moments(self, q: Horizon | Passage, c: Clocked, process: Regenerative, times: Sequence[Fraction]) -> Moments:
+    def _moments(self, q: Horizon | Passage, c: GeneralClockNet, process: Regenerative, times: Sequence[Fraction]) -> Moments:
         try:
             clocks = [clock_of(t) for t in c.general]
             by_work = variable_speed.needed(process, clocks)
@@ -276,7 +276,7 @@ class _Answer:
         return found
 
     def _passages(self, condition: Node, asked: Sequence[Passage]) -> None:
-        met, net = TimeAverage(condition), stopped_when(self.model.net, condition)
+        met, net = TimeAverage(condition), make_absorbing(self.model.net, condition)
         c, process = _explored(net, (met,), self.options.limits())
         target, answers = process.flowing[met] != 0, self.others
         within = [q for q in asked if q.within is not None]

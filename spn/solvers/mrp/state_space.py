@@ -14,10 +14,10 @@ from typing import TypedDict
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import FiringRate, Primitive
 from spn.core.net import semantics
-from spn.core.net.general_clock import Clocked
+from spn.core.net.general_clock import GeneralClockNet
 from spn.core.net.model import Net, place_index, transition_index
 from spn.statespace import batch as many
 from spn.statespace.bounded_search import early
@@ -83,7 +83,7 @@ class Regenerative:
         return len(self.owner)
 
 
-def regenerative(model: Net, c: Clocked, wanted: Sequence[Primitive], limits: Limits) -> Regenerative:
+def regenerative(model: Net, c: GeneralClockNet, wanted: Sequence[Primitive], limits: Limits) -> Regenerative:
     """Explore a net. AnalysisError E0660 where two clocks are alive at once; else the errors of :func:`spn.statespace.explore.explore`."""
     _first_markings(model, c)
     return _Explored(model, c, explore_graph(c.net, limits), limits).result(wanted)
@@ -92,7 +92,7 @@ def regenerative(model: Net, c: Clocked, wanted: Sequence[Primitive], limits: Li
 # --- one clock at a time --------------------------------------------------------------------------------------------------------
 
 
-def _first_markings(net: Net, c: Clocked) -> None:
+def _first_markings(net: Net, c: GeneralClockNet) -> None:
     """Refuse early: most nets with several clocks show it within a few firings, be it near the start, or on one way from there, beyond the
     many orders in which immediates may fire."""
     r = semantics.rules(net)
@@ -103,12 +103,12 @@ def _first_markings(net: Net, c: Clocked) -> None:
             raise two_clocks(net, c, {net.transitions[t].name: k for t, k in running.items() if k}, semantics.marking_text(net, m))
 
 
-def two_clocks(net: Net, c: Clocked, alive: dict[str, int], marking: str) -> AnalysisError:
+def two_clocks(net: Net, c: GeneralClockNet, alive: dict[str, int], marking: str) -> AnalysisError:
     first = next(t for t in c.general if t.name in alive)
     names = list(alive) if len(alive) <= 4 else [*list(alive)[:2], f"{len(alive) - 2} more"]
     marking = textwrap.shorten(marking, 120, placeholder=" …")
     several = f"{max(alive.values())} clocks of {first.name} are" if len(alive) == 1 else f"the clocks of {' and '.join(names)} are"
-    error = refuse(
+    error = make_error(
         AnalysisError,
         "E0660",
         f"{several} alive at once, in marking {marking}: more than one clock that is neither exponential nor phase-type",
@@ -135,7 +135,7 @@ class _Steps(TypedDict):
 class _Explored:
     """The reachability graph, its tangible states numbered anew; states that differ only in the freshness of a clock are one."""
 
-    def __init__(self, model: Net, c: Clocked, graph: Graph, limits: Limits) -> None:
+    def __init__(self, model: Net, c: GeneralClockNet, graph: Graph, limits: Limits) -> None:
         self.model, self.clocked, self.graph, self.limits = model, c, graph, limits
         self.rules = semantics.rules(c.net)
         self.tangible = np.flatnonzero(~graph.vanishing)

@@ -26,7 +26,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SpnError, refuse
+from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.expr.nodes import exact
 from spn.solvers.markov.collocation import Rule, rule
 from spn.solvers.markov.transient import TooStiff, poisson
@@ -103,7 +103,7 @@ def _off(a: Moment, b: Moment) -> float:
 
 
 def unanswered(why: str) -> SpnError:
-    return refuse(
+    return make_error(
         AnalysisError,
         "E0662",
         f"values at a time are not answered: {why}",

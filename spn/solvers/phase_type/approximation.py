@@ -19,7 +19,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.distributions.acyclic import Acyclic
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.hyperexponential import balanced
 
 Bools = NDArray[np.bool_]

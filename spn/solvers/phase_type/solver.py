@@ -15,18 +15,18 @@ from itertools import chain
 
 from spn.core import budget
 from spn.core.distributions.base import Distribution
-from spn.core.errors import AnalysisError, Diagnostic, nearest, refuse
+from spn.core.errors import AnalysisError, Diagnostic, closest_match, make_error
 from spn.core.formatting import number
 from spn.core.model import Model
-from spn.core.net.model import Timed, timed
+from spn.core.net.model import Timed, timed_transitions
 from spn.core.provenance import provenance
-from spn.core.result import RecurrentClass, Result, Value
+from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.deterministic.rational_measures import once
 from spn.solvers.phase_type.approximation import Unfit, converging, distance, three_moments, two_moments
 from spn.solvers.phase_type.extrapolation import Limit, limit
-from spn.statespace.bounded_search import together
+from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.classes import classes
 
 NAME = "phase-type"
@@ -53,26 +53,26 @@ class Options:
 
     def __post_init__(self) -> None:
         if self.phases not in WAYS:
-            near = nearest(str(self.phases), WAYS)
+            near = closest_match(str(self.phases), WAYS)
             known = f"{f'did you mean {near}? ' if near else ''}known are {', '.join(WAYS)}"
-            raise refuse(AnalysisError, "E0616", f"unknown phases: {self.phases}", help=known)
+            raise make_error(AnalysisError, "E0616", f"unknown phases: {self.phases}", help=known)
         for name, given in (("order", self.order), ("max_states", self.max_states)):
             if given is not None and (isinstance(given, bool) or not isinstance(given, int) or given < 1):
-                raise refuse(AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on")
+                raise make_error(AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on")
         for name, found, most in (("accuracy", self.accuracy, math.inf), ("max_seconds", self.max_seconds, math.nan)):
             if isinstance(found, bool) or not isinstance(found, int | float) or not found > 0 or found == most:
-                raise refuse(AnalysisError, "E0617", f"{name} is {found!r}; it is a positive number")
+                raise make_error(AnalysisError, "E0617", f"{name} is {found!r}; it is a positive number")
 
 
 def may(model: Model) -> list[Diagnostic]:
     """All reasons why the net has no approximation by phases, each with its place in the text."""
-    own = chain.from_iterable(refusals_of(t) for t in timed(model.net))
+    own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
     return [*once(own), *_coinciding(model), *queries.refusals(model)]
 
 
 def _coinciding(model: Model) -> Iterator[Diagnostic]:
     """Where all delays have finitely many values, firings coincide and their order counts; with phases they never do, however many."""
-    clocks = timed(model.net)
+    clocks = timed_transitions(model.net)
     discrete = [t for t in clocks if t.distribution.atoms() is not None]
     if len(discrete) > 1 and len(discrete) == len(clocks) and "marked graph" not in classes(model.net):
         names = ", ".join(t.name for t in discrete[:4])
@@ -108,7 +108,7 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     refused = may(model)
     if refused:
         raise AnalysisError(*refused)
-    general = tuple(t for t in timed(model.net) if t.distribution.phase_type() is None)
+    general = tuple(t for t in timed_transitions(model.net) if t.distribution.phase_type() is None)
     if not general:
         exact = ctmc.compute(model, ctmc.Options(max_states=options.max_states))
         return replace(exact, reason=reason or "all distributions are phase-type: nothing is approximated")
@@ -157,7 +157,7 @@ class _Answer:
         left = min(budget.remaining(), self.options.max_seconds - math.fsum(self.spent))
         if not self.spent or left == math.inf:
             return False
-        ratio = self.spent[-1] / self.spent[-2] if len(self.spent) > 1 else 2.0 ** min(64, sum(together(self.model.net, self.general)))
+        ratio = self.spent[-1] / self.spent[-2] if len(self.spent) > 1 else 2.0 ** min(64, sum(max_concurrent_clocks(self.model.net, self.general)))
         needed = max(1, MIN_ORDERS - len(self.spent))
         expected = self.spent[-1] * math.fsum(max(2.0, ratio) ** k for k in range(1, needed + 1))
         if expected <= left:
@@ -182,7 +182,7 @@ class _Answer:
                 raise
             if not self.results:
                 message = f"even with {order or 'the fewest'} phases a distribution the chain is too large: {first.message}"
-                raise refuse(AnalysisError, "E0676", message, help="raise max_states, use --phases moments2, or simulate") from None
+                raise make_error(AnalysisError, "E0676", message, help="raise max_states, use --phases moments2, or simulate") from None
             self.stopped = f"order {order} was out of reach: {first.message}"
             return False
         self.spent.append(time.perf_counter() - began)
@@ -198,7 +198,7 @@ class _Answer:
                 return BY_MOMENTS[way](t.distribution)
             return converging(t.distribution, order)
         except Unfit as why:
-            raise refuse(
+            raise make_error(
                 AnalysisError,
                 "E0676",
                 f"the distribution of {t.name}, {t.distribution.describe()}, has no such phase-type distribution near it: {why}",
@@ -216,7 +216,7 @@ class _Answer:
         found = self.limit(name)
         return math.isnan(found.value) or found.error <= self.options.accuracy * max(abs(found.value), ROUNDING)
 
-    def measures(self) -> dict[str, Value]:
+    def measures(self) -> dict[str, Estimate]:
         last = self.results[-1].measures
         if not self.growing():
             return dict(last)
@@ -265,7 +265,7 @@ class _Answer:
                 f"{name}: {distribution.describe()} by {n} phase{'s' * (n != 1)}, largest difference of the distribution functions "
                 f"{number(d.kolmogorov, 2)}, area between them {number(d.area, 2)} of the mean"
             )
-        discrete = [t.name for t in timed(self.model.net) if t.distribution.atoms() is not None]
+        discrete = [t.name for t in timed_transitions(self.model.net) if t.distribution.atoms() is not None]
         if len(discrete) > 1 and "marked graph" not in classes(self.model.net):
             names = ", ".join(discrete[:4])
             yield f"where firings of {names} coincide with positive probability and their order counts, phases have another limit"

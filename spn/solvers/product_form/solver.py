@@ -21,7 +21,7 @@ from spn.core.measure import FiringRate, LinkRate, Measure, Primitive, RunningCl
 from spn.core.model import Model
 from spn.core.net.model import Timed
 from spn.core.provenance import provenance
-from spn.core.result import Result, Value
+from spn.core.result import Estimate, Result
 from spn.solvers.markov.gth import gth
 from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Floats, Queue, work
 from spn.statespace.space import Rates
@@ -109,11 +109,11 @@ def compute(model: Model, *, reason: str = "") -> Result:
     )
 
 
-def answers(model: Model, network: Network) -> tuple[dict[str, Value], float]:
+def answers(model: Model, network: Network) -> tuple[dict[str, Estimate], float]:
     """The measures of a model from the product form of a network, and how far mean tokens are from the tokens there are, relative."""
     solved = Solved(model, network)
     values = {m.name: value(m.body, model.net, solved.known([m])) for m in model.measures}
-    found = {m.name: Value(value=values[m.name], unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures}
+    found = {m.name: Estimate(value=values[m.name], unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures}
     return found, solved.residual()
 
 

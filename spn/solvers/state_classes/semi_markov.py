@@ -29,10 +29,10 @@ from spn.core.measure import (
     value,
 )
 from spn.core.model import Model
-from spn.core.net.absorbing import stopped_when
-from spn.core.net.model import Memory, Net, Timed, timed
+from spn.core.net.absorbing import make_absorbing
+from spn.core.net.model import Memory, Net, Timed, timed_transitions
 from spn.core.provenance import provenance
-from spn.core.result import RecurrentClass, Result, Value
+from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
@@ -50,7 +50,7 @@ def may(model: Model) -> list[Diagnostic]:
     """Why the method does not apply, as far as shows without the state space; each reason with its place in the text."""
     aging = {t.name for t in general(model.net)}
     reset = {name for t in model.net.transitions for name in t.resets}
-    own = chain.from_iterable(_refusals_of(t, aging, reset) for t in timed(model.net))
+    own = chain.from_iterable(_refusals_of(t, aging, reset) for t in timed_transitions(model.net))
     return [*own, *queries.refusals(model), *_unanswered(model)]
 
 
@@ -104,7 +104,7 @@ def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = 
         method=NAME,
         reason=reason or "every firing starts all clocks anew, but for exponential ones: a semi-Markov process",
         measures={
-            m.name: Value(
+            m.name: Estimate(
                 value=value(m.body, model.net, found.known),
                 half_width=found.off(m),
                 unit=m.unit,
@@ -188,7 +188,7 @@ class _Answer:
 
     def _passages(self, condition: Node, asked: Sequence[Passage]) -> None:
         met = TimeAverage(condition)
-        process = self._explored(stopped_when(self.model.net, condition), (met,))
+        process = self._explored(make_absorbing(self.model.net, condition), (met,))
         target = process.space.rewards[met] != 0
         within = [q for q in asked if q.within is not None]
         means = [q for q in asked if q.within is None]

@@ -13,11 +13,11 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import as_node, constant
 from spn.core.measure import Primitive
 from spn.core.net import semantics
-from spn.core.net.model import Net, Timed, timed, transition_index
+from spn.core.net.model import Net, Timed, timed_transitions, transition_index
 from spn.solvers.state_classes.race import Race, Runner
 from spn.statespace import batch as many
 from spn.statespace.bounded_search import early, settled
@@ -52,7 +52,7 @@ class SemiMarkov:
 
 def general(net: Net) -> tuple[Timed, ...]:
     """The timed transitions whose distribution has a memory."""
-    return tuple(t for t in timed(net) if not isinstance(t.distribution, Exponential))
+    return tuple(t for t in timed_transitions(net) if not isinstance(t.distribution, Exponential))
 
 
 def exponentials(net: Net, general: Sequence[Timed]) -> Net:
@@ -142,7 +142,7 @@ class _Explored:
         return self._lasting(t, f"the clock of {t.name} goes on when {self.net.transitions[fired].name} fires", marking)
 
     def _lasting(self, t: Timed, what: str, marking: Ints) -> AnalysisError:
-        error = refuse(
+        error = make_error(
             AnalysisError,
             CODE,
             f"{what} in marking {semantics.marking_text(self.net, tuple(marking.tolist()))}: the net is not semi-Markov",
@@ -185,7 +185,7 @@ class _Explored:
     def _solved(self, race: Race, fired: Sequence[Timed | None]) -> tuple[float, Floats, float]:
         if race.ties():
             t = next(t for t in fired if t is not None)
-            error = refuse(
+            error = make_error(
                 AnalysisError,
                 CODE,
                 f"the clock of {t.name} may expire together with another, with positive probability",

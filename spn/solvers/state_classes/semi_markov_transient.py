@@ -20,7 +20,7 @@ from fractions import Fraction
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.solvers.state_classes.semi_markov_space import CODE, SemiMarkov
 from spn.statespace.space import Floats
 
@@ -67,7 +67,7 @@ def moments(p: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
 
 
 def _unanswered(why: str) -> AnalysisError:
-    error = refuse(AnalysisError, CODE, f"values at a time are not answered: {why}", help="ask for the long run, or simulate")
+    error = make_error(AnalysisError, CODE, f"values at a time are not answered: {why}", help="ask for the long run, or simulate")
     assert isinstance(error, AnalysisError)
     return error
 

@@ -9,14 +9,14 @@ from dataclasses import asdict, dataclass
 from fractions import Fraction
 from itertools import chain
 
-from spn.core.errors import AnalysisError, Diagnostic, refuse
+from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import exact
 from spn.core.formatting import count
 from spn.core.measure import Delay, FiringRate, Horizon, Measure, Passage, Primitive, Quantile, Special, TimeAverage, primitives, value
 from spn.core.model import Model
-from spn.core.net.model import Immediate, timed
+from spn.core.net.model import Immediate, timed_transitions
 from spn.core.provenance import provenance
-from spn.core.result import RecurrentClass, Result, Value
+from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes as ends
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
@@ -44,12 +44,12 @@ class Options:
     def __post_init__(self) -> None:
         for name, given in (("max_states", self.max_states), ("max_points", self.max_points)):
             if isinstance(given, bool) or not isinstance(given, int) or given < 1:
-                raise refuse(AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on")
+                raise make_error(AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on")
 
 
 def may(model: Model) -> list[Diagnostic]:
     """Why the method does not apply, as far as shows without the state space; each reason with its place in the text."""
-    own = chain.from_iterable(mrp.refusals_of(t) for t in timed(model.net))
+    own = chain.from_iterable(mrp.refusals_of(t) for t in timed_transitions(model.net))
     return [*own, *_resets(model), *queries.refusals(model), *_unanswered(model)]
 
 
@@ -159,9 +159,9 @@ def _known(a: AgeClasses, run: AgedRun, plain: Sequence[Primitive], lasting: Seq
     return known
 
 
-def _value(m: Measure, model: Model, known: dict[Primitive, float], rough: dict[Primitive, float]) -> Value:
+def _value(m: Measure, model: Model, known: dict[Primitive, float], rough: dict[Primitive, float]) -> Estimate:
     best, other = value(m.body, model.net, known), value(m.body, model.net, rough)
-    return Value(value=best, half_width=mrp.apart(best, other), unit=m.unit, unit_factor=float(m.unit_factor))
+    return Estimate(value=best, half_width=mrp.apart(best, other), unit=m.unit, unit_factor=float(m.unit_factor))
 
 
 def _classes(model: Model, a: AgeClasses, run: AgedRun) -> tuple[RecurrentClass, ...]:

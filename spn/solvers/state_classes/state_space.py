@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import FiringRate, Primitive
 from spn.core.net import semantics
 from spn.core.net.model import Memory, Net, Timed, transition_index
@@ -148,7 +148,7 @@ class _Explored:
     def _refused(self, transitions: Sequence[Timed], what: str, where: str) -> AnalysisError:
         first = transitions[0]
         others = tuple(f"{t.name}: {t.distribution.describe()}, {_line(t)}" for t in transitions[1:])
-        error = refuse(
+        error = make_error(
             AnalysisError, CODE, what + where, span=first.distribution_span or first.span, label=first.distribution.describe(), help=HELP, notes=others
         )
         assert isinstance(error, AnalysisError)

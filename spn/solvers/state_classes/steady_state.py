@@ -18,7 +18,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.solvers.markov.collocation import Rule
 from spn.solvers.mrp.firing_time import Life
 from spn.solvers.state_classes.state_space import CODE, FRESH, GROWN, HELP, NOTHING, SAME, AgeClasses, Class
@@ -70,7 +70,7 @@ def aged_run(a: AgeClasses, lives: Sequence[Life | None], rule: Rule, most: int 
 
 def _refused(what: str, a: AgeClasses, owners: Sequence[int] = ()) -> AnalysisError:
     span = next((t.distribution_span or t.span for k, t in enumerate(a.general) if k in owners), None)
-    error = refuse(AnalysisError, CODE, what, span=span, help=HELP)
+    error = make_error(AnalysisError, CODE, what, span=span, help=HELP)
     assert isinstance(error, AnalysisError)
     return error
 

@@ -24,7 +24,7 @@ from spn.core.net import semantics
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Marking, Net, Place, Timed, Transition
 from spn.structural.symmetry.facts import Keys, expression, operands, total
 from spn.structural.symmetry.groups import Group, Part
-from spn.structural.symmetry.trees import mapped, rebuilt
+from spn.structural.symmetry.trees import map_expression, rebuild_expression
 
 MAX_LOCAL = 1_000  # local states of a replica
 
@@ -218,7 +218,7 @@ class _Folder:
             i, k = self.place.get(n.place, (-1, 0))
             return Number(Fraction(self.states[s][k])) if i == member else n
 
-        return mapped(node, leaf)
+        return map_expression(node, leaf)
 
     # --- names
 
@@ -268,7 +268,7 @@ class _Folder:
                 return self._chain(node, op, own)
             case Call(function=f) if f in _CHAINS:
                 return self._chain(node, f, own)
-        return rebuilt(node, lambda c: self._counts(c, own))
+        return rebuild_expression(node, lambda c: self._counts(c, own))
 
     def _chain(self, node: Node, op: BinaryOp | Function, own: int | None) -> Node:
         """A sum (or all, any, min, max) whose operands come once for each replica, or for each but the first."""
@@ -480,7 +480,7 @@ class _Folder:
             j, k = self.place.get(n.place, (-1, 0))
             return Tokens(self.group.parts[i if j == 0 else 0].places[k]) if j in (0, i) else n
 
-        return mapped(v, leaf)
+        return map_expression(v, leaf)
 
     def _firings(self, t: str, v: Node) -> Terms:
         if t not in self.transition:

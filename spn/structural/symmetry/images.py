@@ -9,12 +9,12 @@ from spn.core.expr.nodes import Node, Tokens
 from spn.core.measure import FiringRate, LinkRate, Primitive, RunningClocks, TimeAverage
 from spn.structural.symmetry.facts import Keys, Name, expression
 from spn.structural.symmetry.groups import Group
-from spn.structural.symmetry.trees import mapped
+from spn.structural.symmetry.trees import map_expression
 
 MOST = 10_000  # images of one primitive
 
 
-class TooMany(Exception):
+class TooManyImagesError(Exception):
     """A primitive has too many images to be averaged over."""
 
 
@@ -27,13 +27,13 @@ def images(p: Primitive, groups: Sequence[Group]) -> tuple[Primitive, ...]:
     while todo:
         q = todo.pop()
         for names in renamings:
-            r = renamed(q, names)
+            r = rename_primitive(q, names)
             k = _key(r, keys)
             if k not in found:
                 found[k] = r
                 todo.append(r)
                 if len(found) > MOST:
-                    raise TooMany
+                    raise TooManyImagesError
     return tuple(found.values())
 
 
@@ -47,7 +47,7 @@ def _generators(g: Group) -> list[Mapping[Name, str]]:
     ]
 
 
-def renamed(p: Primitive, names: Mapping[Name, str]) -> Primitive:
+def rename_primitive(p: Primitive, names: Mapping[Name, str]) -> Primitive:
     """The same question with other names."""
     match p:
         case TimeAverage(value=v):
@@ -65,7 +65,7 @@ def _renamed(node: Node, names: Mapping[Name, str]) -> Node:
     def leaf(n: Tokens) -> Node:
         return replace(n, place=names.get(("place", n.place), n.place))
 
-    return mapped(node, leaf)
+    return map_expression(node, leaf)
 
 
 def _key(p: Primitive, keys: Keys) -> tuple[object, ...]:

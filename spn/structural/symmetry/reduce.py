@@ -236,7 +236,7 @@ def stands_for(r: Reduction, markings: Ints) -> int:
     return total
 
 
-def described(r: Reduction) -> list[str]:
+def describe_reduction(r: Reduction) -> list[str]:
     """What was done, for people."""
     told = []
     alike: dict[tuple[str, int, int], list[str]] = {}

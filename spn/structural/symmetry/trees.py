@@ -8,7 +8,7 @@ from dataclasses import replace
 from spn.core.expr.nodes import Binary, Call, Conditional, Node, Tokens, Unary
 
 
-def rebuilt(node: Node, change: Callable[[Node], Node]) -> Node:
+def rebuild_expression(node: Node, change: Callable[[Node], Node]) -> Node:
     """The node with ``change`` applied to its children."""
     match node:
         case Unary(operand=x):
@@ -22,6 +22,6 @@ def rebuilt(node: Node, change: Callable[[Node], Node]) -> Node:
     return node
 
 
-def mapped(node: Node, leaf: Callable[[Tokens], Node]) -> Node:
+def map_expression(node: Node, leaf: Callable[[Tokens], Node]) -> Node:
     """The tree with ``leaf`` applied to every marking of a place."""
-    return leaf(node) if isinstance(node, Tokens) else rebuilt(node, lambda c: mapped(c, leaf))
+    return leaf(node) if isinstance(node, Tokens) else rebuild_expression(node, lambda c: map_expression(c, leaf))

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.coxian import Coxian
 from spn.core.distributions.hypoexponential import HypoExponential
 from spn.core.distributions.phase_type import PhaseTypeDistribution

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.gamma import Gamma

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces.fitting.arrays import Flags, Ints
 from spn.traces.fitting.independence import Independence
 
@@ -38,17 +38,17 @@ class Sample:
 def clean(durations: Sequence[float] | Floats, censored: Sequence[bool] | Flags | None, zeros: str) -> Sample:
     """DataError: E0810 nothing to fit, E0811 an unknown treatment of zeros, E0813 what is no duration, E0812 zeros refused."""
     if zeros not in ZEROS:
-        raise refuse(DataError, "E0811", f"no treatment of zeros {zeros!r}", help=" or ".join(ZEROS))
+        raise make_error(DataError, "E0811", f"no treatment of zeros {zeros!r}", help=" or ".join(ZEROS))
     x = _numbers(durations)
     cut = _flags(censored, len(x))
     kept = x > 0
     if not kept.any():
-        raise refuse(DataError, "E0810", "there are no durations to fit" if len(x) == 0 else f"all {len(x)} durations are zero")
+        raise make_error(DataError, "E0810", "there are no durations to fit" if len(x) == 0 else f"all {len(x)} durations are zero")
     if cut is not None and cut.all():
-        raise refuse(DataError, "E0810", f"all {len(x)} durations were cut short: there is nothing to fit", help="record complete ones")
+        raise make_error(DataError, "E0810", f"all {len(x)} durations were cut short: there is nothing to fit", help="record complete ones")
     empty = int(len(x) - kept.sum())
     if empty and zeros == "refuse":
-        raise refuse(DataError, "E0812", f"{empty} of {len(x)} durations are 0", help="zeros=mass models them, zeros=drop leaves them out")
+        raise make_error(DataError, "E0812", f"{empty} of {len(x)} durations are 0", help="zeros=mass models them, zeros=drop leaves them out")
     chosen = None if cut is None else cut[kept]
     return Sample(
         x=x[kept],
@@ -78,16 +78,16 @@ def _numbers(durations: Sequence[float] | Floats) -> Floats:
     try:
         x = np.asarray(durations, dtype=float).ravel()
     except (TypeError, ValueError):
-        raise refuse(DataError, "E0813", "durations must be numbers, in seconds") from None
+        raise make_error(DataError, "E0813", "durations must be numbers, in seconds") from None
     wrong = ~np.isfinite(x) | (x < 0)
     if wrong.any():
         bad = np.flatnonzero(wrong)
         text = f"{len(bad)} of {len(x)} durations are negative or not finite, for instance {x[bad[0]]:g}, number {bad[0] + 1}"
-        raise refuse(DataError, "E0813", text, help="a duration that was cut short is given as it is, with censored=")
+        raise make_error(DataError, "E0813", text, help="a duration that was cut short is given as it is, with censored=")
     far = (x > 0) & ((x < SMALLEST) | (x > LARGEST))
     if far.any():
         text = f"{int(far.sum())} of {len(x)} durations lie beyond {SMALLEST:g} s..{LARGEST:g} s, for instance {x[far][0]:g} s"
-        raise refuse(DataError, "E0813", text, help="check the unit of the durations")
+        raise make_error(DataError, "E0813", text, help="check the unit of the durations")
     return x
 
 
@@ -96,7 +96,7 @@ def _flags(censored: Sequence[bool] | Flags | None, n: int) -> Flags | None:
         return None
     cut = np.asarray(censored)
     if cut.shape != (n,) or not np.isin(cut, (0, 1)).all():
-        raise refuse(DataError, "E0813", f"censored must hold true or false for each of the {n} durations")
+        raise make_error(DataError, "E0813", f"censored must hold true or false for each of the {n} durations")
     cut = cut.astype(bool)
     return cut if cut.any() else None
 

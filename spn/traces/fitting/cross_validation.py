@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.traces.fitting.density import log_density
 
 FOLDS = 5

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution, PhaseType
+from spn.core.distributions.base import Distribution, Floats, PhaseType
 from spn.core.distributions.beta import Beta
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.erlang import Erlang

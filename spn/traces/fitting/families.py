@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting import acyclic_phase_type, bounded, estimate, hyper_erlang, mixtures, shift
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces.files import open_sources
 from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.goodness_of_fit import SAMPLES
@@ -72,20 +72,20 @@ class _Wish:
 def durations(trace: Trace, name: str | None = None, mark: str | None = None) -> tuple[Floats, str]:
     """Seconds of an operation or phase of a trace in their order, and what they are called; see :func:`fit_file`."""
     if len(trace) == 0 and len(trace.mark_number) == 0:
-        raise refuse(DataError, "E0803", f"{trace.origin.path} holds no durations", help=_problems(trace))
+        raise make_error(DataError, "E0803", f"{trace.origin.path} holds no durations", help=_problems(trace))
     if name is None:
         name = trace.operations[0] if len(trace.operations) == 1 else "step"
     chosen = trace.select(name)
     if chosen.any():
         if mark is not None:
-            raise refuse(DataError, "E0804", f"mark has no effect: {name} is an operation, not a phase of a step", help="leave out mark")
+            raise make_error(DataError, "E0804", f"mark has no effect: {name} is an operation, not a phase of a step", help="leave out mark")
         return np.asarray(trace.duration_ns[chosen] / 1e9), name
     if name not in PHASES:
         raise unknown_operation(trace, name)
     found = steps(trace, mark)
     values = found.phase(name)
     if not values.any():
-        raise refuse(DataError, "E0804", f"no step of {trace.origin.path} holds any {name}", help=repr(found))
+        raise make_error(DataError, "E0804", f"no step of {trace.origin.path} holds any {name}", help=repr(found))
     return np.asarray(values / 1e9), "step" if name == "step" else f"{name} per step"
 
 
@@ -124,7 +124,7 @@ def _cut_short(path: Path, operation: str, column: str, values: Floats, options:
     (source,) = open_sources(path)
     cut = np.array(flags(source, column, operation, options), dtype=bool)
     if len(cut) != len(values):
-        raise refuse(DataError, "E0813", f"{path} is no table of durations, so that column {column} tells nothing of them")
+        raise make_error(DataError, "E0813", f"{path} is no table of durations, so that column {column} tells nothing of them")
     return cut
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.coxian import Coxian
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.erlang import Erlang

@@ -14,7 +14,7 @@ from itertools import product
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting.binning import Groups, everything, grouped

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 
 ROUNDS = 50
 REFITS = 3
@@ -57,7 +57,7 @@ def fit_link(
     """
     x, y = _pairs(sizes, seconds)
     if capacity is not None and latency is not None:
-        raise refuse(DataError, "E0813", "capacity and latency are both given, so that nothing is to be fitted", help="give one of them")
+        raise make_error(DataError, "E0813", "capacity and latency are both given, so that nothing is to be fitted", help="give one of them")
     if capacity is not None:
         return _with_capacity(x, y, capacity)
     if latency is not None:
@@ -70,15 +70,15 @@ def fit_link(
 def _pairs(sizes: Sequence[float] | Floats, seconds: Sequence[float] | Floats) -> tuple[Floats, Floats]:
     x, y = np.asarray(sizes, dtype=float), np.asarray(seconds, dtype=float)
     if len(x) != len(y) or not len(x):
-        raise refuse(DataError, "E0810", f"a link needs pairs of bytes and seconds, not {len(x)} and {len(y)} values")
+        raise make_error(DataError, "E0810", f"a link needs pairs of bytes and seconds, not {len(x)} and {len(y)} values")
     if not (np.all(np.isfinite(x) & (x > 0)) and np.all(np.isfinite(y) & (y > 0))):
-        raise refuse(DataError, "E0813", "bytes and seconds of a link must be positive")
+        raise make_error(DataError, "E0813", "bytes and seconds of a link must be positive")
     return x, y
 
 
 def _with_capacity(x: Floats, y: Floats, capacity: float) -> LinkFit:
     if not (math.isfinite(capacity) and capacity > 0):
-        raise refuse(DataError, "E0813", f"the capacity of a link is positive, not {capacity:g}")
+        raise make_error(DataError, "E0813", f"the capacity of a link is positive, not {capacity:g}")
     left = y - x / capacity
     found = float(np.median(left))
     note = ""
@@ -98,9 +98,9 @@ def _with_capacity(x: Floats, y: Floats, capacity: float) -> LinkFit:
 
 def _with_latency(x: Floats, y: Floats, latency: float) -> LinkFit:
     if not (math.isfinite(latency) and latency >= 0):
-        raise refuse(DataError, "E0813", f"the latency of a link is not negative, as {latency:g} is")
+        raise make_error(DataError, "E0813", f"the latency of a link is not negative, as {latency:g} is")
     if np.median(y) <= latency:
-        raise refuse(DataError, "E0813", f"half of the transfers take no longer than the latency of {latency:g} s that is given")
+        raise make_error(DataError, "E0813", f"half of the transfers take no longer than the latency of {latency:g} s that is given")
     rate = x / np.maximum(y - latency, 1e-12)
     capacity = float(np.median(rate))
     return LinkFit(
@@ -133,7 +133,7 @@ def _line_fit(x: Floats, y: Floats) -> LinkFit:
     if latency < 0:
         latency, slope = 0.0, float(np.median(y / x))
     if slope <= 0:
-        raise refuse(DataError, "E0813", "the times do not grow with the bytes, so that no capacity can be told")
+        raise make_error(DataError, "E0813", "the times do not grow with the bytes, so that no capacity can be told")
     far_of_latency, far = (NORMAL * math.sqrt(v) for v in np.diag(covariance).tolist())
     return LinkFit(
         capacity=1 / slope,

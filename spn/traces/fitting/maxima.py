@@ -12,10 +12,10 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution, largest_supported_group
+from spn.core.distributions.base import Distribution, Floats, largest_supported_group
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.mixture import Mixture
-from spn.core.distributions.order_statistics import mean_of_largest
+from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.distributions.shifted import Shifted
 
 STANDARD_ERRORS = 2.0
@@ -60,7 +60,7 @@ def find_mismatch(distribution: Distribution, x: Floats) -> str | None:
         return f"it ends at {upper:.4g} s, before the longest duration, {x[-1]:.4g} s"
     for k in sorted({largest, *(2**i for i in range(largest.bit_length()))} - {1}):
         estimate, error = estimate_maximum(x, k)
-        expected = mean_of_largest([(distribution, k)])[0]
+        expected = expected_maximum([(distribution, k)])[0]
         # One straggler inflates the sample's error enough to excuse a distribution that could never
         # produce it, so the difference must also be plausible under the distribution.
         tolerance = min(STANDARD_ERRORS * error, MODEL_ERRORS * _influence_deviation(distribution, k) / math.sqrt(len(x)))

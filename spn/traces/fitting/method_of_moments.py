@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.gamma import Gamma

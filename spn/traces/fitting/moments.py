@@ -11,7 +11,7 @@ from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.hyperexponential import balanced
 from spn.core.distributions.mixture import Mixture
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.core.expr.nodes import exact
 
 MANY = 100  # stages from which on the number of states is a worry
@@ -35,7 +35,7 @@ def match_moments(mean: float, cv: float) -> Matched:
     positive or a negative cv.
     """
     if not (mean > 0 and math.isfinite(mean)) or not (cv >= 0 and math.isfinite(cv)):
-        raise refuse(DataError, "E0813", f"a distribution needs a positive mean and a cv that is not negative, not {mean:g} and {cv:g}")
+        raise make_error(DataError, "E0813", f"a distribution needs a positive mean and a cv that is not negative, not {mean:g} and {cv:g}")
     square = cv * cv
     if cv == 0:
         return Matched(distribution=Deterministic(value=exact(float(mean))), stages=0)

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
-from spn.core.errors import DataError, refuse
+from spn.core.distributions.base import Distribution, Floats
+from spn.core.errors import DataError, make_error
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.goodness_of_fit import grid_of, unrounded
 from spn.traces.fitting.independence import in_blocks, length_of_blocks
@@ -49,7 +49,7 @@ class Bootstrap:
     def intervals(self, confidence: float = 0.95) -> dict[str, tuple[float, float]]:
         """Percentile intervals (Efron and Tibshirani, An Introduction to the Bootstrap (1993), chapter 13) of :meth:`values`."""
         if not 0 < confidence < 1:
-            raise refuse(DataError, "E0813", f"a confidence lies between 0 and 1, not at {confidence!r}")
+            raise make_error(DataError, "E0813", f"a confidence lies between 0 and 1, not at {confidence!r}")
         tails = ((1 - confidence) / 2, (1 + confidence) / 2)
         found = {name: np.quantile(v[np.isfinite(v)], tails) for name, v in self.values().items() if np.isfinite(v).any()}
         return {name: (float(low), float(high)) for name, (low, high) in found.items()}
@@ -68,27 +68,27 @@ def bootstrap(
     """
     x = np.asarray(durations, dtype=float).ravel()
     if found.censored:
-        raise refuse(DataError, "E0812", "a fit of durations that were cut short cannot be drawn again", help="fit complete durations")
+        raise make_error(DataError, "E0812", "a fit of durations that were cut short cannot be drawn again", help="fit complete durations")
     if isinstance(replicates, bool) or not isinstance(replicates, int) or replicates < LEAST:
-        raise refuse(DataError, "E0813", f"{replicates!r} replicates are too few for an interval", help=f"at least {LEAST}, better 200")
+        raise make_error(DataError, "E0813", f"{replicates!r} replicates are too few for an interval", help=f"at least {LEAST}, better 200")
     if len(x) - (0 if found.zeros else int((x == 0).sum())) != found.n:
-        raise refuse(DataError, "E0813", f"the fit is to {found.n} durations, not to these {len(x)}")
+        raise make_error(DataError, "E0813", f"the fit is to {found.n} durations, not to these {len(x)}")
     if not found.zeros:
         x = x[x > 0]
     if block is None:
         block = _block(found)
     if not 1 <= block <= len(x):
-        raise refuse(DataError, "E0813", f"a block holds 1 to {len(x)} durations, not {block}")
+        raise make_error(DataError, "E0813", f"a block holds 1 to {len(x)} durations, not {block}")
     rng, lost = np.random.default_rng(seed), 0
     distributions: list[Distribution] = []
     while len(distributions) < replicates:
         try:
-            distributions.append(again(found, x[in_blocks(len(x), block, rng)]))
+            distributions.append(refit_sample(found, x[in_blocks(len(x), block, rng)]))
         except ValueError as problem:
             lost += 1
             if lost > max(1, LOST * replicates):
                 text = f"{lost} of {lost + len(distributions)} samples drawn again cannot be fitted: {problem}"
-                raise refuse(DataError, "E0812", text, help="record more durations") from None
+                raise make_error(DataError, "E0812", text, help="record more durations") from None
     return Bootstrap(fitted=found, distributions=tuple(distributions), block=block, seed=seed, lost=lost)
 
 
@@ -97,7 +97,7 @@ def _block(found: Fit) -> int:
     return 1 if tested is None or not tested.doubtful else length_of_blocks(tested.correlations[0], found.n)
 
 
-def again(found: Fit, x: Floats) -> Distribution:
+def refit_sample(found: Fit, x: Floats) -> Distribution:
     """The distribution of ``found`` for other durations: its family and orders, iterative estimates beginning at its parameters. Where no zeros were
     fitted they are left out. ValueError for durations that do not admit the family."""
     from spn.core.distributions.mixture import Mixture

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from spn.core.display import Rich
+from spn.core.display import NotebookDisplay
 from spn.core.distributions.base import Distribution, Style
-from spn.core.result import plain_value
+from spn.core.result import value_to_json
 from spn.traces.fitting.independence import Independence
 
 _FIGURES = ("ks", "p_value", "ad", "ad_p_value", "cross_validated")
@@ -39,7 +39,7 @@ class Alternative:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Fit(Rich):
+class Fit(NotebookDisplay):
     """A distribution fitted to durations in seconds.
 
     ``parameters``: those of ``distribution`` by name. ``n``, ``mean``, ``cv``: of the durations used. ``log_likelihood``, ``aicc``,
@@ -94,13 +94,13 @@ class Fit(Rich):
             "family": self.family,
             "distribution": self.distribution.describe(),
             "literal": self.literal(),
-            "parameters": {k: plain_value(v) for k, v in self.parameters.items()},
-            **{k: plain_value(getattr(self, k)) for k in ("n", "mean", "cv", "log_likelihood", "aicc", "bic", *_FIGURES)},
-            "distribution_mean": plain_value(self.distribution.mean()),
-            "distribution_cv": plain_value(self.distribution.cv()),
+            "parameters": {k: value_to_json(v) for k, v in self.parameters.items()},
+            **{k: value_to_json(getattr(self, k)) for k in ("n", "mean", "cv", "log_likelihood", "aicc", "bic", *_FIGURES)},
+            "distribution_mean": value_to_json(self.distribution.mean()),
+            "distribution_cv": value_to_json(self.distribution.cv()),
             "zeros": self.zeros,
             "censored": self.censored,
-            "independence": None if self.independence is None else {k: plain_value(v) for k, v in asdict(self.independence).items()},
+            "independence": None if self.independence is None else {k: value_to_json(v) for k, v in asdict(self.independence).items()},
             "method": self.method,
             "criterion": self.criterion,
             "reason": self.reason,
@@ -132,7 +132,7 @@ def _spelled(distribution: Distribution) -> str:
 
 
 def _row(a: Alternative) -> dict[str, Any]:
-    figures = {k: plain_value(getattr(a, k)) for k in ("log_likelihood", "aicc", "bic", "cv", *_FIGURES)}
+    figures = {k: value_to_json(getattr(a, k)) for k in ("log_likelihood", "aicc", "bic", "cv", *_FIGURES)}
     return {
         "family": a.family,
         "distribution": a.distribution.describe() if a.distribution else None,

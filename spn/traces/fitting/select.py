@@ -8,7 +8,7 @@ from dataclasses import dataclass, fields, replace
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.coxian import Coxian
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.erlang import Erlang
@@ -17,7 +17,7 @@ from spn.core.distributions.family import assign
 from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.hypoexponential import HypoExponential
 from spn.core.distributions.mixture import Mixture
-from spn.core.errors import DataError, nearest, refuse
+from spn.core.errors import DataError, closest_match, make_error
 from spn.core.expr.nodes import exact
 from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.censored import CENSORED, censored_distance, censored_likelihood, estimate_censored
@@ -158,12 +158,12 @@ def _positive(sample: Sample, wish: _Wish, warnings: list[str]) -> Fit:
         data = _data(x)
         chosen = _by_moments(wish.kind, data) if wish.method == "moments" else _estimated(wish.kind, data, wish.criterion)
         if chosen.distribution is None:
-            raise refuse(DataError, "E0812", f"{wish.kind} cannot be fitted: {chosen.note}", help="try family=auto")
+            raise make_error(DataError, "E0812", f"{wish.kind} cannot be fitted: {chosen.note}", help="try family=auto")
         return _finished(data, chosen, "as asked" + (", by moments" if wish.method == "moments" else ""), (), warnings, wish)
     if wish.method == "moments":
-        raise refuse(DataError, "E0811", "moments choose no family", help="name one: " + ", ".join(MOMENTS))
+        raise make_error(DataError, "E0811", "moments choose no family", help="name one: " + ", ".join(MOMENTS))
     if len(x) < LEAST:
-        raise refuse(
+        raise make_error(
             DataError, "E0810", f"{len(x)} durations are too few to choose a family", help=f"record at least {LEAST}, better {FEW}"
         )
     return _chosen(x, warnings, wish)
@@ -217,21 +217,21 @@ def _to_all(chosen: Alternative, data: _Data) -> Alternative:
     try:
         return _with_figures(chosen.family, estimator.refit(chosen.distribution, data.before), estimator.parameters(chosen.distribution), data)
     except ValueError as problem:
-        raise refuse(DataError, "E0812", f"{chosen.family} cannot be fitted to all durations: {problem}", help="name another") from None
+        raise make_error(DataError, "E0812", f"{chosen.family} cannot be fitted to all durations: {problem}", help="name another") from None
 
 
 def _family(name: str) -> str:
     kind = ALIASES.get(str(name).lower(), str(name).lower())
     known = ["auto", *ESTIMATED, *NOT_BY_LIKELIHOOD]
     if kind not in known:
-        near = nearest(kind, [*known, *ALIASES])
-        raise refuse(DataError, "E0811", f"no family {name!r} can be fitted", help=f"did you mean {near}?" if near else ", ".join(known))
+        near = closest_match(kind, [*known, *ALIASES])
+        raise make_error(DataError, "E0811", f"no family {name!r} can be fitted", help=f"did you mean {near}?" if near else ", ".join(known))
     return kind
 
 
 def _word(what: str, given: str, known: Sequence[str]) -> str:
     if str(given).lower() not in known:
-        raise refuse(DataError, "E0811", f"no {what} {given!r}", help=" or ".join(known))
+        raise make_error(DataError, "E0811", f"no {what} {given!r}", help=" or ".join(known))
     return given.lower()
 
 
@@ -305,7 +305,7 @@ def _finished(
 ) -> Fit:
     x = data.x
     if chosen.distribution is None:
-        raise refuse(DataError, "E0812", "no family can be fitted to these durations", help="; ".join(a.note for a in alternatives))
+        raise make_error(DataError, "E0812", "no family can be fitted to these durations", help="; ".join(a.note for a in alternatives))
     known = next((a for a in alternatives if a.family == chosen.family and a.p_value is not None and a.distribution == chosen.distribution), None)
     if known is not None:
         found = Goodness(ks=known.ks, ad=known.ad, ks_p=known.p_value, ad_p=known.ad_p_value)
@@ -470,14 +470,14 @@ def _with_zeros(found: Fit, sample: Sample) -> Fit:
 def _censored_fit(x: Floats, cut: Flags, wish: _Wish, warnings: list[str]) -> Fit:
     if wish.kind != "auto" and wish.kind not in CENSORED:
         text = f"{wish.kind} cannot be fitted to durations that were cut short"
-        raise refuse(DataError, "E0812", text, help="one of " + ", ".join(CENSORED))
+        raise make_error(DataError, "E0812", text, help="one of " + ", ".join(CENSORED))
     if wish.method == "moments":
-        raise refuse(DataError, "E0812", "durations that were cut short have no moments to match", help="method=likelihood")
+        raise make_error(DataError, "E0812", "durations that were cut short have no moments to match", help="method=likelihood")
     names = CENSORED if wish.kind == "auto" else (wish.kind,)
     tried = sorted((_censored(name, x, cut) for name in names), key=lambda a: getattr(a, wish.criterion))
     chosen, reason = _among(tried, wish.criterion) if wish.kind == "auto" else (tried[0], "as asked")
     if chosen.distribution is None:
-        raise refuse(DataError, "E0812", f"{chosen.family} cannot be fitted: {chosen.note}", help="try family=auto")
+        raise make_error(DataError, "E0812", f"{chosen.family} cannot be fitted: {chosen.note}", help="try family=auto")
     share = f"{int(cut.sum())} of {len(x)} durations were cut short: only that they are longer is used; no p-values"
     return Fit(
         distribution=chosen.distribution,

@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.shifted import Shifted
 from spn.core.expr.nodes import exact

@@ -18,7 +18,7 @@ from itertools import chain, islice
 
 import numpy as np
 
-from spn.core.errors import DataError, SpnError, nearest, refuse
+from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.traces.classify import by_name, collective
 from spn.traces.files import UTF16, Source
 from spn.traces.records import NO_TIME, Collective, Ints, Kind, Layer, Origin, Trace
@@ -101,7 +101,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     rows = numbered(source)
     first = next(rows, None)
     if first is None:
-        raise refuse(DataError, "E0803", f"{source.path} holds nothing but comments")
+        raise make_error(DataError, "E0803", f"{source.path} holds nothing but comments")
     header = _header(first[1], source.path, options)
     body = rows if header is not None else chain([first], rows)
     bare = Column(text="duration", base="duration", scale=None, index=0)
@@ -135,7 +135,7 @@ def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
     """Nanoseconds per unit of a column: of the unit asked for, else of the one it names. DataError E0806 where there is neither."""
     scale = _unit(options["unit"], path) if "unit" in options else column.scale
     if scale is None:
-        raise refuse(
+        raise make_error(
             DataError,
             "E0806",
             f"column {column.text!r} of {path} names no unit",
@@ -149,17 +149,17 @@ def nanoseconds(row: Sequence[str], column: Column, scale: int, line: int, path:
     found = _nanoseconds(row, column, scale, line, path)
     if found is None or found < 0:
         problem = f"{path}, line {line}: {_cell(row, column)!r} in column {column.text} is no duration"
-        raise refuse(DataError, "E0807", problem, help="a duration is finite and not negative")
+        raise make_error(DataError, "E0807", problem, help="a duration is finite and not negative")
     return round(found)
 
 
 def _quoted(line: str, delimiter: str, path: str) -> list[str]:
     if line.count('"') % 2:
-        raise refuse(DataError, "E0802", f"{path} has a quoted cell that runs over several lines")
+        raise make_error(DataError, "E0802", f"{path} has a quoted cell that runs over several lines")
     try:
         return next(csv.reader([line], delimiter=delimiter))
     except csv.Error as error:
-        raise refuse(DataError, "E0802", f"{path} has a line that is no CSV: {error}") from None
+        raise make_error(DataError, "E0802", f"{path} has a line that is no CSV: {error}") from None
 
 
 def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[Column] | None:
@@ -167,9 +167,9 @@ def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[C
     if not any(_is_number(c) for c in row):
         return header_of(row)
     if len(row) > 1:
-        raise refuse(DataError, "E0806", f"{path} has {len(row)} columns and no header", help="put a first line that names them")
+        raise make_error(DataError, "E0806", f"{path} has {len(row)} columns and no header", help="put a first line that names them")
     if "unit" not in options:
-        raise refuse(
+        raise make_error(
             DataError,
             "E0806",
             f"{path} is one column without a header: in which unit?",
@@ -223,7 +223,7 @@ def _duration(header: Sequence[Column], path: str, options: Mapping[str, str]) -
     if not timed and len(bare) == 1:
         return bare[0], None
     choice = ", ".join(c.text if len(c.text) <= _LONG else f"{c.text[:_LONG]}…" for c in (spans or header)[:_MANY])
-    raise refuse(
+    raise make_error(
         DataError,
         "E0806",
         f"which column of {path} holds the durations?",
@@ -236,15 +236,15 @@ def _named(header: Sequence[Column], name: str, path: str) -> Column:
         if name in (column.text, column.base):
             return column
     known = [c.text for c in header]
-    near = nearest(name, known)
-    raise refuse(
+    near = closest_match(name, known)
+    raise make_error(
         DataError, "E0806", f"{path} has no column {name!r}", help=f"{f'did you mean {near}? ' if near else ''}columns: {', '.join(known)}"
     )
 
 
 def _unit(name: str, path: str) -> int:
     if name.lower() not in UNITS:
-        raise refuse(DataError, "E0806", f"{name!r} is no unit of time (for {path})", help="ns, us, ms, s, min or h")
+        raise make_error(DataError, "E0806", f"{name!r} is no unit of time (for {path})", help="ns, us, ms, s, min or h")
     return UNITS[name.lower()]
 
 
@@ -319,7 +319,7 @@ def flags(source: Source, column: str, operation: str, options: Mapping[str, str
     rows = numbered(source)
     header = _header(next(rows, (0, []))[1], source.path, options)
     if header is None:
-        raise refuse(DataError, "E0806", f"{source.path} has no column {column!r}", help="put a first line that names the columns")
+        raise make_error(DataError, "E0806", f"{source.path} has no column {column!r}", help="put a first line that names the columns")
     layout, asked, found = layout_of(header, source.path, options), _named(header, column, source.path), []
     for line, row in rows:
         start, duration, name = _timed(layout, row, line, source.path)
@@ -328,7 +328,7 @@ def flags(source: Source, column: str, operation: str, options: Mapping[str, str
         cell = _cell(row, asked)
         if cell not in ("0", "1"):
             text = f"{source.path}, line {line}: {cell!r} in column {column} is neither 0 nor 1"
-            raise refuse(DataError, "E0807", text, help="1: cut short, 0: complete")
+            raise make_error(DataError, "E0807", text, help="1: cut short, 0: complete")
         found.append(cell == "1")
     return found
 
@@ -391,7 +391,7 @@ def _nanoseconds(row: Sequence[str], column: Column, scale: int, line: int, path
 
 def _bad_cell(text: str, column: Column, line: int, path: str) -> SpnError:
     hint = "decimals are written with a point" if "," in text else "every row needs a number there"
-    return refuse(DataError, "E0807", f"{path}, line {line}: {text!r} in column {column.text} is not a number", help=hint)
+    return make_error(DataError, "E0807", f"{path}, line {line}: {text!r} in column {column.text} is not a number", help=hint)
 
 
 def _cell(row: Sequence[str], column: Column | None) -> str:

@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
 from spn.traces.readers.wire import FIXED32, FIXED64, Value, WireError, double, fields, numbers, signed, text, varint, view, whole
@@ -108,7 +108,7 @@ class ExecutionConsumer:
         if cut:
             self.graph.table.problem("event cut off at the end of the file", "the writer was stopped")
         if not self.graph.nodes:
-            raise refuse(DataError, "E0802", f"{source.path} is JSON, but no trace: it has no traceEvents (found: nodes)")
+            raise make_error(DataError, "E0802", f"{source.path} is JSON, but no trace: it has no traceEvents (found: nodes)")
         return self.graph.trace(source, "PyTorch Execution Trace", about)
 
 
@@ -304,7 +304,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             at = begin + size
     except WireError as error:
         if not graph.nodes:
-            raise refuse(DataError, "E0802", f"{source.path} is a damaged Chakra trace: {error}", help="write it again") from None
+            raise make_error(DataError, "E0802", f"{source.path} is a damaged Chakra trace: {error}", help="write it again") from None
         graph.table.problem("event cut off at the end of the file", str(error))
     return graph.trace(source, "Chakra", about)
 

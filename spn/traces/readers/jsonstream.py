@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from spn.core.errors import DataError, SpnError, refuse
+from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.files import HEAD, Source
 
 SHOWN = 30  # characters shown on either side of a broken place
@@ -90,7 +90,7 @@ class Window:
             except json.JSONDecodeError as error:
                 message, place = error.msg, error.pos
             except RecursionError:
-                raise refuse(DataError, "E0802", f"{self.source.path} nests its values too deeply to be a trace") from None
+                raise make_error(DataError, "E0802", f"{self.source.path} nests its values too deeply to be a trace") from None
             else:
                 if end < len(self.text) or self.ended or isinstance(value, dict | list | str):
                     self.at = end
@@ -111,7 +111,7 @@ class Window:
         line = self.lines + before.count("\n") + 1
         column = at - before.rfind("\n") if "\n" in before else self.column + at + 1
         around = self.text[max(0, at - SHOWN) : at] + " <here> " + self.text[at : at + SHOWN]
-        return refuse(
+        return make_error(
             DataError,
             "E0802",
             f"{self.source.path} is not valid JSON: {message}, at line {line}, column {column} (character {self.gone + at})",

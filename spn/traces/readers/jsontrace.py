@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Protocol
 
-from spn.core.errors import DataError, SpnError, refuse
+from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.classify import TIMELINE
 from spn.traces.files import Source
 from spn.traces.readers import chrome, execution_graphs, stepstats
@@ -119,4 +119,4 @@ def _no_trace(source: Source, document: Document, keys: Sequence[str]) -> SpnErr
         message = f"{source.path} is JSON, but no trace: it has no traceEvents (found: {found})"
     else:
         message = f"{source.path} is a JSON array, but not of trace events (objects with ph, ts, dur)"
-    return refuse(DataError, "E0802", message)
+    return make_error(DataError, "E0802", message)

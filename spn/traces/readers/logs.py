@@ -14,7 +14,7 @@ from typing import Final
 
 import numpy as np
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces.files import UTF16, Source
 from spn.traces.readers.csv_durations import UNITS
 from spn.traces.records import NO_TIME, Ints, Kind, Layer, Origin, Trace
@@ -89,7 +89,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         told.append(int(which[1]) if which else -1)
     if not told:
         help = "; ".join(f"{n} x {what}" for what, n in table.problems.items())
-        raise refuse(DataError, "E0803", f"{source.path} tells no step time", help=help)
+        raise make_error(DataError, "E0803", f"{source.path} tells no step time", help=help)
     _report_gaps(table, told)
     origin = Origin(path=source.path, format="training log", events=lines, sha256=source.sha256)
     return _steps(table, np.array(told, dtype=np.int64), origin)

@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 import numpy as np
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import SQLITE, Source, digest_of
 from spn.traces.readers.chrome import launches_of
@@ -38,7 +38,7 @@ def recognises(head: bytes) -> bool:
 def read(source: Source, options: Mapping[str, str]) -> Trace:
     """The records of a database; DataError E0802 where it is damaged, packed, or none of Nsight Systems."""
     if source.plain is None:
-        raise refuse(DataError, "E0802", f"{source.path} is a packed SQLite database", help="unpack it first: it is read in place")
+        raise make_error(DataError, "E0802", f"{source.path} is a packed SQLite database", help="unpack it first: it is read in place")
     table = Table()
     marks: list[tuple[int, int, int]] = []
     pairs: list[tuple[int, int]] = []
@@ -48,13 +48,13 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             present = {row[0] for row in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
             if not present & set(_TABLES):
                 listed = ", ".join(sorted(present)[:6])
-                raise refuse(DataError, "E0802", f"{source.path} is a database, but not of Nsight Systems (its tables: {listed})")
+                raise make_error(DataError, "E0802", f"{source.path} is a database, but not of Nsight Systems (its tables: {listed})")
             names = dict(connection.execute("SELECT id, value FROM StringIds")) if "StringIds" in present else {}
             entry = _rows(connection, present, names, table, marks, pairs)
         finally:
             connection.close()
     except sqlite3.Error as error:
-        raise refuse(DataError, "E0802", f"{source.path} is a damaged SQLite database: {error}", help="export it again") from None
+        raise make_error(DataError, "E0802", f"{source.path} is a damaged SQLite database: {error}", help="export it again") from None
     return _trace(source, table, marks, pairs, entry)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces.files import PARQUET, Source, digest_of
 from spn.traces.readers.csv_durations import fill, header_of, layout_of
 from spn.traces.records import Trace
@@ -21,7 +21,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         import pyarrow
         import pyarrow.parquet
     except ImportError:
-        raise refuse(
+        raise make_error(
             DataError, "E0802", f"{source.path} is a Parquet file, for which pyarrow is missing", help="pip install 'spn[parquet]'"
         ) from None
     try:
@@ -31,7 +31,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         digest = digest_of(source.plain).hexdigest() if source.plain is not None else source.sha256
         return fill(layout, _rows(file), source.path, "Parquet", lambda: digest)
     except (pyarrow.ArrowException, OSError) as error:
-        raise refuse(DataError, "E0802", f"{source.path} is a damaged Parquet file: {error}", help="write it again") from None
+        raise make_error(DataError, "E0802", f"{source.path} is a damaged Parquet file: {error}", help="write it again") from None
 
 
 def _rows(file: Any) -> Iterator[tuple[int, list[str]]]:

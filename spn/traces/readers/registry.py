@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from spn.core.errors import DataError, nearest, refuse
+from spn.core.errors import DataError, closest_match, make_error
 from spn.traces.combine import combine
 from spn.traces.files import Source, open_sources
 from spn.traces.readers import csv_durations, execution_graphs, jsontrace, logs, nsight, parquet, stepstats, xplane
@@ -47,7 +47,7 @@ def read(path: str | Path | Sequence[str | Path], **options: str) -> Trace:
     paths = [path] if isinstance(path, str | Path) else list(path)
     traces = [_read(source, options) for given in paths for source in open_sources(given)]
     if not traces:
-        raise refuse(DataError, "E0801", "no trace was named", help="name at least one file")
+        raise make_error(DataError, "E0801", "no trace was named", help="name at least one file")
     return combine(traces, str(path) if isinstance(path, str | Path) else f"{len(paths)} files")
 
 
@@ -57,7 +57,7 @@ read_trace = read  # as `spn.read_trace`
 def sound(trace: Trace) -> Trace:
     """The trace itself; DataError E0809 where its reader found anything wrong with the data."""
     if trace.problems:
-        raise refuse(
+        raise make_error(
             DataError,
             "E0809",
             f"{trace.origin.path} is not sound: {trace.problems[0]}",
@@ -74,13 +74,13 @@ def _read(source: Source, options: Mapping[str, str]) -> Trace:
             return reader.read(source, options)
     known = ", ".join(reader.name for reader in READERS)
     what = "a binary file of an unknown kind" if b"\0" in source.head[:4096] else "of no known format"
-    raise refuse(DataError, "E0802", f"{source.path} is {what}", help=f"what is read: {known}")
+    raise make_error(DataError, "E0802", f"{source.path} is {what}", help=f"what is read: {known}")
 
 
 def _check_options(reader: Reader, options: Mapping[str, str], path: str) -> None:
     for option in options:
         if option not in reader.options:
-            near = nearest(option, reader.options)
+            near = closest_match(option, reader.options)
             listed = ", ".join(sorted(reader.options)) or "none"
             help = f"did you mean {near}?" if near else f"options: {listed}"
-            raise refuse(DataError, "E0806", f"{path} is a {reader.name}, which takes no option {option}", help=help)
+            raise make_error(DataError, "E0806", f"{path} is a {reader.name}, which takes no option {option}", help=help)

@@ -15,7 +15,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
 from spn.traces.readers.wire import BYTES, Value, WireError, fields, text, view, whole
@@ -100,7 +100,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
                 _step_stats(run, view(value))
     except WireError as error:
         if run.entry < 0:
-            raise refuse(DataError, "E0802", f"{source.path} is a damaged RunMetadata: {error}", help="record it again") from None
+            raise make_error(DataError, "E0802", f"{source.path} is a damaged RunMetadata: {error}", help="record it again") from None
         run.table.problem("event cut off at the end of the file", str(error))
     return trace(run, source)
 

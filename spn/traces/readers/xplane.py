@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from spn.core.errors import DataError, refuse
+from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
 from spn.traces.readers.wire import Value, WireError, double, fields, signed, text, varint, view, whole
@@ -68,7 +68,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
                 space.table.problem("error told by the profiler" if number == 2 else "warning told by the profiler", text(value))
     except WireError as error:
         if space.entry < 0:
-            raise refuse(DataError, "E0802", f"{source.path} is a damaged XSpace: {error}", help="record it again") from None
+            raise make_error(DataError, "E0802", f"{source.path} is a damaged XSpace: {error}", help="record it again") from None
         space.table.problem("event cut off at the end of the file", str(error))
     if space.entry < 0:
         space.table.problem("trace without any events", source.path)

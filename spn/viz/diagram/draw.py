@@ -8,7 +8,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
 
-from spn.core.errors import ModelError, nearest, refuse
+from spn.core.errors import ModelError, closest_match, make_error
 from spn.core.files import write
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
@@ -155,6 +155,6 @@ def chosen_format(path: str | os.PathLike[str], form: str | None = None, formats
     wanted = _ALIASES.get(wanted, wanted)
     if wanted in formats:
         return cast(Format, wanted)
-    near = nearest(wanted, formats)
+    near = closest_match(wanted, formats)
     what = f"cannot write pictures as {wanted!r}" if wanted else f"the name {os.fspath(path)!r} has no suffix that says the format"
-    raise refuse(ModelError, "E0913", what, help=(f"did you mean {near}? " if near else "") + f"formats: {', '.join(formats)}")
+    raise make_error(ModelError, "E0913", what, help=(f"did you mean {near}? " if near else "") + f"formats: {', '.join(formats)}")

@@ -9,7 +9,7 @@ import sysconfig
 from pathlib import Path
 from typing import Final
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 
 BUNDLED: Final = "graphviz-pure"
 OVERRIDE: Final = "SPN_DOT"
@@ -22,13 +22,13 @@ def engine() -> str:
     if wanted:
         found = shutil.which(wanted) or _beside_python(wanted)
         if found is None:
-            raise refuse(
+            raise make_error(
                 AnalysisError, "E0910", f"{OVERRIDE} names {wanted}, which is not a program", help=f"unset {OVERRIDE} or correct it"
             )
         return found
     found = shutil.which(BUNDLED) or _beside_python(BUNDLED) or shutil.which("dot")
     if found is None:
-        raise refuse(
+        raise make_error(
             AnalysisError,
             "E0910",
             "there is no Graphviz on this machine, so no picture can be laid out",
@@ -48,15 +48,15 @@ def render(dot: str, output: str) -> bytes:
     try:
         done = subprocess.run([program, f"-T{output}"], input=dot.encode(), capture_output=True, timeout=TIMEOUT, check=False)
     except subprocess.TimeoutExpired:
-        raise refuse(
+        raise make_error(
             AnalysisError,
             "E0911",
             f"the net is too large to lay out within {TIMEOUT} s",
             help="draw it for smaller parameter values, or write DOT: `spn draw MODEL -o net.dot`",
         ) from None
     except OSError as error:
-        raise refuse(AnalysisError, "E0910", f"{program} cannot be run: {error.strerror}") from None
+        raise make_error(AnalysisError, "E0910", f"{program} cannot be run: {error.strerror}") from None
     if done.returncode != 0 or not done.stdout:
         said = done.stderr.decode(errors="replace").strip().splitlines()
-        raise refuse(AnalysisError, "E0912", f"{Path(program).name} failed to draw the net", notes=said[-3:])
+        raise make_error(AnalysisError, "E0912", f"{Path(program).name} failed to draw the net", notes=said[-3:])
     return done.stdout

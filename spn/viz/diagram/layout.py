@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.viz.diagram.dot import GAP, NAME, NOTE, Frames, backwards, clusters, size, to_dot
 from spn.viz.diagram.fold import columns
 from spn.viz.diagram.graphviz import render
@@ -106,7 +106,7 @@ def laid_out(diagram: Diagram) -> Layout:
     """The layout of a diagram; an AnalysisError where no Graphviz engine is to be had, and at once where there is too much to draw."""
     size = len(diagram.nodes) + len(diagram.lines)
     if size > MOST:
-        raise refuse(
+        raise make_error(
             AnalysisError,
             "E0911",
             f"the drawing would have {size:,} places, transitions and arcs; up to {MOST:,} are laid out",

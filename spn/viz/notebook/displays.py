@@ -20,7 +20,7 @@ from spn.core.result_format import (
     saturation_lines,
     warnings_of,
 )
-from spn.core.table import Align, Column, Grid
+from spn.core.table import Align, Column, Table
 from spn.experiments.tables.sweep import sweep_grid, sweep_notes
 from spn.statespace.summary_format import bounds_grid, never_left_grid, states_headline, states_notes
 from spn.viz.chart import Chart
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 LONGEST: Final = 80  # characters of a distribution in a table
 MOST: Final = 30  # markings that are drawn without being asked for
-Block = str | Grid | Chart | Drawing
+Block = str | Table | Chart | Drawing
 # The class twice, to go before the rules that notebooks have for tables.
 _STYLE: Final = Html("""\
 .spn-shown.spn-shown svg { max-width: 100%; height: auto }
@@ -62,7 +62,7 @@ def html(found: object) -> str | None:
 
 def _markup(block: Block) -> Html:
     match block:
-        case Grid():
+        case Table():
             return grid(block)
         case Chart():
             return _inline(Plot((block,)).render("svg").decode())
@@ -91,7 +91,7 @@ def _result(result: Result) -> Iterator[Block]:
     yield figures(result)
 
 
-def _present(grids: Iterable[Grid | None]) -> Iterator[Grid]:
+def _present(grids: Iterable[Table | None]) -> Iterator[Table]:
     return (g for g in grids if g is not None)
 
 
@@ -130,7 +130,7 @@ def _fit(fit: Fit) -> Iterator[Block]:
         for a in fit.alternatives
     )
     if rows:
-        yield Grid(columns, rows)
+        yield Table(columns, rows)
     yield from (f"Warning: {w}" for w in fit.warnings)
 
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 import shlex
 from typing import Any
 
-from spn.core.errors import ModelError, refuse
+from spn.core.errors import ModelError, make_error
 from spn.core.model import Model
 from spn.io.loading import parse
 
@@ -48,4 +48,4 @@ def read_line(line: str) -> tuple[str, dict[str, str]]:
 
 
 def _unread(line: str, why: str) -> Exception:
-    return refuse(ModelError, "E0934", f"cannot read `%%spn {line}`: {why}", help="write %%spn queue load=0.5/s 'nic=10 Gbit/s'")
+    return make_error(ModelError, "E0934", f"cannot read `%%spn {line}`: {why}", help="write %%spn queue load=0.5/s 'nic=10 Gbit/s'")

@@ -8,7 +8,7 @@ from typing import TypedDict
 
 from spn.core.expr.nodes import Tokens
 from spn.core.measure import FiringRate, TimeAverage, primitives, value
-from spn.core.model import Model, checked
+from spn.core.model import Model, validate_model
 from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.simulation.engines.protocol import Floats
@@ -44,7 +44,7 @@ class View:
     does not answer (first passages, quantiles, values at a time) are left out."""
 
     def __init__(self, model: Model) -> None:
-        self.model = checked(model)
+        self.model = validate_model(model)
         self.net = model.net
         self.rules = semantics.rules(model.net)
         self.measures = tuple(m for m in model.measures if sorts_of(m.body) == (LONG_RUN,))

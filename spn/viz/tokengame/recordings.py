@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
 
-from spn.core.errors import AnalysisError, DataError, ModelError, SpnError, nearest, refuse
+from spn.core.errors import AnalysisError, DataError, ModelError, SpnError, closest_match, make_error
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking, transition_index
-from spn.simulation.engines.rewards import Meter
+from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.history import History
 from spn.solvers.properties import check_properties
 from spn.statespace.space import Limits
@@ -60,14 +60,14 @@ def counterexample(view: View, name: str) -> Recording:
     p = next((p for p in (*model.properties, *claims) if p.name == name), None)
     if p is None:
         known = (*(p.name for p in model.properties), *CLAIMS)
-        near = nearest(name, known)
+        near = closest_match(name, known)
         help = f"did you mean {near}?" if near else f"there are {', '.join(known)}"
-        raise refuse(ModelError, "E0931", f"{model.name} has no property {name}", help=help)
+        raise make_error(ModelError, "E0931", f"{model.name} has no property {name}", help=help)
     (found,) = check_properties(model.net, [p], Limits(states=MAX_STATES))
     if found.holds is not False or found.marking is None:
         verdict = {True: "holds", False: "fails", None: "is not decided"}[found.holds]
         message = f"property {name} {verdict}, so there is no counterexample to follow"
-        raise refuse(AnalysisError, "E0932", message, span=p.span, notes=[found.reason] if found.reason else [])
+        raise make_error(AnalysisError, "E0932", message, span=p.span, notes=[found.reason] if found.reason else [])
     index = transition_index(model.net)
     steps = ((None, index[t]) for t in found.firings)
     frames = list(_followed(view, initial_marking(model.net), steps, timed=False))
@@ -76,7 +76,7 @@ def counterexample(view: View, name: str) -> Recording:
 
 def _followed(view: View, first: Marking, steps: Iterable[tuple[float | None, int]], *, timed: bool) -> Iterator[Frame]:
     """The frames of firings with their times, None where these are left out. Clocks and the use of links are not known."""
-    r, meter, marking, now = view.rules, Meter(view.rules, view.primitives), first, 0.0
+    r, meter, marking, now = view.rules, RewardAccumulator(view.rules, view.primitives), first, 0.0
     yield view.frame(marking, meter.totals(), now, now if timed else None)
     for time, t in steps:
         if t not in semantics.may_fire(r, marking):
@@ -93,4 +93,4 @@ def _followed(view: View, first: Marking, steps: Iterable[tuple[float | None, in
 
 def _strange(view: View, what: str) -> SpnError:
     help = "give the model, and the parameters (-p), with which it was written"
-    return refuse(DataError, "E0930", f"the trajectory is none of {view.model.name}: {what}", help=help)
+    return make_error(DataError, "E0930", f"the trajectory is none of {view.model.name}: {what}", help=help)

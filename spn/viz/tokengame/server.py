@@ -7,7 +7,7 @@ import secrets
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from spn.core.errors import AnalysisError, refuse
+from spn.core.errors import AnalysisError, make_error
 from spn.viz.tokengame.games import Games
 
 HOST = "127.0.0.1"
@@ -29,7 +29,7 @@ class GameServer(ThreadingHTTPServer):
         except (OSError, OverflowError) as error:
             what = getattr(error, "strerror", None) or error
             help = "leave out --port to get a free one"
-            raise refuse(AnalysisError, "E0933", f"cannot serve at port {port}: {what}", help=help) from None
+            raise make_error(AnalysisError, "E0933", f"cannot serve at port {port}: {what}", help=help) from None
 
     @property
     def address(self) -> str:

@@ -17,8 +17,8 @@ from spn.core.measure import Primitive
 from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.simulation.engines.instants import elapsed
-from spn.simulation.engines.protocol import Ending
-from spn.simulation.engines.reference import Clock, Station, Trajectory
+from spn.simulation.engines.protocol import StopReason
+from spn.simulation.engines.reference import Clock, Trajectory, TransitionClocks
 from spn.simulation.engines.snapshot import Snapshot
 
 SOONEST = 3  # clocks of a transition that are told one by one
@@ -59,11 +59,11 @@ class Steps(Trajectory):
             self._settle(self.reset, counted=self.counted)
             return True
         if chosen is None:
-            return self.run(1, math.inf) is not Ending.STILL
+            return self.run(1, math.inf) is not StopReason.STILL
         self._finish(chosen, self._soonest(self.stations[chosen])[0])
         return True
 
-    def _soonest(self, s: Station) -> list[int]:
+    def _soonest(self, s: TransitionClocks) -> list[int]:
         """The running clocks of a transition by their places in the list, those that end first at its present speed before the others."""
         return sorted(range(len(s.running)), key=lambda i: (s.running[i].entering, s.running[i].due))
 
@@ -74,7 +74,7 @@ class Steps(Trajectory):
         running = ((t, s) for t, s in self.stations.items() if s.running)
         return {t: (len(s.running), [self._left(s, s.running[i]) for i in self._soonest(s)[:SOONEST]]) for t, s in running}
 
-    def _left(self, s: Station, clock: Clock) -> Due:
+    def _left(self, s: TransitionClocks, clock: Clock) -> Due:
         """What is left to a clock at its present speed. A transfer that waits to enter its links has its latency left, and all its work."""
         if s.group is None or clock.entering:
             left = elapsed(self.now, clock.due) / self.ticks

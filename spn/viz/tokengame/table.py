@@ -7,8 +7,8 @@ from typing import Any
 from spn.core.errors import SpnError
 from spn.core.net import semantics
 from spn.core.net.model import Marking
-from spn.statespace.graph import explore_graph, distribution_rates
-from spn.statespace.properties import untimed
+from spn.statespace.graph import distribution_rates, explore_graph
+from spn.statespace.properties import untimed_net
 from spn.statespace.space import Graph, Limits
 from spn.viz.tokengame.frames import View
 
@@ -33,7 +33,7 @@ def _graph(view: View, most: int) -> Graph:
     try:
         distribution_rates(view.net)
     except ValueError:
-        return explore_graph(untimed(view.net), Limits(states=most))
+        return explore_graph(untimed_net(view.net), Limits(states=most))
     return explore_graph(view.net, Limits(states=most))
 
 

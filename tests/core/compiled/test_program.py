@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from spn.core.compiled import compile_net
 from spn.core.compiled.kernels import evaluate_at
-from spn.core.expr.evaluate import Undefined, evaluate
+from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.nodes import (
     Binary,
     BinaryOp,
@@ -45,7 +45,7 @@ def machine(node: Node, marking: dict[str, int]) -> float:
 def reference(node: Node, marking: dict[str, int]) -> float:
     try:
         return float(evaluate(node, marking))
-    except Undefined:
+    except UndefinedError:
         return math.nan
 
 

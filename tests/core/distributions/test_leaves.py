@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.families import Deterministic, Empirical, Exponential, Mixture, Scaled, Shifted, Uniform
 from spn.core.distributions.leaves import draw, encode, leaves
 from spn.core.distributions.random import Random, seeded

@@ -26,7 +26,7 @@ from spn.core.distributions.families import (
     Uniform,
     Weibull,
 )
-from spn.core.distributions.order_statistics import mean_of_largest
+from spn.core.distributions.order_statistics import expected_maximum
 from spn.solvers.state_classes.race import Race, Runner
 
 DISTRIBUTIONS = [
@@ -44,8 +44,8 @@ DISTRIBUTIONS = [
 @pytest.mark.parametrize("n", [1, 2, 8, 64, 1000])
 def test_exponential_and_uniform(n):
     harmonic = math.fsum(1 / k for k in range(1, n + 1))
-    assert mean_of_largest([(Exponential(rate=2.0), n)])[0] == pytest.approx(harmonic / 2, rel=1e-12)
-    assert mean_of_largest([(Uniform(low=0.5, high=1.5), n)])[0] == pytest.approx(0.5 + n / (n + 1), rel=1e-12)
+    assert expected_maximum([(Exponential(rate=2.0), n)])[0] == pytest.approx(harmonic / 2, rel=1e-12)
+    assert expected_maximum([(Uniform(low=0.5, high=1.5), n)])[0] == pytest.approx(0.5 + n / (n + 1), rel=1e-12)
 
 
 @pytest.mark.parametrize("n", [2, 64])
@@ -53,7 +53,7 @@ def test_pareto(n):
     """E[max] = x n B(n, 1 - 1/a), a heavy tail."""
     a = 1.5
     right = 2.0 * n * math.exp(math.lgamma(n) + math.lgamma(1 - 1 / a) - math.lgamma(n + 1 - 1 / a))
-    value, error = mean_of_largest([(Pareto(alpha=a, scale=2.0), n)])
+    value, error = expected_maximum([(Pareto(alpha=a, scale=2.0), n)])
     assert value == pytest.approx(right, rel=1e-6)
     assert error < 1e-8
 
@@ -61,7 +61,7 @@ def test_pareto(n):
 def test_weibull():
     n, shape = 5, 2.0
     right = n * math.gamma(1 + 1 / shape) * math.fsum((-1) ** k * math.comb(n - 1, k) * (k + 1) ** (-1 - 1 / shape) for k in range(n))
-    assert mean_of_largest([(Weibull(shape=shape, scale=1.0), n)])[0] == pytest.approx(right, rel=1e-12)
+    assert expected_maximum([(Weibull(shape=shape, scale=1.0), n)])[0] == pytest.approx(right, rel=1e-12)
 
 
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.family)
@@ -73,13 +73,13 @@ def test_the_quantile_function_gives_the_same(distribution):
     w = np.pi / 4 * np.cosh(s) / np.cosh(np.pi / 2 * np.sinh(s)) ** 2 * (s[1] - s[0])
     inside = (u > 0) & (u ** (1 / n) < 1)
     right = float(distribution.quantile(u[inside] ** (1 / n)) @ w[inside])
-    assert mean_of_largest([(distribution, n)])[0] == pytest.approx(right, rel=2e-5)
+    assert expected_maximum([(distribution, n)])[0] == pytest.approx(right, rel=2e-5)
 
 
 def test_different_distributions_and_constants():
-    value, _ = mean_of_largest([(Deterministic(value=2.0), 1), (Exponential(rate=0.75), 1)])
+    value, _ = expected_maximum([(Deterministic(value=2.0), 1), (Exponential(rate=0.75), 1)])
     assert value == pytest.approx(2 + math.exp(-1.5) / 0.75, rel=1e-13)
-    value, _ = mean_of_largest([(Exponential(rate=1.0), 1), (Exponential(rate=2.0), 1)])
+    value, _ = expected_maximum([(Exponential(rate=1.0), 1), (Exponential(rate=2.0), 1)])
     assert value == pytest.approx(1 + 1 / 2 - 1 / 3, rel=1e-12)
 
 
@@ -89,11 +89,11 @@ def test_recorded_values():
     distribution = Empirical(values=tuple(values.tolist()))
     ranked = np.sort(values)
     steps = np.arange(501) / 500
-    assert mean_of_largest([(distribution, 7)])[0] == pytest.approx(float(ranked @ np.diff(steps**7)), rel=1e-12)
+    assert expected_maximum([(distribution, 7)])[0] == pytest.approx(float(ranked @ np.diff(steps**7)), rel=1e-12)
 
 
 def test_no_mean():
-    assert mean_of_largest([(Pareto(alpha=1.0, scale=1.0), 3)]) == (math.inf, 0.0)
+    assert expected_maximum([(Pareto(alpha=1.0, scale=1.0), 3)]) == (math.inf, 0.0)
 
 
 def largest_of_exponentials(n: int) -> float:
@@ -108,10 +108,10 @@ def test_many_workers_see_far_into_the_tail(n: int) -> None:
     """What lies beyond the quantile 1 - 1e-9 counts, and 1 - F has no digits there."""
     distribution = Exponential(rate=1.0)
     right = largest_of_exponentials(n)
-    assert mean_of_largest([(distribution, n)])[0] == pytest.approx(right, rel=1e-14)
-    assert mean_of_largest([(Shifted(distribution=distribution, by=3), n)])[0] == pytest.approx(3 + right, rel=1e-14)
-    assert mean_of_largest([(Scaled(distribution=distribution, by=4), n)])[0] == pytest.approx(4 * right, rel=1e-14)
-    assert mean_of_largest([(PhaseTypeDistribution(alpha=(1.0,), generator=((-1.0,),)), n)])[0] == pytest.approx(right, rel=1e-12)
+    assert expected_maximum([(distribution, n)])[0] == pytest.approx(right, rel=1e-14)
+    assert expected_maximum([(Shifted(distribution=distribution, by=3), n)])[0] == pytest.approx(3 + right, rel=1e-14)
+    assert expected_maximum([(Scaled(distribution=distribution, by=4), n)])[0] == pytest.approx(4 * right, rel=1e-14)
+    assert expected_maximum([(PhaseTypeDistribution(alpha=(1.0,), generator=((-1.0,),)), n)])[0] == pytest.approx(right, rel=1e-12)
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_many_workers_see_far_into_the_tail(n: int) -> None:
 )
 def test_against_forty_digits(distribution, n: int, right: float) -> None:
     """Integrals of 1 - (1 - S)^n with 40 digits, S by its closed form, by the double exponential rule of mpmath 1.3."""
-    value, error = mean_of_largest([(distribution, n)])
+    value, error = expected_maximum([(distribution, n)])
     assert abs(value - right) <= error + 1e-13 * right
     assert error < 1e-13 * right
 
@@ -140,7 +140,7 @@ def test_against_forty_digits(distribution, n: int, right: float) -> None:
 @pytest.mark.parametrize("n", [2, 64, 10**4, 10**6])
 def test_pareto_to_the_stated_error(alpha: float, n: int) -> None:
     """n B(n, 1 - 1/a), by Stirling's series as n^(1/a) Gamma(1 - 1/a) where the logarithms of large factorials would cancel."""
-    value, error = mean_of_largest([(Pareto(alpha=alpha, scale=1.0), n)])
+    value, error = expected_maximum([(Pareto(alpha=alpha, scale=1.0), n)])
     logarithm = math.lgamma(1 - 1 / alpha) + _log_ratio(n + 1, 1 / alpha)
     assert value == pytest.approx(math.exp(logarithm), rel=1e-12)
     assert error < 1e-12 * value
@@ -162,7 +162,7 @@ def test_a_rare_value_far_beyond_the_others(n: int) -> None:
     rare, far = 1e-12, 10.0**9
     distribution = Mixture(parts=((rare, Deterministic(value=far)), (1 - rare, Exponential(rate=1.0))))
     hit = -math.expm1(n * math.log1p(-rare))
-    assert mean_of_largest([(distribution, n)])[0] == pytest.approx(hit * far + (1 - hit) * largest_of_exponentials(n), rel=1e-12)
+    assert expected_maximum([(distribution, n)])[0] == pytest.approx(hit * far + (1 - hit) * largest_of_exponentials(n), rel=1e-12)
 
 
 @pytest.mark.parametrize("n", [2, 64, 10**4, 10**6])
@@ -172,14 +172,14 @@ def test_ties_and_rare_values_of_a_discrete_distribution(n: int) -> None:
     above = np.append(np.cumsum([p for _, p in distribution.atoms()][::-1])[::-1][1:], 0.0)  # chances to exceed each value
     reached = -np.expm1(n * np.log1p(-above))  # that the largest does
     right = values[0] + math.fsum(r * d for r, d in zip(reached, np.diff(values), strict=False))
-    assert mean_of_largest([(distribution, n)])[0] == pytest.approx(right, rel=1e-13)
+    assert expected_maximum([(distribution, n)])[0] == pytest.approx(right, rel=1e-13)
 
 
 def test_no_variable() -> None:
     with pytest.raises(ValueError, match="no variables"):
-        mean_of_largest([])
+        expected_maximum([])
     with pytest.raises(ValueError, match="no variables"):
-        mean_of_largest([(Exponential(rate=1.0), 0)])
+        expected_maximum([(Exponential(rate=1.0), 0)])
 
 
 def test_the_least_of_two_has_a_mean_where_neither_has() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import spn
 from spn.core.expr.evaluate import evaluate, fold
 from spn.core.net import semantics
-from spn.core.net.enabling import enabled, running
+from spn.core.net.enabling import clock_count_expression, enabling_condition
 from spn.core.net.model import Timed
 from spn.simulation.splitting.importance import deficit
 
@@ -42,10 +42,10 @@ def test_the_expressions_of_enabling_are_those_of_the_semantics() -> None:
                     marking = dict(zip(names, m, strict=True))
                     for i, t in enumerate(net.transitions):
                         degree = semantics.enabling_degree(r, i, m)
-                        assert (evaluate(enabled(t, net), marking) != 0) == (degree > 0)
-                        distance = deficit(fold(enabled(t, net)))
+                        assert (evaluate(enabling_condition(t, net), marking) != 0) == (degree > 0)
+                        distance = deficit(fold(enabling_condition(t, net)))
                         assert distance is not None and (evaluate(distance, marking) == 0) == (degree > 0)
                         if isinstance(t, Timed):
-                            assert evaluate(running(t, net), marking) == semantics.running_clocks(r, i, m)
+                            assert evaluate(clock_count_expression(t, net), marking) == semantics.running_clocks(r, i, m)
                             seen += degree > 0
     assert seen > 100

@@ -21,7 +21,7 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
 from tests.simulation.engines.test_agreement import CHUNK, compare, pair, same, story
-from tests.simulation.nets import checks, det, exp, gives, inhibits, distributions, random_nets, takes
+from tests.simulation.nets import checks, det, distributions, exp, gives, inhibits, random_nets, takes
 
 WORKERS = 20  # more than make a crowd
 EVERY = {"deadline": None, "suppress_health_check": list(HealthCheck), "derandomize": True}

@@ -13,7 +13,7 @@ import spn
 from spn.core.errors import AnalysisError
 from spn.core.net.model import Net
 from spn.simulation import simulate
-from spn.simulation.engines.protocol import Ending
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
 from spn.simulation.estimators.regenerative import Entries
@@ -55,11 +55,11 @@ def check_regenerations(net: Net, seed: int, firings: int) -> int:
     engine, entries = Trajectory(compiled, (), np.random.default_rng(seed)), Entries(net)
     found = 0
     ageing = [engine.stations[i] for i in entries.ageing]
-    if engine.run(0, np.inf) is Ending.STILL:
+    if engine.run(0, np.inf) is StopReason.STILL:
         return 0
     for _ in range(firings):
         before, old = engine.marking, [c for s in ageing for c in s.running]
-        if engine.run(1, np.inf) is Ending.STILL:
+        if engine.run(1, np.inf) is StopReason.STILL:
             break
         if entries.clean(before, engine.marking):
             found += 1

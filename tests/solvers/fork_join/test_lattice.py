@@ -9,7 +9,7 @@ import pytest
 
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.families import Deterministic, Empirical, Exponential, Gamma, Lognormal, Pareto, Triangular, Uniform, Weibull
-from spn.core.distributions.order_statistics import mean_of_largest
+from spn.core.distributions.order_statistics import expected_maximum
 from spn.solvers.fork_join.lattice import Largest, Sum, mean_of_largest_time
 
 ONE = Exponential(rate=1.0)
@@ -37,7 +37,7 @@ def harmonic(n: int) -> float:
 )
 def test_sums_that_are_known(time, distribution, n, within):
     value, error = mean_of_largest_time([(time, n)])
-    right, _ = mean_of_largest([(distribution, n)])
+    right, _ = expected_maximum([(distribution, n)])
     assert abs(value - right) <= error
     assert error <= within * right
 
@@ -64,7 +64,7 @@ def test_a_constant_off_the_grid():
     value, error = mean_of_largest_time(
         [(Sum(parts=(ONE, ONE), shift=Fraction(1, 7)), 3), (Deterministic(value=Fraction(12345, 10007)), 1)]
     )
-    right, _ = mean_of_largest([(Erlang(k=2, rate=1.0), 3), (Deterministic(value=Fraction(12345, 10007) - Fraction(1, 7)), 1)])
+    right, _ = expected_maximum([(Erlang(k=2, rate=1.0), 3), (Deterministic(value=Fraction(12345, 10007) - Fraction(1, 7)), 1)])
     assert abs(value - right - 1 / 7) <= error <= 1e-6
 
 

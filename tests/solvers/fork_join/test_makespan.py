@@ -10,7 +10,7 @@ import pytest
 from scipy.integrate import quad
 
 from spn.core.distributions.families import Exponential, Lognormal, Uniform
-from spn.core.distributions.order_statistics import breakpoints, integrate, mean_of_largest
+from spn.core.distributions.order_statistics import breakpoints, expected_maximum, integrate
 from spn.solvers.fork_join.makespan import Crowd, delayed, needs
 
 FLAT = Uniform(low=0.0, high=1.0)
@@ -72,7 +72,7 @@ def test_runs_agree(many, few, servers):
 @pytest.mark.parametrize("w", [0.0, 0.01, 0.3, 4.0])
 def test_how_much_later_by_meeting_others(n, w):
     crowd, _ = emptied([(FLAT, n)], w)
-    largest, _ = mean_of_largest([(FLAT, n)])
+    largest, _ = expected_maximum([(FLAT, n)])
     late, error = delayed(crowd, breakpoints([FLAT]), largest)
     assert abs(largest + w + late - _through_after(n, w)) <= error + 1e-11 * (1 + n * w)
     assert error <= 1e-8

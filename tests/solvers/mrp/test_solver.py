@@ -33,7 +33,7 @@ from spn.core.expr.nodes import Binary, BinaryOp, as_node, tokens
 from spn.core.measure import Average, Horizon, Measure, Passage, Quantile, Utilisation
 from spn.core.model import Model
 from spn.core.net.builder import NetBuilder
-from spn.core.net.general_clock import clocked
+from spn.core.net.general_clock import extract_general_clocks
 from spn.core.result import Result
 from spn.io.loading import parse
 from spn.solvers import solve
@@ -331,7 +331,7 @@ def test_random_nets_have_the_values_of_their_phase_type_twins(seed: int) -> Non
 @pytest.mark.parametrize("seed", range(6))
 def test_the_embedded_chain_is_the_same_written_down_and_applied(seed: int) -> None:
     net = random_net(seed, Lognormal(mu=0.0, sigma=0.5)).build()
-    c = clocked(net)
+    c = extract_general_clocks(net)
     r = Renewal(regenerative(net, c, (), Limits()), [mrp.clock_of(t) for t in c.general])
     one, other = regeneration(r, written=True), regeneration(r, written=False)
     assert one.converged and other.converged

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from scipy.integrate import quad
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.families import Erlang, Exponential, Gamma, HyperExponential, Lognormal, Weibull
 from spn.traces.fitting.density import log_density
 from spn.traces.fitting.errors import Unfit

@@ -11,7 +11,7 @@ import pytest
 import scipy.stats
 from scipy.integrate import quad
 
-from spn.core.distributions.base import Floats, Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.families import (
     Beta,
     Coxian,

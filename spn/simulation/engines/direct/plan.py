@@ -17,7 +17,7 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
-from spn.core.net.model import INFINITE, Memory, Net, Timed, timed
+from spn.core.net.model import INFINITE, Memory, Net, Timed, timed_transitions
 from spn.core.net.semantics import Rules, rules
 from spn.simulation.engines.direct import layout as n
 
@@ -42,7 +42,7 @@ def obstacle(net: Net) -> str:
 
     It needs what makes a clock's past irrelevant: every timed distribution exponential, its scale a constant, no repetition of the same work (memory
     ``repeat``), no transfers."""
-    found = list(timed(net))
+    found = list(timed_transitions(net))
     if not found:
         return "nothing in it takes time"
     return next(filter(None, map(obstacle_of, found)), "")
@@ -66,7 +66,7 @@ def slower(net: Net) -> str:
 
     Measured: an indexed heap and a tree of sums cost the same at about fifty transitions; beyond, fewer heap entries than rates move. Only
     for single clocks at constant speed: several servers take a clock each, and moving speeds a group."""
-    found = list(timed(net))
+    found = list(timed_transitions(net))
     if len(found) > MAX_RATES and all(t.servers == 1 and is_positive(constant(fold(t.speed))) for t in found):
         return f"{len(found)} transitions of one clock each, at constant speed"
     return ""

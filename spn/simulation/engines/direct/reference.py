@@ -21,8 +21,8 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking
 from spn.simulation.engines.direct.plan import Plan
 from spn.simulation.engines.errors import check_token_counts, explain
-from spn.simulation.engines.protocol import Ending, Floats, zero_time_limit
-from spn.simulation.engines.rewards import Meter
+from spn.simulation.engines.protocol import Floats, StopReason, zero_time_limit
+from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
 from spn.simulation.engines.zero_time import zero_time_loop
 
@@ -42,7 +42,7 @@ class DirectTrajectory:
         self.time = 0.0
         self.firings = 0
         self.marking: Marking = initial_marking(compiled.net)
-        self.meter = Meter(self.rules, primitives)
+        self.meter = RewardAccumulator(self.rules, primitives)
         self.on_firing: Callable[[int, Marking, float], None] | None = None  # told of counted firings: transition, marking after, time
         self._due: float | None = None
         self._known: dict[Marking, tuple[list[float], dict[str, int]]] = {}
@@ -61,7 +61,7 @@ class DirectTrajectory:
         """Whether anything was drawn."""
         return self.random.drew
 
-    def run(self, firings: int, horizon: float) -> Ending:
+    def run(self, firings: int, horizon: float) -> StopReason:
         """See :meth:`spn.simulation.engines.protocol.Engine.run`."""
         if not self.sums:
             self._limit = zero_time_limit(len(self.marking), len(self.rules.transitions), sum(self.marking))
@@ -70,13 +70,13 @@ class DirectTrajectory:
         while self.firings < until:
             if self._due is None and not self._draw():
                 self._hold(horizon)
-                return Ending.STILL
+                return StopReason.STILL
             assert self._due is not None
             if self._due > horizon:
                 self._hold(horizon)
-                return Ending.HORIZON
+                return StopReason.HORIZON
             self._step(self._due)
-        return Ending.FIRINGS
+        return StopReason.FIRINGS
 
     def totals(self) -> Floats:
         """See :meth:`spn.simulation.engines.protocol.Engine.totals`."""

@@ -21,7 +21,7 @@ from spn.simulation.engines.direct.layout import D_TREE
 from spn.simulation.engines.direct.plan import obstacle, plan
 from spn.simulation.engines.direct.reference import DirectTrajectory
 from spn.simulation.engines.layout import Z_DIRECT
-from spn.simulation.engines.protocol import Ending
+from spn.simulation.engines.protocol import StopReason
 from spn.simulation.engines.setup import prepare
 from tests.simulation.nets import det, exp, gives, primitives_of, random_nets, takes
 
@@ -56,7 +56,7 @@ def story(engine: DirectTrajectory | CompiledDirect, horizon: float) -> list[obj
         for _ in range(FIRINGS // CHUNK):
             ending = engine.run(CHUNK, horizon)
             told.append((ending, engine.firings, engine.marking, engine.time))
-            if ending is not Ending.FIRINGS:
+            if ending is not StopReason.FIRINGS:
                 horizon = 2 * horizon
         told += [engine.totals().tolist(), engine.rates().tolist(), engine.words, engine.drew]
     except SpnError as error:
@@ -67,7 +67,7 @@ def story(engine: DirectTrajectory | CompiledDirect, horizon: float) -> list[obj
 def same(fast: list[object], slow: list[object]) -> None:
     assert len(fast) == len(slow)
     for a, b in zip(fast, slow, strict=True):
-        if isinstance(a, tuple) and isinstance(b, tuple) and isinstance(a[0], Ending):
+        if isinstance(a, tuple) and isinstance(b, tuple) and isinstance(a[0], StopReason):
             assert a[:3] == b[:3]
             assert a[3] == pytest.approx(b[3], rel=1e-9)
         elif isinstance(a, list) and a and isinstance(a[0], float):
@@ -174,8 +174,8 @@ def test_rates_of_very_different_size_keep_their_sum() -> None:
     )
     slow, fast = pair_of(net)
     for engine in (slow, fast):
-        assert engine.run(1000, 1.0) is Ending.FIRINGS
-        assert engine.run(1, math.inf) is Ending.FIRINGS and engine.run(1, math.inf) is Ending.STILL
+        assert engine.run(1000, 1.0) is StopReason.FIRINGS
+        assert engine.run(1, math.inf) is StopReason.FIRINGS and engine.run(1, math.inf) is StopReason.STILL
     assert fast.time == pytest.approx(slow.time, rel=1e-9) and slow.time > 1e8
 
 
@@ -264,5 +264,5 @@ def test_every_firing_can_be_listened_to() -> None:
 def test_nothing_is_drawn_in_a_dead_net() -> None:
     net = Net(places=(Place(name="a"),), transitions=(Timed(name="t", distribution=exp(1.0), arcs=(takes("a"),)),))
     for engine in pair_of(net):
-        assert engine.run(10, 5.0) is Ending.STILL
+        assert engine.run(10, 5.0) is StopReason.STILL
         assert engine.time == 5.0 and not engine.drew
