@@ -1,4 +1,5 @@
-"""Stochastic Petri nets: a language, exact solvers, a simulator, and models of distributed training.
+"""Stochastic Petri nets: a language, exact solvers, a simulator, and models of distributed
+training.
 
 The names below are loaded on first use, so that ``import spn`` costs next to nothing.
 """

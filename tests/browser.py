@@ -1,4 +1,5 @@
-"""Pages in a real browser: a headless Chromium, driven through its DevTools protocol over a pipe, which takes no package.
+"""Pages in a real browser: a headless Chromium, driven through its DevTools protocol over a pipe,
+which takes no package.
 
     def test_page(browser, tmp_path):
         page = browser.open(tmp_path / "page.html")
@@ -6,7 +7,8 @@
         page.wait("document.querySelector('#count').textContent === '3'")
         assert not page.problems and not page.requests
 
-The program is the one that SPN_CHROMIUM names, else one found on the PATH; where there is none, the tests are skipped.
+The program is the one that SPN_CHROMIUM names, else one found on the PATH; where there is none, the
+tests are skipped.
 """
 
 from __future__ import annotations
@@ -44,26 +46,42 @@ FLAGS = (
 )
 PATIENCE = 30.0  # seconds for an answer of the browser
 # Chromium reads from descriptor 3 and writes to 4.
-LAUNCH = "import os, sys; os.dup2(int(sys.argv[1]), 3); os.dup2(int(sys.argv[2]), 4); os.execvp(sys.argv[3], sys.argv[3:])"
+LAUNCH = (
+    "import os, sys; os.dup2(int(sys.argv[1]), 3); os.dup2(int(sys.argv[2]), 4); "
+    "os.execvp(sys.argv[3], sys.argv[3:])"
+)
 BOX = """(() => {
   const found = document.querySelector(%s);
   found?.scrollIntoView({ block: "center", behavior: "instant" });
   const box = found?.getBoundingClientRect();
   return box ? [box.left, box.top, box.width, box.height] : null;
 })()"""
-KEYS = {"Enter": (13, "\r"), "Tab": (9, ""), " ": (32, " "), "Escape": (27, ""), "Home": (36, ""), "End": (35, "")}
+KEYS = {
+    "Enter": (13, "\r"),
+    "Tab": (9, ""),
+    " ": (32, " "),
+    "Escape": (27, ""),
+    "Home": (36, ""),
+    "End": (35, ""),
+}
 KEYS |= {"ArrowLeft": (37, ""), "ArrowUp": (38, ""), "ArrowRight": (39, ""), "ArrowDown": (40, "")}
 
 
 def program() -> str | None:
     """The path of the browser, or None where there is none."""
     named = os.environ.get("SPN_CHROMIUM")
-    return shutil.which(named) if named is not None else next((found for p in PROGRAMS if (found := shutil.which(p))), None)
+    return (
+        shutil.which(named)
+        if named is not None
+        else next((found for p in PROGRAMS if (found := shutil.which(p))), None)
+    )
 
 
 @dataclass
 class Page:
-    """A tab. ``problems`` are errors of its console and scripts, ``requests`` the addresses that it asked for besides its own."""
+    """A tab. ``problems`` are errors of its console and scripts, ``requests`` the addresses that it
+    asked for besides its own.
+    """
 
     browser: Browser
     session: str
@@ -87,7 +105,13 @@ class Page:
 
     def evaluate(self, script: str) -> Any:
         """The value of an expression in the page (as JSON has it); promises are awaited."""
-        found = self.send("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True, userGesture=True)
+        found = self.send(
+            "Runtime.evaluate",
+            expression=script,
+            returnByValue=True,
+            awaitPromise=True,
+            userGesture=True,
+        )
         if "exceptionDetails" in found:
             raise AssertionError(f"{script}: {_exception(found['exceptionDetails'])}")
         return found["result"].get("value")
@@ -105,7 +129,9 @@ class Page:
         return str(self.evaluate(f"document.querySelector({json.dumps(selector)}).innerText"))
 
     def hover(self, selector: str, across: float = 0.5, down: float = 0.5) -> tuple[float, float]:
-        """Move the mouse over the first element that matches, to this share of its width and height; where that is."""
+        """Move the mouse over the first element that matches, to this share of its width and
+        height; where that is.
+        """
         box = self.evaluate(BOX % json.dumps(selector))
         assert box is not None, f"there is no {selector}"
         at = (box[0] + across * box[2], box[1] + down * box[3])
@@ -122,14 +148,32 @@ class Page:
         self.send("Input.dispatchMouseEvent", type=kind, x=x, y=y, **more)
 
     def press(self, key: str) -> None:
-        """A key, by its name in the DOM (``Enter``, ``ArrowLeft``, ``a``), sent to what has the focus."""
+        """A key, by its name in the DOM (``Enter``, ``ArrowLeft``, ``a``), sent to what has the
+        focus.
+        """
         code, text = KEYS.get(key, (ord(key[0].upper()), key))
-        self.send("Input.dispatchKeyEvent", type="keyDown", key=key, windowsVirtualKeyCode=code, **({"text": text} if text else {}))
+        self.send(
+            "Input.dispatchKeyEvent",
+            type="keyDown",
+            key=key,
+            windowsVirtualKeyCode=code,
+            **({"text": text} if text else {}),
+        )
         self.send("Input.dispatchKeyEvent", type="keyUp", key=key, windowsVirtualKeyCode=code)
 
-    def look(self, *, width: int = 1280, height: int = 800, dark: bool = False, scripts: bool = True) -> None:
-        """The size of the window, the colours that the reader prefers, and whether scripts run (from the next page on)."""
-        self.send("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+    def look(
+        self, *, width: int = 1280, height: int = 800, dark: bool = False, scripts: bool = True
+    ) -> None:
+        """The size of the window, the colours that the reader prefers, and whether scripts run
+        (from the next page on).
+        """
+        self.send(
+            "Emulation.setDeviceMetricsOverride",
+            width=width,
+            height=height,
+            deviceScaleFactor=1,
+            mobile=False,
+        )
         preferred = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
         self.send("Emulation.setEmulatedMedia", features=[preferred])
         self.send("Emulation.setScriptExecutionDisabled", value=not scripts)
@@ -144,7 +188,14 @@ class Page:
 
     def picture(self, *, whole: bool = True) -> bytes:
         """A PNG of the whole page, or of the window."""
-        return base64.b64decode(self.send("Page.captureScreenshot", format="png", captureBeyondViewport=whole, **self._clip(whole))["data"])
+        return base64.b64decode(
+            self.send(
+                "Page.captureScreenshot",
+                format="png",
+                captureBeyondViewport=whole,
+                **self._clip(whole),
+            )["data"]
+        )
 
     def _clip(self, whole: bool) -> dict[str, Any]:
         size = self.send("Page.getLayoutMetrics")["cssContentSize"] if whole else None
@@ -152,7 +203,9 @@ class Page:
 
     def printed(self) -> bytes:
         """The page printed to PDF, on the paper that it asks for."""
-        return base64.b64decode(self.send("Page.printToPDF", preferCSSPageSize=True, printBackground=False)["data"])
+        return base64.b64decode(
+            self.send("Page.printToPDF", preferCSSPageSize=True, printBackground=False)["data"]
+        )
 
     def heard(self, method: str, told: dict[str, Any]) -> None:
         """Keep what matters of an event."""
@@ -160,12 +213,16 @@ class Page:
             case "Runtime.exceptionThrown":
                 self._problems.append(_exception(told["exceptionDetails"]))
             case "Runtime.consoleAPICalled" if told["type"] in ("error", "assert"):
-                self._problems.append(" ".join(str(a.get("value", a.get("description", ""))) for a in told["args"]))
+                self._problems.append(
+                    " ".join(str(a.get("value", a.get("description", ""))) for a in told["args"])
+                )
             case "Log.entryAdded" if told["entry"]["level"] == "error":
                 self._problems.append(told["entry"]["text"])
             case "Network.requestWillBeSent":
                 url = told["request"]["url"]
-                if url.partition("#")[0] != self.address.partition("#")[0] and not url.startswith(("data:", "blob:")):
+                if url.partition("#")[0] != self.address.partition("#")[0] and not url.startswith(
+                    ("data:", "blob:")
+                ):
                     self._requests.append(url)
 
 
@@ -177,10 +234,23 @@ class Browser:
         root = ("--no-sandbox",) if os.geteuid() == 0 else ()
         theirs_in, self.out = os.pipe()
         self.into, theirs_out = os.pipe()
-        theirs = [fcntl.fcntl(fd, fcntl.F_DUPFD, 10) for fd in (theirs_in, theirs_out)]  # out of the way of 3 and 4
-        command = [sys.executable, "-c", LAUNCH, *map(str, theirs), path, *FLAGS, *root, f"--user-data-dir={self.profile}", "about:blank"]
+        # out of the way of 3 and 4
+        theirs = [fcntl.fcntl(fd, fcntl.F_DUPFD, 10) for fd in (theirs_in, theirs_out)]
+        command = [
+            sys.executable,
+            "-c",
+            LAUNCH,
+            *map(str, theirs),
+            path,
+            *FLAGS,
+            *root,
+            f"--user-data-dir={self.profile}",
+            "about:blank",
+        ]
         with open(f"{self.profile}/log", "wb") as log:
-            self.process = subprocess.Popen(command, pass_fds=theirs, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                command, pass_fds=theirs, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
         for fd in (theirs_in, theirs_out, *theirs):
             os.close(fd)
         self.pages: dict[str, Page] = {}
@@ -189,10 +259,20 @@ class Browser:
         self.rest = b""
         self.last = 0
 
-    def open(self, address: str | Path, *, width: int = 1280, height: int = 800, dark: bool = False, scripts: bool = True) -> Page:
+    def open(
+        self,
+        address: str | Path,
+        *,
+        width: int = 1280,
+        height: int = 800,
+        dark: bool = False,
+        scripts: bool = True,
+    ) -> Page:
         """A new tab with that address or file, loaded."""
         context = self.send("Target.createBrowserContext", disposeOnDetach=True)["browserContextId"]
-        target = self.send("Target.createTarget", url="about:blank", browserContextId=context)["targetId"]
+        target = self.send("Target.createTarget", url="about:blank", browserContextId=context)[
+            "targetId"
+        ]
         session = self.send("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
         page = self.pages[session] = Page(self, session, "")
         for domain in ("Page", "Runtime", "Log", "Network"):
@@ -202,10 +282,17 @@ class Browser:
         return page
 
     def send(self, method: str, session: str = "", **parameters: Any) -> dict[str, Any]:
-        """A command of the DevTools protocol (https://chromedevtools.github.io/devtools-protocol) and its answer."""
+        """A command of the DevTools protocol (https://chromedevtools.github.io/devtools-protocol)
+        and its answer.
+        """
         self.last += 1
         number = self.last
-        message = {"id": number, "method": method, "params": parameters, **({"sessionId": session} if session else {})}
+        message = {
+            "id": number,
+            "method": method,
+            "params": parameters,
+            **({"sessionId": session} if session else {}),
+        }
         try:
             os.write(self.out, json.dumps(message).encode() + b"\0")
         except BrokenPipeError:

@@ -13,8 +13,9 @@ __all__ = ["browser"]
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Where Python is told to leave no bytecode beside the sources, the many commands that tests start share one folder of it: else each
-    would compile the package anew."""
+    """Where Python is told to leave no bytecode beside the sources, the many commands that tests
+    start share one folder of it: else each would compile the package anew.
+    """
     if os.environ.pop("PYTHONDONTWRITEBYTECODE", None):
         folder = tempfile.TemporaryDirectory(prefix="spn-bytecode-", ignore_cleanup_errors=True)
         os.environ["PYTHONPYCACHEPREFIX"] = folder.name

@@ -1,4 +1,6 @@
-"""The browser that tests of pages look through sees what goes wrong in a page, and what a reader does reaches it."""
+"""The browser that tests of pages look through sees what goes wrong in a page, and what a reader
+does reaches it.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,10 @@ def test_a_reader_acts(browser: Browser, tmp_path: Path) -> None:
     page.press("ArrowLeft")
     page.click("#i")
     page.press("x")
-    assert page.evaluate("[document.title, document.querySelector('#i').value]") == ["tArrowLeftx", "x"]
+    assert page.evaluate("[document.title, document.querySelector('#i').value]") == [
+        "tArrowLeftx",
+        "x",
+    ]
     assert page.evaluate("matchMedia('(prefers-color-scheme: dark)').matches")
     assert page.problems == [] and page.requests == []
     assert page.picture().startswith(b"\x89PNG") and page.printed().startswith(b"%PDF")
@@ -27,8 +32,11 @@ def test_a_reader_acts(browser: Browser, tmp_path: Path) -> None:
 
 def test_problems_and_requests_are_seen(browser: Browser, tmp_path: Path) -> None:
     (tmp_path / "page.html").write_text(
-        "<!doctype html><meta charset=utf-8><img src=absent.png><script>console.error('wrong', 1); undefined_name()</script>"
+        "<!doctype html><meta charset=utf-8><img src=absent.png><script>console.error('wrong', "
+        "1); undefined_name()</script>"
     )
     page = browser.open(tmp_path / "page.html")
-    assert any("wrong 1" in p for p in page.problems) and any("undefined_name" in p for p in page.problems)
+    assert any("wrong 1" in p for p in page.problems) and any(
+        "undefined_name" in p for p in page.problems
+    )
     assert [Path(r).name for r in page.requests] == ["absent.png"]

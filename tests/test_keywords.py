@@ -15,13 +15,18 @@ measure alive = E(#up)
 FUNCTIONS = [
     name
     for name in sorted({*spn.__all__} - {"input_uncertainty"})
-    if inspect.isfunction(f := getattr(spn, name)) and {"model", "models", "subject", "first"} & {*inspect.signature(f).parameters}
+    if inspect.isfunction(f := getattr(spn, name))
+    and {"model", "models", "subject", "first"} & {*inspect.signature(f).parameters}
 ]
 
 
 @pytest.mark.parametrize("name", FUNCTIONS)
 def test_a_model_parameter_as_a_keyword_is_an_error(name, tmp_path):
-    more = {"cdf": ["time until #up == 0"], "histogram": ["#up"], "write_report": [tmp_path / "a.html"]}
+    more = {
+        "cdf": ["time until #up == 0"],
+        "histogram": ["#up"],
+        "write_report": [tmp_path / "a.html"],
+    }
     with pytest.raises(spn.AnalysisError) as caught:
         getattr(spn, name)(spn.parse(TEXT), *more.get(name, ()), workers=16)
     (diagnostic,) = caught.value.diagnostics

@@ -1,15 +1,18 @@
-"""The documents keep their word: every code block of README.md and docs/*.md is run, in order, in a copy of what they talk about.
+"""The documents keep their word: every code block of README.md and docs/*.md is run, in order, in a
+copy of what they talk about.
 
 - ``bash``: a script; it must succeed.
-- ``console``: lines after ``$`` are commands, the rest is what they print. An ellipsis (…) stands for anything within a line, alone on a
-  line for any number of lines.
-- ``python``: a script; all those of a document run in one interpreter, so that each sees what the earlier ones defined.
+- ``console``: lines after ``$`` are commands, the rest is what they print. An ellipsis (…) stands
+  for anything within a line, alone on a line for any number of lines.
+- ``python``: a script; all those of a document run in one interpreter, so that each sees what the
+  earlier ones defined.
 - ``spn``: a model, parsed and checked; ``spn fragment``: a piece of one, parsed only.
-- Other blocks (``text``, ``json``, none …) are shown, not run; one without a language that looks like commands is an error.
+- Other blocks (``text``, ``json``, none …) are shown, not run; one without a language that looks
+  like commands is an error.
 
-A block right after ``<!-- not run: reason -->`` is left out; only commands that install or test the project may be. One after
-``<!-- ci: name -->`` is run whole by .ci/run, in a fresh environment; here the part that makes the environment is left out, and
-all of it where it runs these tests.
+A block right after ``<!-- not run: reason -->`` is left out; only commands that install or test the
+project may be. One after ``<!-- ci: name -->`` is run whole by .ci/run, in a fresh environment;
+here the part that makes the environment is left out, and all of it where it runs these tests.
 """
 
 from __future__ import annotations
@@ -29,7 +32,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[1]
-DOCUMENTS = [path for path in (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))) if path.exists()]
+DOCUMENTS = [
+    path for path in (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))) if path.exists()
+]
 COPIED = ("models", "examples", "docs", "README.md")
 RUN = ("bash", "console", "python", "spn", "spn fragment")
 TIMEOUT = 600
@@ -65,8 +70,16 @@ def blocks(markdown: str) -> Iterator[Block]:
         indent = len(opening["indent"])
         above = _line_above(lines, at - 1)
         marked = NOT_RUN.search(above)
-        text = "\n".join(line[min(indent, len(line) - len(line.lstrip())) :] for line in body) + "\n"
-        yield Block(at, opening["info"], text, marked["reason"] if marked else None, CI.search(above) is not None)
+        text = (
+            "\n".join(line[min(indent, len(line) - len(line.lstrip())) :] for line in body) + "\n"
+        )
+        yield Block(
+            at,
+            opening["info"],
+            text,
+            marked["reason"] if marked else None,
+            CI.search(above) is not None,
+        )
         at += len(body) + 1
 
 
@@ -78,17 +91,22 @@ def _line_above(lines: Sequence[str], fence: int) -> str:
 def check_marks(found: Sequence[Block]) -> None:
     """Commands have a language, and only those may rest that install or test."""
     for block in found:
-        assert block.language or not LIKE_COMMANDS.search(block.text), f"line {block.line}: the block has no language"
+        assert block.language or not LIKE_COMMANDS.search(block.text), (
+            f"line {block.line}: the block has no language"
+        )
         if block.not_run is not None:
             assert block.not_run, f"line {block.line}: say why the block is not run"
-            assert MAY_REST.search(block.text), f"line {block.line}: only commands that install or test the project may rest"
+            assert MAY_REST.search(block.text), (
+                f"line {block.line}: only commands that install or test the project may rest"
+            )
 
 
 class Interpreter:
     """One Python for the scripts of a document, whose imports and warm-up are then paid for once.
 
-    A script is asked for as ``repr`` on one line, and the answer is a line, too: whether it ran to its end. What is printed, by its child
-    processes too, is in a file. An interpreter that ends, by itself or by force, answers nothing.
+    A script is asked for as ``repr`` on one line, and the answer is a line, too: whether it ran to
+    its end. What is printed, by its child processes too, is in a file. An interpreter that ends, by
+    itself or by force, answers nothing.
     """
 
     LOOP = """if True:
@@ -132,11 +150,16 @@ class Interpreter:
     def end(self) -> None:
         """What an interpreter leaves to its end must succeed, too."""
         self.process.communicate(timeout=TIMEOUT)
-        assert self.process.returncode == 0, f"exit code {self.process.returncode} at the end:\n{self.log.read_text(errors='replace')}"
+        assert self.process.returncode == 0, (
+            f"exit code {self.process.returncode} at the end:\n"
+            f"{self.log.read_text(errors='replace')}"
+        )
 
 
 class Runner:
-    """Runs the blocks of one document in one folder; used in a ``with`` statement, since the scripts share an interpreter."""
+    """Runs the blocks of one document in one folder; used in a ``with`` statement, since the
+    scripts share an interpreter.
+    """
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -149,7 +172,9 @@ class Runner:
         self.environment = self._environment()
 
     def _environment(self) -> dict[str, str]:
-        """``spn`` and ``python`` are those of the interpreter that runs the tests, installed or not."""
+        """``spn`` and ``python`` are those of the interpreter that runs the tests, installed or
+        not.
+        """
         tools = self.folder / ".tools"
         tools.mkdir()
         for name, call in (("spn", "-m spn.cli"), ("python", "")):
@@ -157,7 +182,13 @@ class Runner:
             (tools / name).chmod(0o755)
         path = os.pathsep.join((str(tools), str(Path(sys.executable).parent), os.environ["PATH"]))
         python_path = os.pathsep.join(p for p in (str(ROOT), os.environ.get("PYTHONPATH", "")) if p)
-        return {**os.environ, "PATH": path, "PYTHONPATH": python_path, "PYTHONSAFEPATH": "1", "NO_COLOR": "1"}
+        return {
+            **os.environ,
+            "PATH": path,
+            "PYTHONPATH": python_path,
+            "PYTHONSAFEPATH": "1",
+            "NO_COLOR": "1",
+        }
 
     def run(self, block: Block) -> None:
         match block.language:
@@ -216,14 +247,23 @@ class Runner:
 
 def assert_like(printed: str, shown: str) -> None:
     """The output is what the document shows, up to ellipses."""
-    pattern = "".join(_line_pattern(line) for line in shown.rstrip("\n").split("\n")) if shown.strip() else ""
-    assert re.fullmatch(pattern, printed.rstrip("\n") + "\n" if printed.strip() else ""), f"shown:\n{shown}\nprinted:\n{printed}"
+    pattern = (
+        "".join(_line_pattern(line) for line in shown.rstrip("\n").split("\n"))
+        if shown.strip()
+        else ""
+    )
+    assert re.fullmatch(pattern, printed.rstrip("\n") + "\n" if printed.strip() else ""), (
+        f"shown:\n{shown}\nprinted:\n{printed}"
+    )
 
 
 def _line_pattern(line: str) -> str:
     if line.strip() == "…":
         return r"(?:.*\n)*?"
-    return ".*?".join(re.escape(piece.rstrip() if last else piece) for piece, last in _pieces(line)) + r"[ ]*\n"
+    return (
+        ".*?".join(re.escape(piece.rstrip() if last else piece) for piece, last in _pieces(line))
+        + r"[ ]*\n"
+    )
 
 
 def _pieces(line: str) -> Iterator[tuple[str, bool]]:
@@ -244,7 +284,7 @@ def test_every_block_of_a_document_runs(document: Path, tmp_path: Path) -> None:
                     raise AssertionError(f"{document.name}, line {block.line}: {error}") from error
 
 
-# --- the runner itself ------------------------------------------------------------------------------------------------------------
+# --- the runner itself ----------------------------------------------------------------------------
 
 SAMPLE = """\
 # Sample
@@ -323,14 +363,30 @@ def test_a_block_that_does_not_hold_fails(block: Block, tmp_path: Path) -> None:
 def test_scripts_share_what_they_define_and_tell_where_they_fail(tmp_path: Path) -> None:
     with Runner(tmp_path) as runner:
         runner.run(Block(1, "python", "def double(x):\n    return 2 * x\nprint('earlier')\n"))
-        runner.run(Block(7, "python", "import os, sys\nassert double(2) == 4 and sys.stdin.read() == ''\nos.system('echo ready')\n"))
-        with pytest.raises(AssertionError, match=r"(?s)failed:\s+from a child\s+ready.*line 21, in <module>.*ZeroDivisionError") as caught:
-            runner.run(Block(20, "python", "os.system('echo from a child'); print('ready'); 1 / 0\n"))
+        runner.run(
+            Block(
+                7,
+                "python",
+                "import os, sys\nassert double(2) == 4 and sys.stdin.read() == ''\n"
+                "os.system('echo ready')\n",
+            )
+        )
+        with pytest.raises(
+            AssertionError,
+            match=r"(?s)failed:\s+from a child\s+ready.*line 21, in <module>.*ZeroDivisionError",
+        ) as caught:
+            runner.run(
+                Block(20, "python", "os.system('echo from a child'); print('ready'); 1 / 0\n")
+            )
         assert "earlier" not in str(caught.value)
 
 
 @pytest.mark.parametrize(
-    ("script", "told"), [("import os; os._exit(3)", "exit code 3"), ("import os; os.kill(os.getpid(), 9)", "exit code -9")]
+    ("script", "told"),
+    [
+        ("import os; os._exit(3)", "exit code 3"),
+        ("import os; os.kill(os.getpid(), 9)", "exit code -9"),
+    ],
 )
 def test_an_interpreter_that_dies_is_told(script: str, told: str, tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=told), Runner(tmp_path) as runner:
@@ -338,11 +394,23 @@ def test_an_interpreter_that_dies_is_told(script: str, told: str, tmp_path: Path
 
 
 def test_what_fails_at_the_end_of_the_scripts_fails(tmp_path: Path) -> None:
-    with pytest.raises(AssertionError, match=r"(?s)exit code 4 at the end:\s+bye"), Runner(tmp_path) as runner:
-        runner.run(Block(1, "python", "import atexit, os\natexit.register(lambda: (print('bye', flush=True), os._exit(4)))\n"))
+    with (
+        pytest.raises(AssertionError, match=r"(?s)exit code 4 at the end:\s+bye"),
+        Runner(tmp_path) as runner,
+    ):
+        runner.run(
+            Block(
+                1,
+                "python",
+                "import atexit, os\natexit.register(lambda: (print('bye', flush=True), "
+                "os._exit(4)))\n",
+            )
+        )
 
 
-@pytest.mark.parametrize("text", ["place p = 1 timed t : p -> q ~ exp(rate = 1/s)\n", "place place\n"])
+@pytest.mark.parametrize(
+    "text", ["place p = 1 timed t : p -> q ~ exp(rate = 1/s)\n", "place place\n"]
+)
 def test_a_wrong_model_fails(text: str, tmp_path: Path) -> None:
     from spn.core.errors import ModelError
 
@@ -352,7 +420,11 @@ def test_a_wrong_model_fails(text: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "markdown",
-    ["```\nspn solve x\n```\n", "<!-- not run: lazy -->\n```bash\nspn solve x\n```\n", "<!-- not run: -->\n```bash\npytest\n```\n"],
+    [
+        "```\nspn solve x\n```\n",
+        "<!-- not run: lazy -->\n```bash\nspn solve x\n```\n",
+        "<!-- not run: -->\n```bash\npytest\n```\n",
+    ],
 )
 def test_marks_that_are_not_allowed_fail(markdown: str) -> None:
     with pytest.raises(AssertionError):

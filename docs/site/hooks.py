@@ -1,6 +1,8 @@
-"""What the site shows beyond the documents: a gallery of the shipped models, lists of errors and of functions, and the files linked to.
+"""What the site shows beyond the documents: a gallery of the shipped models, lists of errors and of
+functions, and the files linked to.
 
-MkDocs calls the ``on_…`` functions while it builds (https://www.mkdocs.org/user-guide/configuration/#hooks).
+MkDocs calls the ``on_…`` functions while it builds
+(https://www.mkdocs.org/user-guide/configuration/#hooks).
 """
 
 from __future__ import annotations
@@ -29,7 +31,11 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     files.append(File.generated(config, "gallery.md", content="\n".join(_gallery(files, config))))
     files.append(File.generated(config, "reference.md", content="\n".join(_reference())))
     files.append(File.generated(config, "errors/index.md", content="\n".join(_errors())))
-    linked = {found[1].rstrip("/") for page in (ROOT / "docs").rglob("*.md") for found in OUTSIDE.finditer(page.read_text())}
+    linked = {
+        found[1].rstrip("/")
+        for page in (ROOT / "docs").rglob("*.md")
+        for found in OUTSIDE.finditer(page.read_text())
+    }
     for name in sorted(n if (ROOT / n).is_file() else f"{n}/README.md" for n in linked):
         if (ROOT / name).is_file() and not files.get_file_from_path(f"files/{name}"):
             files.append(_as_text(config, name))
@@ -37,7 +43,9 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
-    """Links out of docs/ lead to copies of the files, and fences are named as highlighters know them."""
+    """Links out of docs/ lead to copies of the files, and fences are named as highlighters know
+    them.
+    """
     up = "../" * page.file.src_uri.count("/")
 
     def inside(found: re.Match[str]) -> str:
@@ -51,7 +59,9 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 
 
 def on_page_content(html: str, page: Page, config: MkDocsConfig, files: Files) -> str:
-    """Docstrings say what a name is (``:func:`` before it), which readers of a page need not see."""
+    """Docstrings say what a name is (``:func:`` before it), which readers of a page need not
+    see.
+    """
     return re.sub(r":(?:func|mod|class|data|meth|attr):(?=<code>)", "", html)
 
 
@@ -64,12 +74,15 @@ def _as_text(config: MkDocsConfig, name: str) -> File:
     return File.generated(config, f"files/{name}.txt", content=(ROOT / name).read_text())
 
 
-# --- models -------------------------------------------------------------------------------------------------------------------------
+# --- models ---------------------------------------------------------------------------------------
 
 
 def _gallery(files: Files, config: MkDocsConfig) -> Iterator[str]:
     yield "# Models"
-    yield "\nThe models that come with the package, each with its expected values inside: `spn test models` checks them all."
+    yield (
+        "\nThe models that come with the package, each with its expected values inside: `spn "
+        "test models` checks them all."
+    )
     for folder, title in FOLDERS.items():
         yield f"\n## {title}\n"
         for path in sorted((ROOT / "models" / folder).glob("*.spn")):
@@ -80,20 +93,26 @@ def _gallery(files: Files, config: MkDocsConfig) -> Iterator[str]:
             files.append(File.generated(config, f"files/models/{name}.txt", content=text))
             if folder != "library":
                 picture = f"images/models/{folder}-{path.stem}.svg"
-                files.append(File.generated(config, picture, content=spn.draw(spn.load(path), theme="light").svg()))
+                files.append(
+                    File.generated(
+                        config, picture, content=spn.draw(spn.load(path), theme="light").svg()
+                    )
+                )
                 yield f"\n![{path.stem} as a Petri net]({picture})"
             yield f"\n[The text](files/models/{name}.txt) · `spn solve {name}`\n"
 
 
 def _told(text: str) -> str:
     """What the head of a model says about it."""
-    lines = [line.removeprefix("///").strip() for line in text.splitlines() if line.startswith("///")]
+    lines = [
+        line.removeprefix("///").strip() for line in text.splitlines() if line.startswith("///")
+    ]
     head = text.splitlines()
     first = next((i for i, line in enumerate(head) if not line.startswith("///")), 0)
     return " ".join(lines[:first]) or "Components for other models: `import` them."
 
 
-# --- lists --------------------------------------------------------------------------------------------------------------------------
+# --- lists ----------------------------------------------------------------------------------------
 
 
 def _errors() -> Iterator[str]:
@@ -112,5 +131,9 @@ def _reference() -> Iterator[str]:
     for name in sorted(spn.__all__, key=str.lower):
         if not name.startswith("__"):
             found = getattr(spn, name)
-            yield f"::: {found.__module__}.{found.__qualname__}" if hasattr(found, "__qualname__") else f"::: {found.__name__}"
+            yield (
+                f"::: {found.__module__}.{found.__qualname__}"
+                if hasattr(found, "__qualname__")
+                else f"::: {found.__name__}"
+            )
             yield ""

@@ -1,18 +1,23 @@
-"""Distributed SGD's traffic over real TCP between network namespaces of one Linux machine, with shaped links.
+"""Distributed SGD's traffic over real TCP between network namespaces of one Linux machine, with
+shaped links.
 
-    sudo python cluster.py measure -o cluster.csv      # throughput of every mechanism with 1 to 8 workers
-    sudo python cluster.py trace async-ps -o trace.json  # a profile of one worker, for `spn calibrate`
-    sudo python cluster.py link -o link.csv            # rates of the server's link with k transfers in either direction
+    sudo python cluster.py measure -o cluster.csv      # throughput of every mechanism with 1 to 8
+    workers sudo python cluster.py trace async-ps -o trace.json  # a profile of one worker, for `spn
+    calibrate` sudo python cluster.py link -o link.csv            # rates of the server's link with
+    k transfers in either direction
 
-Every node is a network namespace behind one bridge; what it sends and what it receives passes a token bucket (`tc tbf`) of the same rate.
-Computing is sleeping for a lognormal time, so that the machine's cores do not decide; everything else is real: sockets, congestion control,
-queues. The mechanisms:
+Every node is a network namespace behind one bridge; what it sends and what it receives passes a
+token bucket (`tc tbf`) of the same rate. Computing is sleeping for a lognormal time, so that the
+machine's cores do not decide; everything else is real: sockets, congestion control, queues. The
+mechanisms:
 
-async-ps   a worker asks, the server sends the parameters, the worker computes and pushes its gradient, the server applies it under one lock
+async-ps   a worker asks, the server sends the parameters, the worker computes and pushes its
+gradient, the server applies it under one lock
            and acknowledges
-sync-ps    the same, but the update starts when the gradients of all workers are in, and then all are acknowledged
-ssp        as async-ps, but a request waits until the worker is at most `--bound` steps ahead of the slowest
-allreduce  a ring: after computing, 2 (n - 1) rounds in which every worker sends a chunk of 1/n to its right and receives one from its left
+sync-ps    the same, but the update starts when the gradients of all workers are in, and then all
+are acknowledged ssp        as async-ps, but a request waits until the worker is at most `--bound`
+steps ahead of the slowest allreduce  a ring: after computing, 2 (n - 1) rounds in which every
+worker sends a chunk of 1/n to its right and receives one from its left
 
 Needs root, iproute2 and nothing else; it removes what it made.
 """
@@ -50,7 +55,9 @@ class TooShortError(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setting:
-    """What one run has. Times in seconds, ``size`` in bytes each way, ``rate`` in bits a second of every node's link in each direction."""
+    """What one run has. Times in seconds, ``size`` in bytes each way, ``rate`` in bits a second of
+    every node's link in each direction.
+    """
 
     mechanism: str
     workers: int
@@ -65,10 +72,11 @@ class Setting:
     bound: int
     congestion: str
     seed: int
-    downward: int = 0  # of the workers of a link's measurement those that pull, while the others push
+    # of the workers of a link's measurement those that pull, while the others push
+    downward: int = 0
 
 
-# --- the network ---------------------------------------------------------------------------------------------------------------
+# --- the network ----------------------------------------------------------------------------------
 
 
 def run(*words: str) -> None:
@@ -81,7 +89,9 @@ def address(node: int) -> str:
 
 @contextlib.contextmanager
 def network(nodes: int, rate: float, burst: int) -> Iterator[None]:
-    """``nodes`` namespaces behind a bridge. Both ends of each pair are shaped: what a node sends, and what it is sent."""
+    """``nodes`` namespaces behind a bridge. Both ends of each pair are shaped: what a node sends,
+    and what it is sent.
+    """
     remove()
     try:
         run("ip", "link", "add", BRIDGE, "type", "bridge")
@@ -89,13 +99,34 @@ def network(nodes: int, rate: float, burst: int) -> Iterator[None]:
         for k in range(nodes):
             inside, outside = f"{PREFIX}i{k}", f"{PREFIX}o{k}"
             run("ip", "netns", "add", f"{PREFIX}{k}")
-            run("ip", "link", "add", outside, "type", "veth", "peer", "name", inside, "netns", f"{PREFIX}{k}")
+            run(
+                "ip",
+                "link",
+                "add",
+                outside,
+                "type",
+                "veth",
+                "peer",
+                "name",
+                inside,
+                "netns",
+                f"{PREFIX}{k}",
+            )
             run("ip", "link", "set", outside, "master", BRIDGE, "up")
             within = ("ip", "netns", "exec", f"{PREFIX}{k}")
             run(*within, "ip", "address", "add", f"{address(k)}/24", "dev", inside)
             run(*within, "ip", "link", "set", inside, "up")
             run(*within, "ip", "link", "set", "lo", "up")
-            shape = ("root", "tbf", "rate", f"{rate:.0f}bit", "burst", str(burst), "latency", "400ms")
+            shape = (
+                "root",
+                "tbf",
+                "rate",
+                f"{rate:.0f}bit",
+                "burst",
+                str(burst),
+                "latency",
+                "400ms",
+            )
             run("tc", "qdisc", "add", "dev", outside, *shape)
             run(*within, "tc", "qdisc", "add", "dev", inside, *shape)
         yield
@@ -105,17 +136,22 @@ def network(nodes: int, rate: float, burst: int) -> Iterator[None]:
 
 def remove() -> None:
     """Whatever an earlier run may have left is taken away too."""
-    listed = subprocess.run(("ip", "netns", "list"), capture_output=True, text=True, check=True).stdout.split()
+    listed = subprocess.run(
+        ("ip", "netns", "list"), capture_output=True, text=True, check=True
+    ).stdout.split()
     for name in listed:
         if name.startswith(PREFIX) and name[len(PREFIX) :].isdigit():
             run("ip", "netns", "delete", name)
-    links = subprocess.run(("ip", "-o", "link", "show"), capture_output=True, text=True, check=True).stdout
+    links = subprocess.run(
+        ("ip", "-o", "link", "show"), capture_output=True, text=True, check=True
+    ).stdout
     for name in (line.split(": ")[1].split("@")[0] for line in links.splitlines()):
         if name == BRIDGE or name.startswith(PREFIX):
-            subprocess.run(("ip", "link", "delete", name), capture_output=True, check=False)  # one may be going with its namespace
+            # one may be going with its namespace
+            subprocess.run(("ip", "link", "delete", name), capture_output=True, check=False)
 
 
-# --- messages ------------------------------------------------------------------------------------------------------------------
+# --- messages -------------------------------------------------------------------------------------
 
 
 def receive(link: socket.socket, size: int) -> None:
@@ -152,21 +188,26 @@ def listener(node: int) -> socket.socket:
 
 
 class Record:
-    """Spans of one node: name, begin and duration in seconds of a clock that all processes of the machine share, and bytes."""
+    """Spans of one node: name, begin and duration in seconds of a clock that all processes of the
+    machine share, and bytes.
+    """
 
     def __init__(self, node: str) -> None:
         self.node, self.lock = node, threading.Lock()
-        self.spans: list[tuple[str, int, float, float, int | None, int]] = []  # name, lane, begin, duration, bytes, step
+        # name, lane, begin, duration, bytes, step
+        self.spans: list[tuple[str, int, float, float, int | None, int]] = []
 
     @contextlib.contextmanager
-    def span(self, name: str, step: int, *, size: int | None = None, lane: int = 0) -> Iterator[None]:
+    def span(
+        self, name: str, step: int, *, size: int | None = None, lane: int = 0
+    ) -> Iterator[None]:
         begun = time.monotonic()
         yield
         with self.lock:
             self.spans.append((name, lane, begun, time.monotonic() - begun, size, step))
 
 
-# --- the nodes -----------------------------------------------------------------------------------------------------------------
+# --- the nodes ------------------------------------------------------------------------------------
 
 
 class Server:
@@ -195,7 +236,9 @@ class Server:
                 self.wait_for_the_slowest(worker)
                 with self.changed:
                     read = self.version
-                with self.record.span("send", self.clocks[worker], size=self.setting.size, lane=worker):
+                with self.record.span(
+                    "send", self.clocks[worker], size=self.setting.size, lane=worker
+                ):
                     link.sendall(self.payload)
                 receive(link, self.setting.size)
                 stale = self.apply(worker, read)
@@ -214,10 +257,14 @@ class Server:
     def wait_for_the_slowest(self, worker: int) -> None:
         if self.setting.mechanism == "ssp":
             with self.changed:
-                self.changed.wait_for(lambda: self.clocks[worker] - min(self.clocks) <= self.setting.bound)
+                self.changed.wait_for(
+                    lambda: self.clocks[worker] - min(self.clocks) <= self.setting.bound
+                )
 
     def apply(self, worker: int, read: int) -> int:
-        """The update, by one thread at a time; synchronously by the last to come, the others waiting for it."""
+        """The update, by one thread at a time; synchronously by the last to come, the others
+        waiting for it.
+        """
         with self.changed:
             if self.setting.mechanism == "sync-ps":
                 self.waiting += 1
@@ -237,10 +284,14 @@ class Server:
 
 
 def computing(setting: Setting, node: int) -> Callable[[], float]:
-    """Lognormal times of the setting's mean and coefficient of variation; every worker has a stream of its own."""
+    """Lognormal times of the setting's mean and coefficient of variation; every worker has a stream
+    of its own.
+    """
     stream = random.Random(f"{setting.seed}/{node}")
     variance = math.log1p(setting.cv**2)
-    return lambda: stream.lognormvariate(math.log(setting.compute) - variance / 2, math.sqrt(variance))
+    return lambda: stream.lognormvariate(
+        math.log(setting.compute) - variance / 2, math.sqrt(variance)
+    )
 
 
 def work_for_a_server(setting: Setting, node: int, record: Record) -> None:
@@ -273,7 +324,9 @@ def work_a_link(setting: Setting, node: int, record: Record) -> None:
                 receive(link, 1)
 
 
-def work_in_a_ring(setting: Setting, node: int, record: Record, updates: list[tuple[float, int, int]]) -> None:
+def work_in_a_ring(
+    setting: Setting, node: int, record: Record, updates: list[tuple[float, int, int]]
+) -> None:
     draw, n = computing(setting, node), setting.workers
     door = listener(node - 1)
     right = connect(node % n, setting.congestion) if n > 1 else None
@@ -297,7 +350,9 @@ def work_in_a_ring(setting: Setting, node: int, record: Record, updates: list[tu
 
 
 def node_main(setting: Setting, node: int, out: Path) -> None:
-    """One node until it is told to end (SIGTERM, which waits for this thread whatever the others do); then it writes what it saw."""
+    """One node until it is told to end (SIGTERM, which waits for this thread whatever the others
+    do); then it writes what it saw.
+    """
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
     updates: list[tuple[float, int, int]] = []
     record = Record("ps" if node == 0 else f"w{node - 1}")
@@ -322,7 +377,7 @@ def node_main(setting: Setting, node: int, out: Path) -> None:
     os._exit(0)
 
 
-# --- one run -------------------------------------------------------------------------------------------------------------------
+# --- one run --------------------------------------------------------------------------------------
 
 
 def measure(setting: Setting, folder: Path) -> list[dict[str, Any]]:
@@ -334,7 +389,9 @@ def measure(setting: Setting, folder: Path) -> list[dict[str, Any]]:
         for k in nodes:
             namespace = k - 1 if setting.mechanism == "allreduce" else k
             inside = ("ip", "netns", "exec", f"{PREFIX}{namespace}", sys.executable, __file__)
-            started.append(subprocess.Popen((*inside, "node", told, str(k), str(folder / f"{k}.json"))))
+            started.append(
+                subprocess.Popen((*inside, "node", told, str(k), str(folder / f"{k}.json")))
+            )
         time.sleep(setting.warmup + setting.seconds)
         for p in started:
             p.terminate()
@@ -359,11 +416,14 @@ def throughput(setting: Setting, seen: Sequence[dict[str, Any]]) -> tuple[int, f
 
 
 def rates(setting: Setting, seen: Sequence[dict[str, Any]]) -> tuple[float, float]:
-    """Bytes a second in each direction after the warm-up: whole messages, and the shares of those cut by the window."""
+    """Bytes a second in each direction after the warm-up: whole messages, and the shares of those
+    cut by the window.
+    """
     spans = [s for node in seen for s in node["spans"]]
     first = min(s[2] for s in spans)
     begin = first + setting.warmup
-    end = min(max(s[2] + s[3] for s in node["spans"]) for node in seen if node["spans"])  # transfers under way then are not recorded
+    # transfers under way then are not recorded
+    end = min(max(s[2] + s[3] for s in node["spans"]) for node in seen if node["spans"])
     moved = {"pull": 0.0, "push": 0.0}
     for name, _, begun, lasted, size, _ in spans:
         moved[name] += size * max(0.0, min(end, begun + lasted) - max(begin, begun)) / lasted
@@ -378,15 +438,27 @@ def chrome(seen: Sequence[dict[str, Any]]) -> dict[str, Any]:
         for name, lane, begun, lasted, size, step in node["spans"]:
             args = {"step": step} | ({} if size is None else {"bytes": size})
             at, took = round((begun - first) * 1e6, 1), round(lasted * 1e6, 1)
-            events.append({"name": name, "ph": "X", "pid": node["node"], "tid": lane, "ts": at, "dur": took, "args": args})
+            events.append(
+                {
+                    "name": name,
+                    "ph": "X",
+                    "pid": node["node"],
+                    "tid": lane,
+                    "ts": at,
+                    "dur": took,
+                    "args": args,
+                }
+            )
     return {"traceEvents": events, "displayTimeUnit": "ms"}
 
 
-# --- the command ---------------------------------------------------------------------------------------------------------------
+# --- the command ----------------------------------------------------------------------------------
 
 
 def arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     commands = parser.add_subparsers(dest="command", required=True)
     for name in ("measure", "trace", "link"):
         c = commands.add_parser(name)
@@ -403,13 +475,22 @@ def arguments() -> argparse.ArgumentParser:
         c.add_argument("--seconds", type=float, default=40.0, help="the window that is counted")
         c.add_argument("--warmup", type=float, default=4.0)
         c.add_argument("--size", type=int, default=2_000_000, help="bytes of a message each way")
-        c.add_argument("--rate", type=float, default=200e6, help="bits a second of every node's link in each direction")
+        c.add_argument(
+            "--rate",
+            type=float,
+            default=200e6,
+            help="bits a second of every node's link in each direction",
+        )
         c.add_argument("--burst", type=int, default=32_768, help="bytes of the token buckets")
         c.add_argument("--compute", type=float, default=0.3)
         c.add_argument("--cv", type=float, default=0.15)
         c.add_argument("--update", type=float, default=0.01)
         c.add_argument("--bound", type=int, default=3)
-        c.add_argument("--congestion", default="", help="TCP congestion control (cubic, bbr, …) instead of the machine's own")
+        c.add_argument(
+            "--congestion",
+            default="",
+            help="TCP congestion control (cubic, bbr, …) instead of the machine's own",
+        )
         c.add_argument("--seed", type=int, default=1)
     node = commands.add_parser("node")
     node.add_argument("setting")
@@ -443,15 +524,25 @@ def measure_mechanisms(told: argparse.Namespace, folder: Path, writer: Any) -> N
                 setting = setting_of(told, mechanism, workers, told.seed + number - 1)
                 steps, rate, stale = throughput(setting, measure(setting, folder))
                 writer.writerow((mechanism, workers, number, steps, f"{rate:.4f}", f"{stale:.3f}"))
-                print(f"{mechanism:10} {workers} workers, run {number}: {rate:.3f} steps/s, staleness {stale:.2f}", flush=True)
+                print(
+                    f"{mechanism:10} {workers} workers, run {number}: {rate:.3f} steps/s, "
+                    f"staleness {stale:.2f}",
+                    flush=True,
+                )
 
 
 def carry_out(told: argparse.Namespace, folder: Path) -> None:
     if told.command == "trace":
-        told.output.write_text(json.dumps(chrome(measure(setting_of(told, told.mechanism, told.workers, told.seed), folder))))
+        told.output.write_text(
+            json.dumps(
+                chrome(measure(setting_of(told, told.mechanism, told.workers, told.seed), folder))
+            )
+        )
         return
     with told.output.open("w", newline="", buffering=1) as file:
-        (measure_rates if told.command == "link" else measure_mechanisms)(told, folder, csv.writer(file))
+        (measure_rates if told.command == "link" else measure_mechanisms)(
+            told, folder, csv.writer(file)
+        )
 
 
 def main() -> int:
@@ -460,7 +551,9 @@ def main() -> int:
         node_main(Setting(**json.loads(told.setting)), told.node, told.out)
     missing = [w for w in ("ip", "tc") if shutil.which(w) is None]
     if missing or os.geteuid() != 0:
-        lacking = (["root"] if os.geteuid() else []) + ([f"iproute2 ({', '.join(missing)})"] if missing else [])
+        lacking = (["root"] if os.geteuid() else []) + (
+            [f"iproute2 ({', '.join(missing)})"] if missing else []
+        )
         print("the cluster needs " + " and ".join(lacking), file=sys.stderr)
         return 2
     try:
@@ -469,8 +562,11 @@ def main() -> int:
     except TooShortError:
         print("hardly a step was finished in the window: give more --seconds", file=sys.stderr)
         return 2
-    except subprocess.CalledProcessError as e:  # root of a container may not make networks, a kernel may lack tbf
-        print(f"the cluster cannot be built: {' '.join(e.cmd)}: {e.stderr.strip()}", file=sys.stderr)
+    # root of a container may not make networks, a kernel may lack tbf
+    except subprocess.CalledProcessError as e:
+        print(
+            f"the cluster cannot be built: {' '.join(e.cmd)}: {e.stderr.strip()}", file=sys.stderr
+        )
         return 2
     return 0
 

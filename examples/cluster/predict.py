@@ -1,9 +1,11 @@
 """Predict the cluster from traces of one worker alone, and compare with what was measured.
 
-    python predict.py TRACES [--measured cluster.csv] [--workers 1,2,3,4,6,8] [--precision 0.005] [--ideal]
+    python predict.py TRACES [--measured cluster.csv] [--workers 1,2,3,4,6,8] [--precision 0.005]
+    [--ideal]
 
-TRACES is a folder with async-ps-n1.json, sync-ps-n1.json, ssp-n1.json and allreduce-n1.json, as `cluster.py trace` writes them; those that
-are missing are left out. Nothing but the number of workers changes from one row to the next. `--ideal` takes links that all share equally.
+TRACES is a folder with async-ps-n1.json, sync-ps-n1.json, ssp-n1.json and allreduce-n1.json, as
+`cluster.py trace` writes them; those that are missing are left out. Nothing but the number of
+workers changes from one row to the next. `--ideal` takes links that all share equally.
 """
 
 from __future__ import annotations
@@ -18,9 +20,21 @@ import spn
 from spn.core.distributions.base import Distribution
 
 MODELS = Path(__file__).resolve().parents[2] / "models" / "sgd"
-MODEL: Mapping[str, str] = {"async-ps": "async_ps_tcp", "sync-ps": "sync_ps_tcp", "ssp": "stale_sync_tcp", "allreduce": "ring_rounds"}
-IDEAL: Mapping[str, str] = {"async-ps": "async_ps", "sync-ps": "sync_ps", "ssp": "stale_sync", "allreduce": "ring_rounds"}
-SEGMENT = 1 << 16  # bytes that pass a link at a time: the most that Linux leaves whole for segmentation offload (GSO_LEGACY_MAX_SIZE)
+MODEL: Mapping[str, str] = {
+    "async-ps": "async_ps_tcp",
+    "sync-ps": "sync_ps_tcp",
+    "ssp": "stale_sync_tcp",
+    "allreduce": "ring_rounds",
+}
+IDEAL: Mapping[str, str] = {
+    "async-ps": "async_ps",
+    "sync-ps": "sync_ps",
+    "ssp": "stale_sync",
+    "allreduce": "ring_rounds",
+}
+# bytes that pass a link at a time: the most that Linux leaves whole for segmentation offload
+# (GSO_LEGACY_MAX_SIZE)
+SEGMENT = 1 << 16
 WORKERS = (1, 2, 3, 4, 6, 8)
 
 
@@ -50,14 +64,21 @@ class Row:
 
 
 def calibrated(traces: Path, mechanism: str) -> dict[str, Distribution | int | float]:
-    """The parameters that the trace of one worker tells. A ring of one worker sends nothing: its link is that of the other traces. Messages
-    of one size give the least capacity, without a start-up: what full-sized frames leave of the link."""
+    """The parameters that the trace of one worker tells. A ring of one worker sends nothing: its
+    link is that of the other traces. Messages of one size give the least capacity, without a
+    start-up: what full-sized frames leave of the link.
+    """
     found = dict(spn.calibrate(traces / f"{mechanism}-n1.json").settings())
     found.pop("delay", None)
     if "bandwidth" not in found:
         found["bandwidth"] = spn.calibrate(traces / "async-ps-n1.json").settings()["bandwidth"]
-    if "apply" not in found:  # the server of synchronous training does the same as that of asynchronous
-        found |= {k: v for k, v in spn.calibrate(traces / "async-ps-n1.json").settings().items() if k in ("apply", "update")}
+    # the server of synchronous training does the same as that of asynchronous
+    if "apply" not in found:
+        found |= {
+            k: v
+            for k, v in spn.calibrate(traces / "async-ps-n1.json").settings().items()
+            if k in ("apply", "update")
+        }
     return found
 
 
@@ -84,7 +105,9 @@ def predict(
     for mechanism, name in models.items():
         if not (traces / f"{mechanism}-n1.json").exists():
             continue
-        params = calibrated(traces, mechanism) | ({"segment": SEGMENT} if name.endswith("_tcp") else {})
+        params = calibrated(traces, mechanism) | (
+            {"segment": SEGMENT} if name.endswith("_tcp") else {}
+        )
         for n in workers:
             model = spn.load(MODELS / f"{name}.spn", params={**params, "workers": n})
             found = spn.simulate(model, precision=precision, precise_for=["steps"], seed=1)["steps"]
@@ -92,7 +115,9 @@ def predict(
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("traces", type=Path)
     parser.add_argument("--measured", type=Path)
     parser.add_argument("--workers", default=",".join(map(str, WORKERS)))
@@ -100,7 +125,10 @@ def main() -> None:
     parser.add_argument("--ideal", action="store_true")
     told = parser.parse_args()
     workers, models = [int(n) for n in told.workers.split(",")], IDEAL if told.ideal else MODEL
-    print("| mechanism | workers | predicted | measured | error | runs apart |\n| --- | --- | --- | --- | --- | --- |")
+    print(
+        "| mechanism | workers | predicted | measured | error | runs apart |\n| --- | --- | --- "
+        "| --- | --- | --- |"
+    )
     for row in predict(told.traces, told.measured, workers, told.precision, models):
         against = f"{row.measured:.3f} | {row.error:+.1%} | {row.spread:.1%}" if row.runs else "| |"
         print(f"| {row.mechanism} | {row.workers} | {row.predicted:.3f} | {against} |", flush=True)

@@ -23,7 +23,14 @@ def run(arguments: argparse.Namespace) -> int:
     simple = asymptotic(model.net)
     if arguments.json:
         rows = [_record(b) for b in found]
-        print_json({"model": model.name, "unit": "1/s", "bounds": rows, "asymptotic": None if simple is None else record_to_json(simple)})
+        print_json(
+            {
+                "model": model.name,
+                "unit": "1/s",
+                "bounds": rows,
+                "asymptotic": None if simple is None else record_to_json(simple),
+            }
+        )
         return Code.OK
     show(throughput_grid(found, "" if model.unitless else "/s"))
     for line in [] if simple is None else asymptotic_lines(simple, model.unitless):
@@ -32,4 +39,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _record(b: ThroughputBound) -> dict[str, Any]:
-    return {"transition": b.transition, "lower": value_to_json(b.lower), "upper": value_to_json(b.upper), "limits": list(b.limits)}
+    return {
+        "transition": b.transition,
+        "lower": value_to_json(b.lower),
+        "upper": value_to_json(b.upper),
+        "limits": list(b.limits),
+    }

@@ -1,4 +1,6 @@
-"""``spn calibrate``: a readable file of parameters for the mechanism models, from profiling traces."""
+"""``spn calibrate``: a readable file of parameters for the mechanism models, from profiling
+traces.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,12 @@ def run(arguments: argparse.Namespace) -> int:
     from spn.sgd.parameters import quantity_of, untold, written
 
     if arguments.bootstrap is not None and arguments.output is None:
-        raise make_error(AnalysisError, "E0705", "--bootstrap writes replicates beside the parameter file", help="name it with -o params.spn")
+        raise make_error(
+            AnalysisError,
+            "E0705",
+            "--bootstrap writes replicates beside the parameter file",
+            help="name it with -o params.spn",
+        )
     if arguments.output:
         writable(arguments.output)
     found = calibrate(
@@ -28,25 +35,43 @@ def run(arguments: argparse.Namespace) -> int:
         phases=settings(arguments.phase),
         mark=arguments.mark,
         warmup=arguments.warmup,
-        bandwidth=None if arguments.bandwidth is None else quantity_of("bandwidth", arguments.bandwidth),
+        bandwidth=None
+        if arguments.bandwidth is None
+        else quantity_of("bandwidth", arguments.bandwidth),
         delay=None if arguments.delay is None else quantity_of("delay", arguments.delay),
         strict=arguments.strict,
         seed=arguments.seed,
-        **{name: value for name in ("column", "unit") if (value := getattr(arguments, name)) is not None},
+        **{
+            name: value
+            for name in ("column", "unit")
+            if (value := getattr(arguments, name)) is not None
+        },
     )
-    drawn = replicates.bootstrap(found, arguments.bootstrap, seed=arguments.seed) if arguments.bootstrap is not None else None
+    drawn = (
+        replicates.bootstrap(found, arguments.bootstrap, seed=arguments.seed)
+        if arguments.bootstrap is not None
+        else None
+    )
     text = written(found)
     if arguments.output is not None:
         _write(Path(arguments.output), text)
         note(f"wrote {arguments.output}; use it with --params {arguments.output}")
         if kept := untold(found):
-            note(f"the traces do not tell {', '.join(kept)}: models keep their own values, unless -p sets them")
+            note(
+                f"the traces do not tell {', '.join(kept)}: models keep their own values, unless "
+                "-p sets them"
+            )
         beside = replicates.beside(arguments.output)
         if drawn is None and beside.exists():
-            note(f"{beside} holds replicates of an earlier calibration; --bootstrap writes new ones")
+            note(
+                f"{beside} holds replicates of an earlier calibration; --bootstrap writes new ones"
+            )
         if drawn is not None:
             _write(beside, replicates.written(drawn, Path(arguments.output).name))
-            note(f"wrote {beside}, {len(drawn)} replicates; use them with --params {arguments.output} --uncertainty")
+            note(
+                f"wrote {beside}, {len(drawn)} replicates; use them with --params "
+                f"{arguments.output} --uncertainty"
+            )
     if arguments.json:
         print_json(found.to_dict())
     elif arguments.output is None:

@@ -1,5 +1,6 @@
-"""Parameters from the command line: ``-p``, ``--params`` for a file of them, and ``--trace`` for what a profiling trace tells. The one
-implementation of all commands that read models."""
+"""Parameters from the command line: ``-p``, ``--params`` for a file of them, and ``--trace`` for
+what a profiling trace tells. The one implementation of all commands that read models.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +24,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Given:
-    """The values of ``-p`` (``typed``), and those that were found in a file of parameters or in a trace, which goes before it; ``lines``
-    say what was found in the trace, and ``file`` is that of ``--params``."""
+    """The values of ``-p`` (``typed``), and those that were found in a file of parameters or in a
+    trace, which goes before it; ``lines`` say what was found in the trace, and ``file`` is that of
+    ``--params``.
+    """
 
     typed: Mapping[str, Setting]
     found: Mapping[str, Setting] = field(default_factory=dict)
@@ -32,7 +35,9 @@ class Given:
     file: Path | None = None
 
     def of(self, *models: Path | Source) -> dict[str, Setting]:
-        """The values to load some models with: what is typed, and of what was found the names that any of them has a use for."""
+        """The values to load some models with: what is typed, and of what was found the names that
+        any of them has a use for.
+        """
         if not self.found and self.file is None:
             return dict(self.typed)
         from spn.io.loading import overridable_names
@@ -41,7 +46,10 @@ class Given:
         if known.isdisjoint(self.found):
             source = "--trace" if self.lines else f"--params {self.file}"
             raise make_error(
-                ModelError, "E0201", f"{source} sets no parameter of the model", help=f"it provides {', '.join(self.found) or 'nothing'}"
+                ModelError,
+                "E0201",
+                f"{source} sets no parameter of the model",
+                help=f"it provides {', '.join(self.found) or 'nothing'}",
             )
         return {**{k: v for k, v in self.found.items() if k in known}, **self.typed}
 
@@ -74,25 +82,42 @@ def _calibrated(*traces: Path) -> Calibration:
 
 
 def with_fits(document: Document, arguments: argparse.Namespace) -> Document:
-    """A report with how the distributions found in the trace follow its durations, where there was a trace."""
+    """A report with how the distributions found in the trace follow its durations, where there was
+    a trace.
+    """
     if getattr(arguments, "trace", None) is None:
         return document
     from spn.viz.sections import Sample, fitted
 
     found = _calibrated(*map(existing_file, arguments.trace))
-    samples = (Sample(name, fit.describe(), fit.distribution, found.observed.distributions[name].values.tolist()) for name, fit in found.distributions.items())
+    samples = (
+        Sample(
+            name,
+            fit.describe(),
+            fit.distribution,
+            found.observed.distributions[name].values.tolist(),
+        )
+        for name, fit in found.distributions.items()
+    )
     return fitted(document, tuple(samples))
 
 
-def parameters(arguments: argparse.Namespace, *models: Path | Source) -> tuple[dict[str, Setting], tuple[str, ...]]:
-    """The values to load the models with, and what was found in the trace, a line each; what the models have no use for is noted."""
+def parameters(
+    arguments: argparse.Namespace, *models: Path | Source
+) -> tuple[dict[str, Setting], tuple[str, ...]]:
+    """The values to load the models with, and what was found in the trace, a line each; what the
+    models have no use for is noted.
+    """
     chosen = given(arguments)
     values = chosen.of(*models)
     unused = [name for name in chosen.found if name not in values]
     if unused:
         used = [name for name in chosen.found if name in values and name not in chosen.typed]
         models_have = "the model has" if len(models) == 1 else "the models have"
-        note(f"{chosen.file or 'the trace'} sets {', '.join(used) or 'nothing'}; {models_have} no {', '.join(unused)}")
+        note(
+            f"{chosen.file or 'the trace'} sets {', '.join(used) or 'nothing'}; {models_have} no "
+            f"{', '.join(unused)}"
+        )
     return values, chosen.lines
 
 

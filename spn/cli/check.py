@@ -19,12 +19,16 @@ from spn.core.net.model import immediate_transitions, timed_transitions
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Check each file; exit code 1 where one has an error. With ``--explain`` print what a code means."""
+    """Check each file; exit code 1 where one has an error. With ``--explain`` print what a code
+    means.
+    """
     if arguments.explain:
         explain(arguments.explain, json=arguments.json)
         return Code.OK
     if not arguments.files:
-        complain("check what?", "name model files, or a code with --explain; see `spn check --help`")
+        complain(
+            "check what?", "name model files, or a code with --explain; see `spn check --help`"
+        )
         return Code.USAGE
     chosen = given(arguments)
     checked = [(path, *_check(path, chosen)) for path in model_files(arguments.files)]
@@ -50,12 +54,18 @@ def _print(path: Path, model: Model | None, found: tuple[Diagnostic, ...]) -> No
     report(*found)
     errors = sum(d.severity is Severity.ERROR for d in found)
     warnings = len(found) - errors
-    verdict = ", ".join([count(errors, "error")] * bool(errors) + [count(warnings, "warning")] * bool(warnings) if found else ["ok"])
+    verdict = ", ".join(
+        [count(errors, "error")] * bool(errors) + [count(warnings, "warning")] * bool(warnings)
+        if found
+        else ["ok"]
+    )
     say(f"{path}: {verdict}" + (f" ({summary(model)})" if model else ""))
 
 
 def summary(model: Model) -> str:
-    """What the model holds: ``4 places, 4 transitions (all timed), 2 links, 7 parameters, 3 measures, 1 expectation``."""
+    """What the model holds: ``4 places, 4 transitions (all timed), 2 links, 7 parameters, 3
+    measures, 1 expectation``.
+    """
     net = model.net
     held = [
         (count(len(net.places), "place"), True),
@@ -75,16 +85,36 @@ def _transitions(model: Model) -> str:
 
 
 def _record(path: Path, model: Model | None, found: tuple[Diagnostic, ...]) -> dict[str, Any]:
-    counts = {} if model is None else {"places": len(model.net.places), "transitions": len(model.net.transitions)}
-    held = {} if model is None else {"parameters": len(model.parameters), "measures": [m.name for m in model.measures]}
-    return {"file": str(path), "ok": model is not None, **counts, **held, "diagnostics": [diagnostic_record(d) for d in found]}
+    counts = (
+        {}
+        if model is None
+        else {"places": len(model.net.places), "transitions": len(model.net.transitions)}
+    )
+    held = (
+        {}
+        if model is None
+        else {"parameters": len(model.parameters), "measures": [m.name for m in model.measures]}
+    )
+    return {
+        "file": str(path),
+        "ok": model is not None,
+        **counts,
+        **held,
+        "diagnostics": [diagnostic_record(d) for d in found],
+    }
 
 
 def diagnostic_record(d: Diagnostic) -> dict[str, Any]:
     """A diagnostic as plain data, with the file, line and column (from 1) of its span."""
     from spn.core.source import position
 
-    record: dict[str, Any] = {"severity": d.severity.value, "code": d.code, "message": d.message, "help": d.help, "notes": list(d.notes)}
+    record: dict[str, Any] = {
+        "severity": d.severity.value,
+        "code": d.code,
+        "message": d.message,
+        "help": d.help,
+        "notes": list(d.notes),
+    }
     if d.span is not None:
         at = position(d.span.source, d.span.start)
         record |= {"file": d.span.source.name, "line": at.line, "column": at.column}

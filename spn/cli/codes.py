@@ -21,4 +21,7 @@ class Code(IntEnum):
 
 def is_interruption(error: SpnError) -> bool:
     """Whether an analysis says that it was interrupted before it had anything to tell."""
-    return any(d.code in INTERRUPTED_EARLY and d.message.startswith("interrupted") for d in error.diagnostics)
+    return any(
+        d.code in INTERRUPTED_EARLY and d.message.startswith("interrupted")
+        for d in error.diagnostics
+    )

@@ -34,7 +34,9 @@ def _solver(arguments: argparse.Namespace) -> Solver | None:
 
     def solved(model: Model) -> Result:
         with Progress() as progress:
-            sampling = options(arguments, progress, simulating=arguments.method in ("auto", "simulate"))
+            sampling = options(
+                arguments, progress, simulating=arguments.method in ("auto", "simulate")
+            )
             rough = {"precision": PRECISION, "absolute": ABSOLUTE} if "progress" in sampling else {}
             return solve(model, method=arguments.method, **{**rough, **sampling})
 
@@ -43,7 +45,12 @@ def _solver(arguments: argparse.Namespace) -> Solver | None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Draw the net of a model into a file, or to stdout for ``-o -``."""
-    drawing = draw(loaded(arguments), theme=arguments.theme, unfold=arguments.unfold, results=_solver(arguments))
+    drawing = draw(
+        loaded(arguments),
+        theme=arguments.theme,
+        unfold=arguments.unfold,
+        results=_solver(arguments),
+    )
     if arguments.output == "-":
         sys.stdout.buffer.write(drawing.render(arguments.format or "svg"))
         sys.stdout.buffer.flush()
@@ -52,6 +59,9 @@ def run(arguments: argparse.Namespace) -> int:
     form = chosen_format(path, arguments.format)
     write(drawing.render(form), path)
     if form in ("png", "pdf") and (missing := unwritten(drawing.scene)):
-        note(f"no font on this machine has {missing[:20]}: boxes stand there; an SVG shows them where its viewer has one")
+        note(
+            f"no font on this machine has {missing[:20]}: boxes stand there; an SVG shows them "
+            "where its viewer has one"
+        )
     say(f"wrote {path}")
     return Code.OK

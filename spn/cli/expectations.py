@@ -1,8 +1,10 @@
-"""Whether a model's expectations hold: exactly within their tolerance, or by the interval of an estimate.
+"""Whether a model's expectations hold: exactly within their tolerance, or by the interval of an
+estimate.
 
-For an estimate the 99.9 % interval of the difference of both sides decides: it passes where it meets the band of the tolerance and is
-narrower than it, fails where they are clearly apart, and else the run goes on. It never passes for being vague, nor fails for it: what a
-short run still owes to its beginning may be more than its interval says.
+For an estimate the 99.9 % interval of the difference of both sides decides: it passes where it
+meets the band of the tolerance and is narrower than it, fails where they are clearly apart, and
+else the run goes on. It never passes for being vague, nor fails for it: what a short run still owes
+to its beginning may be more than its interval says.
 """
 
 from __future__ import annotations
@@ -23,8 +25,10 @@ from spn.experiments.sweep import at
 from spn.simulation.estimators.transient import LONG_RUN, sorts_of
 
 CONFIDENCE: Final = 0.999
-ROUNDING: Final = 1e-9  # relative: what a numeric solution may owe to rounding, where the file asks for equality or order
-APART: Final = 2.0  # half-widths between the sides that tell them apart, while the interval is wider than the tolerance
+# relative: what a numeric solution may owe to rounding, where the file asks for equality or order
+ROUNDING: Final = 1e-9
+# half-widths between the sides that tell them apart, while the interval is wider than the tolerance
+APART: Final = 2.0
 MAX_SECONDS: Final = 120.0  # of computing, after which an estimate that decides nothing is given up
 
 
@@ -36,7 +40,9 @@ class Outcome(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """One expectation and what came of it; the half-width is that of their difference, None for an exact method."""
+    """One expectation and what came of it; the half-width is that of their difference, None for an
+    exact method.
+    """
 
     expectation: Expectation
     outcome: Outcome
@@ -61,8 +67,9 @@ Answer = Callable[[Model, Callable[[Estimates], bool]], Result]
 def judge(model: Model, answer: Answer) -> list[Verdict]:
     """The verdict on every expectation, in the order of the file.
 
-    ``answer`` is given the model with both sides of the expectations as its measures, and a function that says of estimates at level
-    :data:`CONFIDENCE` whether they decide every expectation. Raises :class:`Interrupted` where the answer was cut short by Ctrl-C.
+    ``answer`` is given the model with both sides of the expectations as its measures, and a
+    function that says of estimates at level :data:`CONFIDENCE` whether they decide every
+    expectation. Raises :class:`Interrupted` where the answer was cut short by Ctrl-C.
     """
     verdicts: dict[int, Verdict] = {}
     groups = list(_groups(model))
@@ -75,7 +82,9 @@ def judge(model: Model, answer: Answer) -> list[Verdict]:
 
 @dataclass(frozen=True, slots=True)
 class _Group:
-    """Expectations by their number that one run can answer: they are about one model, and ask one sort of question."""
+    """Expectations by their number that one run can answer: they are about one model, and ask one
+    sort of question.
+    """
 
     model: Model
     members: Mapping[int, Expectation]
@@ -84,7 +93,9 @@ class _Group:
 def _groups(model: Model) -> Iterator[_Group]:
     chosen: dict[object, dict[int, Expectation]] = {}
     for i, e in enumerate(model.expectations):
-        sorts = tuple(dict.fromkeys(sort for side in (e.left, e.right) for sort in sorts_of(side))) or (LONG_RUN,)
+        sorts = tuple(
+            dict.fromkeys(sort for side in (e.left, e.right) for sort in sorts_of(side))
+        ) or (LONG_RUN,)
         chosen.setdefault((e.where, sorts), {})[i] = e
     variants: dict[object, Model] = {}
     for members in chosen.values():
@@ -103,7 +114,10 @@ def _same(model: Model, index: int, e: Expectation) -> Expectation:
 
 def _judged(group: _Group, answer: Answer) -> Mapping[int, Verdict]:
     def decided(estimates: Estimates) -> bool:
-        return all(_verdict(e, i, estimates, "").outcome is not Outcome.UNDECIDED for i, e in group.members.items())
+        return all(
+            _verdict(e, i, estimates, "").outcome is not Outcome.UNDECIDED
+            for i, e in group.members.items()
+        )
 
     result = answer(_asking(group), decided)
     verdicts = {i: _verdict(e, i, result.measures, result.method) for i, e in group.members.items()}
@@ -112,7 +126,12 @@ def _judged(group: _Group, answer: Answer) -> Mapping[int, Verdict]:
     return verdicts
 
 
-def by_method(method: str, seed: int, max_seconds: float = MAX_SECONDS, progress: Callable[[Any], None] | None = None) -> Answer:
+def by_method(
+    method: str,
+    seed: int,
+    max_seconds: float = MAX_SECONDS,
+    progress: Callable[[Any], None] | None = None,
+) -> Answer:
     """An answer by ``method``; ``auto`` simulates where the exact methods refuse."""
 
     def answer(model: Model, decided: Callable[[Estimates], bool]) -> Result:
@@ -124,7 +143,14 @@ def by_method(method: str, seed: int, max_seconds: float = MAX_SECONDS, progress
         if method == "auto" and isinstance(found := exactly(model), Result):
             return _settled(found)
 
-        return simulation.compute(model, seed=seed, confidence=CONFIDENCE, until=decided, max_seconds=max_seconds, progress=progress)
+        return simulation.compute(
+            model,
+            seed=seed,
+            confidence=CONFIDENCE,
+            until=decided,
+            max_seconds=max_seconds,
+            progress=progress,
+        )
 
     return answer
 
@@ -133,18 +159,33 @@ def _settled(result: Result) -> Result:
     """The result, unless its figures are not to be trusted."""
     if result.converged:
         return result
-    raise make_error(AnalysisError, "E0906", "the exact method did not converge", help="try --method simulate", notes=result.notes)
+    raise make_error(
+        AnalysisError,
+        "E0906",
+        "the exact method did not converge",
+        help="try --method simulate",
+        notes=result.notes,
+    )
 
 
 def _asking(group: _Group) -> Model:
-    """The model with both sides of the expectations, and their difference, as its measures; constants left out."""
-    bodies = {name: body for i, e in group.members.items() for name, body in _sides(i, e).items() if not isinstance(body, Number)}
+    """The model with both sides of the expectations, and their difference, as its measures;
+    constants left out.
+    """
+    bodies = {
+        name: body
+        for i, e in group.members.items()
+        for name, body in _sides(i, e).items()
+        if not isinstance(body, Number)
+    }
     measures = tuple(Measure(name=name, body=body) for name, body in bodies.items())
     return replace(group.model, measures=measures, properties=())
 
 
 def _sides(index: int, e: Expectation) -> dict[str, Node]:
-    """The difference is a measure of its own: its interval is much narrower than those of two sides that go up and down together."""
+    """The difference is a measure of its own: its interval is much narrower than those of two sides
+    that go up and down together.
+    """
     sides = {f"left {index}": e.left, f"right {index}": e.right}
     estimated = not any(isinstance(body, Number) for body in sides.values())
     return {**sides, f"gap {index}": Binary(BinaryOp.SUB, e.left, e.right)} if estimated else sides
@@ -165,12 +206,20 @@ def _side(body: object, found: Estimate | None) -> Estimate:
     return Estimate(value=float(body.value))
 
 
-def decide(expectation: Expectation, left: float, right: float, half_width: float | None) -> Outcome:
-    """The outcome for the values of both sides; ``half_width`` is that of their difference, None where they are exact."""
+def decide(
+    expectation: Expectation, left: float, right: float, half_width: float | None
+) -> Outcome:
+    """The outcome for the values of both sides; ``half_width`` is that of their difference, None
+    where they are exact.
+    """
     if math.isnan(left) or math.isnan(right):
         return Outcome.FAIL
     if left == right or math.isinf(left) or math.isinf(right):
-        return _exact(expectation.op, left, right, 0.0) if half_width is None else _estimated(expectation, left, right, half_width)
+        return (
+            _exact(expectation.op, left, right, 0.0)
+            if half_width is None
+            else _estimated(expectation, left, right, half_width)
+        )
     if half_width is None:
         return _exact(expectation.op, left, right, _band(expectation, left, right))
     return _estimated(expectation, left, right, half_width)
@@ -178,13 +227,23 @@ def decide(expectation: Expectation, left: float, right: float, half_width: floa
 
 def _band(expectation: Expectation, left: float, right: float) -> float:
     """How far apart the sides may be: the tolerance, and what rounding may make of it."""
-    stated = float(expectation.tolerance) * (1.0 if expectation.absolute else abs(right)) if expectation.op == "==" else 0.0
+    stated = (
+        float(expectation.tolerance) * (1.0 if expectation.absolute else abs(right))
+        if expectation.op == "=="
+        else 0.0
+    )
     return stated if stated > 0 else ROUNDING * max(abs(left), abs(right))
 
 
 def _exact(op: str, left: float, right: float, slack: float) -> Outcome:
     gap = 0.0 if left == right else left - right
-    holds = {"==": abs(gap) <= slack, "<=": gap <= slack, ">=": gap >= -slack, "<": gap < slack or gap < 0, ">": gap > -slack or gap > 0}
+    holds = {
+        "==": abs(gap) <= slack,
+        "<=": gap <= slack,
+        ">=": gap >= -slack,
+        "<": gap < slack or gap < 0,
+        ">": gap > -slack or gap > 0,
+    }
     return Outcome.PASS if holds[op] else Outcome.FAIL
 
 

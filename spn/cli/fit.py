@@ -32,46 +32,73 @@ _LITERAL = 1200  # characters
 def run(arguments: argparse.Namespace) -> int:
     """Fit the operation named, or list what there is."""
     path = existing_file(arguments.file)
-    options: dict[str, Any] = {k: v for k in ("column", "unit") if (v := getattr(arguments, k)) is not None}
+    options: dict[str, Any] = {
+        k: v for k in ("column", "unit") if (v := getattr(arguments, k)) is not None
+    }
     if arguments.name is None:
         trace = read(path, **options)
         flags = [arguments.typed[name] for name in _FIT_OPTIONS if name in arguments.typed]
         if not flags:
             return _list(trace, arguments)
         if len(trace.operations) != 1:
-            message = f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
+            message = (
+                f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
+            )
             raise make_error(DataError, "E0804", message, help=f"`spn fit {path}` lists them")
         (arguments.name,) = trace.operations
     return _fit(path, options, arguments)
 
 
-# --- what a trace holds -----------------------------------------------------------------------------------------------------------
+# --- what a trace holds ---------------------------------------------------------------------------
 
 
 def _list(trace: Trace, arguments: argparse.Namespace) -> int:
     phases, operations = _phases(trace, arguments.mark), _operations(trace)
     if arguments.json:
-        print_json({"file": trace.origin.path, "format": trace.origin.format, "phases": phases, "operations": operations})
+        print_json(
+            {
+                "file": trace.origin.path,
+                "format": trace.origin.format,
+                "phases": phases,
+                "operations": operations,
+            }
+        )
         return Code.OK
-    say(f"{trace.origin.path}: {trace.origin.format}, {count(len(trace), 'record')} of {count(len(operations), 'operation')}")
+    say(
+        f"{trace.origin.path}: {trace.origin.format}, {count(len(trace), 'record')} of "
+        f"{count(len(operations), 'operation')}"
+    )
     for problem in trace.problems:
         note(str(problem))
     _show(phases, "per training step", "phase")
     _show(operations[:_LISTED], _operations_title(len(operations)), "operation")
     say()
-    name, them = (operations[0]["name"], "it") if len(operations) == 1 and not phases else ("NAME", "one of them")
+    name, them = (
+        (operations[0]["name"], "it")
+        if len(operations) == 1 and not phases
+        else ("NAME", "one of them")
+    )
     say(f"`{_again(trace.origin.path, name, arguments)}` fits {them}")
     return Code.OK
 
 
 def _again(path: str, name: str, arguments: argparse.Namespace) -> str:
     """The command that fits an operation of the same file, read in the same way."""
-    options = [part for k in ("column", "unit") if (v := getattr(arguments, k)) is not None for part in (f"--{k}", v)]
+    options = [
+        part
+        for k in ("column", "unit")
+        if (v := getattr(arguments, k)) is not None
+        for part in (f"--{k}", v)
+    ]
     return shlex.join(("spn", "fit", path, *options, "--name", name))
 
 
 def _operations_title(n: int) -> str:
-    return f"the {_LISTED} operations, of {n:,}, with the longest total time" if n > _LISTED else "operations by total time"
+    return (
+        f"the {_LISTED} operations, of {n:,}, with the longest total time"
+        if n > _LISTED
+        else "operations by total time"
+    )
 
 
 def _phases(trace: Trace, mark: str | None) -> list[dict[str, Any]]:
@@ -84,7 +111,9 @@ def _phases(trace: Trace, mark: str | None) -> list[dict[str, Any]]:
         if mark is not None:
             raise
         return []
-    return [_row(name, found.phase(name)) for name in PHASES if len(found) and found.phase(name).any()]
+    return [
+        _row(name, found.phase(name)) for name in PHASES if len(found) and found.phase(name).any()
+    ]
 
 
 def _operations(trace: Trace) -> list[dict[str, Any]]:
@@ -117,13 +146,23 @@ def _show(rows: list[dict[str, Any]], title: str, what: str) -> None:
         Column("cv", Align.POINT),
     )
     cells = tuple(
-        (_short(r["name"]), f"{r['count']:,}", _time(r["total"]), _time(r["mean"]), number(r["cv"], 3), r.get("kind", "")) for r in rows
+        (
+            _short(r["name"]),
+            f"{r['count']:,}",
+            _time(r["total"]),
+            _time(r["mean"]),
+            number(r["cv"], 3),
+            r.get("kind", ""),
+        )
+        for r in rows
     )
     show(Table((*columns, Column("kind")), cells, f"{title}:"))
 
 
 def _short(name: str, limit: int = 44) -> str:
-    """The name, cut in the middle where it is too long to read: kernels end in what tells them apart."""
+    """The name, cut in the middle where it is too long to read: kernels end in what tells them
+    apart.
+    """
     return name if len(name) <= limit else f"{name[: limit // 2 - 1]}…{name[-(limit // 2) :]}"
 
 
@@ -131,7 +170,7 @@ def _time(seconds: float) -> str:
     return quantity(seconds, TIME, 4)
 
 
-# --- one fit ----------------------------------------------------------------------------------------------------------------------
+# --- one fit --------------------------------------------------------------------------------------
 
 
 def _fit(path: Path, options: dict[str, Any], arguments: argparse.Namespace) -> int:
@@ -164,14 +203,19 @@ def _fit(path: Path, options: dict[str, Any], arguments: argparse.Namespace) -> 
 
 
 def _print(found: Fit, path: Path, arguments: argparse.Namespace) -> None:
-    say(f"{found.source}: {count(found.n, 'duration')}{_special(found)}, mean {_time(found.mean)}, cv {number(found.cv, 4)}")
+    say(
+        f"{found.source}: {count(found.n, 'duration')}{_special(found)}, mean "
+        f"{_time(found.mean)}, cv {number(found.cv, 4)}"
+    )
     say()
     say(f"  {_usable(found, path, arguments)}")
     say()
     if found.alternatives:
         show(_alternatives(found))
         say()
-    prose(f"{next((w for w in found.warnings if found.reason in w), found.reason)}; {_quality(found)}")
+    prose(
+        f"{next((w for w in found.warnings if found.reason in w), found.reason)}; {_quality(found)}"
+    )
     for warning in found.warnings:
         if found.reason not in warning:
             prose(f"warning: {warning}")
@@ -184,7 +228,9 @@ def _special(found: Fit) -> str:
 
 
 def _usable(found: Fit, path: Path, arguments: argparse.Namespace) -> str:
-    """The distribution as a model may hold it: written out, or where that is long (the data themselves) as a reference to the file."""
+    """The distribution as a model may hold it: written out, or where that is long (the data
+    themselves) as a reference to the file.
+    """
     literal = found.literal()
     if len(literal) <= _LITERAL:
         return literal
@@ -196,12 +242,18 @@ def _quality(found: Fit) -> str:
     distance = f"Kolmogorov-Smirnov distance {number(found.ks, 3)}"
     if found.p_value is None:
         return distance
-    anderson = "" if found.ad_p_value is None else f"; Anderson-Darling {number(found.ad, 3)}, p = {number(found.ad_p_value, 2)}"
+    anderson = (
+        ""
+        if found.ad_p_value is None
+        else f"; Anderson-Darling {number(found.ad, 3)}, p = {number(found.ad_p_value, 2)}"
+    )
     return f"{distance}, p = {number(found.p_value, 2)}{anderson} (by parametric bootstrap)"
 
 
 def _alternatives(found: Fit) -> Table:
-    """The ranking; p-values stand beside their statistics, and a family that cannot be fitted tells why in place of its distribution."""
+    """The ranking; p-values stand beside their statistics, and a family that cannot be fitted tells
+    why in place of its distribution.
+    """
     name = "BIC" if found.criterion == "bic" else "AICc"
     p = Column("p", Align.POINT, 1)
     columns = (
@@ -215,8 +267,13 @@ def _alternatives(found: Fit) -> Table:
         Column("cv", Align.POINT),
         Column("distribution"),
     )
-    title = f"families, the lowest {name} first (log-lik: cross-validated, per duration; p: KS and AD by parametric bootstrap):"
-    return Table(columns, tuple(_alternative(a, found.criterion) for a in found.alternatives), title)
+    title = (
+        f"families, the lowest {name} first (log-lik: cross-validated, per duration; p: KS and "
+        "AD by parametric bootstrap):"
+    )
+    return Table(
+        columns, tuple(_alternative(a, found.criterion) for a in found.alternatives), title
+    )
 
 
 def _alternative(a: Alternative, criterion: str) -> tuple[str, ...]:
@@ -247,7 +304,9 @@ def _cut(text: str, limit: int = 58) -> str:
     return text if len(text) <= limit else f"{text[: limit - 1]}…"
 
 
-def _bootstrap(found: Fit, path: Path, options: dict[str, Any], arguments: argparse.Namespace) -> Bootstrap:
+def _bootstrap(
+    found: Fit, path: Path, options: dict[str, Any], arguments: argparse.Namespace
+) -> Bootstrap:
     import numpy as np
 
     values, _ = durations(read(path, **options), arguments.name, arguments.mark)
@@ -257,11 +316,27 @@ def _bootstrap(found: Fit, path: Path, options: dict[str, Any], arguments: argpa
 def _show_bootstrap(drawn: Bootstrap) -> None:
     """The figures of the distribution with their intervals, in base units."""
     own, intervals = drawn.figures(), drawn.intervals()
-    rows = tuple((name, number(own[name]), *(number(end) for end in ends)) for name, ends in intervals.items())
-    blocks = "" if drawn.block == 1 else f", in blocks of {drawn.block} since they depend on each other"
-    columns = (Column("parameter"), Column("fitted", Align.POINT), Column("from", Align.POINT), Column("to", Align.POINT))
+    rows = tuple(
+        (name, number(own[name]), *(number(end) for end in ends))
+        for name, ends in intervals.items()
+    )
+    blocks = (
+        "" if drawn.block == 1 else f", in blocks of {drawn.block} since they depend on each other"
+    )
+    columns = (
+        Column("parameter"),
+        Column("fitted", Align.POINT),
+        Column("from", Align.POINT),
+        Column("to", Align.POINT),
+    )
     say()
-    show(Table(columns, rows, f"95 % intervals from {len(drawn)} samples drawn again{blocks} (seconds):"))
+    show(
+        Table(
+            columns,
+            rows,
+            f"95 % intervals from {len(drawn)} samples drawn again{blocks} (seconds):",
+        )
+    )
 
 
 def _plain(drawn: Bootstrap) -> dict[str, Any]:
@@ -282,5 +357,11 @@ def _plot(found: Fit, path: Path, options: dict[str, Any], arguments: argparse.N
 
     values, label = durations(read(path, **options), arguments.name, arguments.mark)
     values = np.append(values, np.zeros(found.zeros))
-    plot_fit(values.tolist(), found.distribution.cdf, found.distribution.quantile, arguments.plot, title=f"{label}: {distribution_text(found.distribution)}")
+    plot_fit(
+        values.tolist(),
+        found.distribution.cdf,
+        found.distribution.quantile,
+        arguments.plot,
+        title=f"{label}: {distribution_text(found.distribution)}",
+    )
     note(f"wrote {arguments.plot}")

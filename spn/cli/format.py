@@ -20,12 +20,18 @@ STDIN = "-"
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Format each file; with ``--check`` exit code 1 where one would change, and 2 where one has errors."""
+    """Format each file; with ``--check`` exit code 1 where one would change, and 2 where one has
+    errors.
+    """
     if arguments.parameter and not arguments.unroll:
-        raise make_error(ModelError, "E0905", "parameters have values only in the flat net", help="add --unroll")
+        raise make_error(
+            ModelError, "E0905", "parameters have values only in the flat net", help="add --unroll"
+        )
     if arguments.unroll and (arguments.check or arguments.freeze):
         other = "--check" if arguments.check else "--freeze"
-        raise make_error(ModelError, "E0905", f"--unroll prints another text, so {other} has no meaning with it")
+        raise make_error(
+            ModelError, "E0905", f"--unroll prints another text, so {other} has no meaning with it"
+        )
     if arguments.files == [STDIN]:
         return _from_stdin(arguments)
     wrong, changed = 0, []
@@ -82,13 +88,17 @@ def _differ(path: Path, before: str, after: str) -> None:
     if before.replace("\r\n", "\n") == after:
         say(f"{path}: line breaks would become \\n")
         return
-    lines = difflib.unified_diff(before.splitlines(), after.splitlines(), str(path), f"{path} (formatted)", lineterm="")
+    lines = difflib.unified_diff(
+        before.splitlines(), after.splitlines(), str(path), f"{path} (formatted)", lineterm=""
+    )
     for line in lines:
         say(line)
 
 
 def _write(path: Path, text: str) -> None:
-    """Replace the file in one step, so that no reader sees half of it; a link stays a link, and the file keeps its permissions."""
+    """Replace the file in one step, so that no reader sees half of it; a link stays a link, and the
+    file keeps its permissions.
+    """
     target = Path(os.path.realpath(path))
     handle, name = tempfile.mkstemp(prefix=f".{target.name}.", dir=target.parent)
     try:

@@ -32,16 +32,24 @@ def existing_file(text: str) -> Path:
     """The path of a file that exists, or a DataError with the nearest one beside it that does."""
     path = Path(text)
     if path.is_dir():
-        raise make_error(DataError, "E0902", f"{text} is a folder, not a file", help="name a file in it")
+        raise make_error(
+            DataError, "E0902", f"{text} is a folder, not a file", help="name a file in it"
+        )
     if path.exists():  # pipes too: `spn check <(make-a-model)`
         return path
     near = _nearest_of(path.name, _files(path.parent.glob("*")))
-    raise make_error(DataError, "E0901", f"there is no file {text}", help=f"did you mean {near}?" if near else _folder_hint(path))
+    raise make_error(
+        DataError,
+        "E0901",
+        f"there is no file {text}",
+        help=f"did you mean {near}?" if near else _folder_hint(path),
+    )
 
 
 def model_file(text: str) -> Path:
-    """The same for a model file, which may be a shipped one, or ``-`` for standard input; the nearest is also sought below its folder and
-    among the shipped."""
+    """The same for a model file, which may be a shipped one, or ``-`` for standard input; the
+    nearest is also sought below its folder and among the shipped.
+    """
     from spn.io.loading import STDIN, parted
 
     if text == "-":
@@ -51,7 +59,12 @@ def model_file(text: str) -> Path:
         existing_file(str(path))
         return Path(f"{path}#{net}") if net else path
     near = nearest_model(path)
-    raise make_error(DataError, "E0901", f"there is no file {text}", help=f"did you mean {near}?" if near else _folder_hint(path))
+    raise make_error(
+        DataError,
+        "E0901",
+        f"there is no file {text}",
+        help=f"did you mean {near}?" if near else _folder_hint(path),
+    )
 
 
 def _folder_hint(path: Path) -> str:
@@ -59,7 +72,9 @@ def _folder_hint(path: Path) -> str:
 
 
 def nearest_model(path: Path) -> str | None:
-    """A model with a like name: beside the one asked for, below its folder or the working one, or among the shipped models."""
+    """A model with a like name: beside the one asked for, below its folder or the working one, or
+    among the shipped models.
+    """
     beside = path.parent if path.parent.is_dir() else Path()
     candidates = (_files(beside.glob("*.spn")), _files(beside.glob("*/*.spn")), _shipped())
     return next((near for files in candidates if (near := _nearest_of(path.name, files))), None)
@@ -89,12 +104,15 @@ def _shipped() -> list[Path]:
         return []
 
 
-_READ = ("file", "files", "params", "trace", "sizes")  # options and arguments of all commands that name files
+# options and arguments of all commands that name files
+_READ = ("file", "files", "params", "trace", "sizes")
 _WRITTEN = ("output", "html", "plot", "draw", "checkpoint")
 
 
 def spare_inputs(arguments: argparse.Namespace) -> None:
-    """A DataError where a command would write over a file that it reads: a model or a trace would be lost."""
+    """A DataError where a command would write over a file that it reads: a model or a trace would
+    be lost.
+    """
     read = [path for path in _named(arguments, _READ) if path.is_file()]
     for target in _named(arguments, _WRITTEN):
         if target.is_file() and any(target.samefile(path) for path in read):
@@ -104,7 +122,12 @@ def spare_inputs(arguments: argparse.Namespace) -> None:
 
 def _named(arguments: argparse.Namespace, names: Iterable[str]) -> list[Path]:
     given = [getattr(arguments, name, None) for name in names]
-    return [Path(text) for value in given for text in (value if isinstance(value, list) else [value]) if isinstance(text, str)]
+    return [
+        Path(text)
+        for value in given
+        for text in (value if isinstance(value, list) else [value])
+        if isinstance(text, str)
+    ]
 
 
 def model_files(texts: Iterable[str]) -> list[Path]:
@@ -125,16 +148,28 @@ def settings(texts: Iterable[str]) -> dict[str, str]:
     for text in texts:
         found = _SETTING.match(text)
         if not found:
-            raise make_error(ModelError, "E0903", f"cannot read the setting {text!r}", help="write it as name=value, for instance -p workers=8")
+            raise make_error(
+                ModelError,
+                "E0903",
+                f"cannot read the setting {text!r}",
+                help="write it as name=value, for instance -p workers=8",
+            )
         name, value = found.groups()
         if name in chosen:
-            raise make_error(ModelError, "E0903", f"the parameter {name} is set twice", help="set every parameter once")
+            raise make_error(
+                ModelError,
+                "E0903",
+                f"the parameter {name} is set twice",
+                help="set every parameter once",
+            )
         chosen[name] = value
     return chosen
 
 
 def sweep(text: str) -> tuple[str, list[int | str]]:
-    """``--over``: a name and the values it takes, from ``workers=1..16``, ``workers=1,2,4`` or ``bandwidth=1 Gbit/s,10 Gbit/s``."""
+    """``--over``: a name and the values it takes, from ``workers=1..16``, ``workers=1,2,4`` or
+    ``bandwidth=1 Gbit/s,10 Gbit/s``.
+    """
     found = _SETTING.match(text)
     if not found:
         help = "write it as name=1..16 or name=1,2,4,8, values with units where they have one"
@@ -142,7 +177,11 @@ def sweep(text: str) -> tuple[str, list[int | str]]:
     name, values = found.groups()
     points = [v for part in values.split(",") for v in _points(part.strip(), text)]
     if len(points) > MAX_POINTS:
-        raise make_error(ModelError, "E0904", f"{text!r} has more than {MAX_POINTS:,} points, the most that are compared")
+        raise make_error(
+            ModelError,
+            "E0904",
+            f"{text!r} has more than {MAX_POINTS:,} points, the most that are compared",
+        )
     return name, list(dict.fromkeys(points))
 
 
@@ -155,40 +194,59 @@ def _points(part: str, whole: str) -> list[int | str]:
         return [part]
     first, last = int(found[1]), int(found[2])
     if last < first:
-        raise make_error(ModelError, "E0904", f"the range {part} is empty", help=f"write {last}..{first}")
+        raise make_error(
+            ModelError, "E0904", f"the range {part} is empty", help=f"write {last}..{first}"
+        )
     return list(range(first, min(last, first + MAX_POINTS) + 1))
 
 
 def prices(texts: Iterable[str]) -> dict[str, float]:
-    """``--price``: what an hour of each thing costs, from ``workers=3.06``; several may stand between commas."""
+    """``--price``: what an hour of each thing costs, from ``workers=3.06``; several may stand
+    between commas.
+    """
     found: dict[str, float] = {}
     for part in (p for text in texts for p in text.split(",")):
         setting = _SETTING.match(part)
         if setting and setting[1] in found:
-            raise make_error(ModelError, "E0904", f"the price of {setting[1]} is given twice", help="give every price once")
+            raise make_error(
+                ModelError,
+                "E0904",
+                f"the price of {setting[1]} is given twice",
+                help="give every price once",
+            )
         try:
             found[setting[1] if setting else ""] = float(setting[2]) if setting else math.nan
         except ValueError:
             setting = None
         if setting is None:
-            help = "write for instance workers=3.06: an hour of each worker costs 3.06, in any currency"
+            help = (
+                "write for instance workers=3.06: an hour of each worker costs 3.06, in any "
+                "currency"
+            )
             raise make_error(ModelError, "E0904", f"cannot read the price {part!r}", help=help)
     return found
 
 
 def interval(text: str) -> tuple[str, str, str]:
-    """``--crossing``: a name and the two ends of its range, as they are written: ``bandwidth=1 Gbit/s..10 Gbit/s``."""
+    """``--crossing``: a name and the two ends of its range, as they are written: ``bandwidth=1
+    Gbit/s..10 Gbit/s``.
+    """
     found = _SETTING.match(text)
     ends = [end.strip() for end in found[2].split("..")] if found else []
     if not found or len(ends) != 2 or not all(ends):
         raise make_error(
-            ModelError, "E0904", f"cannot read the range {text!r}", help="write it as name=first..last, with units where it has one"
+            ModelError,
+            "E0904",
+            f"cannot read the range {text!r}",
+            help="write it as name=first..last, with units where it has one",
         )
     return found[1], ends[0], ends[1]
 
 
 def seconds(text: str) -> float:
-    """A duration in seconds from ``90``, ``90 s``, ``10min``; ValueError where it is none, or not positive."""
+    """A duration in seconds from ``90``, ``90 s``, ``10min``; ValueError where it is none, or not
+    positive.
+    """
     found = _DURATION.match(text.strip())
     if not found:
         raise ValueError(f"{text!r} is no duration; write for instance 90 s or 10 min")
@@ -201,7 +259,9 @@ def seconds(text: str) -> float:
 def share(text: str) -> float:
     """A number strictly between 0 and 1, from ``0.01`` or ``1%``; ValueError otherwise."""
     stripped = text.strip()
-    value = float(Fraction(stripped[:-1].strip()) / 100 if stripped.endswith("%") else Fraction(stripped))
+    value = float(
+        Fraction(stripped[:-1].strip()) / 100 if stripped.endswith("%") else Fraction(stripped)
+    )
     if not 0 < value < 1:
         raise ValueError(f"{text!r} does not lie between 0 and 1")
     return value
@@ -210,7 +270,9 @@ def share(text: str) -> float:
 def part(text: str) -> float:
     """A number from 0 to 1, both included, from ``0.01`` or ``1%``; ValueError otherwise."""
     stripped = text.strip()
-    value = float(Fraction(stripped[:-1].strip()) / 100 if stripped.endswith("%") else Fraction(stripped))
+    value = float(
+        Fraction(stripped[:-1].strip()) / 100 if stripped.endswith("%") else Fraction(stripped)
+    )
     if not 0 <= value <= 1:
         raise ValueError(f"{text!r} does not lie between 0 and 1")
     return value

@@ -15,7 +15,9 @@ def run(arguments: argparse.Namespace) -> int:
     except ModuleNotFoundError as error:
         if (error.name or "").split(".")[0] not in ("pygls", "lsprotocol"):
             raise
-        complain("the language server needs the package pygls", "install it with: pip install 'spn[lsp]'")
+        complain(
+            "the language server needs the package pygls", "install it with: pip install 'spn[lsp]'"
+        )
         return Code.USAGE
     serve()
     return Code.OK

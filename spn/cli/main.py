@@ -24,9 +24,11 @@ DEBUG = "SPN_DEBUG"
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit code (see :mod:`spn.cli.codes`); nothing but ``SystemExit`` ever escapes.
+    """Run one command and return its exit code (see :mod:`spn.cli.codes`); nothing but
+    ``SystemExit`` ever escapes.
 
-    Without ``argv`` it is the process's own command, which Ctrl-C ends at once, without waiting for threads that still compute.
+    Without ``argv`` it is the process's own command, which Ctrl-C ends at once, without waiting for
+    threads that still compute.
     """
     code = _guarded(argv)
     if code == Code.INTERRUPTED and argv is None and threading.active_count() > 1:
@@ -58,11 +60,18 @@ def _guarded(argv: Sequence[str] | None) -> int:
         report(*error.diagnostics)
         return _code_of(error)
     except MemoryError:
-        complain("out of memory", "make the model smaller, for instance by its parameters, or simulate it")
+        complain(
+            "out of memory",
+            "make the model smaller, for instance by its parameters, or simulate it",
+        )
         return Code.FAILED
     except OSError as error:
         _discard_output()
-        complain(f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror or error))
+        complain(
+            f"{error.filename}: {error.strerror}"
+            if error.filename
+            else str(error.strerror or error)
+        )
         return Code.USAGE
     except Exception as error:
         return _bug(error)
@@ -88,7 +97,9 @@ def _code_of(error: SpnError) -> int:
 
 
 def _open_closed_streams() -> None:
-    """A stream that the shell closed (``>&-``) is no stream at all in Python: what goes there is dropped."""
+    """A stream that the shell closed (``>&-``) is no stream at all in Python: what goes there is
+    dropped.
+    """
     for name in ("stdin", "stdout", "stderr"):
         if getattr(sys, name) is None:
             setattr(sys, name, open(os.devnull, "r" if name == "stdin" else "w", encoding="utf-8"))  # noqa: SIM115  # open for the whole process
@@ -111,7 +122,10 @@ def _bug(error: Exception) -> int:
     if os.environ.get(DEBUG):
         traceback.print_exc()
     else:
-        complain(f"internal error: {type(error).__name__}: {error}, please report", f"{DEBUG}=1 shows where it happened")
+        complain(
+            f"internal error: {type(error).__name__}: {error}, please report",
+            f"{DEBUG}=1 shows where it happened",
+        )
     return Code.INTERNAL
 
 

@@ -1,4 +1,6 @@
-"""``spn methods``: which methods may answer a model, what they would cost, and what refuses the others."""
+"""``spn methods``: which methods may answer a model, what they would cost, and what refuses the
+others.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +30,37 @@ def run(arguments: argparse.Namespace) -> int:
     offers = methods(model)
     name, some = taken(model, offers)
     if arguments.json:
-        print_json({"model": model.name, "auto": name, "auto_for": some, "methods": [_record(o) for o in offers]})
+        print_json(
+            {
+                "model": model.name,
+                "auto": name,
+                "auto_for": some,
+                "methods": [_record(o) for o in offers],
+            }
+        )
         return Code.OK
-    columns = (Column("method"), Column("applies"), Column("exact"), Column("what it takes"), Column("cost"))
-    show(Table(columns, tuple((o.name, _word(o.applies) if o.certain else "perhaps", _word(o.exact), o.title, o.cost) for o in offers)))
+    columns = (
+        Column("method"),
+        Column("applies"),
+        Column("exact"),
+        Column("what it takes"),
+        Column("cost"),
+    )
+    show(
+        Table(
+            columns,
+            tuple(
+                (
+                    o.name,
+                    _word(o.applies) if o.certain else "perhaps",
+                    _word(o.exact),
+                    o.title,
+                    o.cost,
+                )
+                for o in offers
+            ),
+        )
+    )
     say()
     say(f"--method auto takes {name}{f' for {some}, and simulates the rest' if some else ''}")
     for o in offers:

@@ -49,7 +49,9 @@ def check_modes(arguments: argparse.Namespace) -> None:
             typed = [arguments.typed[name] for name in names.split() if name in arguments.typed]
             active = [c for c in conditions.split() if _holds(c, arguments)]
             if typed and bool(active) != required:
-                flags = " or ".join(f"--{c.replace('=', ' ')}" for c in active or conditions.split())
+                flags = " or ".join(
+                    f"--{c.replace('=', ' ')}" for c in active or conditions.split()
+                )
                 message = f"{typed[0]} has no effect {'without' if required else 'with'} {flags}"
                 raise make_error(AnalysisError, "E0705", message, help=f"leave out {typed[0]}")
 

@@ -1,4 +1,6 @@
-"""Loading a model and printing what was found out about it: shared by the commands that answer measures."""
+"""Loading a model and printing what was found out about it: shared by the commands that answer
+measures.
+"""
 
 from __future__ import annotations
 
@@ -52,22 +54,35 @@ def loaded(arguments: argparse.Namespace) -> Model:
 
 
 def with_questions(model: Model, *, claims: bool = False) -> Model:
-    """The model, and where it asks nothing the usual questions: the mean tokens of places and the throughput of transitions. With
-    ``claims`` its properties count as questions."""
+    """The model, and where it asks nothing the usual questions: the mean tokens of places and the
+    throughput of transitions. With ``claims`` its properties count as questions.
+    """
     if model.measures or (claims and model.properties):
         return model
-    note(f"{model.name} has no measures: here are the mean tokens of its places and the throughput of its transitions")
+    note(
+        f"{model.name} has no measures: here are the mean tokens of its places and the "
+        "throughput of its transitions"
+    )
     return asked(model)
 
 
 def asked(model: Model) -> Model:
-    """The model, and where it has no measures the usual ones: the mean tokens of places and the throughput of transitions."""
+    """The model, and where it has no measures the usual ones: the mean tokens of places and the
+    throughput of transitions.
+    """
     if model.measures:
         return model
     rate = NUMBER if model.unitless else RATE
-    tokens = tuple(Measure(name=f"E(#{name(p.name)})", body=Average(Tokens(p.name))) for p in model.net.places)
+    tokens = tuple(
+        Measure(name=f"E(#{name(p.name)})", body=Average(Tokens(p.name))) for p in model.net.places
+    )
     flows = tuple(
-        Measure(name=f"throughput({name(t.name)})", body=Throughput(t.name), dimension=rate, unit=base_unit(rate))
+        Measure(
+            name=f"throughput({name(t.name)})",
+            body=Throughput(t.name),
+            dimension=rate,
+            unit=base_unit(rate),
+        )
         for t in model.net.transitions
     )
     return replace(model, measures=tokens + flows)
@@ -89,12 +104,19 @@ def pictured(output: str | None) -> bool:
 def only_data(arguments: argparse.Namespace) -> None:
     """Refuse to write the values of one point as a picture, before the work."""
     if pictured(arguments.output):
-        help = "name a file that ends in .json; what has a plot are sweeps, histograms (--histogram), paths (--path) and comparisons"
-        raise make_error(ModelError, "E0913", "there is no plot of the values of one point", help=help)
+        help = (
+            "name a file that ends in .json; what has a plot are sweeps, histograms "
+            "(--histogram), paths (--path) and comparisons"
+        )
+        raise make_error(
+            ModelError, "E0913", "there is no plot of the values of one point", help=help
+        )
 
 
 def keep(found: object, data: Any, arguments: argparse.Namespace, **choice: Any) -> None:
-    """Write a result to the file of `-o`, if there is one: its plot where the suffix is that of a picture, else JSON."""
+    """Write a result to the file of `-o`, if there is one: its plot where the suffix is that of a
+    picture, else JSON.
+    """
     if not arguments.output:
         return
     if pictured(arguments.output):
@@ -105,9 +127,16 @@ def keep(found: object, data: Any, arguments: argparse.Namespace, **choice: Any)
 
 
 def answer(
-    result: Result, model: Model, arguments: argparse.Namespace, more: Mapping[str, Any] | None = None, *, measures_printed: bool = False
+    result: Result,
+    model: Model,
+    arguments: argparse.Namespace,
+    more: Mapping[str, Any] | None = None,
+    *,
+    measures_printed: bool = False,
 ) -> int:
-    """Print a result as asked for and return the exit code that it deserves; ``more`` goes into its JSON."""
+    """Print a result as asked for and return the exit code that it deserves; ``more`` goes into its
+    JSON.
+    """
     data = {**result.to_dict(), **(more or {})}
     if arguments.json:
         print_json(data)

@@ -25,23 +25,41 @@ from spn.viz.tokengame.standalone import standalone
 def run(arguments: argparse.Namespace) -> int:
     """Serve the game until Ctrl-C, or write it into a file."""
     if arguments.output:
-        forbid(arguments, ("port", "no_browser"), "a page that is written to a file", "leave it out, or -o")
+        forbid(
+            arguments,
+            ("port", "no_browser"),
+            "a page that is written to a file",
+            "leave it out, or -o",
+        )
     else:
-        forbid(arguments, ("firings",), "a live game, which goes on as long as you like", "leave it out, or write a page with -o")
+        forbid(
+            arguments,
+            ("firings",),
+            "a live game, which goes on as long as you like",
+            "leave it out, or write a page with -o",
+        )
     model = loaded(arguments)
     view = View(model)
     seed = fresh_seed() if arguments.seed is None else arguments.seed
     recording = _followed(view, arguments)
     if arguments.output:
-        write(standalone(view, seed, firings=arguments.firings, recording=recording).encode(), arguments.output)
+        write(
+            standalone(view, seed, firings=arguments.firings, recording=recording).encode(),
+            arguments.output,
+        )
         say(f"wrote {arguments.output}")
         return Code.OK
-    server = GameServer(Games(model), page({**described(view, seed=seed, recording=recording), "live": True}), arguments.port or 0)
+    server = GameServer(
+        Games(model),
+        page({**described(view, seed=seed, recording=recording), "live": True}),
+        arguments.port or 0,
+    )
     with server:
         say(f"{model.name} is played at {server.address}")
         note("Ctrl-C ends it")
         if not arguments.no_browser:
-            Thread(target=webbrowser.open, args=(server.address,), daemon=True).start()  # some browsers return only when they end
+            # some browsers return only when they end
+            Thread(target=webbrowser.open, args=(server.address,), daemon=True).start()
         try:
             server.serve_forever()
         except KeyboardInterrupt:
@@ -55,4 +73,8 @@ def _followed(view: View, arguments: argparse.Namespace) -> Recording | None:
         return counterexample(view, arguments.property)
     if arguments.path is None:
         return None
-    return trajectory(view, read_path(view.model, arguments.path, most=MOST + 1), f"The trajectory of {Path(arguments.path).name}.")
+    return trajectory(
+        view,
+        read_path(view.model, arguments.path, most=MOST + 1),
+        f"The trajectory of {Path(arguments.path).name}.",
+    )

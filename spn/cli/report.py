@@ -36,7 +36,10 @@ def run(arguments: argparse.Namespace) -> int:
     if arguments.seed is None and simulating:
         arguments.seed = fresh_seed()  # so that the page can say it
     with Progress() as progress, budget.limit(arguments.max_seconds):
-        models = [with_questions(load(path, params=own), claims=True) for path, own in zip(paths, shared(paths, given), strict=True)]
+        models = [
+            with_questions(load(path, params=own), claims=True)
+            for path, own in zip(paths, shared(paths, given), strict=True)
+        ]
         sampling = options(arguments, progress, simulating=simulating)
         answers = []
         for k, model in enumerate(models):
@@ -47,11 +50,17 @@ def run(arguments: argparse.Namespace) -> int:
     found = [result for a in answers for result in a.results]
     if any(r.details.get("interrupted") for r in found):
         return Code.INTERRUPTED
-    return Code.OK if all(r.converged for r in found) and all(t.complete for a in answers for t in a.sweeps) else Code.FAILED
+    return (
+        Code.OK
+        if all(r.converged for r in found) and all(t.complete for a in answers for t in a.sweeps)
+        else Code.FAILED
+    )
 
 
 def shared(paths: Sequence[Path], given: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """For each model those of the values that it has parameters for; a ModelError for one that no model has."""
+    """For each model those of the values that it has parameters for; a ModelError for one that no
+    model has.
+    """
     from spn.io.loading import overridable_names
 
     known = [overridable_names(path) for path in paths]
@@ -59,7 +68,12 @@ def shared(paths: Sequence[Path], given: Mapping[str, Any]) -> list[dict[str, An
     for name in given:
         if name not in every:
             near = closest_match(name, every)
-            raise make_error(ModelError, "E0201", f"no model has a parameter {name}", help=f"did you mean {near}?" if near else "")
+            raise make_error(
+                ModelError,
+                "E0201",
+                f"no model has a parameter {name}",
+                help=f"did you mean {near}?" if near else "",
+            )
     return [{name: value for name, value in given.items() if name in names} for names in known]
 
 
@@ -77,14 +91,24 @@ def page_of(
     from spn.viz.reporting import put
 
     arguments.seed = found.seed
-    models = {n: load(path, params=own) for n, path, own in zip(distinct(list(paths)), paths, shared(paths, given), strict=True)}
-    put(with_fits(account(found, models, repeated(arguments), calibration), arguments), arguments.html)
+    models = {
+        n: load(path, params=own)
+        for n, path, own in zip(distinct(list(paths)), paths, shared(paths, given), strict=True)
+    }
+    put(
+        with_fits(account(found, models, repeated(arguments), calibration), arguments),
+        arguments.html,
+    )
     note(f"wrote {arguments.html}")
 
 
 def repeated(arguments: argparse.Namespace) -> Sequence[str]:
-    """The command that makes the same figures again: the one given, with the seed that was drawn."""
+    """The command that makes the same figures again: the one given, with the seed that was
+    drawn.
+    """
     words = list(arguments.words)
-    if arguments.seed is not None and not any(w == "--seed" or w.startswith("--seed=") for w in words):
+    if arguments.seed is not None and not any(
+        w == "--seed" or w.startswith("--seed=") for w in words
+    ):
         words += ["--seed", str(arguments.seed)]
     return (shlex.join(["spn", *words]),)

@@ -13,7 +13,9 @@ from spn.core.errors import AnalysisError, make_error
 
 
 class State(Protocol):
-    """What a simulation tells on its way: the share of the work that is done, nan where that is not known; as text, a line for people."""
+    """What a simulation tells on its way: the share of the work that is done, nan where that is not
+    known; as text, a line for people.
+    """
 
     @property
     def share(self) -> float: ...
@@ -34,9 +36,13 @@ _NAMES: Final = (
 )
 
 
-def options(arguments: argparse.Namespace, progress: Progress, *, simulating: bool = True) -> dict[str, Any]:
+def options(
+    arguments: argparse.Namespace, progress: Progress, *, simulating: bool = True
+) -> dict[str, Any]:
     """Those that were given, so that the defaults stay in one place: the simulator's signature."""
-    given = {name: value for name in _NAMES if (value := getattr(arguments, name, None)) is not None}
+    given = {
+        name: value for name in _NAMES if (value := getattr(arguments, name, None)) is not None
+    }
     given |= executor(arguments)
     return {**given, "progress": progress_line(progress)} if simulating else given
 
@@ -58,10 +64,14 @@ def executor(arguments: argparse.Namespace) -> dict[str, Any]:
 
 
 def forbid(arguments: argparse.Namespace, names: Iterable[str], what: str, help: str) -> None:
-    """AnalysisError E0705 where an option was given that ``what`` does not have: it would be ignored in silence."""
+    """AnalysisError E0705 where an option was given that ``what`` does not have: it would be
+    ignored in silence.
+    """
     for name in names:
         if name in arguments.typed:
-            raise make_error(AnalysisError, "E0705", f"{arguments.typed[name]} is no option of {what}", help=help)
+            raise make_error(
+                AnalysisError, "E0705", f"{arguments.typed[name]} is no option of {what}", help=help
+            )
 
 
 def progress_line(progress: Progress) -> Callable[[State], None]:

@@ -23,7 +23,9 @@ def run(arguments: argparse.Namespace) -> int:
     if arguments.output:
         writable(arguments.output)
     files = [existing_file(name) for name in arguments.files]
-    found = build_model(files[0] if len(files) == 1 else files, arguments.mechanism, **_options(arguments))
+    found = build_model(
+        files[0] if len(files) == 1 else files, arguments.mechanism, **_options(arguments)
+    )
     if arguments.output:
         write(found.text.encode(), arguments.output)
     if arguments.json:
@@ -35,7 +37,10 @@ def run(arguments: argparse.Namespace) -> int:
         say(found.text.rstrip())
         return Code.OK
     _summary(found)
-    note(f"wrote {arguments.output}; `spn test {arguments.output}` checks it against the trace, `spn solve {arguments.output}` answers it")
+    note(
+        f"wrote {arguments.output}; `spn test {arguments.output}` checks it against the trace, "
+        f"`spn solve {arguments.output}` answers it"
+    )
     return Code.OK
 
 
@@ -71,16 +76,29 @@ def _options(arguments: argparse.Namespace) -> dict[str, Any]:
 def _summary(found: Built) -> None:
     graph, plan = found.graph, found.plan
     traced, alone = float(graph.steps.mean()), found.alone.end
-    say(f"{count(len(graph.steps), 'step')} of {_time(traced)} in the mean; undisturbed and with mean times: {_time(alone)}")
     say(
-        f"{count(len(found.recorded.operations), 'operation')}, {len(graph.operations)} after merging those below "
+        f"{count(len(graph.steps), 'step')} of {_time(traced)} in the mean; undisturbed and with "
+        f"mean times: {_time(alone)}"
+    )
+    say(
+        f"{count(len(found.recorded.operations), 'operation')}, {len(graph.operations)} after "
+        "merging those below "
         f"{100 * plan.threshold:g} % of a step, together {_time(graph.work)}"
     )
     down, up = (graph.size(up=side) / 1e6 for side in (False, True))
     sent = f"{count(len(graph.uploads), 'upload')} of {number(up, 6)} MB"
-    prose(sent if not plan.served else f"{count(len(graph.downloads), 'download')} of {number(down, 6)} MB in {plan.order} order, {sent}")
+    prose(
+        sent
+        if not plan.served
+        else f"{count(len(graph.downloads), 'download')} of {number(down, 6)} MB in {plan.order} "
+        f"order, {sent}"
+    )
     rates = f"{number(plan.bandwidth / 1e6, 5)} MB/s"
-    rates += "" if not plan.served or plan.bandwidth_up == plan.bandwidth else f" down and {number(plan.bandwidth_up / 1e6, 5)} MB/s up"
+    rates += (
+        ""
+        if not plan.served or plan.bandwidth_up == plan.bandwidth
+        else f" down and {number(plan.bandwidth_up / 1e6, 5)} MB/s up"
+    )
     say(f"links: {rates}, {_time(plan.delay) if plan.delay else 'no latency'}")
     columns = (Column("no more than"), Column("steps", Align.RIGHT))
     rows = tuple((b.what, quantity(b.steps, RATE, 5)) for b in found.bounds)
@@ -104,7 +122,14 @@ def _data(found: Built) -> dict[str, Any]:
         "delay": plan.delay,
         "recorded_operations": len(found.recorded.operations),
         "operations": [
-            {"name": o.name, "mean": o.mean, "members": list(o.members), "after": o.after, "needs": o.needs} for o in graph.operations
+            {
+                "name": o.name,
+                "mean": o.mean,
+                "members": list(o.members),
+                "after": o.after,
+                "needs": o.needs,
+            }
+            for o in graph.operations
         ],
         "downloads": [{"name": m.name, "bytes": m.size} for m in graph.downloads],
         "uploads": [{"name": m.name, "bytes": m.size, "made": m.made} for m in graph.uploads],

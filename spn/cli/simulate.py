@@ -20,7 +20,16 @@ if TYPE_CHECKING:
     from spn.simulation.history import Written
 
 _ALONE = ("splitting", "levels")  # what answers measures otherwise than by plain runs
-_OF_SAMPLES = ("precision", "absolute", "precise_for", "confidence", "replications", "estimator", "checkpoint", "cluster")
+_OF_SAMPLES = (
+    "precision",
+    "absolute",
+    "precise_for",
+    "confidence",
+    "replications",
+    "estimator",
+    "checkpoint",
+    "cluster",
+)
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -37,7 +46,9 @@ def run(arguments: argparse.Namespace) -> int:
     if arguments.timeline is not None:
         return _timeline(arguments)
     if arguments.step is not None:
-        raise make_error(AnalysisError, "E0705", "--step goes with --timeline", help="add --timeline OUT")
+        raise make_error(
+            AnalysisError, "E0705", "--step goes with --timeline", help="add --timeline OUT"
+        )
     if arguments.histogram is not None:
         return _histogram(arguments)
     if arguments.splitting is not None or arguments.levels is not None:
@@ -49,7 +60,10 @@ def run(arguments: argparse.Namespace) -> int:
         if model.properties:
             note(f"properties are decided by `spn solve {arguments.file}`, not by simulation")
         if model.sweeps:
-            note(f"this is a single point; `spn solve {arguments.file} --method simulate` runs the model's sweeps")
+            note(
+                f"this is a single point; `spn solve {arguments.file} --method simulate` runs "
+                "the model's sweeps"
+            )
         progress.show("simulating")
         result = simulation.compute(model, **options(arguments, progress))
     return answer(result, model, arguments)
@@ -59,9 +73,13 @@ def _uncertain(arguments: argparse.Namespace) -> int:
     from spn.cli.uncertainty import run as uncertain
     from spn.simulation import simulate
 
-    forbid(arguments, ("path", "histogram", *_ALONE), "--uncertainty", "leave it out, or --uncertainty")
+    forbid(
+        arguments, ("path", "histogram", *_ALONE), "--uncertainty", "leave it out, or --uncertainty"
+    )
     loaded(arguments)  # for its warnings and its notes on unused parameters
-    return uncertain(arguments, simulate, options(arguments, Progress(), simulating=False), "simulate")
+    return uncertain(
+        arguments, simulate, options(arguments, Progress(), simulating=False), "simulate"
+    )
 
 
 def _histogram(arguments: argparse.Namespace) -> int:
@@ -74,7 +92,11 @@ def _histogram(arguments: argparse.Namespace) -> int:
     model = loaded(arguments)
     with Progress() as progress:
         given = options(arguments, progress)
-        precision = {"precision": width} if (width := given.pop("absolute", None) or given.pop("precision", None)) else {}
+        precision = (
+            {"precision": width}
+            if (width := given.pop("absolute", None) or given.pop("precision", None))
+            else {}
+        )
         found = histogram(model, arguments.histogram, **precision, **given)
     if arguments.json:
         print_json(found.to_dict())
@@ -95,11 +117,25 @@ def _path(arguments: argparse.Namespace) -> int:
     from spn.core.files import writable
     from spn.simulation.history import write_path
 
-    forbid(arguments, ("timeline", "step", "histogram", *_ALONE, *_OF_SAMPLES), "--path, which writes one run", "leave it out, or --path")
+    forbid(
+        arguments,
+        ("timeline", "step", "histogram", *_ALONE, *_OF_SAMPLES),
+        "--path, which writes one run",
+        "leave it out, or --path",
+    )
     writable(arguments.path)
     if pictured(arguments.path):
         return _drawn(arguments)
-    return _told(write_path(loaded(arguments), arguments.path, arguments.horizon, seed=arguments.seed, **_limits(arguments)), arguments)
+    return _told(
+        write_path(
+            loaded(arguments),
+            arguments.path,
+            arguments.horizon,
+            seed=arguments.seed,
+            **_limits(arguments),
+        ),
+        arguments,
+    )
 
 
 def _drawn(arguments: argparse.Namespace) -> int:
@@ -111,13 +147,23 @@ def _drawn(arguments: argparse.Namespace) -> int:
     whole = found.ending.value != "firings"
     notes = () if whole else ("stopped at a limit, before the horizon",)
     ending, count = found.ending.value, len(found.times)
-    told = Written(path=arguments.path, firings=count, time=found.time, ending=ending, seed=found.seed, complete=whole, notes=notes)
+    told = Written(
+        path=arguments.path,
+        firings=count,
+        time=found.time,
+        ending=ending,
+        seed=found.seed,
+        complete=whole,
+        notes=notes,
+    )
     return _told(told, arguments)
 
 
 def _trace_out(arguments: argparse.Namespace) -> None:
-    """``--trace`` reads a file that is there. One that is not there is written, by a run that has an end; a timeline of ours that is there
-    could be meant either way, and is neither read nor lost."""
+    """``--trace`` reads a file that is there. One that is not there is written, by a run that has
+    an end; a timeline of ours that is there could be meant either way, and is neither read nor
+    lost.
+    """
     from spn.simulation.timeline import replaceable
 
     file = arguments.trace[0] if len(arguments.trace or ()) == 1 else None
@@ -126,14 +172,22 @@ def _trace_out(arguments: argparse.Namespace) -> None:
         return
     if Path(file).exists():
         text = f"{file} is there, and was written by a simulation: --trace reads what is there"
-        help = f"--timeline {file} writes it anew; to take parameters from it: spn calibrate {file} -o params.spn, then --params params.spn"
+        help = (
+            f"--timeline {file} writes it anew; to take parameters from it: spn calibrate {file} "
+            "-o params.spn, then --params params.spn"
+        )
         raise make_error(AnalysisError, "E0705", text, help=help)
     note(f"there is no {file} to take parameters from: the run is written to it, as by --timeline")
     arguments.timeline, arguments.trace = file, None
 
 
 def _timeline(arguments: argparse.Namespace) -> int:
-    forbid(arguments, ("histogram", *_ALONE, *_OF_SAMPLES), "--timeline, which writes one run", "leave it out, or --timeline")
+    forbid(
+        arguments,
+        ("histogram", *_ALONE, *_OF_SAMPLES),
+        "--timeline, which writes one run",
+        "leave it out, or --timeline",
+    )
     return timeline(arguments, arguments.timeline)
 
 
@@ -144,12 +198,20 @@ def timeline(arguments: argparse.Namespace, out: str) -> int:
 
     writable(out)
     given = {"seed": arguments.seed, "step": arguments.step, **_limits(arguments)}
-    horizon = FURTHEST if arguments.horizon is None and arguments.max_firings is not None else arguments.horizon
+    horizon = (
+        FURTHEST
+        if arguments.horizon is None and arguments.max_firings is not None
+        else arguments.horizon
+    )
     return _told(write_timeline(loaded(arguments), out, horizon, **given), arguments)
 
 
 def _limits(arguments: argparse.Namespace) -> dict[str, Any]:
-    return {name: value for name in ("max_seconds", "max_firings") if (value := getattr(arguments, name)) is not None}
+    return {
+        name: value
+        for name in ("max_seconds", "max_firings")
+        if (value := getattr(arguments, name)) is not None
+    }
 
 
 def _told(written: Written, arguments: argparse.Namespace) -> int:
@@ -157,9 +219,16 @@ def _told(written: Written, arguments: argparse.Namespace) -> int:
     if arguments.json:
         print_json(record_to_json(written))
     else:
-        ends = {"still": "nothing happens after that", "horizon": "the horizon", "firings": "before the horizon"}
+        ends = {
+            "still": "nothing happens after that",
+            "horizon": "the horizon",
+            "firings": "before the horizon",
+        }
         reached = f"{number(written.time)} s ({ends[written.ending]})"
-        say(f"{written.path}: {count(written.firings, 'firing')} up to {reached}, seed {written.seed}")
+        say(
+            f"{written.path}: {count(written.firings, 'firing')} up to {reached}, seed "
+            f"{written.seed}"
+        )
         for line in written.notes:
             say(f"note: {line}")
     if written.interrupted:

@@ -9,7 +9,16 @@ from typing import TYPE_CHECKING
 
 from spn.cli import sweep, uncertainty
 from spn.cli.codes import Code
-from spn.cli.output import answer, interrupted, keep, loaded, only_data, print_json, print_measures, with_questions
+from spn.cli.output import (
+    answer,
+    interrupted,
+    keep,
+    loaded,
+    only_data,
+    print_json,
+    print_measures,
+    with_questions,
+)
 from spn.cli.sampling import forbid, options, seconds_left
 from spn.cli.terminal import Progress, note, prose, say, show, status
 from spn.core import budget
@@ -37,22 +46,48 @@ def _solve(arguments: argparse.Namespace) -> int:
     if arguments.cdf is not None:
         return _cdf(arguments)
     if arguments.until is not None:
-        raise make_error(AnalysisError, "E0705", "--until goes with --cdf", help="add --cdf 'time from t1 to t2'")
+        raise make_error(
+            AnalysisError, "E0705", "--until goes with --cdf", help="add --cdf 'time from t1 to t2'"
+        )
     model = with_questions(loaded(arguments), claims=True)
     exact = {} if arguments.solver == "auto" else {"solver": arguments.solver}
     exact |= {"lump": arguments.lump} if arguments.lump else {}
-    exact |= {name: v for name in ("phases", "order", "accuracy") if (v := getattr(arguments, name)) is not None}
+    exact |= {
+        name: v
+        for name in ("phases", "order", "accuracy")
+        if (v := getattr(arguments, name)) is not None
+    }
     if arguments.uncertainty is not None:
         only_data(arguments)
         if any(True for _ in open_sweeps(model)):
-            help = "leave out --uncertainty, give the swept parameters with -p, or use `spn compare --over`"
-            raise make_error(AnalysisError, "E0705", "--uncertainty is of one point, not of the sweeps of a model", help=help)
+            help = (
+                "leave out --uncertainty, give the swept parameters with -p, or use `spn "
+                "compare --over`"
+            )
+            raise make_error(
+                AnalysisError,
+                "E0705",
+                "--uncertainty is of one point, not of the sweeps of a model",
+                help=help,
+            )
         given = options(arguments, Progress(), simulating=False)
-        return uncertainty.run(arguments, partial(solve, method=arguments.method), {**given, **exact}, arguments.method)
+        return uncertainty.run(
+            arguments, partial(solve, method=arguments.method), {**given, **exact}, arguments.method
+        )
     with Progress() as progress:
         if any(True for _ in open_sweeps(model)):
-            forbid(arguments, ("verify",), "a sweep", "set the swept parameters with -p to verify one point")
-            return sweep.run(model, arguments, progress, {**options(arguments, progress, simulating=False), **exact})
+            forbid(
+                arguments,
+                ("verify",),
+                "a sweep",
+                "set the swept parameters with -p to verify one point",
+            )
+            return sweep.run(
+                model,
+                arguments,
+                progress,
+                {**options(arguments, progress, simulating=False), **exact},
+            )
         only_data(arguments)
         sampling = options(arguments, progress, simulating=arguments.method in ("auto", "simulate"))
         if arguments.verify and arguments.method not in ("auto", "simulate"):
@@ -72,7 +107,9 @@ def _solve(arguments: argparse.Namespace) -> int:
         second = verify(model, result, seed=arguments.seed) if arguments.verify else None
     if second is None:
         return answer(result, model, arguments, measures_printed=printed)
-    code = answer(result, model, arguments, {"verification": second.to_dict()}, measures_printed=printed)
+    code = answer(
+        result, model, arguments, {"verification": second.to_dict()}, measures_printed=printed
+    )
     if not arguments.json:
         _print(second, result)
     return code or (Code.NEGATIVE if second.agrees is False else Code.OK)
@@ -83,11 +120,18 @@ def _cdf(arguments: argparse.Namespace) -> int:
     from spn.experiments.cdf import cdf
     from spn.experiments.tables.cdf import cdf_grid, cdf_lines
 
-    forbid(arguments, ("uncertainty", "verify", "precise_for"), "a distribution function", "leave it out, or --cdf")
+    forbid(
+        arguments,
+        ("uncertainty", "verify", "precise_for"),
+        "a distribution function",
+        "leave it out, or --cdf",
+    )
     model = loaded(arguments)
     with Progress() as progress:
         sampling = options(arguments, progress, simulating=arguments.method in ("auto", "simulate"))
-        found = cdf(model, arguments.cdf, until=arguments.until, method=arguments.method, **sampling)
+        found = cdf(
+            model, arguments.cdf, until=arguments.until, method=arguments.method, **sampling
+        )
     if arguments.json:
         print_json(found.to_dict())
     else:
@@ -116,8 +160,18 @@ def _print(second: Verification, result: Result) -> None:
     rows = []
     for name, c in second.checks.items():
         factor = result.measures[name].unit_factor
-        figures = (number(c.first / factor, 9), number(c.second / factor, 9), number(c.allowed / factor, 2))
-        rows.append((name, *figures, "" if c.agrees else "differs" if c.stated else f"{100 * c.apart:.2g} % apart"))
+        figures = (
+            number(c.first / factor, 9),
+            number(c.second / factor, 9),
+            number(c.allowed / factor, 2),
+        )
+        rows.append(
+            (
+                name,
+                *figures,
+                "" if c.agrees else "differs" if c.stated else f"{100 * c.apart:.2g} % apart",
+            )
+        )
     say()
     show(Table(columns, tuple(rows)))
     say()
@@ -129,5 +183,9 @@ def _print(second: Verification, result: Result) -> None:
 def _verdict(second: Verification, result: Result) -> str:
     if second.agrees is None:
         return f"{result.method} states no error; how far apart the values are is beside them"
-    also = f"; so does {second.also}, which explores the markings in the same way as {result.method}" if second.also else ""
+    also = (
+        f"; so does {second.also}, which explores the markings in the same way as {result.method}"
+        if second.also
+        else ""
+    )
     return f"{'all' if second.agrees else 'not all'} agree within their errors{also}"

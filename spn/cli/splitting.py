@@ -9,7 +9,8 @@ from spn.cli.sampling import forbid, options
 from spn.cli.terminal import Progress, say, show
 from spn.core.splitting_format import levels_grid
 
-OTHERS = ("horizon", "absolute", "precise_for", "checkpoint", "cluster", "estimator")  # options that splitting does not have
+# options that splitting does not have
+OTHERS = ("horizon", "absolute", "precise_for", "checkpoint", "cluster", "estimator")
 
 
 def run(arguments: argparse.Namespace) -> int:

@@ -1,4 +1,6 @@
-"""``spn compare`` over several parameters, or with ``--study``: all that mechanisms measure, where they cross, and what is proved."""
+"""``spn compare`` over several parameters, or with ``--study``: all that mechanisms measure, where
+they cross, and what is proved.
+"""
 
 from __future__ import annotations
 
@@ -21,16 +23,37 @@ MOST = 64  # points that are listed; more are in files
 
 def wanted(arguments: argparse.Namespace) -> bool:
     """Whether the options ask for a study."""
-    return bool(arguments.study or arguments.price or arguments.staleness or arguments.no_proofs or len(arguments.over or ()) > 1)
+    return bool(
+        arguments.study
+        or arguments.price
+        or arguments.staleness
+        or arguments.no_proofs
+        or len(arguments.over or ()) > 1
+    )
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Answer every model at every combination of the values, print the tables, write the files."""
-    options = ("difference", "crossing", "best", "uncertainty", "horizon", "replications", "indifference")
-    forbid(arguments, options, "a study", "leave it out, or compare over one parameter without --study")
+    options = (
+        "difference",
+        "crossing",
+        "best",
+        "uncertainty",
+        "horizon",
+        "replications",
+        "indifference",
+    )
+    forbid(
+        arguments, options, "a study", "leave it out, or compare over one parameter without --study"
+    )
     over = dict(sweep(text) for text in arguments.over or ())
     if len(over) < len(arguments.over or ()):
-        raise make_error(ModelError, "E0904", "a parameter is varied twice", help="give all of its values in one --over")
+        raise make_error(
+            ModelError,
+            "E0904",
+            "a parameter is varied twice",
+            help="give all of its values in one --over",
+        )
     paths = [model_file(f) for f in arguments.files]
     from spn.experiments.study import study
     from spn.viz.study_export import check_suffix, csv_of, write_study
@@ -88,6 +111,9 @@ def _print(found: Study) -> None:
     for line in study_lines(found):
         prose(line)
     if not few:
-        prose(f"note: {len(found.points)} points are not listed; write them to a file, for instance -o study.csv")
+        prose(
+            f"note: {len(found.points)} points are not listed; write them to a file, for "
+            "instance -o study.csv"
+        )
     simulated = any(v.half_width is not None for p in found.points for v in p.measures.values())
     say(f"{f'seed {found.seed}, ' if simulated else ''}{duration(found.seconds)}")

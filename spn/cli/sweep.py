@@ -13,7 +13,9 @@ from spn.core.table import width
 from spn.experiments.tables.sweep import sweep_grid, sweep_list, sweep_notes
 
 
-def run(model: Model, arguments: argparse.Namespace, progress: Progress, options: dict[str, Any]) -> int:
+def run(
+    model: Model, arguments: argparse.Namespace, progress: Progress, options: dict[str, Any]
+) -> int:
     """Solve all points and print a table a sweep; the exit code that they deserve."""
     from spn.experiments.sweep import sweep
 
@@ -33,4 +35,8 @@ def run(model: Model, arguments: argparse.Namespace, progress: Progress, options
     results = [r.result for t in tables for r in t.rows]
     if any(interrupted(r) for r in results):
         return Code.INTERRUPTED
-    return Code.OK if all(r.converged for r in results) and all(t.complete for t in tables) else Code.FAILED
+    return (
+        Code.OK
+        if all(r.converged for r in results) and all(t.complete for t in tables)
+        else Code.FAILED
+    )

@@ -1,4 +1,6 @@
-"""Writing to people: answers on stdout, diagnostics and progress on stderr, colours only on a terminal that wants them."""
+"""Writing to people: answers on stdout, diagnostics and progress on stderr, colours only on a
+terminal that wants them.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,14 @@ from spn.core import budget
 from spn.core.errors import Diagnostic, Severity, render
 from spn.core.table import Table, format_table
 
-_CODES: Final = {"bold": "1", "red": "1;31", "yellow": "1;33", "blue": "1;34", "green": "32", "dim": "2"}
+_CODES: Final = {
+    "bold": "1",
+    "red": "1;31",
+    "yellow": "1;33",
+    "blue": "1;34",
+    "green": "32",
+    "dim": "2",
+}
 _REFRESH: Final = 0.1  # seconds between two updates of a progress line
 _FIRST_UPDATE: Final = 0.5  # seconds until a terminal shows progress
 _LOG_INTERVAL: Final = 10.0  # seconds between progress lines in a file or pipe
@@ -26,7 +35,9 @@ _GRACE: Final = 3.0  # seconds, plus 10 % of the time limit, to finish a step an
 
 
 def colourful(stream: TextIO) -> bool:
-    """Whether a stream is a terminal that shows colours; NO_COLOR (https://no-color.org) set to anything forbids them."""
+    """Whether a stream is a terminal that shows colours; NO_COLOR (https://no-color.org) set to
+    anything forbids them.
+    """
     return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 
@@ -40,9 +51,17 @@ def say(text: str = "") -> None:
 
 
 def prose(text: str) -> None:
-    """A sentence of the answer, broken between words at the edge of a terminal; one line where stdout is none."""
+    """A sentence of the answer, broken between words at the edge of a terminal; one line where
+    stdout is none.
+    """
     if sys.stdout.isatty():
-        text = textwrap.fill(text, max(40, terminal_width()), subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
+        text = textwrap.fill(
+            text,
+            max(40, terminal_width()),
+            subsequent_indent="  ",
+            break_long_words=False,
+            break_on_hyphens=False,
+        )
     status.print(text)
 
 
@@ -52,7 +71,9 @@ def show(grid: Table) -> None:
 
 
 def terminal_width() -> int:
-    """Columns of the terminal, without limit where stdout is none (a file or a pipe wants whole tables)."""
+    """Columns of the terminal, without limit where stdout is none (a file or a pipe wants whole
+    tables).
+    """
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else 10**6
 
 
@@ -116,9 +137,16 @@ class Status:
         with self._lock, suppress(OSError):
             if not self._text:
                 return
-            line = f"{elapsed:.0f} s: {'compiling kernels (first run only)' if budget.clock.pauses else self._text}"
+            line = (
+                f"{elapsed:.0f} s: "
+                f"{'compiling kernels (first run only)' if budget.clock.pauses else self._text}"
+            )
             self._visible = sys.stderr.isatty()
-            sys.stderr.write(f"\r\033[K{line[: shutil.get_terminal_size().columns - 1]}" if self._visible else f"progress: {line}\n")
+            sys.stderr.write(
+                f"\r\033[K{line[: shutil.get_terminal_size().columns - 1]}"
+                if self._visible
+                else f"progress: {line}\n"
+            )
             sys.stderr.flush()
 
     def _erase(self) -> None:
@@ -135,14 +163,17 @@ status: Final = Status()
 def supervise(max_seconds: float | None) -> Iterator[None]:
     """Draw progress from a thread, and end the process if it overruns its time limit.
 
-    Computations normally stop themselves (:mod:`spn.core.budget`), but a call into compiled code cannot.
+    Computations normally stop themselves (:mod:`spn.core.budget`), but a call into compiled code
+    cannot.
     """
     done = threading.Event()
     started = time.monotonic()
     deadline = math.inf if max_seconds is None else budget.clock.now() + 1.1 * max_seconds + _GRACE
 
     def watch() -> None:
-        due, interval = (_FIRST_UPDATE, 0.0) if sys.stderr.isatty() else (_LOG_INTERVAL, _LOG_INTERVAL)
+        due, interval = (
+            (_FIRST_UPDATE, 0.0) if sys.stderr.isatty() else (_LOG_INTERVAL, _LOG_INTERVAL)
+        )
         while not done.wait(_REFRESH):
             if (elapsed := time.monotonic() - started) >= due:
                 status.draw(elapsed)

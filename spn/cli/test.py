@@ -30,7 +30,9 @@ Claims = Mapping[str, PropertyResult]
 def run(arguments: argparse.Namespace) -> int:
     """Judge every expectation and every property of every file.
 
-    Exit code 1 where one fails, 3 where one stays undecided or a file cannot be answered, 2 where there is none."""
+    Exit code 1 where one fails, 3 where one stays undecided or a file cannot be answered, 2 where
+    there is none.
+    """
     chosen = given(arguments)
     found: list[Found] = []
     files = model_files(arguments.files)
@@ -51,7 +53,10 @@ def run(arguments: argparse.Namespace) -> int:
     if interrupted:
         complain(f"interrupted: {len(found)} of {count(len(files), 'file')} looked at")
     elif untested := _untested(found, arguments.files):
-        complain(f"no expectation or property to test in {', '.join(untested)}", "add one, for example `expect steps == 8/s within 1 %`")
+        complain(
+            f"no expectation or property to test in {', '.join(untested)}",
+            "add one, for example `expect steps == 8/s within 1 %`",
+        )
         return _code(found) or Code.USAGE
     return Code.INTERRUPTED if interrupted else _code(found)
 
@@ -65,11 +70,15 @@ def _untested(results: list[Found], names: list[str]) -> list[str]:
 def _judged(
     path: Path, chosen: Given, arguments: argparse.Namespace, progress: Progress
 ) -> tuple[list[Verdict], Claims, tuple[Diagnostic, ...]]:
-    """The verdicts and what was found of the properties, or the diagnostics that stood in the way."""
+    """The verdicts and what was found of the properties, or the diagnostics that stood in the
+    way.
+    """
     from spn.io.loading import load
     from spn.solvers.selection import MEASURES_SHARE
 
-    answer = by_method(arguments.method, arguments.seed, arguments.max_seconds, progress_line(progress))
+    answer = by_method(
+        arguments.method, arguments.seed, arguments.max_seconds, progress_line(progress)
+    )
     try:
         with budget.limit(arguments.max_seconds):
             model = load(path, params=chosen.of(path))
@@ -92,7 +101,9 @@ def _claims(model: Model) -> Claims:
 
 
 def _outcome(found: PropertyResult) -> Outcome:
-    return Outcome.UNDECIDED if found.holds is None else Outcome.PASS if found.holds else Outcome.FAIL
+    return (
+        Outcome.UNDECIDED if found.holds is None else Outcome.PASS if found.holds else Outcome.FAIL
+    )
 
 
 def _outcomes(verdicts: list[Verdict], claims: Claims) -> list[Outcome]:
@@ -103,7 +114,11 @@ def _code(found: list[Found]) -> int:
     outcomes = {o for _, verdicts, claims, _ in found for o in _outcomes(verdicts, claims)}
     if Outcome.FAIL in outcomes:
         return Code.NEGATIVE
-    return Code.FAILED if Outcome.UNDECIDED in outcomes or any(errors for *_, errors in found) else Code.OK
+    return (
+        Code.FAILED
+        if Outcome.UNDECIDED in outcomes or any(errors for *_, errors in found)
+        else Code.OK
+    )
 
 
 def _print(found: list[Found], verbose: bool) -> None:
@@ -115,10 +130,24 @@ def _print(found: list[Found], verbose: bool) -> None:
         rows = tuple(_row(v) for v in verdicts if everything or v.outcome is not Outcome.PASS)
         rows += tuple(_claim_row(n, f) for n, f in claims.items() if everything or not f.holds)
         if rows:
-            show(Table((Column("  result"), Column("method"), Column("found", Align.POINT), Column("expectation")), rows))
+            show(
+                Table(
+                    (
+                        Column("  result"),
+                        Column("method"),
+                        Column("found", Align.POINT),
+                        Column("expectation"),
+                    ),
+                    rows,
+                )
+            )
         ways = counterexamples(claims)
         open_ones = (f"{n} is undecided: {f.reason}" for n, f in claims.items() if f.holds is None)
-        others = (f"{n} fails: {f.reason}" for n, f in claims.items() if f.holds is False and f.marking is None)
+        others = (
+            f"{n} fails: {f.reason}"
+            for n, f in claims.items()
+            if f.holds is False and f.marking is None
+        )
         for line in (*ways, *others, *open_ones):
             say(f"note: {line}")
     if len(found) > 1:
@@ -131,7 +160,12 @@ def _row(verdict: Verdict) -> tuple[str, ...]:
 
 
 def _claim_row(name: str, found: PropertyResult) -> tuple[str, ...]:
-    return f"  {_outcome(found).value}", "states", holds_text(found.holds), f"{name} : {found.claim}"
+    return (
+        f"  {_outcome(found).value}",
+        "states",
+        holds_text(found.holds),
+        f"{name} : {found.claim}",
+    )
 
 
 def text_of(verdict: Verdict) -> str:
@@ -144,18 +178,28 @@ def text_of(verdict: Verdict) -> str:
 
 def _found(verdict: Verdict) -> str:
     e, factor = verdict.expectation, float(verdict.expectation.unit_factor)
-    shown, half = estimate(verdict.left / factor, None if verdict.half_width is None else verdict.half_width / factor)
+    shown, half = estimate(
+        verdict.left / factor, None if verdict.half_width is None else verdict.half_width / factor
+    )
     side = with_unit(f"{shown} ± {half}" if half else shown, e.unit)
-    return f"{side} {e.op} {with_unit(number(verdict.right / factor), e.unit)}" if verdict.outcome is not Outcome.PASS else side
+    return (
+        f"{side} {e.op} {with_unit(number(verdict.right / factor), e.unit)}"
+        if verdict.outcome is not Outcome.PASS
+        else side
+    )
 
 
 def _tally(outcomes: list[Outcome], errors: tuple[Diagnostic, ...]) -> str:
     words = ((Outcome.PASS, "passed"), (Outcome.FAIL, "FAILED"), (Outcome.UNDECIDED, "undecided"))
-    parts = [f"{n} {word}" for o, word in words if (n := outcomes.count(o))] + [count(len(errors), "error")] * bool(errors)
+    parts = [f"{n} {word}" for o, word in words if (n := outcomes.count(o))] + [
+        count(len(errors), "error")
+    ] * bool(errors)
     return ", ".join(parts) or "expects nothing"
 
 
-def _record(path: Path, verdicts: list[Verdict], claims: Claims, errors: tuple[Diagnostic, ...]) -> dict[str, Any]:
+def _record(
+    path: Path, verdicts: list[Verdict], claims: Claims, errors: tuple[Diagnostic, ...]
+) -> dict[str, Any]:
     from spn.cli.check import diagnostic_record
 
     return {
@@ -171,6 +215,9 @@ def _record(path: Path, verdicts: list[Verdict], claims: Claims, errors: tuple[D
             }
             for v in verdicts
         ],
-        "properties": [{"name": n, "outcome": _outcome(f).value.lower(), **record_to_json(f)} for n, f in claims.items()],
+        "properties": [
+            {"name": n, "outcome": _outcome(f).value.lower(), **record_to_json(f)}
+            for n, f in claims.items()
+        ],
         "diagnostics": [diagnostic_record(d) for d in errors],
     }

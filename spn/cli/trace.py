@@ -25,12 +25,17 @@ def run(arguments: argparse.Namespace) -> int:
     if arguments.output:
         writable(arguments.output)
     paths = [existing_file(name) for name in arguments.files]
-    options: dict[str, Any] = {k: v for k in ("column", "unit") if (v := getattr(arguments, k)) is not None}
+    options: dict[str, Any] = {
+        k: v for k in ("column", "unit") if (v := getattr(arguments, k)) is not None
+    }
     trace = read(paths[0] if len(paths) == 1 else paths, **options)
     if arguments.strict:
         sound(trace)
     if arguments.output:
-        note(f"{count(write_records(trace, arguments.output), 'record')} written to {arguments.output}")
+        note(
+            f"{count(write_records(trace, arguments.output), 'record')} written to "
+            f"{arguments.output}"
+        )
     found = summary(trace, arguments.mark)
     if arguments.json:
         print_json(found)
@@ -44,13 +49,17 @@ def _print(found: dict[str, Any]) -> None:
     events = sum(f["events"] for f in files)
     say(f"{files[0]['path'] if len(files) == 1 else count(len(files), 'file')}: {found['format']}")
     say(
-        f"{count(found['records'], 'record')} of {count(found['operations'], 'operation')} from {count(events, 'entry', 'entries')}, "
+        f"{count(found['records'], 'record')} of {count(found['operations'], 'operation')} from "
+        f"{count(events, 'entry', 'entries')}, "
         f"{_span(found)}, {count(found['dependencies'], 'dependency', 'dependencies')}"
     )
     _places(found)
     for problem in (*found["problems"], *steps["left_out"], *found["collectives"]["problems"]):
         example = problem.get("example")
-        note(f"{problem['count']:,} x {problem['what']}" + (f", for instance {example}" if example else ""))
+        note(
+            f"{problem['count']:,} x {problem['what']}"
+            + (f", for instance {example}" if example else "")
+        )
     _kinds(found["kinds"])
     _steps(steps)
     _collectives(found["collectives"])
@@ -58,7 +67,13 @@ def _print(found: dict[str, Any]) -> None:
 
 
 def _span(found: dict[str, Any]) -> str:
-    return _time(found["span"]) if found["span"] else "durations without starts" if found["durations"] else "no times"
+    return (
+        _time(found["span"])
+        if found["span"]
+        else "durations without starts"
+        if found["durations"]
+        else "no times"
+    )
 
 
 def _places(found: dict[str, Any]) -> None:
@@ -68,15 +83,30 @@ def _places(found: dict[str, Any]) -> None:
         say(f"{count(len(nodes), 'node')}: {', '.join(nodes[:_LISTED])}{more}")
     if found["ranks"]:
         more = " …" if len(found["ranks"]) > _LISTED else ""
-        say(f"{count(len(found['ranks']), 'rank')}: {', '.join(map(str, found['ranks'][:_LISTED]))}{more}")
+        say(
+            f"{count(len(found['ranks']), 'rank')}: "
+            f"{', '.join(map(str, found['ranks'][:_LISTED]))}{more}"
+        )
 
 
 def _kinds(rows: list[dict[str, Any]]) -> None:
     if not rows:
         return
     say()
-    columns = (Column("kind"), *(Column(name, Align.RIGHT) for name in ("records", "host", "device", "bytes")), Column(""))
-    cells = tuple((r["kind"], f"{r['records']:,}", *(_time(r[at]) if r[at] else "" for at in ("host", "device")), *_size(r)) for r in rows)
+    columns = (
+        Column("kind"),
+        *(Column(name, Align.RIGHT) for name in ("records", "host", "device", "bytes")),
+        Column(""),
+    )
+    cells = tuple(
+        (
+            r["kind"],
+            f"{r['records']:,}",
+            *(_time(r[at]) if r[at] else "" for at in ("host", "device")),
+            *_size(r),
+        )
+        for r in rows
+    )
     show(Table(columns, cells, "records by kind, and how long any of them ran:"))
 
 
@@ -94,16 +124,38 @@ def _steps(steps: dict[str, Any]) -> None:
         return
     figures = ("mean", "cv", "least", "most") if steps["count"] > 1 else ("time",)
     columns = (Column("phase"), *(Column(c, Align.RIGHT) for c in figures))
-    phases = [p for p in steps["phases"] if p["name"] != "local" or any(q["name"] == "exposed" for q in steps["phases"])]
-    every = ((p["name"], _time(p["mean"]), number(p["cv"], 3), _time(p["least"]), _time(p["most"])) for p in phases)
+    phases = [
+        p
+        for p in steps["phases"]
+        if p["name"] != "local" or any(q["name"] == "exposed" for q in steps["phases"])
+    ]
+    every = (
+        (p["name"], _time(p["mean"]), number(p["cv"], 3), _time(p["least"]), _time(p["most"]))
+        for p in phases
+    )
     rows = tuple(row[: len(columns)] for row in every)
-    where = f"; compute and communication on the {'device' if steps['on_device'] else 'host'}" if len(rows) > 1 else ""
-    show(Table(columns, rows, f"{count(steps['count'], 'step')}, told by {steps['marked_by']}{where}:"))
+    where = (
+        f"; compute and communication on the {'device' if steps['on_device'] else 'host'}"
+        if len(rows) > 1
+        else ""
+    )
+    show(
+        Table(
+            columns, rows, f"{count(steps['count'], 'step')}, told by {steps['marked_by']}{where}:"
+        )
+    )
     if steps["device_period"] is not None:
-        say(f"  from one step's end on the device to the next one's: {_time(steps['device_period'])} in the mean")
+        say(
+            "  from one step's end on the device to the next one's: "
+            f"{_time(steps['device_period'])} in the mean"
+        )
     if steps["bytes"]:
         size = steps["bytes"]
-        spread = "" if size["least"] == size["most"] else f" (from {size['least']:,} to {size['most']:,})"
+        spread = (
+            ""
+            if size["least"] == size["most"]
+            else f" (from {size['least']:,} to {size['most']:,})"
+        )
         say(f"  bytes a step: {round(size['mean']):,}{spread}")
 
 
@@ -113,8 +165,10 @@ def _collectives(found: dict[str, Any]) -> None:
     say()
     worst = max(found["wait"])
     say(
-        f"{count(found['matched'], 'collective')} of all {len(found['ranks'])} ranks: {_time(found['service'])} of service (the least over "
-        f"ranks), and waiting inside them up to {_time(worst)} on rank {found['ranks'][found['wait'].index(worst)]}"
+        f"{count(found['matched'], 'collective')} of all {len(found['ranks'])} ranks: "
+        f"{_time(found['service'])} of service (the least over "
+        f"ranks), and waiting inside them up to {_time(worst)} on rank "
+        f"{found['ranks'][found['wait'].index(worst)]}"
     )
 
 
@@ -122,7 +176,11 @@ def _links(rows: list[dict[str, Any]]) -> None:
     if not rows:
         return
     say()
-    columns = (Column("from"), Column("to"), *(Column(c, Align.RIGHT) for c in ("phases", "messages", "bytes", "rate")))
+    columns = (
+        Column("from"),
+        Column("to"),
+        *(Column(c, Align.RIGHT) for c in ("phases", "messages", "bytes", "rate")),
+    )
     cells = tuple(
         (
             r["source"] or "?",
@@ -134,7 +192,11 @@ def _links(rows: list[dict[str, Any]]) -> None:
         )
         for r in rows[:_LISTED]
     )
-    show(Table(columns, cells, "links (a phase: from the first to the last of transfers that overlap):"))
+    show(
+        Table(
+            columns, cells, "links (a phase: from the first to the last of transfers that overlap):"
+        )
+    )
 
 
 def _time(seconds: float) -> str:

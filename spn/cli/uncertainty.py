@@ -1,4 +1,6 @@
-"""``--uncertainty``: what the uncertainty of calibrated parameters makes of the measures, beside the error of sampling."""
+"""``--uncertainty``: what the uncertainty of calibrated parameters makes of the measures, beside
+the error of sampling.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +24,15 @@ if TYPE_CHECKING:
 REPLICATE: Final = "replicate {} of {}"
 
 
-def run(arguments: argparse.Namespace, ask: Callable[..., Result], options: Mapping[str, Any], method: str) -> int:
-    """Answer the model at the fitted parameters and at all replicates, and print the answer, then what the input makes of it."""
+def run(
+    arguments: argparse.Namespace,
+    ask: Callable[..., Result],
+    options: Mapping[str, Any],
+    method: str,
+) -> int:
+    """Answer the model at the fitted parameters and at all replicates, and print the answer, then
+    what the input makes of it.
+    """
     from spn.sgd.uncertainty import input_uncertainty
     from spn.sgd.uncertainty_format import uncertainty_grid, uncertainty_lines
 
@@ -54,7 +63,10 @@ def run(arguments: argparse.Namespace, ask: Callable[..., Result], options: Mapp
 
 
 def compared(
-    arguments: argparse.Namespace, paths: list[Path], over: tuple[str, list[int | str]], options: dict[str, Any]
+    arguments: argparse.Namespace,
+    paths: list[Path],
+    over: tuple[str, list[int | str]],
+    options: dict[str, Any],
 ) -> UncertainComparison:
     """The comparison with what the input makes of each row."""
     from spn.sgd.uncertainty import uncertain_comparison
@@ -84,12 +96,27 @@ def print_compared(found: UncertainComparison) -> None:
 
 
 def _alone(arguments: argparse.Namespace) -> None:
-    """AnalysisError E0705 where there is no file with replicates, or an option that does not go with them."""
+    """AnalysisError E0705 where there is no file with replicates, or an option that does not go
+    with them.
+    """
     if arguments.params is None:
-        help = "write one with `spn calibrate TRACE --bootstrap 200 -o params.spn`, and give it with --params"
-        raise make_error(AnalysisError, "E0705", "--uncertainty needs a parameter file with replicates", help=help)
+        help = (
+            "write one with `spn calibrate TRACE --bootstrap 200 -o params.spn`, and give it "
+            "with --params"
+        )
+        raise make_error(
+            AnalysisError,
+            "E0705",
+            "--uncertainty needs a parameter file with replicates",
+            help=help,
+        )
     existing_file(arguments.params)
-    forbid(arguments, ("trace", "cluster", "verify", "checkpoint"), "--uncertainty", "leave it out, or --uncertainty")
+    forbid(
+        arguments,
+        ("trace", "cluster", "verify", "checkpoint"),
+        "--uncertainty",
+        "leave it out, or --uncertainty",
+    )
 
 
 def _watch(progress: Progress) -> Callable[[int, int], None]:

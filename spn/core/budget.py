@@ -28,7 +28,9 @@ class TimeLimitError(AnalysisError):
 
 
 class _Expired(Exception):
-    """Unwinds to the enclosing limit. Solvers would mistake an SpnError for a fact about the net."""
+    """Unwinds to the enclosing limit. Solvers would mistake an SpnError for a fact about the
+    net.
+    """
 
 
 class _Clock:
@@ -83,7 +85,11 @@ def limit(seconds: float | None) -> AbstractContextManager[None]:
     if seconds is None:
         seconds = math.inf
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float, Real)) or not seconds >= 0:
-        raise make_error(AnalysisError, "E0705", f"max_seconds must be a non-negative number of seconds, got {seconds!r}")
+        raise make_error(
+            AnalysisError,
+            "E0705",
+            f"max_seconds must be a non-negative number of seconds, got {seconds!r}",
+        )
     return _until(min(_deadline.get(), clock.now() + seconds))
 
 
@@ -110,7 +116,12 @@ def suspended() -> AbstractContextManager[None]:
 
 def time_limit_error() -> SpnError:
     """Build the error that reports an exhausted time limit."""
-    return make_error(TimeLimitError, "E0697", "the time limit was reached", help="raise --max-seconds (max_seconds in Python)")
+    return make_error(
+        TimeLimitError,
+        "E0697",
+        "the time limit was reached",
+        help="raise --max-seconds (max_seconds in Python)",
+    )
 
 
 @contextmanager

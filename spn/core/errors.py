@@ -1,7 +1,7 @@
 """Diagnostics with a caret, and the tree of errors that the package raises.
 
-Every error a user can cause is a :class:`SpnError` that carries one or more :class:`Diagnostic`; the command line prints
-them and picks the exit code. Anything else that escapes is a bug of ours.
+Every error a user can cause is a :class:`SpnError` that carries one or more :class:`Diagnostic`;
+the command line prints them and picks the exit code. Anything else that escapes is a bug of ours.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ class Severity(StrEnum):
 class Diagnostic:
     """One finding: what is wrong, where, and what to do.
 
-    ``code`` is stable and documented (``E0101``, ``W0203``); ``message`` is one line; ``label`` is written under the caret;
-    ``help`` proposes a fix.
+    ``code`` is stable and documented (``E0101``, ``W0203``); ``message`` is one line; ``label`` is
+    written under the caret; ``help`` proposes a fix.
     """
 
     code: str
@@ -46,7 +46,9 @@ class SpnError(Exception):
         super().__init__("\n".join(render(d) for d in diagnostics))
 
     def _render_traceback_(self) -> list[str]:
-        """What IPython and Jupyter show: the diagnostics, for the way through this package tells a user nothing."""
+        """What IPython and Jupyter show: the diagnostics, for the way through this package tells a
+        user nothing.
+        """
         return [str(self)]
 
     def __reduce__(self) -> tuple[type[SpnError], tuple[Diagnostic, ...]]:
@@ -59,11 +61,15 @@ class ModelError(SpnError):
 
 
 class SemanticsError(SpnError):
-    """The net is well formed, but in some marking it means nothing: a negative rate, weights that sum to 0, a timeless trap."""
+    """The net is well formed, but in some marking it means nothing: a negative rate, weights that
+    sum to 0, a timeless trap.
+    """
 
 
 class AnalysisError(SpnError):
-    """A method refuses or fails: unbounded net, distribution it cannot take, limit reached, no convergence."""
+    """A method refuses or fails: unbounded net, distribution it cannot take, limit reached, no
+    convergence.
+    """
 
 
 class DataError(SpnError):
@@ -71,10 +77,21 @@ class DataError(SpnError):
 
 
 def make_error(
-    kind: type[SpnError], code: str, message: str, *, span: Span | None = None, label: str = "", help: str = "", notes: Sequence[str] = ()
+    kind: type[SpnError],
+    code: str,
+    message: str,
+    *,
+    span: Span | None = None,
+    label: str = "",
+    help: str = "",
+    notes: Sequence[str] = (),
 ) -> SpnError:
     """An error with a single diagnostic, to be raised by the caller."""
-    return kind(Diagnostic(code=code, message=message, span=span, label=label, help=help, notes=tuple(notes)))
+    return kind(
+        Diagnostic(
+            code=code, message=message, span=span, label=label, help=help, notes=tuple(notes)
+        )
+    )
 
 
 def closest_match(name: str, known: Iterable[str]) -> str | None:
@@ -88,7 +105,9 @@ def closest_match(name: str, known: Iterable[str]) -> str | None:
 
 
 def render(diagnostic: Diagnostic) -> str:
-    """The diagnostic as plain text: ``file:line:column``, the line, a caret under the span, help and notes."""
+    """The diagnostic as plain text: ``file:line:column``, the line, a caret under the span, help
+    and notes.
+    """
     head = f"{diagnostic.severity}[{diagnostic.code}]: {diagnostic.message}"
     lines = [head] if diagnostic.span is None else _located(head, diagnostic.span, diagnostic.label)
     if diagnostic.help:
@@ -116,10 +135,16 @@ def _located(head: str, span: Span, label: str) -> list[str]:
 
 
 def _window(line: str, column: int, width: int) -> tuple[str, int, int]:
-    """A line and the place of its caret; of a line that is very long (a file without line breaks), the part around the caret."""
+    """A line and the place of its caret; of a line that is very long (a file without line breaks),
+    the part around the caret.
+    """
     if len(line) <= LONGEST_LINE:
         return line, column, width
     start = max(0, column - 20)
     part = line[start : start + LONGEST_LINE]
     left, right = "…" * (start > 0), "…" * (start + LONGEST_LINE < len(line))
-    return left + part + right, column - start + len(left), min(width, start + LONGEST_LINE - column)
+    return (
+        left + part + right,
+        column - start + len(left),
+        min(width, start + LONGEST_LINE - column),
+    )

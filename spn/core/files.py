@@ -9,7 +9,9 @@ from spn.core.errors import DataError, make_error
 
 
 def writable(path: str | os.PathLike[str]) -> None:
-    """A DataError where a file can never be written there: better before long work than after it. Nothing is created."""
+    """A DataError where a file can never be written there: better before long work than after it.
+    Nothing is created.
+    """
     target = Path(path)
     reason = ""
     if target.is_dir():
@@ -19,7 +21,12 @@ def writable(path: str | os.PathLike[str]) -> None:
     elif not os.access(target if target.exists() else target.parent, os.W_OK):
         reason = "permission denied"
     if reason:
-        raise make_error(DataError, "E0914", f"cannot write {os.fspath(path)}: {reason}", help="give another path with -o")
+        raise make_error(
+            DataError,
+            "E0914",
+            f"cannot write {os.fspath(path)}: {reason}",
+            help="give another path with -o",
+        )
 
 
 def write(content: bytes, path: str | os.PathLike[str]) -> None:
@@ -27,4 +34,9 @@ def write(content: bytes, path: str | os.PathLike[str]) -> None:
     try:
         Path(path).write_bytes(content)
     except OSError as error:
-        raise make_error(DataError, "E0914", f"cannot write {os.fspath(path)}: {error.strerror}", help="give another path with -o") from None
+        raise make_error(
+            DataError,
+            "E0914",
+            f"cannot write {os.fspath(path)}: {error.strerror}",
+            help="give another path with -o",
+        ) from None

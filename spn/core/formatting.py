@@ -1,8 +1,8 @@
 """Numbers and quantities as people read them: the one place that decides digits and units.
 
-Values come in base units (seconds, bytes). Exact quantities, which are somebody's inputs, get the unit in which
-they are shortest (``97.5 MiB``, not ``102.23616 MB``); results get a number of significant digits, and an estimate only as many as
-its interval supports.
+Values come in base units (seconds, bytes). Exact quantities, which are somebody's inputs, get the
+unit in which they are shortest (``97.5 MiB``, not ``102.23616 MB``); results get a number of
+significant digits, and an estimate only as many as its interval supports.
 """
 
 from __future__ import annotations
@@ -47,17 +47,25 @@ _DATA: Final = (
 )
 _PER_TIME: Final = (
     _Scale("/s", _ONE, low=Fraction(1, 1000), high=_HUGE),
-    *(_Scale(f"/{unit}", 1 / Fraction(size), low=Fraction(1, 10)) for unit, size in (("min", 60), ("h", 3600), ("d", 86400))),
+    *(
+        _Scale(f"/{unit}", 1 / Fraction(size), low=Fraction(1, 10))
+        for unit, size in (("min", 60), ("h", 3600), ("d", 86400))
+    ),
 )
 _BANDWIDTH: Final = (
-    *(_Scale(unit, Fraction(1000**k, 8)) for k, unit in enumerate(("bit/s", "kbit/s", "Mbit/s", "Gbit/s", "Tbit/s"))),
+    *(
+        _Scale(unit, Fraction(1000**k, 8))
+        for k, unit in enumerate(("bit/s", "kbit/s", "Mbit/s", "Gbit/s", "Tbit/s"))
+    ),
     *(_Scale(f"{data.unit}/s", data.size) for data in _DATA),
 )
 _SCALES: Final = {TIME: _TIME, DATA: _DATA, RATE: _PER_TIME, BANDWIDTH: _BANDWIDTH}
 
 
 def number(value: float, digits: int = DIGITS) -> str:
-    """A value to ``digits`` significant digits, without trailing noughts; plain notation from 1e-4 to 1e9, ``inf`` and ``nan`` by name."""
+    """A value to ``digits`` significant digits, without trailing noughts; plain notation from 1e-4
+    to 1e9, ``inf`` and ``nan`` by name.
+    """
     if not math.isfinite(value):
         return str(value)
     if value == 0:
@@ -79,7 +87,8 @@ def _trimmed(text: str) -> str:
 
 
 def estimate(value: float, half_width: float | None, digits: int = DIGITS) -> tuple[str, str]:
-    """The texts of a value and of its half-width; the half-width has two significant digits and the value as many decimals.
+    """The texts of a value and of its half-width; the half-width has two significant digits and the
+    value as many decimals.
 
     Without a half-width the value has ``digits`` significant digits and the second text is empty.
     """
@@ -117,33 +126,45 @@ def duration(seconds: float) -> str:
 
 
 def quantity(value: Exact, dimension: Dimension, digits: int = DIGITS) -> str:
-    """An input with the unit that makes it shortest: ``180 ms``, ``97.5 MiB``, ``10 Gbit/s``, ``4/s``; a plain number without a unit.
+    """An input with the unit that makes it shortest: ``180 ms``, ``97.5 MiB``, ``10 Gbit/s``,
+    ``4/s``; a plain number without a unit.
 
-    Rounded to ``digits`` significant digits; exact text wins over rounded, then shorter over longer, then the more common unit.
+    Rounded to ``digits`` significant digits; exact text wins over rounded, then shorter over
+    longer, then the more common unit.
     """
     scales = _SCALES.get(dimension)
     if scales is None:
-        return constant(value, digits) if dimension == NUMBER else f"{number(float(value), digits)} {dimension}"
+        return (
+            constant(value, digits)
+            if dimension == NUMBER
+            else f"{number(float(value), digits)} {dimension}"
+        )
     if value == 0 or (isinstance(value, float) and not math.isfinite(value)):
         return _joined(number(float(value)), scales[0].unit)
     return _best(Fraction(value), dimension, digits)[-1]
 
 
 def common_unit(values: Iterable[float], dimension: Dimension) -> tuple[str, float]:
-    """A unit in which all of the values read well, and its size in the base unit: that of the largest; no unit for pure numbers."""
+    """A unit in which all of the values read well, and its size in the base unit: that of the
+    largest; no unit for pure numbers.
+    """
     scales = _SCALES.get(dimension)
     if scales is None:
         return ("" if dimension == NUMBER else str(dimension)), 1.0
     largest = max((abs(v) for v in values if math.isfinite(v)), default=0.0)
     if not largest:
         return ("1" if scales[0].unit.startswith("/") else "") + scales[0].unit, 1.0
-    order = min(range(len(scales)), key=lambda i: _candidate(Fraction(largest), scales[i], i, DIGITS))
+    order = min(
+        range(len(scales)), key=lambda i: _candidate(Fraction(largest), scales[i], i, DIGITS)
+    )
     chosen = scales[order]
     return ("1" if chosen.unit.startswith("/") else "") + chosen.unit, float(chosen.size)
 
 
 def is_short(value: Exact, dimension: Dimension, digits: int = DIGITS) -> bool:
-    """Whether :func:`quantity` states the value without rounding (to within what a double holds)."""
+    """Whether :func:`quantity` states the value without rounding (to within what a double
+    holds).
+    """
     scales = _SCALES.get(dimension)
     if scales is None or value == 0 or (isinstance(value, float) and not math.isfinite(value)):
         return True
@@ -153,17 +174,28 @@ def is_short(value: Exact, dimension: Dimension, digits: int = DIGITS) -> bool:
 @lru_cache(maxsize=4096)  # replicas have the same values
 def _best(value: Fraction, dimension: Dimension, digits: int) -> tuple[bool, bool, int, int, str]:
     """The candidate in the unit that suits best."""
-    return min(_candidate(value, scale, order, digits) for order, scale in enumerate(_SCALES[dimension]))
+    return min(
+        _candidate(value, scale, order, digits) for order, scale in enumerate(_SCALES[dimension])
+    )
 
 
-def _candidate(value: Fraction, scale: _Scale, order: int, digits: int) -> tuple[bool, bool, int, int, str]:
-    """How badly a unit suits (unhandy, rounded, length with a bonus for the base unit and for whole minutes, hours and days, rank) and
-    the text in it."""
+def _candidate(
+    value: Fraction, scale: _Scale, order: int, digits: int
+) -> tuple[bool, bool, int, int, str]:
+    """How badly a unit suits (unhandy, rounded, length with a bonus for the base unit and for whole
+    minutes, hours and days, rank) and the text in it.
+    """
     scaled = value / scale.size
     text = number(float(scaled), digits)
     natural = scale.unit in ("min", "h", "d") and text.isdecimal()
     rounded = abs(Fraction(text) - scaled) > abs(scaled) * Fraction(1, 10**12)
-    return not scale.low <= abs(scaled) < scale.high, rounded, len(text) + 2 * (order > 0 and not natural), order, _joined(text, scale.unit)
+    return (
+        not scale.low <= abs(scaled) < scale.high,
+        rounded,
+        len(text) + 2 * (order > 0 and not natural),
+        order,
+        _joined(text, scale.unit),
+    )
 
 
 def _joined(text: str, unit: str) -> str:
@@ -171,7 +203,9 @@ def _joined(text: str, unit: str) -> str:
 
 
 def with_unit(text: str, unit: str) -> str:
-    """A number's text and a unit's name: ``4/s``, ``12 ms``, and the bare number where there is no unit."""
+    """A number's text and a unit's name: ``4/s``, ``12 ms``, and the bare number where there is no
+    unit.
+    """
     if unit.startswith("1/"):
         return text + unit[1:]
     return _joined(text, unit) if unit else text

@@ -1,4 +1,5 @@
-"""The one door to numba: the compiler's decorators, with a cache that sees edits in every kernel file, and access to raw memory.
+"""The one door to numba: the compiler's decorators, with a cache that sees edits in every kernel
+file, and access to raw memory.
 
 Import this module inside functions only: it costs about 0.3 s.
 """
@@ -21,7 +22,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 if kernel_cache.folder() is None:
     logging.getLogger("spn").warning(
-        "warning: no private cache folder, so kernels are compiled in every run; set XDG_CACHE_HOME to a folder that only you can write to"
+        "warning: no private cache folder, so kernels are compiled in every run; set "
+        "XDG_CACHE_HOME to a folder that only you can write to"
     )
 
 
@@ -60,24 +62,31 @@ def kernel(function: F) -> F:
 
 
 def summing(function: F) -> F:
-    """A kernel whose sums may be taken in any order, so that vector instructions are used; infinities and nan keep their meaning."""
+    """A kernel whose sums may be taken in any order, so that vector instructions are used;
+    infinities and nan keep their meaning.
+    """
     return _compile(function, fastmath={"reassoc", "contract", "nsz"})
 
 
 def helper(function: F) -> F:
-    """A function that only kernels call: without the entries for Python and C, it compiles faster."""
+    """A function that only kernels call: without the entries for Python and C, it compiles
+    faster.
+    """
     return _compile(function, **_INSIDE)
 
 
 def inlined(function: F) -> F:
-    """A helper that the compiler merges into its callers: for what every event goes through, and calls would spill registers in."""
+    """A helper that the compiler merges into its callers: for what every event goes through, and
+    calls would spill registers in.
+    """
     return _compile(function, **_INSIDE, forceinline=True)
 
 
-# --- raw memory ------------------------------------------------------------------------------------------------------------
-# Passing arrays to helpers inside a kernel costs reference counts and wide structs. Helpers that take the address of a block of
-# 64-bit words (``array.ctypes.data``) and read it through these four run as in C. ``index`` counts words. The caller keeps the
-# array alive and the index inside it: nothing here checks.
+# --- raw memory -----------------------------------------------------------------------------------
+# Passing arrays to helpers inside a kernel costs reference counts and wide structs. Helpers that
+# take the address of a block of 64-bit words (``array.ctypes.data``) and read it through these four
+# run as in C. ``index`` counts words. The caller keeps the array alive and the index inside it:
+# nothing here checks.
 
 
 def _word_pointer(builder: Any, base: Any, index: Any, kind: Any) -> Any:
@@ -129,7 +138,9 @@ def _set32(typing_context: Any, base: Any, index: Any, value: Any) -> Any:
 
 
 def _prefetch(typing_context: Any, address: Any) -> Any:
-    """Ask for the cache line of an address, for reading, to be kept in all levels; an address that is not ours does no harm."""
+    """Ask for the cache line of an address, for reading, to be kept in all levels; an address that
+    is not ours does no harm.
+    """
 
     def generate(context: Any, builder: Any, signature: Any, arguments: Any) -> Any:
         pointer, flag = ir.PointerType(ir.IntType(8)), ir.IntType(32)

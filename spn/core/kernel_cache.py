@@ -1,7 +1,8 @@
-"""Where compiled kernels are kept between runs, and whether they are there. Importing this costs nothing: no numba.
+"""Where compiled kernels are kept between runs, and whether they are there. Importing this costs
+nothing: no numba.
 
-numba's cache notices a change of the file that holds a function, but not of the files whose functions it calls; so the folder is named
-after a digest of all sources that are compiled in.
+numba's cache notices a change of the file that holds a function, but not of the files whose
+functions it calls; so the folder is named after a digest of all sources that are compiled in.
 """
 
 from __future__ import annotations

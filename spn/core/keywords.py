@@ -18,10 +18,20 @@ def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str
     for name in keywords:
         if name not in allowed:
             near = closest_match(name, sorted(allowed))
-            how = f'pass parameters={{"{name}": ...}}' if "parameters" in allowed else f"use spn.load(path, {name}=...)"
+            how = (
+                f'pass parameters={{"{name}": ...}}'
+                if "parameters" in allowed
+                else f"use spn.load(path, {name}=...)"
+            )
             help = (f"did you mean {near}? " if near else "") + f"to set a model parameter, {how}"
             options = f"the options are: {', '.join(sorted(allowed)) or 'none'}"
-            raise make_error(AnalysisError, "E0616", f"unknown option of {owner}: {name}", help=help, notes=[options])
+            raise make_error(
+                AnalysisError,
+                "E0616",
+                f"unknown option of {owner}: {name}",
+                help=help,
+                notes=[options],
+            )
 
 
 def strict_keywords(function: Callable[P, T]) -> Callable[P, T]:

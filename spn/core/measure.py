@@ -1,7 +1,8 @@
 """Measures: arithmetic over long-run averages, and the primitives that engines compute.
 
-A measure is an expression tree (:mod:`spn.core.expr.nodes`) whose leaves are the atoms below. Every atom is a ratio of *primitives*; an
-engine computes the primitives asked for and :func:`value` does the arithmetic on the final values.
+A measure is an expression tree (:mod:`spn.core.expr.nodes`) whose leaves are the atoms below. Every
+atom is a ratio of *primitives*; an engine computes the primitives asked for and :func:`value` does
+the arithmetic on the final values.
 """
 
 from __future__ import annotations
@@ -20,8 +21,10 @@ from spn.core.source import Span
 
 @dataclass(frozen=True, slots=True)
 class Average(Atom):
-    """``E(value)``: time average of a marking expression; ``given`` names a transition for ``E(value | t)``, the average over its
-    firings in the marking just before. ``P(condition)`` is the average of the condition."""
+    """``E(value)``: time average of a marking expression; ``given`` names a transition for
+    ``E(value | t)``, the average over its firings in the marking just before. ``P(condition)`` is
+    the average of the condition.
+    """
 
     value: Node
     given: str | None = None
@@ -38,7 +41,9 @@ class Throughput(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Utilisation(Atom):
-    """Of a transition: mean running clocks over servers. Of a link: mean rate used over capacity. Transitions first, then links."""
+    """Of a transition: mean running clocks over servers. Of a link: mean rate used over capacity.
+    Transitions first, then links.
+    """
 
     target: str
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
@@ -46,7 +51,9 @@ class Utilisation(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Sojourn(Atom):
-    """Mean time a token stays in a place, by Little's law: E(#place) over the flow of tokens into it."""
+    """Mean time a token stays in a place, by Little's law: E(#place) over the flow of tokens into
+    it.
+    """
 
     place: str
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
@@ -54,8 +61,10 @@ class Sojourn(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Horizon(Atom):
-    """A value at a time instead of in the long run: ``measure at end`` (``start`` None: right-continuous, what happens at ``end`` has
-    happened), the average ``over start..end``, or with ``total`` the integral (of a throughput: the mean number of firings) over it."""
+    """A value at a time instead of in the long run: ``measure at end`` (``start`` None:
+    right-continuous, what happens at ``end`` has happened), the average ``over start..end``, or
+    with ``total`` the integral (of a throughput: the mean number of firings) over it.
+    """
 
     measure: Average | Throughput
     start: Exact | None
@@ -66,8 +75,10 @@ class Horizon(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Passage(Atom):
-    """The first time at which ``condition`` holds in a tangible marking, 0 if at once: its mean (infinite where it may never hold), with
-    ``within`` the probability that it is at most that, with ``quantile`` that quantile."""
+    """The first time at which ``condition`` holds in a tangible marking, 0 if at once: its mean
+    (infinite where it may never hold), with ``within`` the probability that it is at most that,
+    with ``quantile`` that quantile.
+    """
 
     condition: Node
     within: Exact | None = None
@@ -77,9 +88,12 @@ class Passage(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Delay(Atom):
-    """``E(time from first to second)``: the mean time of a token from the firing of one transition that brought it to the firing of
-    another that takes it away, over all tokens in the long run; with ``within`` the share of tokens that take at most that, with
-    ``quantile`` that quantile. Which places are between, and whether tokens keep their order, says :mod:`spn.structural.token_path`."""
+    """``E(time from first to second)``: the mean time of a token from the firing of one transition
+    that brought it to the firing of another that takes it away, over all tokens in the long run;
+    with ``within`` the share of tokens that take at most that, with ``quantile`` that quantile.
+    Which places are between, and whether tokens keep their order, says
+    :mod:`spn.structural.token_path`.
+    """
 
     first: str
     second: str
@@ -90,7 +104,9 @@ class Delay(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Quantile(Atom):
-    """The smallest x such that a marking expression is at most x for a fraction ``level`` of the time, or of the firings of ``given``."""
+    """The smallest x such that a marking expression is at most x for a fraction ``level`` of the
+    time, or of the firings of ``given``.
+    """
 
     level: Exact
     value: Node
@@ -98,7 +114,8 @@ class Quantile(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
-Special = Horizon | Passage | Delay | Quantile  # no ratio of long-run averages: engines answer each as a whole
+# no ratio of long-run averages: engines answer each as a whole
+Special = Horizon | Passage | Delay | Quantile
 
 
 def expressions_in(atom: Node) -> tuple[Node, ...]:
@@ -115,8 +132,9 @@ def expressions_in(atom: Node) -> tuple[Node, ...]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measure:
-    """A named question. ``dimension`` is that of the value; ``unit`` and ``unit_factor`` how to show it (value / unit_factor unit),
-    unit "" for the base unit of the dimension."""
+    """A named question. ``dimension`` is that of the value; ``unit`` and ``unit_factor`` how to
+    show it (value / unit_factor unit), unit "" for the base unit of the dimension.
+    """
 
     name: str
     body: Node
@@ -129,11 +147,14 @@ class Measure:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expectation:
-    """``expect left == right within tolerance``: an equation or inequality of measures that `spn test` checks.
+    """``expect left == right within tolerance``: an equation or inequality of measures that `spn
+    test` checks.
 
-    ``op`` is one of == < <= > >=; ``tolerance`` applies to ==, relative to ``right`` unless ``absolute``. ``where`` are the values of
-    parameters for which it is meant, in base units: the model made with them is the one to ask. ``unit`` and ``unit_factor`` say how to
-    show the sides: as the measure that ``left`` names, if it names one."""
+    ``op`` is one of == < <= > >=; ``tolerance`` applies to ==, relative to ``right`` unless
+    ``absolute``. ``where`` are the values of parameters for which it is meant, in base units: the
+    model made with them is the one to ask. ``unit`` and ``unit_factor`` say how to show the sides:
+    as the measure that ``left`` names, if it names one.
+    """
 
     left: Node
     op: str
@@ -146,7 +167,7 @@ class Expectation:
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-# --- primitives -------------------------------------------------------------------------------------------------------------
+# --- primitives -----------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +179,9 @@ class TimeAverage:
 
 @dataclass(frozen=True, slots=True)
 class FiringRate:
-    """Mean of the sum of ``value`` (read in the marking just before) over the firings of ``transition``, per second."""
+    """Mean of the sum of ``value`` (read in the marking just before) over the firings of
+    ``transition``, per second.
+    """
 
     transition: str
     value: Node = ONE
@@ -166,7 +189,9 @@ class FiringRate:
 
 @dataclass(frozen=True, slots=True)
 class RunningClocks:
-    """Time average of the number of running clocks of a timed transition, min(servers, enabling degree)."""
+    """Time average of the number of running clocks of a timed transition, min(servers, enabling
+    degree).
+    """
 
     transition: str
 
@@ -178,13 +203,17 @@ class LinkRate:
     link: str
 
 
-Primitive = TimeAverage | FiringRate | RunningClocks | LinkRate | Horizon | Passage | Delay | Quantile
+Primitive = (
+    TimeAverage | FiringRate | RunningClocks | LinkRate | Horizon | Passage | Delay | Quantile
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Ratio:
-    """An atom in terms of primitives: factor * sum(numerators) / sum(denominators); ``denominators`` None means it is no ratio, while an
-    empty sum is 0 (the sojourn in a place that nothing flows into)."""
+    """An atom in terms of primitives: factor * sum(numerators) / sum(denominators);
+    ``denominators`` None means it is no ratio, while an empty sum is 0 (the sojourn in a place that
+    nothing flows into).
+    """
 
     numerators: tuple[Primitive, ...]
     denominators: tuple[Primitive, ...] | None = None
@@ -192,7 +221,9 @@ class Ratio:
 
 
 def ratio(atom: Atom, net: Net) -> Ratio:
-    """The primitives behind an atom. Names are assumed checked; utilisation of an infinite-server transition is a ValueError."""
+    """The primitives behind an atom. Names are assumed checked; utilisation of an infinite-server
+    transition is a ValueError.
+    """
     match atom:
         case Average(value=v, given=None):
             return Ratio((TimeAverage(v),))
@@ -221,7 +252,10 @@ def _utilisation(name: str, net: Net) -> Ratio:
 
 def _inflow(place: str, net: Net) -> tuple[Primitive, ...]:
     return tuple(
-        FiringRate(t.name, arc.multiplicity) for t in net.transitions for arc in t.arcs if arc.kind is ArcKind.OUTPUT and arc.place == place
+        FiringRate(t.name, arc.multiplicity)
+        for t in net.transitions
+        for arc in t.arcs
+        if arc.kind is ArcKind.OUTPUT and arc.place == place
     )
 
 
@@ -240,18 +274,25 @@ def primitives(body: Node, net: Net) -> tuple[Primitive, ...]:
 
 
 def value(body: Node, net: Net, known: Mapping[Primitive, float]) -> float:
-    """The measure's value from the values of its primitives; nan where it is undefined: a ratio is 0/0, or the arithmetic divides by 0 or
-    leaves the range of its functions."""
+    """The measure's value from the values of its primitives; nan where it is undefined: a ratio is
+    0/0, or the arithmetic divides by 0 or leaves the range of its functions.
+    """
 
     def leaf(atom: Node) -> float:
         assert isinstance(atom, Atom)
         r = ratio(atom, net)
-        return quotient(r.factor, [known[p] for p in r.numerators], None if r.denominators is None else [known[p] for p in r.denominators])
+        return quotient(
+            r.factor,
+            [known[p] for p in r.numerators],
+            None if r.denominators is None else [known[p] for p in r.denominators],
+        )
 
     return evaluate_measure(body, leaf)
 
 
-def quotient(factor: float, numerators: Iterable[float], denominators: Iterable[float] | None) -> float:
+def quotient(
+    factor: float, numerators: Iterable[float], denominators: Iterable[float] | None
+) -> float:
     """The value of a :class:`Ratio`; nan for 0/0."""
     top = factor * sum(numerators)
     if denominators is None:
@@ -271,8 +312,10 @@ def evaluate_measure(body: Node, leaf: Callable[[Node], float]) -> float:
 
 
 def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:
-    """What is wrong with questions asked of a net: names that it does not have, two measures of one name, and markings where a
-    measure is due or the other way round. The language finds all this in the text; this is for measures made in Python."""
+    """What is wrong with questions asked of a net: names that it does not have, two measures of one
+    name, and markings where a measure is due or the other way round. The language finds all this in
+    the text; this is for measures made in Python.
+    """
     places, links = [p.name for p in net.places], [link.name for link in net.links]
     transitions = [t.name for t in net.transitions]
     known = {"place": places, "transition": transitions, "transition or link": transitions + links}
@@ -281,18 +324,36 @@ def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:
         uses = [use for n in walk(m.body) for use in _uses(n)]
         for kind, name in dict.fromkeys(uses):
             if kind == "":
-                found.append(Diagnostic(code="E0209", message=f"measure {m.name}: {name}", span=m.span))
+                found.append(
+                    Diagnostic(code="E0209", message=f"measure {m.name}: {name}", span=m.span)
+                )
             elif name not in known[kind]:
                 near = closest_match(name, known[kind])
-                message = f"measure {m.name} asks for the {kind} {name}, which the net does not have"
-                found.append(Diagnostic(code="E0201", message=message, span=m.span, help=f"did you mean {near}?" if near else ""))
+                message = (
+                    f"measure {m.name} asks for the {kind} {name}, which the net does not have"
+                )
+                found.append(
+                    Diagnostic(
+                        code="E0201",
+                        message=message,
+                        span=m.span,
+                        help=f"did you mean {near}?" if near else "",
+                    )
+                )
     names = [m.name for m in measures]
     twice = sorted({n for n in names if names.count(n) > 1})
-    return found + [Diagnostic(code="E0202", message=f"there are two measures {n}", help="give one another name") for n in twice]
+    return found + [
+        Diagnostic(
+            code="E0202", message=f"there are two measures {n}", help="give one another name"
+        )
+        for n in twice
+    ]
 
 
 def _uses(n: Node) -> Iterator[tuple[str, str]]:
-    """The names that a node of a measure uses, with their kinds; kind "" and a complaint where it is no measure."""
+    """The names that a node of a measure uses, with their kinds; kind "" and a complaint where it
+    is no measure.
+    """
     match n:
         case Tokens(place=p):
             yield "", f"#{p} stands outside of E(...) or P(...)"

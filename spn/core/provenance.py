@@ -1,7 +1,9 @@
-"""What made a result: the version, a stable digest of the net and its questions, parameter values, options and library versions.
+"""What made a result: the version, a stable digest of the net and its questions, parameter values,
+options and library versions.
 
-The digest covers what takes part in the model's meaning (the compared fields of net, measures and unit mode), not documentation or
-positions in the text, so reformatting a file or moving it leaves the digest alone.
+The digest covers what takes part in the model's meaning (the compared fields of net, measures and
+unit mode), not documentation or positions in the text, so reformatting a file or moving it leaves
+the digest alone.
 """
 
 from __future__ import annotations
@@ -32,7 +34,10 @@ def provenance(model: Model, options: Mapping[str, Any], seed: int | None = None
         parameters={p.name: float(p.value) for p in model.parameters},
         options=dict(options),
         seed=seed,
-        versions={"python": platform.python_version(), **{name: _version(name) for name in LIBRARIES}},
+        versions={
+            "python": platform.python_version(),
+            **{name: _version(name) for name in LIBRARIES},
+        },
     )
 
 
@@ -43,7 +48,9 @@ def digest(model: Model) -> str:
 
 
 def canonical(value: object) -> str:
-    """One text for one meaning: equal values have equal texts, on every platform and in every run."""
+    """One text for one meaning: equal values have equal texts, on every platform and in every
+    run.
+    """
     pieces: list[str] = []
     _write(value, pieces)
     return "".join(pieces)

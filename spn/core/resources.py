@@ -1,5 +1,6 @@
-"""Where things lie: the grammar and the shipped models (at the top of a checkout or an editable install, beside the package in a wheel),
-and what is kept between runs."""
+"""Where things lie: the grammar and the shipped models (at the top of a checkout or an editable
+install, beside the package in a wheel), and what is kept between runs.
+"""
 
 from __future__ import annotations
 
@@ -15,11 +16,20 @@ _PACKAGE = Path(__file__).resolve().parent
 
 
 def folder(name: str) -> Path:
-    """The folder ``grammar``, ``models`` or ``docs/errors``; an error if the installation lost it."""
+    """The folder ``grammar``, ``models`` or ``docs/errors``; an error if the installation lost
+    it.
+    """
     for parent in (_PACKAGE.parent, _PACKAGE / "_data"):
-        if (parent / name).is_dir() and (parent is not _PACKAGE.parent or (parent / "pyproject.toml").is_file()):
+        if (parent / name).is_dir() and (
+            parent is not _PACKAGE.parent or (parent / "pyproject.toml").is_file()
+        ):
             return parent / name
-    raise make_error(DataError, "E0900", f"the folder {name}/ of this installation is missing", help="reinstall the package")
+    raise make_error(
+        DataError,
+        "E0900",
+        f"the folder {name}/ of this installation is missing",
+        help="reinstall the package",
+    )
 
 
 def cache_folder(name: str) -> Path | None:
@@ -46,7 +56,8 @@ def cache_folder(name: str) -> Path | None:
 
 def _user_cache() -> Path:
     base = Path(os.environ.get("XDG_CACHE_HOME", ""))
-    # The XDG specification declares relative paths invalid; they could point into a downloaded project.
+    # The XDG specification declares relative paths invalid; they could point into a downloaded
+    # project.
     return ((base if base.is_absolute() else Path.home() / ".cache") / "spn").resolve()
 
 
@@ -58,7 +69,8 @@ def _temporary_cache() -> Path:
 def _make_private(root: Path, name: str) -> Path:
     """Create ``root / name``; raise PermissionError if another user could change its contents."""
     target = root / name
-    if os.name != "posix":  # mode bits do not describe access; only the profile is known to be private
+    # mode bits do not describe access; only the profile is known to be private
+    if os.name != "posix":
         if not root.is_relative_to(Path.home().resolve()):
             raise PermissionError(root)
         target.mkdir(parents=True, exist_ok=True)

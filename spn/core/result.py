@@ -1,4 +1,6 @@
-"""What every analysis returns: values with intervals or residuals, the method and why, and where it all came from."""
+"""What every analysis returns: values with intervals or residuals, the method and why, and where it
+all came from.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +15,10 @@ from spn.core.display import NotebookDisplay
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimate:
-    """One measure's result in base units. ``half_width`` is that of the confidence interval at ``confidence``, None for a numeric
-    method. ``unit``/``unit_factor`` say how to show it: ``value / unit_factor`` in ``unit``."""
+    """One measure's result in base units. ``half_width`` is that of the confidence interval at
+    ``confidence``, None for a numeric method. ``unit``/``unit_factor`` say how to show it: ``value
+    / unit_factor`` in ``unit``.
+    """
 
     value: float
     half_width: float | None = None
@@ -27,11 +31,14 @@ class Estimate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecurrentClass:
-    """A recurrent class of the chain (or an absorbing marking): the probability of ending there and the measures inside it."""
+    """A recurrent class of the chain (or an absorbing marking): the probability of ending there and
+    the measures inside it.
+    """
 
     probability: float
     size: int
-    kind: str  # "recurrent", "dead" (no transition enabled) or "stuck" (enabled, but every speed is 0)
+    # "recurrent", "dead" (no transition enabled) or "stuck" (enabled, but every speed is 0)
+    kind: str
     marking: Mapping[str, int]  # a member: its non-empty places
     measures: Mapping[str, float]
 
@@ -69,10 +76,13 @@ class Provenance:
 class Result(NotebookDisplay):
     """The answer of :func:`spn.solve` or :func:`spn.simulate`.
 
-    ``measures`` maps each name to its :class:`Estimate`. ``method`` and ``reason`` say how and why so. ``residual`` is that of the
-    numeric solution (None for an estimate); ``converged`` False means the figures are not to be trusted, and printing says so.
-    ``classes`` lists the recurrent classes where there is more than one or an absorbing marking. ``details`` holds figures of the method
-    (states, arcs, firings, replications, warm-up …). ``properties`` maps the name of each claim of the model to what was found."""
+    ``measures`` maps each name to its :class:`Estimate`. ``method`` and ``reason`` say how and why
+    so. ``residual`` is that of the numeric solution (None for an estimate); ``converged`` False
+    means the figures are not to be trusted, and printing says so. ``classes`` lists the recurrent
+    classes where there is more than one or an absorbing marking. ``details`` holds figures of the
+    method (states, arcs, firings, replications, warm-up …). ``properties`` maps the name of each
+    claim of the model to what was found.
+    """
 
     method: str
     reason: str
@@ -92,18 +102,26 @@ class Result(NotebookDisplay):
         return result_text(self)
 
     def __getitem__(self, name: str) -> float:
-        """The value of a measure in base units: ``result["steps"]``; a KeyError that names the measures where there is no such one."""
+        """The value of a measure in base units: ``result["steps"]``; a KeyError that names the
+        measures where there is no such one.
+        """
         if name not in self.measures:
-            raise KeyError(f"there is no measure {name!r}; there are {', '.join(self.measures) or 'none'}")
+            raise KeyError(
+                f"there is no measure {name!r}; there are {', '.join(self.measures) or 'none'}"
+            )
         return self.measures[name].value
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data for JSON: every measure's ``value`` and ``half_width`` in its ``unit``; nan and infinities as the strings ``"nan"``,
-        ``"inf"``, ``"-inf"``."""
+        """Plain data for JSON: every measure's ``value`` and ``half_width`` in its ``unit``; nan
+        and infinities as the strings ``"nan"``, ``"inf"``, ``"-inf"``.
+        """
         data = record_to_json(self)
         data["measures"] = {name: estimate_to_json(v) for name, v in self.measures.items()}
         for given, shown in zip(self.classes, data["classes"], strict=True):
-            shown["measures"] = {n: value_to_json(v / self.measures[n].unit_factor) for n, v in given.measures.items()}
+            shown["measures"] = {
+                n: value_to_json(v / self.measures[n].unit_factor)
+                for n, v in given.measures.items()
+            }
         return data
 
 
@@ -117,7 +135,9 @@ def estimate_to_json(v: Estimate) -> dict[str, Any]:
 
 
 def record_to_json(record: Any) -> dict[str, Any]:
-    """A frozen record as dicts, lists, numbers and strings, fit for JSON; nan and infinities as strings."""
+    """A frozen record as dicts, lists, numbers and strings, fit for JSON; nan and infinities as
+    strings.
+    """
     data = value_to_json(asdict(record))
     assert isinstance(data, dict)
     return data

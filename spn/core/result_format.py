@@ -1,4 +1,6 @@
-"""Results as tables: one row a measure with value, half-width and unit; recurrent classes; comparisons of mechanisms."""
+"""Results as tables: one row a measure with value, half-width and unit; recurrent classes;
+comparisons of mechanisms.
+"""
 
 from __future__ import annotations
 
@@ -17,15 +19,19 @@ if TYPE_CHECKING:
 
 _MAX_CLASSES: Final = 12
 COST: Final = "cost"
-TIMES: Final = ("ns", "us", "ms", "s", "min", "h")  # units of what is better the less there is of it
+# units of what is better the less there is of it
+TIMES: Final = ("ns", "us", "ms", "s", "min", "h")
 SAME: Final = 1e-9  # relative: a smaller difference is rounding
 FAILED: Final = "failed"  # in place of a value
-UNEVEN: Final = "*"  # after the name of a mechanism that was answered for another cluster than the others
+# after the name of a mechanism that was answered for another cluster than the others
+UNEVEN: Final = "*"
 ALTERNATIVES: Final = "alternatives"  # among the details: what other methods would cost
 
 
 class Point(Protocol):
-    """One point of a comparison: what this module reads of it. Values in base units, shown as ``value / unit_factor`` in ``unit``."""
+    """One point of a comparison: what this module reads of it. Values in base units, shown as
+    ``value / unit_factor`` in ``unit``.
+    """
 
     @property
     def mechanism(self) -> str: ...
@@ -93,7 +99,7 @@ class Comparison(Protocol):
     def seconds(self) -> float: ...
 
 
-# --- units ------------------------------------------------------------------------------------------------------------------------
+# --- units ----------------------------------------------------------------------------------------
 
 
 def unit_text(unit: str) -> str:
@@ -101,14 +107,23 @@ def unit_text(unit: str) -> str:
     return unit.removeprefix("1") if unit.startswith("1/") else unit
 
 
-# --- one result -------------------------------------------------------------------------------------------------------------------
+# --- one result -----------------------------------------------------------------------------------
 
 
 def measures_grid(result: Result) -> Table:
     """One row a measure: name, value, half-width of the interval, unit, note."""
     rows = tuple(_measure_row(name, value) for name, value in result.measures.items())
     head = _interval_head(result.measures.values())
-    return Table((Column("measure"), Column("value", Align.POINT), Column(head, Align.POINT), Column("unit"), Column("note")), rows)
+    return Table(
+        (
+            Column("measure"),
+            Column("value", Align.POINT),
+            Column(head, Align.POINT),
+            Column("unit"),
+            Column("note"),
+        ),
+        rows,
+    )
 
 
 def _measure_row(name: str, value: Estimate) -> tuple[str, ...]:
@@ -129,23 +144,39 @@ def _interval_head(values: Iterable[Estimate]) -> str:
 
 
 def classes_grid(result: Result) -> Table | None:
-    """The recurrent classes, the most probable first, or None where there is nothing to tell apart."""
+    """The recurrent classes, the most probable first, or None where there is nothing to tell
+    apart.
+    """
     if not result.classes:
         return None
     names = list(result.measures)
     heads = [f"{n} [{u}]" if (u := unit_text(result.measures[n].unit)) else n for n in names]
-    columns = (Column("class"), Column("probability", Align.POINT), Column("markings", Align.RIGHT), Column("a marking"))
+    columns = (
+        Column("class"),
+        Column("probability", Align.POINT),
+        Column("markings", Align.RIGHT),
+        Column("a marking"),
+    )
     ordered = sorted(result.classes, key=lambda c: -c.probability)
     rows = tuple(_class_row(c, names, result.measures) for c in ordered[:_MAX_CLASSES])
     more = len(ordered) - _MAX_CLASSES
-    title = "ends in one class:" if len(ordered) == 1 else f"ends in one of {len(ordered):,} classes:"
+    title = (
+        "ends in one class:" if len(ordered) == 1 else f"ends in one of {len(ordered):,} classes:"
+    )
     if more > 0:
-        title = f"ends in one of {len(ordered):,} classes, the {_MAX_CLASSES} most probable of which are:"
+        title = (
+            f"ends in one of {len(ordered):,} classes, the {_MAX_CLASSES} most probable of which "
+            "are:"
+        )
     return Table(columns + tuple(Column(h, Align.POINT) for h in heads), rows, title)
 
 
-def _class_row(c: RecurrentClass, names: Sequence[str], values: Mapping[str, Estimate]) -> tuple[str, ...]:
-    inside = tuple(number(c.measures[n] / values[n].unit_factor) if n in c.measures else "" for n in names)
+def _class_row(
+    c: RecurrentClass, names: Sequence[str], values: Mapping[str, Estimate]
+) -> tuple[str, ...]:
+    inside = tuple(
+        number(c.measures[n] / values[n].unit_factor) if n in c.measures else "" for n in names
+    )
     return (c.kind, number(c.probability), f"{c.size:,}", marking_text(c.marking), *inside)
 
 
@@ -160,7 +191,9 @@ def properties_grid(result: Result) -> Table | None:
     """One row a property: name, whether it holds, why; None where the model claims nothing."""
     if not result.properties:
         return None
-    rows = tuple((name, f.claim, holds_text(f.holds), f.reason) for name, f in result.properties.items())
+    rows = tuple(
+        (name, f.claim, holds_text(f.holds), f.reason) for name, f in result.properties.items()
+    )
     return Table((Column("property"), Column("claim"), Column("found"), Column("because")), rows)
 
 
@@ -188,26 +221,35 @@ def _way(firings: Sequence[str], limit: int = 24) -> str:
 
 
 def headline(result: Result) -> str:
-    """The model and how it was answered: ``async_ps, simulated: the distribution of train is not phase-type``."""
+    """The model and how it was answered: ``async_ps, simulated: the distribution of train is not
+    phase-type``.
+    """
     name = result.provenance.model if result.provenance else ""
     how = f"{name}, {result.method}" if name else result.method
     return f"{how}: {result.reason}" if result.reason else how
 
 
 def figures(result: Result) -> str:
-    """The figures of the method in one line: ``1,771 states, 5,620 arcs, GTH, residual 3.1e-16, seed 1, 42 ms``, and what others would
-    cost where the method was chosen for the reader."""
-    parts = [text for k, v in result.details.items() if k != ALTERNATIVES and (text := _figure(k, v))]
+    """The figures of the method in one line: ``1,771 states, 5,620 arcs, GTH, residual 3.1e-16,
+    seed 1, 42 ms``, and what others would cost where the method was chosen for the reader.
+    """
+    parts = [
+        text for k, v in result.details.items() if k != ALTERNATIVES and (text := _figure(k, v))
+    ]
     if result.residual is not None:
         parts.append(f"residual {number(result.residual, 2)}")
     if result.provenance is not None and result.provenance.seed is not None:
         parts.append(f"seed {result.provenance.seed}")
-    others = f"; alternatives: {result.details[ALTERNATIVES]}" if ALTERNATIVES in result.details else ""
+    others = (
+        f"; alternatives: {result.details[ALTERNATIVES]}" if ALTERNATIVES in result.details else ""
+    )
     return ", ".join([*parts, duration(result.seconds)]) + others
 
 
 def _figure(key: str, value: Any) -> str:
-    """A figure worth a reader's while, else an empty text: counts but not noughts, numbers, and words as they are."""
+    """A figure worth a reader's while, else an empty text: counts but not noughts, numbers, and
+    words as they are.
+    """
     name = key.replace("_", " ")
     match value:
         case bool():
@@ -229,25 +271,37 @@ def _counted(name: str, value: int) -> str:
 
 def parameters_text(parameters: Sequence[Parameter], unitless: bool = False) -> str:
     """``workers = 4, size = 97.5 MiB``."""
-    return ", ".join(f"{p.name} = {quantity(p.value, NUMBER if unitless else p.dimension)}" for p in parameters)
+    return ", ".join(
+        f"{p.name} = {quantity(p.value, NUMBER if unitless else p.dimension)}" for p in parameters
+    )
 
 
 def warnings_of(result: Result) -> tuple[str, ...]:
     """What a reader must know before using the figures."""
-    unsure = () if result.converged else (f"NOT CONVERGED: {_loose(result)} did not reach the accuracy asked for",)
+    unsure = (
+        ()
+        if result.converged
+        else (f"NOT CONVERGED: {_loose(result)} did not reach the accuracy asked for",)
+    )
     return (*unsure, *result.notes)
 
 
 def _loose(result: Result) -> str:
-    """The measures whose intervals are wider than was asked for, by name where the precision is known and it is not all of them."""
+    """The measures whose intervals are wider than was asked for, by name where the precision is
+    known and it is not all of them.
+    """
     asked = result.provenance.options if result.provenance is not None else {}
     relative, absolute = asked.get("precision") or 0.0, asked.get("absolute") or 0.0
 
     def loose(v: Estimate) -> bool:
-        return v.half_width is not None and not v.half_width <= max(relative * abs(v.value), absolute * v.unit_factor)
+        return v.half_width is not None and not v.half_width <= max(
+            relative * abs(v.value), absolute * v.unit_factor
+        )
 
     chosen = asked.get("precise_for") or tuple(result.measures)
-    wide = [n for n, v in result.measures.items() if (relative or absolute) and n in chosen and loose(v)]
+    wide = [
+        n for n, v in result.measures.items() if (relative or absolute) and n in chosen and loose(v)
+    ]
     return ", ".join(wide) if 0 < len(wide) < len(result.measures) else "these figures"
 
 
@@ -257,25 +311,47 @@ def result_text(result: Result) -> str:
     properties = properties_grid(result)
     grids = [measures_grid(result) if result.measures else None, classes, properties]
     blocks = [headline(result), *(format_table(g) for g in grids if g is not None)]
-    tail = [f"note: {line}" for line in (*counterexamples(result.properties), *warnings_of(result))] + [f"({figures(result)})"]
+    tail = [
+        f"note: {line}" for line in (*counterexamples(result.properties), *warnings_of(result))
+    ] + [f"({figures(result)})"]
     return "\n\n".join([*blocks, "\n".join(tail)])
 
 
-# --- comparisons ------------------------------------------------------------------------------------------------------------------
+# --- comparisons ----------------------------------------------------------------------------------
 
 
 def comparison_grid(comparison: Comparison) -> Table:
-    """One row a value of the swept parameter; for each mechanism its value (± half-width where simulated) and its efficiency."""
+    """One row a value of the swept parameter; for each mechanism its value (± half-width where
+    simulated) and its efficiency.
+    """
     failed = [(f.mechanism, f.parameters[comparison.over]) for f in comparison.failures]
-    mechanisms = tuple(dict.fromkeys([*(r.mechanism for r in comparison.rows), *(m for m, _ in failed)]))
-    table = {(r.mechanism, r.at): _point_cells(r) for r in comparison.rows} | dict.fromkeys(failed, (FAILED, "", ""))
+    mechanisms = tuple(
+        dict.fromkeys([*(r.mechanism for r in comparison.rows), *(m for m, _ in failed)])
+    )
+    table = {(r.mechanism, r.at): _point_cells(r) for r in comparison.rows} | dict.fromkeys(
+        failed, (FAILED, "", "")
+    )
     columns = [Column(over_text(comparison), Align.RIGHT)]
     for m in mechanisms:
-        columns += [Column(marked(m, comparison.uneven), Align.POINT), Column("", gap=1), Column("eff.", Align.RIGHT, gap=1)]
+        columns += [
+            Column(marked(m, comparison.uneven), Align.POINT),
+            Column("", gap=1),
+            Column("eff.", Align.RIGHT, gap=1),
+        ]
     ats = sorted({at for _, at in table})
-    rows = tuple((_at(at, comparison), *(cell for m in mechanisms for cell in table.get((m, at), ("", "", "")))) for at in ats)
+    rows = tuple(
+        (
+            _at(at, comparison),
+            *(cell for m in mechanisms for cell in table.get((m, at), ("", "", ""))),
+        )
+        for at in ats
+    )
     unit = unit_text(comparison.unit)
-    return Table(tuple(columns), rows, f"{comparison.measure}{f' [{unit}]' if unit else ''} over {comparison.over}")
+    return Table(
+        tuple(columns),
+        rows,
+        f"{comparison.measure}{f' [{unit}]' if unit else ''} over {comparison.over}",
+    )
 
 
 def marked(mechanism: str, uneven: Sequence[str]) -> str:
@@ -284,7 +360,9 @@ def marked(mechanism: str, uneven: Sequence[str]) -> str:
 
 def over_text(comparison: Comparison) -> str:
     """The swept parameter and its unit: ``bandwidth [Gbit/s]``."""
-    return f"{comparison.over} [{comparison.over_unit}]" if comparison.over_unit else comparison.over
+    return (
+        f"{comparison.over} [{comparison.over_unit}]" if comparison.over_unit else comparison.over
+    )
 
 
 def _at(at: float, comparison: Comparison) -> str:
@@ -312,36 +390,55 @@ def comparison_list(comparison: Comparison) -> Table:
         Column("unit"),
     )
     rows = [_point_row(r, comparison) for r in comparison.rows]
-    rows += [(f.mechanism, _at(f.parameters[comparison.over], comparison), FAILED, "", "", "", "") for f in comparison.failures]
+    rows += [
+        (f.mechanism, _at(f.parameters[comparison.over], comparison), FAILED, "", "", "", "")
+        for f in comparison.failures
+    ]
     return Table((*columns, Column("efficiency", Align.RIGHT), Column("method")), tuple(rows))
 
 
 def _point_row(row: Point, comparison: Comparison) -> tuple[str, ...]:
     shown, how, efficiency = _point_cells(row)
-    return marked(row.mechanism, comparison.uneven), _at(row.at, comparison), shown, how, unit_text(row.unit), efficiency, row.method
+    return (
+        marked(row.mechanism, comparison.uneven),
+        _at(row.at, comparison),
+        shown,
+        how,
+        unit_text(row.unit),
+        efficiency,
+        row.method,
+    )
 
 
 def saturation_lines(comparison: Comparison) -> tuple[str, ...]:
-    """Where each mechanism has its largest value and, where the comparison is one of scaling, stops gaining, one line a mechanism; then
-    which is ahead."""
+    """Where each mechanism has its largest value and, where the comparison is one of scaling, stops
+    gaining, one line a mechanism; then which is ahead.
+    """
     mechanisms = tuple(dict.fromkeys(r.mechanism for r in comparison.rows))
     return (*(f"{m}: {_saturates(m, comparison)}" for m in mechanisms), *leaders(comparison))
 
 
 def leaders(comparison: Comparison) -> tuple[str, ...]:
-    """Which mechanism has most of the measure at which values, of a cost or a time the least; "or" where intervals do not tell. Those that
-    were answered for another cluster are left out."""
+    """Which mechanism has most of the measure at which values, of a cost or a time the least; "or"
+    where intervals do not tell. Those that were answered for another cluster are left out.
+    """
     rows = [r for r in comparison.rows if r.mechanism not in comparison.uneven]
     if len({r.mechanism for r in rows}) < 2:
         return ()
     least = comparison.measure == COST or comparison.unit in TIMES
-    ahead = [(at, _ahead([r for r in rows if r.at == at], least=least)) for at in sorted({r.at for r in rows})]
+    ahead = [
+        (at, _ahead([r for r in rows if r.at == at], least=least))
+        for at in sorted({r.at for r in rows})
+    ]
     told = []
     for names, group in groupby(ahead, key=lambda a: a[1]):
         ats = [at for at, _ in group]
         ends = dict.fromkeys(_at(at, comparison) for at in (ats[0], ats[-1]))
         told.append(f"{' or '.join(names)} at {with_unit(' to '.join(ends), comparison.over_unit)}")
-    return (f"{'least' if least else 'most'} {comparison.measure} over {comparison.over}: {'; '.join(told)}",)
+    return (
+        f"{'least' if least else 'most'} {comparison.measure} over {comparison.over}: "
+        f"{'; '.join(told)}",
+    )
 
 
 def _ahead(rows: Sequence[Point], *, least: bool) -> tuple[str, ...]:
@@ -362,7 +459,11 @@ def _saturates(mechanism: str, comparison: Comparison) -> str:
     if not comparison.scaling:
         return peak
     at = comparison.saturation.get(mechanism)
-    return f"saturates at {_where(at, comparison)}; {peak}" if at is not None else f"does not saturate in this range; {peak}"
+    return (
+        f"saturates at {_where(at, comparison)}; {peak}"
+        if at is not None
+        else f"does not saturate in this range; {peak}"
+    )
 
 
 def _where(at: float, comparison: Comparison) -> str:

@@ -10,7 +10,15 @@ from spn.core.table import Align, Column, Table
 
 
 def levels_grid(levels: Sequence[Mapping[str, Any]]) -> Table:
-    """A row a threshold: its importance, into how many paths it splits, how often it was crossed, and from how many independent roots."""
-    columns = [Column("for"), *(Column(name, Align.RIGHT) for name in ("importance", "split into", "came up", "roots"))]
-    rows = tuple((x["for"], number(x["importance"]), f"{x['factor']:,}", f"{x['hits']:,}", f"{x['roots']:,}") for x in levels)
+    """A row a threshold: its importance, into how many paths it splits, how often it was crossed,
+    and from how many independent roots.
+    """
+    columns = [
+        Column("for"),
+        *(Column(name, Align.RIGHT) for name in ("importance", "split into", "came up", "roots")),
+    ]
+    rows = tuple(
+        (x["for"], number(x["importance"]), f"{x['factor']:,}", f"{x['hits']:,}", f"{x['roots']:,}")
+        for x in levels
+    )
     return Table(tuple(columns), rows)

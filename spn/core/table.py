@@ -1,4 +1,6 @@
-"""Tables as data, and their rendering as text of fixed columns. No cell is wrapped or cut: figures must stay whole."""
+"""Tables as data, and their rendering as text of fixed columns. No cell is wrapped or cut: figures
+must stay whole.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,9 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A table: columns and rows of texts, with an optional title. Columns that are empty throughout are left out when shown."""
+    """A table: columns and rows of texts, with an optional title. Columns that are empty throughout
+    are left out when shown.
+    """
 
     columns: tuple[Column, ...]
     rows: tuple[tuple[str, ...], ...]
@@ -33,17 +37,29 @@ class Table:
 
 
 def cells_wide(text: str) -> int:
-    """How many terminal cells a text takes: two for a wide East Asian character, none for a combining mark."""
-    return sum(0 if unicodedata.combining(c) else 2 if unicodedata.east_asian_width(c) in "WF" else 1 for c in text)
+    """How many terminal cells a text takes: two for a wide East Asian character, none for a
+    combining mark.
+    """
+    return sum(
+        0 if unicodedata.combining(c) else 2 if unicodedata.east_asian_width(c) in "WF" else 1
+        for c in text
+    )
 
 
 def format_table(grid: Table, heading: Callable[[str], str] = str) -> str:
-    """The table as lines of text: a head, a rule, the rows. No line ends in blanks. ``heading`` may colour title and head."""
+    """The table as lines of text: a head, a rule, the rows. No line ends in blanks. ``heading`` may
+    colour title and head.
+    """
     shown = drop_empty_columns(grid)
     columns = [_column(c, [row[i] for row in shown.rows]) for i, c in enumerate(shown.columns)]
     gaps = [" " * c.gap if i else "" for i, c in enumerate(shown.columns)]
-    lines = ["".join(gap + cell for gap, cell in zip(gaps, cells, strict=True)).rstrip() for cells in zip(*columns, strict=True)]
-    return "\n".join([*([heading(shown.title)] if shown.title else []), heading(lines[0]), *lines[1:]])
+    lines = [
+        "".join(gap + cell for gap, cell in zip(gaps, cells, strict=True)).rstrip()
+        for cells in zip(*columns, strict=True)
+    ]
+    return "\n".join(
+        [*([heading(shown.title)] if shown.title else []), heading(lines[0]), *lines[1:]]
+    )
 
 
 def width(grid: Table) -> int:
@@ -53,15 +69,25 @@ def width(grid: Table) -> int:
 
 def drop_empty_columns(grid: Table) -> Table:
     """The table without the columns that say nothing."""
-    kept = [i for i in range(len(grid.columns)) if not grid.rows or any(row[i] for row in grid.rows)]
-    return Table(tuple(grid.columns[i] for i in kept), tuple(tuple(row[i] for i in kept) for row in grid.rows), grid.title)
+    kept = [
+        i for i in range(len(grid.columns)) if not grid.rows or any(row[i] for row in grid.rows)
+    ]
+    return Table(
+        tuple(grid.columns[i] for i in kept),
+        tuple(tuple(row[i] for i in kept) for row in grid.rows),
+        grid.title,
+    )
 
 
 def _column(column: Column, texts: Sequence[str]) -> list[str]:
     aligned = align_decimals(texts) if column.align is Align.POINT else list(texts)
     width = max(cells_wide(t) for t in (*aligned, column.name))
     left = column.align is Align.LEFT
-    return [_padded(column.name, width, left), "-" * width, *(_padded(t, width, left) for t in aligned)]
+    return [
+        _padded(column.name, width, left),
+        "-" * width,
+        *(_padded(t, width, left) for t in aligned),
+    ]
 
 
 def _padded(text: str, width: int, left: bool) -> str:

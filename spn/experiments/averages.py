@@ -1,4 +1,6 @@
-"""Exact averages of primitives over a time or in the long run, for what is simulated in the same way."""
+"""Exact averages of primitives over a time or in the long run, for what is simulated in the same
+way.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,16 @@ from dataclasses import dataclass, replace
 
 from spn.core.errors import AnalysisError, Diagnostic, SpnError
 from spn.core.expr.nodes import constant
-from spn.core.measure import Average, FiringRate, Horizon, Measure, Primitive, Throughput, TimeAverage, primitives
+from spn.core.measure import (
+    Average,
+    FiringRate,
+    Horizon,
+    Measure,
+    Primitive,
+    Throughput,
+    TimeAverage,
+    primitives,
+)
 from spn.core.model import Model
 from spn.core.result import Result
 from spn.solvers.ctmc import solver as ctmc
@@ -18,7 +29,9 @@ MAX_STATES = 200_000  # beyond, simulating is cheaper than what it is compared w
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Averaged:
-    """Averages over ``warmup`` to ``horizon`` seconds; in the long run where ``horizon`` is None."""
+    """Averages over ``warmup`` to ``horizon`` seconds; in the long run where ``horizon`` is
+    None.
+    """
 
     horizon: float | None = None
     warmup: float = 0.0
@@ -31,25 +44,32 @@ class Averaged:
                 return Horizon(Average(v), self.warmup, self.horizon)
             case FiringRate(transition=t, value=v) if constant(v) == 1:
                 return Horizon(Throughput(t), self.warmup, self.horizon)
-            case FiringRate(transition=t, value=v):  # over a time it is the sum over the firings by which the average is meant
+            # over a time it is the sum over the firings by which the average is meant
+            case FiringRate(transition=t, value=v):
                 return Horizon(Average(v, t), self.warmup, self.horizon)
         return None
 
 
-def exact_averages(model: Model, wanted: Sequence[Primitive], over: Averaged) -> dict[Primitive, float]:
-    """The primitives' expected averages over the time, by the exact method; those that it has no question for are left out. AnalysisError
-    where it does not apply or does not converge."""
+def exact_averages(
+    model: Model, wanted: Sequence[Primitive], over: Averaged
+) -> dict[Primitive, float]:
+    """The primitives' expected averages over the time, by the exact method; those that it has no
+    question for are left out. AnalysisError where it does not apply or does not converge.
+    """
     atoms = {p: atom for p in dict.fromkeys(wanted) if (atom := over.atom(p)) is not None}
     if not atoms:
         return {}
-    asked = tuple(Measure(name=f"primitive {k}", body=atom) for k, atom in enumerate(atoms.values()))
+    asked = tuple(
+        Measure(name=f"primitive {k}", body=atom) for k, atom in enumerate(atoms.values())
+    )
     solved = _solved(replace(model, measures=asked, properties=()))
     return {p: solved[m.name] for p, m in zip(atoms, asked, strict=True)}
 
 
 def exact_value(model: Model, measure: Measure, over: Averaged) -> float:
-    """The value of a measure in the long run, or with its primitives averaged over the time: what replications of that length estimate.
-    AnalysisError where the exact method does not answer that."""
+    """The value of a measure in the long run, or with its primitives averaged over the time: what
+    replications of that length estimate. AnalysisError where the exact method does not answer that.
+    """
     if over.horizon is None:
         return _solved(replace(model, measures=(measure,), properties=()))[measure.name]
     from spn.core.measure import value
@@ -57,7 +77,9 @@ def exact_value(model: Model, measure: Measure, over: Averaged) -> float:
     wanted = primitives(measure.body, model.net)
     known: Mapping[Primitive, float] = exact_averages(model, wanted, over)
     if len(known) < len(wanted):
-        message = f"measure {measure.name} is answered exactly in the long run only, not over a time"
+        message = (
+            f"measure {measure.name} is answered exactly in the long run only, not over a time"
+        )
         raise AnalysisError(Diagnostic(code="E0624", message=message, span=measure.span))
     return value(measure.body, model.net, known)
 

@@ -43,22 +43,38 @@ from spn.solvers.methods import CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS
 WORTH_LOADING = 4  # simulated points, from which on the compiled engine is loaded at once
 PATIENCE = 1.0  # seconds for what still runs to end after an interruption
 SATURATED = 0.25  # of the first marginal gain
-MACHINES = ("compute", "spread", "slowest", "slow_every", "slow_for", "slow_factor", "update", "batch", "step", "apply")
+MACHINES = (
+    "compute",
+    "spread",
+    "slowest",
+    "slow_every",
+    "slow_for",
+    "slow_factor",
+    "update",
+    "batch",
+    "step",
+    "apply",
+)
 LINKS = ("size", "message", "bandwidth", "connection", "delay", "startup")
-CLUSTER = frozenset((*MACHINES, *LINKS))  # parameters and distributions that say what a cluster is, not how it trains
+# parameters and distributions that say what a cluster is, not how it trains
+CLUSTER = frozenset((*MACHINES, *LINKS))
 NAMED = 6  # values at which a mechanism failed for one reason that are told one by one
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Comparison(NotebookDisplay):
-    """The rows of all mechanisms in the order given, each by rising ``at``, shown as ``at / over_factor`` in ``over_unit``.
+    """The rows of all mechanisms in the order given, each by rising ``at``, shown as ``at /
+    over_factor`` in ``over_unit``.
 
-    ``scaling``: whether the measure is a rate and the parameter an amount of resources (a count, a bandwidth, a rate; without units
-    everything is), so that efficiency, saturation and the ideal of scaling in proportion mean something. ``saturation`` gives for
-    each mechanism the point from which more adds little (:func:`saturation`), None where the range ends before; it is empty without
-    ``scaling``. ``failures`` are the points without an answer. ``uneven`` are the mechanisms that lack a parameter of the cluster that
-    was set: they were answered for another cluster than the others, and are not ranked. ``complete`` is False after an interruption: the
-    rows are those that were done."""
+    ``scaling``: whether the measure is a rate and the parameter an amount of resources (a count, a
+    bandwidth, a rate; without units everything is), so that efficiency, saturation and the ideal of
+    scaling in proportion mean something. ``saturation`` gives for each mechanism the point from
+    which more adds little (:func:`saturation`), None where the range ends before; it is empty
+    without ``scaling``. ``failures`` are the points without an answer. ``uneven`` are the
+    mechanisms that lack a parameter of the cluster that was set: they were answered for another
+    cluster than the others, and are not ranked. ``complete`` is False after an interruption: the
+    rows are those that were done.
+    """
 
     over: str
     measure: str
@@ -86,17 +102,26 @@ class Comparison(NotebookDisplay):
         return tuple(dict.fromkeys(r.mechanism for r in self.rows))
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data for JSON: values and half-widths in ``unit``, the swept parameter in ``over_unit``."""
+        """Plain data for JSON: values and half-widths in ``unit``, the swept parameter in
+        ``over_unit``.
+        """
         data = record_to_json(self)
         unit_factor, over_factor = data.pop("unit_factor"), data.pop("over_factor")
         for row, shown in zip(self.rows, data["rows"], strict=True):
             del shown["unit_factor"]
             shown["at"] = value_to_json(row.at / over_factor)
             shown["value"] = value_to_json(row.value / unit_factor)
-            shown["half_width"] = None if row.half_width is None else value_to_json(row.half_width / unit_factor)
+            shown["half_width"] = (
+                None if row.half_width is None else value_to_json(row.half_width / unit_factor)
+            )
         for failure, shown in zip(self.failures, data["failures"], strict=True):
-            shown["parameters"] = {name: value_to_json(v / over_factor) for name, v in failure.parameters.items()}
-        data["saturation"] = {name: None if at is None else value_to_json(at / over_factor) for name, at in self.saturation.items()}
+            shown["parameters"] = {
+                name: value_to_json(v / over_factor) for name, v in failure.parameters.items()
+            }
+        data["saturation"] = {
+            name: None if at is None else value_to_json(at / over_factor)
+            for name, at in self.saturation.items()
+        }
         return data
 
     def __repr__(self) -> str:
@@ -128,12 +153,15 @@ def compare(
 ) -> Comparison:
     """Solve every model file at every value of the parameter ``over = (name, values)``.
 
-    ``parameters`` are set in all models that have them (each must be known to at least one). Simulated points reach the relative half-width
-    ``precision`` at ``confidence``; each has its own stream, derived from ``seed``, whatever ``n_jobs`` (threads, all cores
-    by default) or the ``executor`` (as :func:`spn.simulate` takes it). An interruption (Ctrl-C) returns what was done, marked incomplete.
+    ``parameters`` are set in all models that have them (each must be known to at least one).
+    Simulated points reach the relative half-width ``precision`` at ``confidence``; each has its own
+    stream, derived from ``seed``, whatever ``n_jobs`` (threads, all cores by default) or the
+    ``executor`` (as :func:`spn.simulate` takes it). An interruption (Ctrl-C) returns what was done,
+    marked incomplete.
 
-    A point that a model or a method refuses, or whose answer fails, is among the ``failures``, and the others are answered; its error is
-    raised where no point has an answer, no model takes a value, or a model takes none. ``max_seconds`` is shared by all points.
+    A point that a model or a method refuses, or whose answer fails, is among the ``failures``, and
+    the others are answered; its error is raised where no point has an answer, no model takes a
+    value, or a model takes none. ``max_seconds`` is shared by all points.
     """
     started = time.perf_counter()
     _check_types(models, over, seed)
@@ -142,14 +170,24 @@ def compare(
     jobs, refused = _planned(models, names, name, list(over[1]), measure, dict(parameters or {}))
     master = fresh_seed() if seed is None else seed
     options = {"method": method, "precision": precision, "confidence": confidence}
-    if executor is None and method != "ctmc" and sum(bool(may_solve(j.model)) for j in jobs) >= WORTH_LOADING:
+    if (
+        executor is None
+        and method != "ctmc"
+        and sum(bool(may_solve(j.model)) for j in jobs) >= WORTH_LOADING
+    ):
         load_kernels()
     row = partial(_row, measure=measure, seed=master, options=options)
-    done, failed, complete = answered(jobs, row, n_jobs=n_jobs, progress=progress, executor=executor)
+    done, failed, complete = answered(
+        jobs, row, n_jobs=n_jobs, progress=progress, executor=executor
+    )
     check_any(done, failed)
     failures = recorded([*refused, *failed], names)
     scaling = all(scales(job.model, name, measure) for job in jobs)
-    rows = [r for n in names for r in _with_efficiency([d for d in done if d.mechanism == n])] if scaling else done
+    rows = (
+        [r for n in names for r in _with_efficiency([d for d in done if d.mechanism == n])]
+        if scaling
+        else done
+    )
     over_unit, over_factor = _unit(jobs, name)
     axis = Axis(name=name, values=(), unit=over_unit, factor=over_factor)
     return Comparison(
@@ -158,7 +196,11 @@ def compare(
         unit=rows[0].unit,
         unit_factor=rows[0].unit_factor,
         rows=tuple(rows),
-        saturation={n: saturation([(r.at, r.value) for r in rows if r.mechanism == n]) for n in names} if scaling else {},
+        saturation={
+            n: saturation([(r.at, r.value) for r in rows if r.mechanism == n]) for n in names
+        }
+        if scaling
+        else {},
         over_unit=over_unit,
         over_factor=over_factor,
         scaling=scaling,
@@ -179,8 +221,10 @@ def compare(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contrast:
-    """By how much mechanisms differ at each value of the swept parameter: ``at`` in base units, shown as ``at / over_factor`` in
-    ``over_unit``, with the :class:`spn.experiments.paired.Differences` there."""
+    """By how much mechanisms differ at each value of the swept parameter: ``at`` in base units,
+    shown as ``at / over_factor`` in ``over_unit``, with the
+    :class:`spn.experiments.paired.Differences` there.
+    """
 
     over: str
     over_unit: str
@@ -190,8 +234,16 @@ class Contrast:
 
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON: the swept parameter in ``over_unit``, values in base units."""
-        points = [{"at": value_to_json(at / self.over_factor), **found.to_dict()} for at, found in self.points]
-        return {"over": self.over, "over_unit": self.over_unit, "points": points, "seconds": self.seconds}
+        points = [
+            {"at": value_to_json(at / self.over_factor), **found.to_dict()}
+            for at, found in self.points
+        ]
+        return {
+            "over": self.over,
+            "over_unit": self.over_unit,
+            "points": points,
+            "seconds": self.seconds,
+        }
 
 
 def contrast(
@@ -208,8 +260,11 @@ def contrast(
     max_seconds: float = 60.0,
     progress: Progress | None = None,
 ) -> Contrast:
-    """By how much each further model file differs from the first in a measure, at every value of the parameter ``over = (name, values)``,
-    by common random numbers (:func:`spn.experiments.paired.difference`, whose options these are; ``max_seconds`` is shared by all values)."""
+    """By how much each further model file differs from the first in a measure, at every value of
+    the parameter ``over = (name, values)``, by common random numbers
+    (:func:`spn.experiments.paired.difference`, whose options these are; ``max_seconds`` is shared
+    by all values).
+    """
     started = time.perf_counter()
     deadline = budget.clock.now() + max_seconds
     _check_types(models, over, seed)
@@ -238,7 +293,13 @@ def contrast(
         if progress is not None:
             progress(k + 1, len(ats), f"{over[0]} = {at:g}")
     unit, factor = _unit(jobs, over[0])
-    return Contrast(over=over[0], over_unit=unit, over_factor=factor, points=tuple(points), seconds=time.perf_counter() - started)
+    return Contrast(
+        over=over[0],
+        over_unit=unit,
+        over_factor=factor,
+        points=tuple(points),
+        seconds=time.perf_counter() - started,
+    )
 
 
 def crossing_of(
@@ -249,15 +310,23 @@ def crossing_of(
     parameters: Mapping[str, Setting] | None = None,
     **options: Any,
 ) -> Crossings:
-    """Where the curves of two model files cross over the range ``over = (name, low, high)`` of a parameter
-    (:func:`spn.experiments.crossover.crossing`, whose ``options`` these are)."""
+    """Where the curves of two model files cross over the range ``over = (name, low, high)`` of a
+    parameter (:func:`spn.experiments.crossover.crossing`, whose ``options`` these are).
+    """
     name, low, high = over
     names = distinct([Path(m) for m in models])
     _check_even(models, names, parameters or {})
-    jobs = _whole(*_planned(models, names, name, [low, high], measure, dict(parameters or {}), written=True))
+    jobs = _whole(
+        *_planned(models, names, name, [low, high], measure, dict(parameters or {}), written=True)
+    )
     first, second = ([j.model for j in jobs if j.mechanism == n] for n in names)
     start, end = (next(p.value for p in m.parameters if p.name == name) for m in first)
-    return _with_warnings(crossing(first[0], second[0], name, start, end, measure, names=(names[0], names[1]), **options), jobs)
+    return _with_warnings(
+        crossing(
+            first[0], second[0], name, start, end, measure, names=(names[0], names[1]), **options
+        ),
+        jobs,
+    )
 
 
 def best_of(
@@ -268,8 +337,9 @@ def best_of(
     parameters: Mapping[str, Setting] | None = None,
     **options: Any,
 ) -> Selection:
-    """Which model file (with ``over = (name, values)``: at which value of the parameter) is best in a measure
-    (:func:`spn.experiments.ranking.select_best`, whose ``options`` these are)."""
+    """Which model file (with ``over = (name, values)``: at which value of the parameter) is best in
+    a measure (:func:`spn.experiments.ranking.select_best`, whose ``options`` these are).
+    """
     paths = [Path(m) for m in models]
     names = distinct(paths)
     known = dict(parameters or {})
@@ -278,11 +348,20 @@ def best_of(
         jobs = _whole(*planned(models, names, {}, known))
         for job in jobs:
             check_measure(job.model, measure)
-        return _with_warnings(select_best([j.model for j in jobs], measure, names=[j.mechanism for j in jobs], **options), jobs)
+        return _with_warnings(
+            select_best(
+                [j.model for j in jobs], measure, names=[j.mechanism for j in jobs], **options
+            ),
+            jobs,
+        )
     jobs = _whole(*_planned(models, names, over[0], list(over[1]), measure, known))
     unit, factor = _unit(jobs, over[0])
-    labels = [f"{j.mechanism} at {over[0]} = {with_unit(number(j.at / factor), unit)}" for j in jobs]
-    return _with_warnings(select_best([j.model for j in jobs], measure, names=labels, **options), jobs)
+    labels = [
+        f"{j.mechanism} at {over[0]} = {with_unit(number(j.at / factor), unit)}" for j in jobs
+    ]
+    return _with_warnings(
+        select_best([j.model for j in jobs], measure, names=labels, **options), jobs
+    )
 
 
 def _check_types(models: object, over: object, seed: object) -> None:
@@ -290,7 +369,9 @@ def _check_types(models: object, over: object, seed: object) -> None:
         raise TypeError(f"models is a list of model files, not {models!r}")
     name, values = over if isinstance(over, tuple) and len(over) == 2 else (None, None)
     if not isinstance(name, str) or isinstance(values, str) or not isinstance(values, Iterable):
-        raise TypeError(f"over is a parameter with its values, like ('workers', range(1, 9)), not {over!r}")
+        raise TypeError(
+            f"over is a parameter with its values, like ('workers', range(1, 9)), not {over!r}"
+        )
     if seed is not None and (isinstance(seed, bool) or not isinstance(seed, int) or seed < 0):
         raise make_error(AnalysisError, "E0705", f"seed is {seed!r}; it is an integer from 0")
 
@@ -305,12 +386,17 @@ def _planned(
     *,
     written: bool = False,
 ) -> tuple[list[Job], list[Refused]]:
-    """All points to be solved, once everything that can be wrong with the request is checked, by rising value or as ``written``; and those
-    that a model refuses."""
+    """All points to be solved, once everything that can be wrong with the request is checked, by
+    rising value or as ``written``; and those that a model refuses.
+    """
     if not models:
-        raise make_error(ModelError, "E0691", "no model to compare", help="name at least one model file")
+        raise make_error(
+            ModelError, "E0691", "no model to compare", help="name at least one model file"
+        )
     if not values:
-        raise make_error(ModelError, "E0691", f"no value of {over} to compare at", help=f"give some: {over}=1..8")
+        raise make_error(
+            ModelError, "E0691", f"no value of {over} to compare at", help=f"give some: {over}=1..8"
+        )
     _check_over(models, names, over)
     jobs, refused = planned(models, names, {over: values}, parameters, written=written)
     for job in jobs:
@@ -318,12 +404,19 @@ def _planned(
     return jobs, refused
 
 
-def _check_even(models: Sequence[str | Path], names: Sequence[str], parameters: Mapping[str, Setting]) -> None:
+def _check_even(
+    models: Sequence[str | Path], names: Sequence[str], parameters: Mapping[str, Setting]
+) -> None:
     """Where one answer ranks the models, all must be of one cluster."""
     for mechanism, without in lacking(models, names, parameters).items():
         if any(n in overridable_names(other) for other in models for n in without):
             help = "leave out the setting or the model"
-            raise make_error(ModelError, "E0201", f"{mechanism} has no parameter {' or '.join(without)}, so it cannot be ranked", help=help)
+            raise make_error(
+                ModelError,
+                "E0201",
+                f"{mechanism} has no parameter {' or '.join(without)}, so it cannot be ranked",
+                help=help,
+            )
 
 
 def _whole(jobs: list[Job], refused: Sequence[Refused]) -> list[Job]:
@@ -335,7 +428,9 @@ def _whole(jobs: list[Job], refused: Sequence[Refused]) -> list[Job]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Job:
-    """A model to be answered, at values of the ``parameters`` varied; ``at`` is that of the first."""
+    """A model to be answered, at values of the ``parameters`` varied; ``at`` is that of the
+    first.
+    """
 
     mechanism: str
     at: float
@@ -354,7 +449,9 @@ class Refused:
 
 
 def distinct(paths: list[Path]) -> list[str]:
-    """A short name for each file: its stem, or as much of its path as tells it from the others; the same file gets numbers."""
+    """A short name for each file: its stem, or as much of its path as tells it from the others; the
+    same file gets numbers.
+    """
     stems = [p.stem for p in dict.fromkeys(paths)]
     names = [p.stem if stems.count(p.stem) == 1 else str(p.with_suffix("")) for p in paths]
     return [n if names.count(n) == 1 else f"{n}#{i + 1}" for i, n in enumerate(names)]
@@ -368,8 +465,10 @@ def planned(
     *,
     written: bool = False,
 ) -> tuple[list[Job], list[Refused]]:
-    """Every model at every combination of the values that it has parameters for, by rising values or as ``written``, and the combinations
-    that a model refuses. A value that none takes, or a model that takes none, is a mistake, whose error is raised."""
+    """Every model at every combination of the values that it has parameters for, by rising values
+    or as ``written``, and the combinations that a model refuses. A value that none takes, or a
+    model that takes none, is a mistake, whose error is raised.
+    """
     has = [overridable_names(m) for m in models]
     _check_known([*parameters, *axes], has)
     jobs: list[Job] = []
@@ -391,13 +490,19 @@ def planned(
             found.append((told, model))
         if not found:
             raise next(why for name, _, why in failed if name == mechanism)
-        for told, model in found if written else sorted(found, key=lambda f: [f[0][n] for n in reversed(varied)]):
+        for told, model in (
+            found if written else sorted(found, key=lambda f: [f[0][n] for n in reversed(varied)])
+        ):
             first = next(iter(told.values()), 0.0)
-            jobs.append(Job(mechanism=mechanism, at=first, model=model, index=len(jobs), parameters=told))
+            jobs.append(
+                Job(mechanism=mechanism, at=first, model=model, index=len(jobs), parameters=told)
+            )
     for _, at, why in failed:
         if not values.keys() >= at.items():
             raise why
-    return jobs, [Refused(m, {n: values[n, k] for n, k in at.items()}, why) for m, at, why in failed]
+    return jobs, [
+        Refused(m, {n: values[n, k] for n, k in at.items()}, why) for m, at, why in failed
+    ]
 
 
 def _check_known(parameters: Iterable[str], has: Sequence[Sequence[str]]) -> None:
@@ -405,7 +510,12 @@ def _check_known(parameters: Iterable[str], has: Sequence[Sequence[str]]) -> Non
     for parameter in parameters:
         if parameter not in every:
             near = closest_match(parameter, every)
-            raise make_error(ModelError, "E0201", f"no model has a parameter {parameter}", help=f"did you mean {near}?" if near else "")
+            raise make_error(
+                ModelError,
+                "E0201",
+                f"no model has a parameter {parameter}",
+                help=f"did you mean {near}?" if near else "",
+            )
 
 
 def _check_over(models: Sequence[str | Path], names: Sequence[str], over: str) -> None:
@@ -414,7 +524,12 @@ def _check_over(models: Sequence[str | Path], names: Sequence[str], over: str) -
         if over not in known:
             near = closest_match(over, known)
             hint = f"did you mean {near}?" if near else f"it has {', '.join(known) or 'none'}"
-            raise make_error(ModelError, "E0201", f"{mechanism} has no parameter {over} to compare over", help=hint)
+            raise make_error(
+                ModelError,
+                "E0201",
+                f"{mechanism} has no parameter {over} to compare over",
+                help=hint,
+            )
 
 
 def scales(model: Model, over: str, measure: str) -> bool:
@@ -423,13 +538,17 @@ def scales(model: Model, over: str, measure: str) -> bool:
         return True
     parameter = next(p for p in model.parameters if p.name == over)
     asked = next(m for m in model.measures if m.name == measure)
-    return asked.dimension.time < 0 and (parameter.kind == "count" or parameter.dimension in (BANDWIDTH, RATE))
+    return asked.dimension.time < 0 and (
+        parameter.kind == "count" or parameter.dimension in (BANDWIDTH, RATE)
+    )
 
 
 def _unit(jobs: Sequence[Job], over: str) -> tuple[str, float]:
     """The unit in which the values of the parameter are shown, and its size."""
     model = jobs[0].model
-    dimension = NUMBER if model.unitless else next(p.dimension for p in model.parameters if p.name == over)
+    dimension = (
+        NUMBER if model.unitless else next(p.dimension for p in model.parameters if p.name == over)
+    )
     return common_unit([j.at for j in jobs], dimension)
 
 
@@ -438,7 +557,11 @@ def check_measure(model: Model, measure: str) -> None:
     if measure not in known:
         near = closest_match(measure, known)
         hint = (
-            f"did you mean {near}?" if near else f"it has {', '.join(known)}: name one of them as the measure" if known else "it has none"
+            f"did you mean {near}?"
+            if near
+            else f"it has {', '.join(known)}: name one of them as the measure"
+            if known
+            else "it has none"
         )
         raise make_error(ModelError, "E0201", f"{model.name} has no measure {measure}", help=hint)
 
@@ -451,10 +574,11 @@ def answered(
     progress: Progress | None = None,
     executor: object = None,
 ) -> tuple[list[A], list[Refused], bool]:
-    """The answers to the jobs done, in their order, those that failed, and whether that is all of them: by threads (all cores by default),
-    or by an executor.
+    """The answers to the jobs done, in their order, those that failed, and whether that is all of
+    them: by threads (all cores by default), or by an executor.
 
-    Long jobs (many workers) start first, so that no core idles at the end."""
+    Long jobs (many workers) start first, so that no core idles at the end.
+    """
     found: dict[int, A | SpnError] = {}
     ordered = sorted(jobs, key=lambda j: -j.at)
     check_types(whole={"n_jobs": n_jobs}, real={})
@@ -467,8 +591,16 @@ def answered(
             progress(len(found), len(jobs), f"{ordered[k].mechanism} at {ordered[k].at:g}")
 
     complete = by(ordered, partial(_tried, answer), take, **named)
-    failed = [Refused(j.mechanism, j.parameters, e) for j in jobs if isinstance(e := found.get(j.index), SpnError)]
-    good = [cast(A, a) for j in jobs if not isinstance(a := found.get(j.index), SpnError) and j.index in found]
+    failed = [
+        Refused(j.mechanism, j.parameters, e)
+        for j in jobs
+        if isinstance(e := found.get(j.index), SpnError)
+    ]
+    good = [
+        cast(A, a)
+        for j in jobs
+        if not isinstance(a := found.get(j.index), SpnError) and j.index in found
+    ]
     return good, failed, complete
 
 
@@ -488,24 +620,48 @@ def _tried(answer: Callable[[Job, Event | None], A], job: Job, stop: Event | Non
 def check_any(found: Sequence[object], failed: Sequence[Refused]) -> None:
     """Raise the first error where there is no answer at all."""
     if not found:
-        raise failed[0].error if failed else make_error(AnalysisError, "E0690", "interrupted before the first point was done")
+        raise (
+            failed[0].error
+            if failed
+            else make_error(AnalysisError, "E0690", "interrupted before the first point was done")
+        )
 
 
 def recorded(refused: Iterable[Refused], names: Sequence[str]) -> tuple[Failure, ...]:
-    """The record of points without an answer, in the order of the mechanisms' names and by rising values."""
-    ordered = sorted(refused, key=lambda r: (names.index(r.mechanism), [*r.parameters.values()][::-1]))
+    """The record of points without an answer, in the order of the mechanisms' names and by rising
+    values.
+    """
+    ordered = sorted(
+        refused, key=lambda r: (names.index(r.mechanism), [*r.parameters.values()][::-1])
+    )
     told = [(r, r.error.diagnostics[0]) for r in ordered]
-    return tuple(Failure(mechanism=r.mechanism, parameters=r.parameters, code=d.code, reason=d.message, help=d.help) for r, d in told)
+    return tuple(
+        Failure(
+            mechanism=r.mechanism,
+            parameters=r.parameters,
+            code=d.code,
+            reason=d.message,
+            help=d.help,
+        )
+        for r, d in told
+    )
 
 
-def lacking(models: Sequence[str | Path], names: Sequence[str], parameters: Iterable[str]) -> dict[str, tuple[str, ...]]:
+def lacking(
+    models: Sequence[str | Path], names: Sequence[str], parameters: Iterable[str]
+) -> dict[str, tuple[str, ...]]:
     """By mechanism the parameters of the cluster, of those set or varied, that it does not have."""
     asked = [n for n in parameters if n in CLUSTER]
-    found = {name: tuple(n for n in asked if n not in overridable_names(path)) for name, path in zip(names, models, strict=True)}
+    found = {
+        name: tuple(n for n in asked if n not in overridable_names(path))
+        for name, path in zip(names, models, strict=True)
+    }
     return {name: without for name, without in found.items() if without}
 
 
-def lacking_notes(models: Sequence[str | Path], names: Sequence[str], parameters: Iterable[str]) -> Iterator[str]:
+def lacking_notes(
+    models: Sequence[str | Path], names: Sequence[str], parameters: Iterable[str]
+) -> Iterator[str]:
     """A sentence for each mechanism that what was set does not reach."""
     uneven = lacking(models, names, parameters)
     for mechanism, path in zip(names, models, strict=True):
@@ -513,7 +669,10 @@ def lacking_notes(models: Sequence[str | Path], names: Sequence[str], parameters
         without = [n for n in parameters if n not in known]
         if without:
             mark, ranked = (UNEVEN, ", and not ranked") if mechanism in uneven else ("", "")
-            yield f"{mechanism}{mark} has no parameter {' or '.join(without)}, so it is answered without{ranked}"
+            yield (
+                f"{mechanism}{mark} has no parameter {' or '.join(without)}, so it is answered "
+                f"without{ranked}"
+            )
 
 
 _Ranked = TypeVar("_Ranked", Differences, Crossings, Selection)
@@ -542,10 +701,18 @@ def failure_notes(failures: Iterable[Failure], axes: Sequence[Axis]) -> Iterator
         ats = [at_text(f.parameters, axes) for f in alike]
         more = f" and {len(ats) - NAMED} more points" if len(ats) > NAMED else ""
         help = f" ({alike[0].help})" if alike[0].help else ""
-        yield f"{mechanism} failed at {'; '.join(ats[:NAMED])}{more}: {alike[0].reason}{help} [{code}]"
+        yield (
+            f"{mechanism} failed at {'; '.join(ats[:NAMED])}{more}: {alike[0].reason}{help} "
+            f"[{code}]"
+        )
 
 
-def _threads(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], take: Callable[[int, Any], None], n_jobs: int) -> bool:
+def _threads(
+    jobs: Sequence[Any],
+    answer: Callable[[Any, Event | None], Any],
+    take: Callable[[int, Any], None],
+    n_jobs: int,
+) -> bool:
     complete = False
     stop = Event()
     pool = ThreadPoolExecutor(max_workers=n_jobs)
@@ -561,7 +728,9 @@ def _threads(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], ta
         pending, late = set(futures), False
         while pending and not late:
             late = not budget.remaining()
-            done, pending = wait(pending, timeout=1.0, return_when=ALL_COMPLETED if late else FIRST_COMPLETED)
+            done, pending = wait(
+                pending, timeout=1.0, return_when=ALL_COMPLETED if late else FIRST_COMPLETED
+            )
             for future in done:
                 take(futures[future], future.result())
         for future in pending:  # A point that overruns must not cost the results of the others.
@@ -582,9 +751,17 @@ def _run_until(deadline: float, answer: Callable[[Any, Event | None], Any], job:
         return answer(job, None)
 
 
-def _elsewhere(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], take: Callable[[int, Any], None], executor: object) -> bool:
+def _elsewhere(
+    jobs: Sequence[Any],
+    answer: Callable[[Any, Event | None], Any],
+    take: Callable[[int, Any], None],
+    executor: object,
+) -> bool:
     deadline = time.time() + budget.remaining()
-    units = [WorkUnit(partial(_run_until, deadline, answer), (replace(job, model=portable(job.model)),)) for job in jobs]
+    units = [
+        WorkUnit(partial(_run_until, deadline, answer), (replace(job, model=portable(job.model)),))
+        for job in jobs
+    ]
     left = dict.fromkeys(range(len(units)))
 
     def done(k: int, one: Any) -> None:
@@ -601,9 +778,17 @@ def _elsewhere(jobs: Sequence[Any], answer: Callable[[Any, Event | None], Any], 
     return True
 
 
-def _row(job: Job, stop: Event | None, *, measure: str, seed: int, options: Mapping[str, Any]) -> Reading:
-    only = replace(job.model, measures=tuple(m for m in job.model.measures if m.name == measure), properties=())
-    sampling = {"seed": seed_of(seed, job), "n_jobs": 1, "progress": None if stop is None else stopper(stop)}
+def _row(
+    job: Job, stop: Event | None, *, measure: str, seed: int, options: Mapping[str, Any]
+) -> Reading:
+    only = replace(
+        job.model, measures=tuple(m for m in job.model.measures if m.name == measure), properties=()
+    )
+    sampling = {
+        "seed": seed_of(seed, job),
+        "n_jobs": 1,
+        "progress": None if stop is None else stopper(stop),
+    }
     result = solved(only, {**options, **sampling})
     return reading(
         result.measures[measure],
@@ -620,7 +805,9 @@ def solved(model: Model, options: Mapping[str, Any]) -> Result:
     """The answer by the method among the options, with those of them that it has."""
     method = options["method"]
     taken = METHODS[method].options if method in METHODS else CHAIN_OPTIONS | SIMULATION_OPTIONS
-    return solve(model, method=method, **{k: v for k, v in options.items() if k in taken and v is not None})
+    return solve(
+        model, method=method, **{k: v for k, v in options.items() if k in taken and v is not None}
+    )
 
 
 def seed_of(seed: int, job: Job) -> int:
@@ -649,13 +836,22 @@ Dot = tuple[float, float]  # a value of the parameter, and the measure there
 
 
 def saturation(curve: Sequence[Dot]) -> float | None:
-    """The first point of a curve from which one more unit of the parameter adds less than a quarter of what the first ones add (the
-    measure over the parameter at the first point); None if there is none. Slopes are those of the least concave majorant, so that the
-    noise of simulated points does not pass for a bend."""
+    """The first point of a curve from which one more unit of the parameter adds less than a quarter
+    of what the first ones add (the measure over the parameter at the first point); None if there is
+    none. Slopes are those of the least concave majorant, so that the noise of simulated points does
+    not pass for a bend.
+    """
     if not curve or curve[0][0] <= 0:
         return None
     start = curve[0][1] / curve[0][0]
-    return next((here[0] for here, after in pairwise(_hull(curve)) if _slope(here, after) < SATURATED * start), None)
+    return next(
+        (
+            here[0]
+            for here, after in pairwise(_hull(curve))
+            if _slope(here, after) < SATURATED * start
+        ),
+        None,
+    )
 
 
 def _hull(curve: Sequence[Dot]) -> list[Dot]:
@@ -673,5 +869,9 @@ def _slope(a: Dot, b: Dot) -> float:
 
 
 def _notes(rows: Sequence[Reading], unit: str, factor: float) -> tuple[str, ...]:
-    loose = [f"{r.mechanism} at {with_unit(number(r.at / factor), unit)}" for r in rows if not r.converged]
+    loose = [
+        f"{r.mechanism} at {with_unit(number(r.at / factor), unit)}"
+        for r in rows
+        if not r.converged
+    ]
     return (f"not converged to the precision asked for: {', '.join(loose)}",) if loose else ()

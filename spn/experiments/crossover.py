@@ -1,14 +1,19 @@
-"""Where the curves of two models over a numeric parameter cross: at which value their measures are equal.
+"""Where the curves of two models over a numeric parameter cross: at which value their measures are
+equal.
 
-*Exactly*, where the exact method answers both: a scan of the range, then Brent's root finder (Brent, Algorithms for Minimization without
-Derivatives, 1973, chapter 4) in every part in which the difference changes its sign.
+*Exactly*, where the exact method answers both: a scan of the range, then Brent's root finder
+(Brent, Algorithms for Minimization without Derivatives, 1973, chapter 4) in every part in which the
+difference changes its sign.
 
-*By simulation*, with common random numbers across models and across values of the parameter, in two steps that share out the chance of
-being wrong. The scan tests the sign of the difference at every point of a grid, all tests together at a fifth of it (Bonferroni): between
-neighbours of opposite sign there is a crossing, by continuity. In each such part the interval is the set of all values at which the
-difference is not told from 0 by the paired Student test, which holds the crossing with the confidence of that test (test inversion;
-Fieller's theorem is the case of a straight line: Fieller, Journal of the Royal Statistical Society B 16, 1954,
-doi:10.1111/j.2517-6161.1954.tb00159.x). Of a whole-numbered parameter the scan alone says between which values it crosses.
+*By simulation*, with common random numbers across models and across values of the parameter, in two
+steps that share out the chance of being wrong. The scan tests the sign of the difference at every
+point of a grid, all tests together at a fifth of it (Bonferroni): between neighbours of opposite
+sign there is a crossing, by continuity. In each such part the interval is the set of all values at
+which the difference is not told from 0 by the paired Student test, which holds the crossing with
+the confidence of that test (test inversion; Fieller's theorem is the case of a straight line:
+Fieller, Journal of the Royal Statistical Society B 16, 1954,
+doi:10.1111/j.2517-6161.1954.tb00159.x). Of a whole-numbered parameter the scan alone says between
+which values it crosses.
 """
 
 from __future__ import annotations
@@ -32,7 +37,13 @@ from spn.core.result import record_to_json
 from spn.experiments.averages import Averaged, exact_value, why_not
 from spn.experiments.paired import REPLICATIONS, apart, paired_runs
 from spn.experiments.sweep import at
-from spn.simulation.common_random_numbers import PairedRuns, TimeWindow, check_span, find_measure, run_replications
+from spn.simulation.common_random_numbers import (
+    PairedRuns,
+    TimeWindow,
+    check_span,
+    find_measure,
+    run_replications,
+)
 from spn.simulation.control import Control, SimulationStoppedError, available_cores
 from spn.simulation.estimators.intervals import averages, student
 from spn.simulation.streams import fresh_seed
@@ -42,7 +53,9 @@ ALL = 24  # integers that are all looked at
 SCAN = 0.2  # of the chance of being wrong
 EQUAL = 1e-9  # relative difference below which exact values are equal
 WIDE = 100.0  # times: a range from which on the scan goes in equal ratios
-CLOSE, NEAR = 0.3, 0.1  # of the critical value: how near in its test statistic a root and an end of its interval are searched
+# of the critical value: how near in its test statistic a root and an end of its interval are
+# searched
+CLOSE, NEAR = 0.3, 0.1
 STEPS = 60  # of one search; each second one halves
 METHODS = ("auto", "exact", "simulate")
 Progress = Callable[[str, float], None]
@@ -50,8 +63,9 @@ Progress = Callable[[str, float], None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gap:
-    """Both models' measures at one value of the parameter, in base units, and the standard error of the second minus the first, on
-    ``freedom`` degrees (0: it is exact)."""
+    """Both models' measures at one value of the parameter, in base units, and the standard error of
+    the second minus the first, on ``freedom`` degrees (0: it is exact).
+    """
 
     at: float
     first: float
@@ -82,8 +96,10 @@ def critical(chance: float, freedom: float) -> float:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Point:
-    """A point of the scan: both values and the second minus the first ± a half-width (0: exact) with which all points hold together;
-    ``larger``: the name of the model whose measure is larger there for certain, None where that is not told."""
+    """A point of the scan: both values and the second minus the first ± a half-width (0: exact)
+    with which all points hold together; ``larger``: the name of the model whose measure is larger
+    there for certain, None where that is not told.
+    """
 
     at: float
     first: float
@@ -94,8 +110,10 @@ class Point:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Crossing:
-    """A crossing between ``low`` and ``high`` (base units; equal where it is known exactly), estimated ``at`` (None: only that it is
-    between). ``below`` names the model whose measure is larger before it, ``above`` that after it."""
+    """A crossing between ``low`` and ``high`` (base units; equal where it is known exactly),
+    estimated ``at`` (None: only that it is between). ``below`` names the model whose measure is
+    larger before it, ``above`` that after it.
+    """
 
     low: float
     high: float
@@ -106,8 +124,10 @@ class Crossing:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Crossings:
-    """The answer of :func:`crossing`: all ``crossings`` found in ``low`` to ``high`` (base units, shown over ``over_factor`` in
-    ``over_unit``), and the ``points`` of the scan. ``confidence`` is that of all that is said together, None where it is exact."""
+    """The answer of :func:`crossing`: all ``crossings`` found in ``low`` to ``high`` (base units,
+    shown over ``over_factor`` in ``over_unit``), and the ``points`` of the scan. ``confidence`` is
+    that of all that is said together, None where it is exact.
+    """
 
     over: str
     over_unit: str
@@ -163,21 +183,25 @@ def crossing(
     max_seconds: float = 60.0,
     progress: Progress | None = None,
 ) -> Crossings:
-    """Where a measure of two models is equal, over the values of the parameter ``over`` from ``low`` to ``high`` (base units).
+    """Where a measure of two models is equal, over the values of the parameter ``over`` from
+    ``low`` to ``high`` (base units).
 
-    ``method``: "exact" takes the exact method of each, "simulate" estimates by ``replications`` of both models at each value, "auto" is
-    exact where it can be.
-    With ``horizon`` the measure is averaged over ``warmup`` to ``horizon`` (seconds), by either method; a simulation needs one. Without it
-    is the long-run value.
+    ``method``: "exact" takes the exact method of each, "simulate" estimates by ``replications`` of
+    both models at each value, "auto" is exact where it can be.
+    With ``horizon`` the measure is averaged over ``warmup`` to ``horizon`` (seconds), by either
+    method; a simulation needs one. Without it is the long-run value.
 
-    An exact crossing is right to 1e-9 of its value where the curves are not almost parallel. By simulation all that is said holds together
-    with ``confidence``, for differences that are continuous in the parameter and replications whose averages are normal: at the points of
-    the scan, which model is larger; in each interval, a crossing, which is the only one where the curves cross once between the points of
-    the scan beside it. What happens twice between two points of the scan is not seen. Of a parameter that is a count, a crossing lies
-    between two integers, or at one at which both are equal.
+    An exact crossing is right to 1e-9 of its value where the curves are not almost parallel. By
+    simulation all that is said holds together with ``confidence``, for differences that are
+    continuous in the parameter and replications whose averages are normal: at the points of the
+    scan, which model is larger; in each interval, a crossing, which is the only one where the
+    curves cross once between the points of the scan beside it. What happens twice between two
+    points of the scan is not seen. Of a parameter that is a count, a crossing lies between two
+    integers, or at one at which both are equal.
 
-    At ``max_seconds``, or interrupted, it ends with what is known (``complete`` False). AnalysisError where neither method applies or an
-    option is out of range, ModelError for a parameter or a measure that one of the models does not have.
+    At ``max_seconds``, or interrupted, it ends with what is known (``complete`` False).
+    AnalysisError where neither method applies or an option is out of range, ModelError for a
+    parameter or a measure that one of the models does not have.
     """
     started = time.monotonic()
     labels = names or _labels(first, second)
@@ -185,11 +209,33 @@ def crossing(
     control = Control(n_jobs=available_cores(), max_seconds=max_seconds, max_firings=math.inf)
     seed = fresh_seed() if seed is None else seed
     if warmup and horizon is None:
-        raise make_error(AnalysisError, "E0705", "warmup has no effect without a horizon", help="give a horizon, or leave it out")
-    check_span(1.0 if horizon is None else horizon, 0.0 if horizon is None else warmup, replications, confidence, seed, max_seconds)
+        raise make_error(
+            AnalysisError,
+            "E0705",
+            "warmup has no effect without a horizon",
+            help="give a horizon, or leave it out",
+        )
+    check_span(
+        1.0 if horizon is None else horizon,
+        0.0 if horizon is None else warmup,
+        replications,
+        confidence,
+        seed,
+        max_seconds,
+    )
     pair = _Pair(first=first, second=second, over=over, measure=measure, whole=whole)
-    curves, reason = _curves(pair, (float(low), float(high)), method, Averaged(horizon=horizon, warmup=warmup), replications, seed, control)
-    search = _Search(curves=curves, chance=1 - confidence, labels=labels, control=control, progress=progress)
+    curves, reason = _curves(
+        pair,
+        (float(low), float(high)),
+        method,
+        Averaged(horizon=horizon, warmup=warmup),
+        replications,
+        seed,
+        control,
+    )
+    search = _Search(
+        curves=curves, chance=1 - confidence, labels=labels, control=control, progress=progress
+    )
     try:
         search.run(float(low), float(high), whole=whole)
     except SimulationStoppedError:
@@ -228,21 +274,35 @@ def crossing(
 
 
 def _labels(first: Model, second: Model) -> tuple[str, str]:
-    return (first.name, second.name) if first.name != second.name else (f"{first.name}#1", f"{second.name}#2")
+    return (
+        (first.name, second.name)
+        if first.name != second.name
+        else (f"{first.name}#1", f"{second.name}#2")
+    )
 
 
-# --- what is asked ----------------------------------------------------------------------------------------------------------------
+# --- what is asked --------------------------------------------------------------------------------
 
 
-def _checked(first: Model, second: Model, over: str, low: Exact, high: Exact, measure: str, method: str) -> bool:
+def _checked(
+    first: Model, second: Model, over: str, low: Exact, high: Exact, measure: str, method: str
+) -> bool:
     """Whether the parameter is a count, once it is certain that the question can be asked."""
     if method not in METHODS:
-        raise make_error(AnalysisError, "E0616", f"unknown method: {method}", help=f"known are {', '.join(METHODS)}")
+        raise make_error(
+            AnalysisError,
+            "E0616",
+            f"unknown method: {method}",
+            help=f"known are {', '.join(METHODS)}",
+        )
     kinds = {_parameter(validate_model(m), over).kind for m in (first, second)}
     for m in (first, second):
         find_measure(m, measure)
     if not (math.isfinite(low) and math.isfinite(high) and low < high):
-        message = f"the range of {over} goes from {float(low):g} to {float(high):g}; its first value is the smaller one"
+        message = (
+            f"the range of {over} goes from {float(low):g} to {float(high):g}; its first value "
+            "is the smaller one"
+        )
         raise make_error(AnalysisError, "E0705", message)
     whole = kinds == {"count"}
     if whole and (low != int(low) or high != int(high)):
@@ -279,7 +339,7 @@ class _Pair:
         return at(self.first, {self.over: value}), at(self.second, {self.over: value})
 
 
-# --- the curves -------------------------------------------------------------------------------------------------------------------
+# --- the curves -----------------------------------------------------------------------------------
 
 
 class _Curves(Protocol):
@@ -289,7 +349,13 @@ class _Curves(Protocol):
 
 
 def _curves(
-    pair: _Pair, ends: tuple[float, float], method: str, over: Averaged, replications: int, seed: int, control: Control
+    pair: _Pair,
+    ends: tuple[float, float],
+    method: str,
+    over: Averaged,
+    replications: int,
+    seed: int,
+    control: Control,
 ) -> tuple[_Curves, str]:
     """The method's curves, and why it is that method."""
     reason = "asked for"
@@ -305,9 +371,16 @@ def _curves(
             reason = why_not(error)
     if over.horizon is None:
         message = f"a crossing of simulated curves is one of averages over a time ({reason})"
-        raise make_error(AnalysisError, "E0705", message, help="say how long with --horizon, in Python horizon=, for instance 600 (seconds)")
+        raise make_error(
+            AnalysisError,
+            "E0705",
+            message,
+            help="say how long with --horizon, in Python horizon=, for instance 600 (seconds)",
+        )
     span = TimeWindow(horizon=over.horizon, warmup=over.warmup, seed=seed)
-    return _SimulatedCurves(pair, span, replications, control), reason if method == "simulate" else f"{reason}: simulated"
+    return _SimulatedCurves(
+        pair, span, replications, control
+    ), reason if method == "simulate" else f"{reason}: simulated"
 
 
 class _ExactCurves:
@@ -321,13 +394,18 @@ class _ExactCurves:
 
     def gap(self, x: float) -> Gap:
         if x not in self._known:
-            first, second = (exact_value(m, find_measure(m, self.pair.measure), self.over) for m in self.pair.models(x))
+            first, second = (
+                exact_value(m, find_measure(m, self.pair.measure), self.over)
+                for m in self.pair.models(x)
+            )
             self._known[x] = Gap(at=x, first=first, second=second)
         return self._known[x]
 
 
 class _SimulatedCurves:
-    """Both measures by replications that share their random numbers, with each other and from value to value."""
+    """Both measures by replications that share their random numbers, with each other and from value
+    to value.
+    """
 
     exact = False
 
@@ -341,25 +419,31 @@ class _SimulatedCurves:
         return self._known[x]
 
     def _simulated(self, x: float) -> Gap:
-        runs = [paired_runs(m, self.pair.measure, self.span, self.control) for m in self.pair.models(x)]
+        runs = [
+            paired_runs(m, self.pair.measure, self.span, self.control) for m in self.pair.models(x)
+        ]
         if run_replications(runs, self.replications) < self.replications:
             raise SimulationStoppedError
         a, b = ((r.rows(self.replications), r.function) for r in runs)
         (part,) = apart(a, b, 0.95).parts
         first, second = (_value(r, self.replications) for r in runs)
-        return Gap(at=x, first=first, second=second, error=math.sqrt(part.variance), freedom=part.freedom)
+        return Gap(
+            at=x, first=first, second=second, error=math.sqrt(part.variance), freedom=part.freedom
+        )
 
 
 def _value(runs: PairedRuns, count: int) -> float:
     return runs.function(averages(runs.rows(count)))
 
 
-# --- the search -------------------------------------------------------------------------------------------------------------------
+# --- the search -----------------------------------------------------------------------------------
 
 
 @dataclass(slots=True)
 class _Search:
-    """Looks at curves, and keeps what it sees: the gaps with the chances at which their signs were tested."""
+    """Looks at curves, and keeps what it sees: the gaps with the chances at which their signs were
+    tested.
+    """
 
     curves: _Curves
     chance: float
@@ -389,7 +473,9 @@ class _Search:
         return self.curves.gap(x)
 
     def _whole(self, low: int, high: int) -> None:
-        """Scan integers: all of them, or ever finer where the sign changes, each round with half of what chance is left."""
+        """Scan integers: all of them, or ever finer where the sign changes, each round with half of
+        what chance is left.
+        """
         chance = self.chance
         todo = _numbers(low, high)
         once = len(todo) == high - low + 1
@@ -410,9 +496,14 @@ class _Search:
         for x in grid:
             self._look(x, SCAN * self.chance / len(grid))
         brackets = self._brackets()
-        self.crossings = [self._between(*ends) for ends in brackets]  # what is known if time runs out
+        # what is known if time runs out
+        self.crossings = [self._between(*ends) for ends in brackets]
         for k, (a, b) in enumerate(brackets):
-            self.crossings[k] = self._root(a, b) if self.curves.exact else self._interval(a, b, (1 - SCAN) * self.chance / len(brackets))
+            self.crossings[k] = (
+                self._root(a, b)
+                if self.curves.exact
+                else self._interval(a, b, (1 - SCAN) * self.chance / len(brackets))
+            )
 
     def _brackets(self) -> list[tuple[float, float]]:
         """Neighbours of opposite sign, among the points whose sign is told."""
@@ -427,10 +518,18 @@ class _Search:
         return self.labels[1] if self._sign(x) > 0 else self.labels[0]
 
     def _between(self, a: float, b: float) -> Crossing:
-        """A crossing between two points; where values between them are exactly equal it is there."""
+        """A crossing between two points; where values between them are exactly equal it is
+        there.
+        """
         ties = [x for x in sorted(self.seen) if a < x < b] if self.curves.exact else []
         low, high = (ties[0], ties[-1]) if ties else (a, b)
-        return Crossing(low=low, high=high, at=low if low == high else None, below=self._larger(a), above=self._larger(b))
+        return Crossing(
+            low=low,
+            high=high,
+            at=low if low == high else None,
+            below=self._larger(a),
+            above=self._larger(b),
+        )
 
     def _root(self, a: float, b: float) -> Crossing:
         """The exact crossing between two points."""
@@ -439,13 +538,17 @@ class _Search:
         between = self._between(a, b)
         if (between.low, between.high) != (a, b):
             return between
-        root = float(brentq(lambda x: self._gap(x).value, a, b, xtol=1e-13 * max(abs(a), abs(b)), rtol=1e-14))
+        root = float(
+            brentq(lambda x: self._gap(x).value, a, b, xtol=1e-13 * max(abs(a), abs(b)), rtol=1e-14)
+        )
         return Crossing(low=root, high=root, at=root, below=between.below, above=between.above)
 
     def _interval(self, a: float, b: float, chance: float) -> Crossing:
         """The values between two points at which the difference is not told from 0."""
         between = self._between(a, b)
-        inside = _Inversion(gap=self._gap, sign=self._sign(b), critical=critical(chance, self._gap(a).freedom))
+        inside = _Inversion(
+            gap=self._gap, sign=self._sign(b), critical=critical(chance, self._gap(a).freedom)
+        )
         for x in [x for x in self.seen if a <= x <= b]:
             inside.look(x)
         low, at, high = inside.found()
@@ -457,27 +560,42 @@ class _Search:
             gap, chance = self.seen[x]
             half = critical(chance, gap.freedom) * gap.error if gap.error else 0.0
             larger = self._larger(x) if self._sign(x) else None
-            found.append(Point(at=x, first=gap.first, second=gap.second, half_width=half, larger=larger))
+            found.append(
+                Point(at=x, first=gap.first, second=gap.second, half_width=half, larger=larger)
+            )
         return found
 
     def notes(self, factor: float, unit: str) -> tuple[str, ...]:
         """Where the signs leave doubts, and whether time ran out."""
         inside = [(c.low, c.high) for c in self.crossings] + self._brackets()
-        open_ = [x for x in sorted(self.seen) if not self._sign(x) and not any(a <= x <= b for a, b in inside)]
+        open_ = [
+            x
+            for x in sorted(self.seen)
+            if not self._sign(x) and not any(a <= x <= b for a, b in inside)
+        ]
         equal = [x for x in open_ if self.curves.exact or self.seen[x][0].error == 0]
         doubtful = [x for x in open_ if x not in equal]
         found = []
         if equal:
-            found.append(f"both are equal{'' if self.curves.exact else ' in every replication'} at {_listed(equal, factor, unit)}")
+            found.append(
+                f"both are equal{'' if self.curves.exact else ' in every replication'} at "
+                f"{_listed(equal, factor, unit)}"
+            )
         if doubtful:
             where = _listed(doubtful, factor, unit)
             found.append(
-                f"which is larger is not told at {where}: they may touch or cross there; more replications or a longer horizon tell"
+                f"which is larger is not told at {where}: they may touch or cross there; more "
+                "replications or a longer horizon tell"
             )
-        stiff = [x for x in sorted(self.seen) if not self.curves.exact and self.seen[x][0].error == 0 and x not in equal]
+        stiff = [
+            x
+            for x in sorted(self.seen)
+            if not self.curves.exact and self.seen[x][0].error == 0 and x not in equal
+        ]
         if stiff:
             found.append(
-                f"all replications gave one and the same difference at {_listed(stiff, factor, unit)}: its sign is taken from that"
+                "all replications gave one and the same difference at "
+                f"{_listed(stiff, factor, unit)}: its sign is taken from that"
             )
         if not self.complete:
             found.append(f"{self.control.exhausted() or 'stopped'} before all was looked at")
@@ -504,7 +622,9 @@ def _grid(low: float, high: float, count: int) -> list[float]:
 
 @dataclass(slots=True)
 class _Inversion:
-    """The values at which a test does not tell a difference from 0, where the statistic goes from below -``critical`` to above it."""
+    """The values at which a test does not tell a difference from 0, where the statistic goes from
+    below -``critical`` to above it.
+    """
 
     gap: Callable[[float], Gap]
     sign: int
@@ -518,8 +638,10 @@ class _Inversion:
         return self.known[x]
 
     def found(self) -> tuple[float, float, float]:
-        """The low end, the root of the sample's own curve, and the high end; the ends are on the outer side of the searches for them, and
-        take in whatever was seen further out that is not told from 0."""
+        """The low end, the root of the sample's own curve, and the high end; the ends are on the
+        outer side of the searches for them, and take in whatever was seen further out that is not
+        told from 0.
+        """
         p, q = self._search(0.0, CLOSE)
         root = _straight(p, q, self.known[p], self.known[q], 0.0)
         low, _ = self._search(-self.critical, NEAR)
@@ -532,14 +654,18 @@ class _Inversion:
         xs = sorted(self.known)
         p, q = next((a, b) for a, b in pairwise(xs) if self.known[a] <= target < self.known[b])
         for step in range(STEPS):
-            if self.known[q] - self.known[p] <= within * self.critical or q - p <= 1e-12 * max(abs(p), abs(q)):
+            if self.known[q] - self.known[p] <= within * self.critical or q - p <= 1e-12 * max(
+                abs(p), abs(q)
+            ):
                 break
             x = (p + q) / 2 if step % 2 else self._aimed(p, q, target)
             p, q = (x, q) if self.look(x) <= target else (p, x)
         return p, q
 
     def _aimed(self, p: float, q: float, target: float) -> float:
-        """Where a straight line passes the target, kept off the ends; statistics far beyond the critical value say little more."""
+        """Where a straight line passes the target, kept off the ends; statistics far beyond the
+        critical value say little more.
+        """
         most = 3 * self.critical
         ends = (max(self.known[p], target - most), min(self.known[q], target + most))
         x = _straight(p, q, *ends, target)

@@ -1,5 +1,6 @@
-"""Differences between models by common random numbers (:mod:`spn.simulation.common_random_numbers`): what chance does to one it does to the other, and much
-of it cancels in the difference. The gain in variance is measured from the same runs.
+"""Differences between models by common random numbers
+(:mod:`spn.simulation.common_random_numbers`): what chance does to one it does to the other, and
+much of it cancels in the difference. The gain in variance is measured from the same runs.
 """
 
 from __future__ import annotations
@@ -16,7 +17,13 @@ from spn.core.errors import AnalysisError, make_error
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.result import record_to_json
-from spn.simulation.common_random_numbers import PairedRuns, TimeWindow, check_span, find_measure, run_replications
+from spn.simulation.common_random_numbers import (
+    PairedRuns,
+    TimeWindow,
+    check_span,
+    find_measure,
+    run_replications,
+)
 from spn.simulation.control import Control, available_cores
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.intervals import Function, Interval, averages, interval
@@ -28,9 +35,11 @@ REPLICATIONS = 32
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Difference:
-    """An alternative against the first model: the measure's value of both in base units, ``difference`` and ``ratio`` (alternative minus,
-    and over, the first) each ± a half-width. ``gain``: how many times smaller the variance of the difference is than of one between
-    independent runs; below 1 it is larger; inf where all chance cancels, nan where there was none."""
+    """An alternative against the first model: the measure's value of both in base units,
+    ``difference`` and ``ratio`` (alternative minus, and over, the first) each ± a half-width.
+    ``gain``: how many times smaller the variance of the difference is than of one between
+    independent runs; below 1 it is larger; inf where all chance cancels, nan where there was none.
+    """
 
     base: str
     alternative: str
@@ -45,8 +54,10 @@ class Difference:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Differences:
-    """The answer of :func:`difference`. All intervals for differences hold at once with ``confidence``, and so do all for ratios; each
-    alone holds at ``each`` (Bonferroni). ``complete``: all replications asked for were made."""
+    """The answer of :func:`difference`. All intervals for differences hold at once with
+    ``confidence``, and so do all for ratios; each alone holds at ``each`` (Bonferroni).
+    ``complete``: all replications asked for were made.
+    """
 
     measure: str
     rows: tuple[Difference, ...]
@@ -87,13 +98,15 @@ def difference(
     synchronised: bool = True,
     max_seconds: float = 60.0,
 ) -> Differences:
-    """How a measure of each further model differs from that of the first, averaged over ``warmup`` to ``horizon`` (seconds), by
-    ``replications`` runs of every model with common random numbers (``synchronised`` False: independent ones, for comparison).
+    """How a measure of each further model differs from that of the first, averaged over ``warmup``
+    to ``horizon`` (seconds), by ``replications`` runs of every model with common random numbers
+    (``synchronised`` False: independent ones, for comparison).
 
-    ``names`` tell the models apart (default: their own). At ``max_seconds``, or interrupted, it ends with what is done by then and says so.
-    The jackknife over replications gives the intervals, which for ratios holds too; with several alternatives each is at 1 - (1 -
-    confidence) / alternatives (Bonferroni). AnalysisError for fewer than two models, a measure that one does not have or that is no
-    long-run average, options out of range, or fewer than two replications done.
+    ``names`` tell the models apart (default: their own). At ``max_seconds``, or interrupted, it
+    ends with what is done by then and says so. The jackknife over replications gives the intervals,
+    which for ratios holds too; with several alternatives each is at 1 - (1 - confidence) /
+    alternatives (Bonferroni). AnalysisError for fewer than two models, a measure that one does not
+    have or that is no long-run average, options out of range, or fewer than two replications done.
     """
     seed = fresh_seed() if seed is None else seed
     _check(models, names)
@@ -106,14 +119,26 @@ def difference(
     n = run_replications(runs, replications, offsets=offsets)
     if n < 2:
         if control.interrupted:
-            raise make_error(AnalysisError, "E0706", "interrupted before two replications of every model were done")
+            raise make_error(
+                AnalysisError,
+                "E0706",
+                "interrupted before two replications of every model were done",
+            )
         help = "allow more seconds, or a shorter horizon"
-        raise make_error(AnalysisError, "E0706", "fewer than two replications of every model were done in time", help=help)
+        raise make_error(
+            AnalysisError,
+            "E0706",
+            "fewer than two replications of every model were done in time",
+            help=help,
+        )
     each = 1 - (1 - confidence) / (len(models) - 1)
     labels = list(names) if names is not None else [m.name for m in models]
     samples = [(r.rows(n, first=k), r.function) for r, k in zip(runs, offsets, strict=True)]
     asked_for = find_measure(models[0], measure)
-    rows = tuple(_against(samples[0], other, labels[0], label, each) for other, label in zip(samples[1:], labels[1:], strict=True))
+    rows = tuple(
+        _against(samples[0], other, labels[0], label, each)
+        for other, label in zip(samples[1:], labels[1:], strict=True)
+    )
     return Differences(
         measure=measure,
         rows=rows,
@@ -137,14 +162,17 @@ def _notes(rows: Sequence[Difference], replications: int, stopped: str) -> Itera
         yield f"{stopped}, with {replications} replications"
     if same := [d.alternative for d in rows if d.half_width == 0]:
         yield (
-            f"{', '.join(same)}: all {replications} replications gave one and the same difference; unless nothing is drawn, "
+            f"{', '.join(same)}: all {replications} replications gave one and the same "
+            "difference; unless nothing is drawn, "
             "more replications or a longer horizon tell how wide the interval is"
         )
 
 
 def _check(models: Sequence[Model], names: Sequence[str] | None) -> None:
     if len(models) < 2:
-        raise make_error(AnalysisError, "E0705", f"there is {len(models)} model; a difference takes two")
+        raise make_error(
+            AnalysisError, "E0705", f"there is {len(models)} model; a difference takes two"
+        )
     if names is not None and len(names) != len(models):
         raise make_error(AnalysisError, "E0705", "there is not one name for each model")
 
@@ -155,11 +183,14 @@ def paired_runs(model: Model, measure: str, span: TimeWindow, control: Control) 
     return PairedRuns(model, (m,), required_primitives([m.body], model), span, control)
 
 
-Paired = tuple[Floats, Function]  # rows (1, averages of the primitives), and the measure as a function of these
+# rows (1, averages of the primitives), and the measure as a function of these
+Paired = tuple[Floats, Function]
 
 
 def apart(first: Paired, other: Paired, confidence: float, *, ratio: bool = False) -> Interval:
-    """The jackknife interval of ``other`` minus ``first``, or of their ratio, from rows that belong together."""
+    """The jackknife interval of ``other`` minus ``first``, or of their ratio, from rows that belong
+    together.
+    """
     a, b = first[0], other[0]
     split = a.shape[1] - 1
     both = np.concatenate([a, b[:, 1:]], axis=1)
@@ -174,9 +205,13 @@ def apart(first: Paired, other: Paired, confidence: float, *, ratio: bool = Fals
     return interval(both, over if ratio else minus, confidence)
 
 
-def _against(first: Paired, other: Paired, base: str, alternative: str, confidence: float) -> Difference:
+def _against(
+    first: Paired, other: Paired, base: str, alternative: str, confidence: float
+) -> Difference:
     minus, ratio = apart(first, other, confidence), apart(first, other, confidence, ratio=True)
-    alone = [sum(p.variance for p in interval(rows, f, confidence).parts) for rows, f in (first, other)]
+    alone = [
+        sum(p.variance for p in interval(rows, f, confidence).parts) for rows, f in (first, other)
+    ]
     together = sum(p.variance for p in minus.parts)
     return Difference(
         base=base,
@@ -192,5 +227,7 @@ def _against(first: Paired, other: Paired, base: str, alternative: str, confiden
 
 
 def gain(alone: float, together: float) -> float:
-    """How many times smaller one variance is than another; inf where all of it is gone, nan where there was none."""
+    """How many times smaller one variance is than another; inf where all of it is gone, nan where
+    there was none.
+    """
     return alone / together if together > 0 else (math.inf if alone > 0 else math.nan)

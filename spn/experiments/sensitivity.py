@@ -1,10 +1,14 @@
-"""How much each steady-state measure depends on each parameter, and on the speed of each timed transition.
+"""How much each steady-state measure depends on each parameter, and on the speed of each timed
+transition.
 
-The stationary vector is differentiated exactly, by one linear system a measure (:mod:`spn.solvers.markov.sensitivity`). How the rates and rewards
-of the states depend on a parameter is known only through the making of the net (distributions, phases, shares of links, immediate choices), so they
-are computed at a few values beside it, on one and the same state space, and differentiated by differences of an order high enough that
-rounding (about 1e-13 of the rate) is all that is left; what differences of two orders disagree by is the error stated. Parameters that
-change the state space (counts) get the difference to the next integer instead, by a second solution.
+The stationary vector is differentiated exactly, by one linear system a measure
+(:mod:`spn.solvers.markov.sensitivity`). How the rates and rewards of the states depend on a
+parameter is known only through the making of the net (distributions, phases, shares of links,
+immediate choices), so they are computed at a few values beside it, on one and the same state space,
+and differentiated by differences of an order high enough that rounding (about 1e-13 of the rate) is
+all that is left; what differences of two orders disagree by is the error stated. Parameters that
+change the state space (counts) get the difference to the next integer instead, by a second
+solution.
 """
 
 from __future__ import annotations
@@ -46,11 +50,15 @@ KINK = 1e-3  # jump of a slope, relative to the slope, from which there is none 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sensitivity:
-    """How a ``measure`` of a model depends on a parameter or, for ``kind`` ``"speed"``, on the speed of a timed transition (``at`` is 1).
+    """How a ``measure`` of a model depends on a parameter or, for ``kind`` ``"speed"``, on the
+    speed of a timed transition (``at`` is 1).
 
-    ``derivative`` is d measure / d parameter in base units, with ``kind`` ``"difference"`` the change for one more (for a bool: the other
-    value). ``elasticity`` is the relative change of the measure for a relative change of the parameter: 0.5 means 0.5 % for 1 %; nan where
-    the measure is 0. ``error`` estimates the relative error of the rates' derivatives. ``note`` says why there is no figure (nan)."""
+    ``derivative`` is d measure / d parameter in base units, with ``kind`` ``"difference"`` the
+    change for one more (for a bool: the other value). ``elasticity`` is the relative change of the
+    measure for a relative change of the parameter: 0.5 means 0.5 % for 1 %; nan where the measure
+    is 0. ``error`` estimates the relative error of the rates' derivatives. ``note`` says why there
+    is no figure (nan).
+    """
 
     measure: str
     parameter: str
@@ -64,9 +72,11 @@ class Sensitivity:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Sensitivities(NotebookDisplay):
-    """All sensitivities of a model: ``parameters`` and ``speeds``, each measure's in falling order of |elasticity|. ``result`` is the
-    solution that they belong to; ``residual`` the estimated error of the linear systems. ``bottleneck`` names, for each measure, the timed
-    transition whose speed it depends on most."""
+    """All sensitivities of a model: ``parameters`` and ``speeds``, each measure's in falling order
+    of |elasticity|. ``result`` is the solution that they belong to; ``residual`` the estimated
+    error of the linear systems. ``bottleneck`` names, for each measure, the timed transition whose
+    speed it depends on most.
+    """
 
     model: Model
     result: Result
@@ -84,7 +94,9 @@ class Sensitivities(NotebookDisplay):
         return sensitivity_text(self)
 
     def __getitem__(self, names: tuple[str, str]) -> Sensitivity:
-        """``found["throughput", "rate"]``: of a measure to a parameter, or else to the speed of a transition."""
+        """``found["throughput", "rate"]``: of a measure to a parameter, or else to the speed of a
+        transition.
+        """
         for s in (*self.parameters, *self.speeds):
             if (s.measure, s.parameter) == names:
                 return s
@@ -96,16 +108,24 @@ class Sensitivities(NotebookDisplay):
             kind: [{k: value_to_json(getattr(s, k)) for k in s.__slots__} for s in found]
             for kind, found in (("parameters", self.parameters), ("speeds", self.speeds))
         }
-        rest = {"bottleneck": dict(self.bottleneck), "residual": value_to_json(self.residual), "converged": self.converged}
+        rest = {
+            "bottleneck": dict(self.bottleneck),
+            "residual": value_to_json(self.residual),
+            "converged": self.converged,
+        }
         return {**rows, **rest, "notes": list(self.notes), "result": self.result.to_dict()}
 
 
-def sensitivity(model: Model, measures: Sequence[str] | None = None, **options: Any) -> Sensitivities:
-    """The sensitivities of the steady-state ``measures`` (default: all) to every parameter and to the speed of every timed transition.
+def sensitivity(
+    model: Model, measures: Sequence[str] | None = None, **options: Any
+) -> Sensitivities:
+    """The sensitivities of the steady-state ``measures`` (default: all) to every parameter and to
+    the speed of every timed transition.
 
     ``options`` are those of the ``ctmc`` method. Raises AnalysisError if the net is not a Markov
     chain (use :func:`spn.difference` on two variants instead), if the chain has several recurrent
-    classes (E0641), or if a measure is not a long-run value (E0642)."""
+    classes (E0641), or if a measure is not a long-run value (E0642).
+    """
     check_keywords(options, CHAIN_OPTIONS, "sensitivity")
     began = time.perf_counter()
     validate_model(model)
@@ -118,7 +138,10 @@ def sensitivity(model: Model, measures: Sequence[str] | None = None, **options: 
             "compare the file with a modified copy and add `--difference --horizon TIME`"
         )
         raise AnalysisError(*(replace(d, help=help) for d in refused))
-    base = _Point.of(replace(model, measures=chosen, properties=(), sweeps=(), expectations=()), ctmc.Options(**options))
+    base = _Point.of(
+        replace(model, measures=chosen, properties=(), sweeps=(), expectations=()),
+        ctmc.Options(**options),
+    )
     asked = _Asked(base, ctmc.Options(**options))
     parameters = [s for p in model.parameters for s in asked.parameter(p)]
     speeds = [s for t in model.net.transitions if isinstance(t, Timed) for s in asked.speed(t)]
@@ -137,11 +160,21 @@ def sensitivity(model: Model, measures: Sequence[str] | None = None, **options: 
 
 def _ranked(measures: Sequence[Measure], found: Sequence[Sensitivity]) -> tuple[Sensitivity, ...]:
     order = {m.name: k for k, m in enumerate(measures)}
-    return tuple(sorted(found, key=lambda s: (order[s.measure], -_told(s.elasticity) if s.elasticity == s.elasticity else 1.0)))
+    return tuple(
+        sorted(
+            found,
+            key=lambda s: (
+                order[s.measure],
+                -_told(s.elasticity) if s.elasticity == s.elasticity else 1.0,
+            ),
+        )
+    )
 
 
 def _told(elasticity: float) -> float:
-    """The size of an elasticity without what rounding made of it, so that equal ones stay in the order of the net."""
+    """The size of an elasticity without what rounding made of it, so that equal ones stay in the
+    order of the net.
+    """
     return float(f"{abs(elasticity):.8g}") if abs(elasticity) > NOISE else 0.0
 
 
@@ -154,7 +187,7 @@ def _bottlenecks(measures: Sequence[Measure], speeds: Sequence[Sensitivity]) -> 
     return named
 
 
-# --- the chain at one value of a parameter -----------------------------------------------------------------------------------------
+# --- the chain at one value of a parameter --------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,7 +218,11 @@ class _Point:
     def like(self, other: _Point) -> bool:
         """Whether both have the same states and the same arcs between them."""
         a, b = self.space, other.space
-        same = ((a.markings, b.markings), (a.rates.indptr, b.rates.indptr), (a.rates.columns, b.rates.columns))
+        same = (
+            (a.markings, b.markings),
+            (a.rates.indptr, b.rates.indptr),
+            (a.rates.columns, b.rates.columns),
+        )
         return all(x.shape == y.shape and np.array_equal(x, y) for x, y in same)
 
 
@@ -194,20 +231,26 @@ class _Apart(Exception):
 
 
 class _Asked:
-    """What all the questions about one model share: the stationary vector, and one adjoint a measure."""
+    """What all the questions about one model share: the stationary vector, and one adjoint a
+    measure.
+    """
 
     def __init__(self, base: _Point, options: ctmc.Options) -> None:
         self.base, self.options = base, options
-        self.solved: LongRun = long_run(base.space.rates, base.space.initial, options.tolerance, solver=options.solver)
+        self.solved: LongRun = long_run(
+            base.space.rates, base.space.initial, options.tolerance, solver=options.solver
+        )
         apart = ctmc.listed_classes(base.model, base.explored, base.rewards, self.solved)
         if len(apart) > 1:
             raise make_error(
                 AnalysisError,
                 "E0641",
                 f"the chain ends in one of {len(apart)} recurrent classes",
-                help="sensitivities are of an ergodic model; measure one class by itself, or vary the parameter with a sweep",
+                help="sensitivities are of an ergodic model; measure one class by itself, or "
+                "vary the parameter with a sweep",
             )
-        self.final = self.solved.classes[0]  # others differ in the phase of a clock that never runs again, and have the same values
+        # others differ in the phase of a clock that never runs again, and have the same values
+        self.final = self.solved.classes[0]
         self.pi = np.zeros(base.space.n)
         self.pi[self.final.states] = self.final.solution.pi
         self.values = base.values(self.pi)
@@ -217,11 +260,14 @@ class _Asked:
         gains = [self._gains(k) for k in range(len(base.model.measures))]
         self.adjoints: list[Adjoint] = [solver.solve(g[inside]) for g in gains]
         with np.errstate(all="ignore"):
-            self.terms = [float(np.abs(g * self.pi).sum()) for g in gains]  # how large what is summed up to the measure is
+            # how large what is summed up to the measure is
+            self.terms = [float(np.abs(g * self.pi).sum()) for g in gains]
         self.notes: list[str] = []
 
     def _gains(self, k: int) -> Floats:
-        """The derivative of measure k by the probability of each state: that by each primitive, times its reward."""
+        """The derivative of measure k by the probability of each state: that by each primitive,
+        times its reward.
+        """
         m, net = self.base.model.measures[k], self.base.model.net
         wanted = primitives(m.body, net)
         known = {p: ctmc.average(self.base.rewards[p], self.pi) for p in wanted}
@@ -231,7 +277,8 @@ class _Asked:
             at = [value(m.body, net, {**known, p: known[p] + j * step}) for j in MANY]
             factor = math.fsum(float(w) * v for w, v in zip(weights(MANY), at, strict=True)) / step
             reward = np.where(self.pi > 0, self.base.rewards[p], 0.0)
-            with np.errstate(invalid="ignore", over="ignore"):  # a measure beyond the range of numbers; the error says so
+            # a measure beyond the range of numbers; the error says so
+            with np.errstate(invalid="ignore", over="ignore"):
                 gains += factor * reward
         return gains
 
@@ -251,7 +298,12 @@ class _Asked:
         def at(v: Exact) -> _Point:
             model = variant({p.name: v})
             made = {m.name: m for m in model.measures}
-            return _Point.of(replace(model, measures=tuple(made.get(m.name, m) for m in self.base.model.measures)), self.options)
+            return _Point.of(
+                replace(
+                    model, measures=tuple(made.get(m.name, m) for m in self.base.model.measures)
+                ),
+                self.options,
+            )
 
         if p.kind in ("count", "bool"):
             yield from self._difference(p, at)
@@ -262,7 +314,11 @@ class _Asked:
             return
         try:
             yield from self._derivatives(
-                p.name, "derivative", float(p.value), lambda j: at(p.value * (1 + j * STEP)), float(p.value * STEP)
+                p.name,
+                "derivative",
+                float(p.value),
+                lambda j: at(p.value * (1 + j * STEP)),
+                float(p.value * STEP),
             )
         except _Apart:
             yield from self._nothing(p, "it changes the state space")
@@ -275,19 +331,32 @@ class _Asked:
         def at(j: int) -> _Point:
             faster = replace(t, speed=Number(1 + j * STEP) * t.speed)
             net = self.base.model.net
-            changed = replace(net, transitions=tuple(faster if x is t else x for x in net.transitions))
+            changed = replace(
+                net, transitions=tuple(faster if x is t else x for x in net.transitions)
+            )
             return _Point.of(replace(self.base.model, net=changed), self.options)
 
         yield from self._derivatives(t.name, "speed", 1.0, at, float(STEP))
 
-    def _derivatives(self, name: str, kind: str, at: float, point: Callable[[int], _Point], step: float) -> Iterator[Sensitivity]:
+    def _derivatives(
+        self, name: str, kind: str, at: float, point: Callable[[int], _Point], step: float
+    ) -> Iterator[Sensitivity]:
         rates, direct, error = self._differences(point, step)
         for k, m in enumerate(self.base.model.measures):
             moved = slope(self.rates, self.pi[self.final.states], self.adjoints[k].values, rates)
             yield self._one(m.name, name, kind, at, direct[k] + moved, at, error, k)
 
     def _one(
-        self, measure: str, name: str, kind: str, at: float, derivative: float, scale: float, error: float, k: int, note: str = ""
+        self,
+        measure: str,
+        name: str,
+        kind: str,
+        at: float,
+        derivative: float,
+        scale: float,
+        error: float,
+        k: int,
+        note: str = "",
     ) -> Sensitivity:
         base = self.values[k]
         if abs(base) <= ROUNDING * self.terms[k]:
@@ -296,11 +365,22 @@ class _Asked:
             derivative, note = math.nan, "the rates are not smooth in it here"
         elasticity = derivative * scale / base if base else math.nan
         return Sensitivity(
-            measure=measure, parameter=name, kind=kind, at=at, derivative=derivative, elasticity=elasticity, error=error, note=note
+            measure=measure,
+            parameter=name,
+            kind=kind,
+            at=at,
+            derivative=derivative,
+            elasticity=elasticity,
+            error=error,
+            note=note,
         )
 
-    def _differences(self, point: Callable[[int], _Point], step: float) -> tuple[Floats, list[float], float]:
-        """The derivatives of the rates inside the class and of the measures at fixed probabilities, and their relative error."""
+    def _differences(
+        self, point: Callable[[int], _Point], step: float
+    ) -> tuple[Floats, list[float], float]:
+        """The derivatives of the rates inside the class and of the measures at fixed probabilities,
+        and their relative error.
+        """
         seen: dict[int, tuple[Floats, Floats]] = {}
 
         def known(nodes: Sequence[int]) -> None:
@@ -309,7 +389,10 @@ class _Asked:
                     p = self.base if j == 0 else point(j)
                     if not p.like(self.base):
                         raise _Apart
-                    seen[j] = restrict(p.space.rates, self.final.states).values, np.array(p.values(self.pi))
+                    seen[j] = (
+                        restrict(p.space.rates, self.final.states).values,
+                        np.array(p.values(self.pi)),
+                    )
 
         few: Sequence[int] = FEW
         many: Sequence[int] = MANY
@@ -330,7 +413,9 @@ class _Asked:
             error = math.inf
         return second[0], second[1].tolist(), error
 
-    def _aside(self, known: Callable[[Sequence[int]], None]) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    def _aside(
+        self, known: Callable[[Sequence[int]], None]
+    ) -> tuple[tuple[int, ...], tuple[int, ...]]:
         """Steps to one side only, where the other is out of the parameter's range."""
         for side in (-1, 1):
             nodes = tuple(side * j for j in ASIDE)
@@ -344,19 +429,38 @@ class _Asked:
         raise AssertionError("unreachable")
 
     def _difference(self, p: Parameter, at: Callable[[Exact], _Point]) -> Iterator[Sensitivity]:
-        """For a count one more (one less at the end of its range), for a bool the other value: a second solution."""
+        """For a count one more (one less at the end of its range), for a bool the other value: a
+        second solution.
+        """
         error: SpnError | None = None
         for step in (1 - 2 * int(p.value),) if p.kind == "bool" else (1, -1):
             try:
                 other = at(p.value + step)
-                solved = long_run(other.space.rates, other.space.initial, self.options.tolerance, solver=self.options.solver)
+                solved = long_run(
+                    other.space.rates,
+                    other.space.initial,
+                    self.options.tolerance,
+                    solver=self.options.solver,
+                )
             except SpnError as e:
                 error = e
                 continue
             note = "" if solved.converged else "not converged"
-            for k, (m, v) in enumerate(zip(self.base.model.measures, other.values(solved.pi), strict=True)):
+            for k, (m, v) in enumerate(
+                zip(self.base.model.measures, other.values(solved.pi), strict=True)
+            ):
                 change = v - self.values[k] if p.kind == "bool" else (v - self.values[k]) / step
-                yield self._one(m.name, p.name, "difference", float(p.value), change, float(p.value), solved.error, k, note)
+                yield self._one(
+                    m.name,
+                    p.name,
+                    "difference",
+                    float(p.value),
+                    change,
+                    float(p.value),
+                    solved.error,
+                    k,
+                    note,
+                )
             return
         assert error is not None
         yield from self._nothing(p, error.diagnostics[0].message)
@@ -364,12 +468,21 @@ class _Asked:
     def _nothing(self, p: Parameter, why: str) -> Iterator[Sensitivity]:
         for m in self.base.model.measures:
             yield Sensitivity(
-                measure=m.name, parameter=p.name, kind="derivative", at=float(p.value), derivative=math.nan, elasticity=math.nan, note=why
+                measure=m.name,
+                parameter=p.name,
+                kind="derivative",
+                at=float(p.value),
+                derivative=math.nan,
+                elasticity=math.nan,
+                note=why,
             )
 
 
 def _combined(
-    seen: Mapping[int, tuple[Floats, Floats]], base: tuple[Floats, Floats], nodes: Sequence[int], step: float
+    seen: Mapping[int, tuple[Floats, Floats]],
+    base: tuple[Floats, Floats],
+    nodes: Sequence[int],
+    step: float,
 ) -> tuple[Floats, Floats]:
     """The derivatives of rates and measures; of what does not change they are exactly 0."""
     rates, values = (np.zeros_like(part) for part in base)
@@ -379,8 +492,15 @@ def _combined(
     return rates, values
 
 
-def _apart(first: tuple[Floats, Floats], second: tuple[Floats, Floats], base: tuple[Floats, Floats], step: float) -> float:
-    """How far two differences disagree, as elasticities, where those are above 1 relative to them."""
+def _apart(
+    first: tuple[Floats, Floats],
+    second: tuple[Floats, Floats],
+    base: tuple[Floats, Floats],
+    step: float,
+) -> float:
+    """How far two differences disagree, as elasticities, where those are above 1 relative to
+    them.
+    """
     reach = abs(step / float(STEP))  # the value of the parameter
     worst = 0.0
     for a, b, own in zip(first, second, base, strict=True):
@@ -390,10 +510,15 @@ def _apart(first: tuple[Floats, Floats], second: tuple[Floats, Floats], base: tu
     return worst
 
 
-def _jump(seen: Mapping[int, tuple[Floats, Floats]], base: tuple[Floats, Floats], step: float) -> float:
-    """The jump of the slopes at the parameter's value, relative to them: what the sum of both sides' changes has of first order.
+def _jump(
+    seen: Mapping[int, tuple[Floats, Floats]], base: tuple[Floats, Floats], step: float
+) -> float:
+    """The jump of the slopes at the parameter's value, relative to them: what the sum of both
+    sides' changes has of first order.
 
-    With S(h) = f(h) + f(-h) - 2 f(0), which is J h at a kink and of second order elsewhere, J is (4 S(h) - S(2 h)) / 2 h."""
+    With S(h) = f(h) + f(-h) - 2 f(0), which is J h at a kink and of second order elsewhere, J is (4
+    S(h) - S(2 h)) / 2 h.
+    """
     reach = abs(step / float(STEP))
     worst = 0.0
     for k, own in enumerate(base):
@@ -401,12 +526,21 @@ def _jump(seen: Mapping[int, tuple[Floats, Floats]], base: tuple[Floats, Floats]
         slopes = np.abs(seen[1][k] - seen[-1][k]) / (2.0 * abs(step))
         valid = np.isfinite(own) & (np.abs(own) > 0)
         jump = np.abs(4.0 * near - far) / (2.0 * abs(step))
-        worst = max(worst, float((jump[valid] * reach / np.maximum(slopes[valid] * reach, np.abs(own[valid]))).max(initial=0.0)))
+        worst = max(
+            worst,
+            float(
+                (jump[valid] * reach / np.maximum(slopes[valid] * reach, np.abs(own[valid]))).max(
+                    initial=0.0
+                )
+            ),
+        )
     return worst
 
 
 def _long_run_measures(model: Model, names: Sequence[str] | None) -> tuple[Measure, ...]:
-    """The measures of these names, all long-run ones if there are none; AnalysisError E0642 where one is no long-run value."""
+    """The measures of these names, all long-run ones if there are none; AnalysisError E0642 where
+    one is no long-run value.
+    """
     known = {m.name: m for m in model.measures}
     for name in names or ():
         if name not in known:
@@ -418,9 +552,16 @@ def _long_run_measures(model: Model, names: Sequence[str] | None) -> tuple[Measu
     for m in wanted:
         if _special(m, model.net):
             help = "sensitivities are of long-run values; vary the parameter with a sweep instead"
-            raise make_error(AnalysisError, "E0642", f"{m.name} is no long-run value", span=m.span, help=help)
+            raise make_error(
+                AnalysisError, "E0642", f"{m.name} is no long-run value", span=m.span, help=help
+            )
     if not wanted:
-        raise make_error(AnalysisError, "E0642", "there is no long-run measure to differentiate", help="add one: measure x = throughput(…)")
+        raise make_error(
+            AnalysisError,
+            "E0642",
+            "there is no long-run measure to differentiate",
+            help="add one: measure x = throughput(…)",
+        )
     return tuple(wanted)
 
 

@@ -1,7 +1,8 @@
-"""Studies: mechanisms over every combination of the values of some parameters, with all that their models measure and prove.
+"""Studies: mechanisms over every combination of the values of some parameters, with all that their
+models measure and prove.
 
-What is measured goes by the names that the models of models/sgd share (docs/mechanisms.md), so that a model of one's own takes part as soon
-as it has a measure of the name asked for.
+What is measured goes by the names that the models of models/sgd share (docs/mechanisms.md), so that
+a model of one's own takes part as soon as it has a measure of the name asked for.
 """
 
 from __future__ import annotations
@@ -47,7 +48,18 @@ from spn.experiments.compare import (
     stopper,
     warning_notes,
 )
-from spn.experiments.study_result import Axis, Bottleneck, Crossing, Curve, Failure, Mechanism, Point, Proof, Share, Study
+from spn.experiments.study_result import (
+    Axis,
+    Bottleneck,
+    Crossing,
+    Curve,
+    Failure,
+    Mechanism,
+    Point,
+    Proof,
+    Share,
+    Study,
+)
 from spn.experiments.tables.study import at_text
 from spn.io.loading import Setting, overridable_names
 from spn.simulation import load_kernels
@@ -59,20 +71,32 @@ from spn.solvers.selection import MEASURES_SHARE
 from spn.statespace.properties import SAFETY, untimed_net
 from spn.statespace.space import Limits
 
-Line = tuple[str, tuple[tuple[str, float], ...]]  # a mechanism with the values of all parameters but the first
+# a mechanism with the values of all parameters but the first
+Line = tuple[str, tuple[tuple[str, float], ...]]
 P = TypeVar("P", Point, Failure)
 
-BUSY = {"uplink": "uplink", "downlink": "downlink", "network": "network", "server": "server", "training": "compute", "waiting": "barrier"}
+BUSY = {
+    "uplink": "uplink",
+    "downlink": "downlink",
+    "network": "network",
+    "server": "server",
+    "training": "compute",
+    "waiting": "barrier",
+}
 VERSIONS = "versions"  # the parameter that makes a model tell gradients apart
-AGE, GRADIENT = "age", "gradient"  # and then the place of a gradient's staleness, and the transition that fires for each
-FASTER, MUCH_FASTER = 0.001, 0.25  # by which a parameter is improved to see what that brings: where answers are exact, and where not
-EXPLAINED = 0.9  # of a rate, that the elasticities must make up together for the bottleneck to be among them
+# and then the place of a gradient's staleness, and the transition that fires for each
+AGE, GRADIENT = "age", "gradient"
+# by which a parameter is improved to see what that brings: where answers are exact, and where not
+FASTER, MUCH_FASTER = 0.001, 0.25
+# of a rate, that the elasticities must make up together for the bottleneck to be among them
+EXPLAINED = 0.9
 LONG = 5.0  # seconds of proofs from which on it is told that they took longer than the answers
 PROVED = 20_000  # markings up to which properties are decided
 MILLION = 1e6  # examples that a cost is for
 COST = "cost"
 SAME = 1e-9  # relative: a smaller difference is rounding
-STRUCTURAL = ("by the structure", "no firing changes it")  # how reasons begin that need no state space
+# how reasons begin that need no state space
+STRUCTURAL = ("by the structure", "no firing changes it")
 
 
 @strict_keywords
@@ -95,21 +119,27 @@ def study(
     progress: Progress | None = None,
     executor: object = None,
 ) -> Study:
-    """Answer every model file at every combination of the values of the parameters in ``over``, and put the answers side by side.
+    """Answer every model file at every combination of the values of the parameters in ``over``, and
+    put the answers side by side.
 
-    A model that lacks one of them has one point for all of its values; each must be known to one model at least, the first to all. The
-    first is the one that curves go along. All long-run measures of the models are answered; a simulation ends when ``measure`` is known to
-    the relative half-width ``precision`` at ``confidence``. ``max_seconds`` limits the whole study. ``parameters`` are set in all models
-    that have them.
+    A model that lacks one of them has one point for all of its values; each must be known to one
+    model at least, the first to all. The first is the one that curves go along. All long-run
+    measures of the models are answered; a simulation ends when ``measure`` is known to the relative
+    half-width ``precision`` at ``confidence``. ``max_seconds`` limits the whole study.
+    ``parameters`` are set in all models that have them.
 
-    ``prices`` say what an hour of each thing costs that a model counts by a measure or a parameter of that name, in any currency:
-    ``{"workers": 3.06, "servers": 0.4}``. Points then have the measure ``cost``, per million examples.
+    ``prices`` say what an hour of each thing costs that a model counts by a measure or a parameter
+    of that name, in any currency: ``{"workers": 3.06, "servers": 0.4}``. Points then have the
+    measure ``cost``, per million examples.
 
-    ``staleness``: the distribution too, for models with a parameter ``versions``, by a simulation of its own. ``proofs``: whether the
-    properties of the models hold, and whether they are free from deadlock. An interruption (Ctrl-C) returns what was done.
+    ``staleness``: the distribution too, for models with a parameter ``versions``, by a simulation
+    of its own. ``proofs``: whether the properties of the models hold, and whether they are free
+    from deadlock. An interruption (Ctrl-C) returns what was done.
 
-    A point that a model or a method refuses, or whose answer fails, is among the ``failures``, and the others are answered; its error is
-    raised where no point has an answer, no model takes a value, or a model takes none."""
+    A point that a model or a method refuses, or whose answer fails, is among the ``failures``, and
+    the others are answered; its error is raised where no point has an answer, no model takes a
+    value, or a model takes none.
+    """
     started = time.perf_counter()
     axes = _checked(models, over)
     known, names = dict(parameters or {}), distinct([Path(m) for m in models])
@@ -128,7 +158,9 @@ def study(
     if executor is None and sum(bool(may_solve(j.model)) for j in jobs) > 1:
         load_kernels()
     with budget.share(MEASURES_SHARE if proofs else 1):
-        found, failed, complete = answered(jobs, partial(_point, asked=asked), progress=progress, **asked.by)
+        found, failed, complete = answered(
+            jobs, partial(_point, asked=asked), progress=progress, **asked.by
+        )
     check_any(found, failed)
     failures = recorded([*refused, *failed], names)
     uneven = lacking(models, names, [*known, *axes])
@@ -146,7 +178,10 @@ def study(
     ]
     return Study(
         axes=told,
-        mechanisms=tuple(_mechanism(n, m, jobs, axes, uneven.get(n, ())) for n, m in zip(names, models, strict=True)),
+        mechanisms=tuple(
+            _mechanism(n, m, jobs, axes, uneven.get(n, ()))
+            for n, m in zip(names, models, strict=True)
+        ),
         measure=measure,
         points=points,
         failures=failures,
@@ -167,8 +202,9 @@ def study(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Asked:
-    """What is asked of every point: ``first`` is the parameter that curves go along, ``options`` those of the solvers, and ``by`` who
-    computes."""
+    """What is asked of every point: ``first`` is the parameter that curves go along, ``options``
+    those of the solvers, and ``by`` who computes.
+    """
 
     measure: str
     first: str
@@ -180,45 +216,75 @@ class _Asked:
 
     def sampling(self, job: Job, stop: Event | None) -> dict[str, Any]:
         """The options of a job, which one thread answers."""
-        return {**self.options, "seed": seed_of(self.seed, job), "n_jobs": 1, "progress": None if stop is None else stopper(stop)}
+        return {
+            **self.options,
+            "seed": seed_of(self.seed, job),
+            "n_jobs": 1,
+            "progress": None if stop is None else stopper(stop),
+        }
 
 
 def _told(
-    jobs: Sequence[Job], found: Sequence[Point], failures: Sequence[Failure], asked: _Asked, *, complete: bool
+    jobs: Sequence[Job],
+    found: Sequence[Point],
+    failures: Sequence[Failure],
+    asked: _Asked,
+    *,
+    complete: bool,
 ) -> tuple[tuple[Point, ...], tuple[Curve, ...]]:
     """The points with their efficiency, and what the curves through them say."""
-    scaling = asked.measure != COST and all(scales(j.model, asked.first, asked.measure) for j in jobs)
+    scaling = asked.measure != COST and all(
+        scales(j.model, asked.first, asked.measure) for j in jobs
+    )
     points = tuple(_with_efficiency(found, asked) if scaling else found)
     held = _bottlenecks(jobs, points, asked) if scaling and complete else {}
     return points, tuple(_curves(points, failures, asked, held, scaling=scaling))
 
 
-# --- what is asked ----------------------------------------------------------------------------------------------------------------
+# --- what is asked --------------------------------------------------------------------------------
 
 
 def _checked(models: object, over: object) -> dict[str, list[Setting]]:
     """The values of the parameters, once the request is known to be of the right kind."""
     if isinstance(models, str | Path) or not isinstance(models, Sequence):
         raise TypeError(f"models is a list of model files, not {models!r}")
-    if not isinstance(over, Mapping) or any(isinstance(v, str) or not isinstance(v, Iterable) for v in over.values()):
-        raise TypeError(f"over gives the values of each parameter, like {{'workers': range(1, 9)}}, not {over!r}")
+    if not isinstance(over, Mapping) or any(
+        isinstance(v, str) or not isinstance(v, Iterable) for v in over.values()
+    ):
+        raise TypeError(
+            f"over gives the values of each parameter, like {{'workers': range(1, 9)}}, not "
+            f"{over!r}"
+        )
     if not models:
-        raise make_error(ModelError, "E0691", "no model to compare", help="name at least one model file")
+        raise make_error(
+            ModelError, "E0691", "no model to compare", help="name at least one model file"
+        )
     axes = {str(name): list(values) for name, values in over.items()}
     for name in axes or {"the parameters": []}:
         if not axes.get(name):
-            raise make_error(ModelError, "E0691", f"no value of {name} to compare at", help="give some: workers=1..8")
+            raise make_error(
+                ModelError,
+                "E0691",
+                f"no value of {name} to compare at",
+                help="give some: workers=1..8",
+            )
     return axes
 
 
-def _check_first(models: Sequence[str | Path], names: Sequence[str], axes: Mapping[str, object]) -> None:
+def _check_first(
+    models: Sequence[str | Path], names: Sequence[str], axes: Mapping[str, object]
+) -> None:
     """Curves go along the first parameter."""
     has = [overridable_names(m) for m in models]
     first = next(iter(axes))
     for name, own in zip(names, has, strict=True):
         if first not in own and any(first in other for other in has):
-            help = "curves go along the first parameter, which all models have; name another one first"
-            raise make_error(ModelError, "E0201", f"{name} has no parameter {first} to compare over", help=help)
+            help = (
+                "curves go along the first parameter, which all models have; name another one first"
+            )
+            raise make_error(
+                ModelError, "E0201", f"{name} has no parameter {first} to compare over", help=help
+            )
 
 
 def _check_asked(jobs: Sequence[Job], measure: str, prices: Mapping[str, float]) -> None:
@@ -228,17 +294,29 @@ def _check_asked(jobs: Sequence[Job], measure: str, prices: Mapping[str, float])
             check_measure(model, "examples")
         if measure != COST or not prices:
             check_measure(model, measure)
-    counted = [n for m in models for n in (*(x.name for x in m.measures), *(p.name for p in m.parameters))]
+    counted = [
+        n for m in models for n in (*(x.name for x in m.measures), *(p.name for p in m.parameters))
+    ]
     for name, price in prices.items():
         if name not in counted:
             near = closest_match(name, counted)
-            help = f"did you mean {near}?" if near else "price workers, servers or another parameter or measure that is a number"
-            raise make_error(ModelError, "E0201", f"no model counts {name}, so it cannot have a price", help=help)
+            help = (
+                f"did you mean {near}?"
+                if near
+                else "price workers, servers or another parameter or measure that is a number"
+            )
+            raise make_error(
+                ModelError, "E0201", f"no model counts {name}, so it cannot have a price", help=help
+            )
         if isinstance(price, bool) or not isinstance(price, int | float) or not price >= 0:
-            raise make_error(AnalysisError, "E0705", f"the price of {name} is {price!r}; it is a number from 0, for an hour of each")
+            raise make_error(
+                AnalysisError,
+                "E0705",
+                f"the price of {name} is {price!r}; it is a number from 0, for an hour of each",
+            )
 
 
-# --- a point ----------------------------------------------------------------------------------------------------------------------
+# --- a point --------------------------------------------------------------------------------------
 
 
 def _point(job: Job, stop: Event | None, *, asked: _Asked) -> Point:
@@ -256,7 +334,8 @@ def _point(job: Job, stop: Event | None, *, asked: _Asked) -> Point:
         measures=measures,
         method=result.method,
         reason=result.reason,
-        converged=result.converged or (measures[precise].half_width is None and result.method == "simulate"),
+        converged=result.converged
+        or (measures[precise].half_width is None and result.method == "simulate"),
         bottleneck=_busiest(measures),
         staleness=shares,
         provenance=result.provenance,
@@ -267,18 +346,33 @@ def _point(job: Job, stop: Event | None, *, asked: _Asked) -> Point:
 
 def _long_run(model: Model) -> Model:
     """The model with its long-run measures alone."""
-    asked = tuple(m for m in model.measures if not any(isinstance(a, Special) for a in atoms(m.body)))
+    asked = tuple(
+        m for m in model.measures if not any(isinstance(a, Special) for a in atoms(m.body))
+    )
     return replace(model, measures=asked, properties=())
 
 
 def _cost(model: Model, measures: Mapping[str, Estimate], prices: Mapping[str, float]) -> Estimate:
-    """What a million examples cost: the price of an hour of all that the model counts, over the examples of an hour."""
-    counts = {**{p.name: float(p.value) for p in model.parameters}, **{n: v.value for n, v in measures.items()}}
+    """What a million examples cost: the price of an hour of all that the model counts, over the
+    examples of an hour.
+    """
+    counts = {
+        **{p.name: float(p.value) for p in model.parameters},
+        **{n: v.value for n, v in measures.items()},
+    }
     hourly = sum(price * counts.get(name, 0.0) for name, price in prices.items())
     examples = measures["examples"]
     cost = MILLION * hourly / (3600 * examples.value) if examples.value else float("inf")
-    half = None if examples.half_width is None else cost * examples.half_width / examples.value if examples.value else float("inf")
-    return Estimate(value=cost, half_width=half, confidence=examples.confidence, unit="per million examples")
+    half = (
+        None
+        if examples.half_width is None
+        else cost * examples.half_width / examples.value
+        if examples.value
+        else float("inf")
+    )
+    return Estimate(
+        value=cost, half_width=half, confidence=examples.confidence, unit="per million examples"
+    )
 
 
 def _busiest(measures: Mapping[str, Estimate]) -> Bottleneck | None:
@@ -290,15 +384,21 @@ def _busiest(measures: Mapping[str, Estimate]) -> Bottleneck | None:
     return Bottleneck(name=name, by="utilisation", share=used[name])
 
 
-def _attempted(model: Model, measures: Mapping[str, Estimate], options: Mapping[str, Any]) -> tuple[tuple[Share, ...], tuple[str, ...]]:
-    """The distribution of staleness, or why there is none: the point has its measures all the same."""
+def _attempted(
+    model: Model, measures: Mapping[str, Estimate], options: Mapping[str, Any]
+) -> tuple[tuple[Share, ...], tuple[str, ...]]:
+    """The distribution of staleness, or why there is none: the point has its measures all the
+    same.
+    """
     try:
         return _distribution(model, measures, options), ()
     except SpnError as error:
         return (), (f"no distribution of staleness: {error.diagnostics[0].message}",)
 
 
-def _distribution(model: Model, measures: Mapping[str, Estimate], options: Mapping[str, Any]) -> tuple[Share, ...]:
+def _distribution(
+    model: Model, measures: Mapping[str, Estimate], options: Mapping[str, Any]
+) -> tuple[Share, ...]:
     """How many updates gradients are behind; empty where the model does not tell them apart."""
     mean = next((m for m in model.measures if m.name == "staleness"), None)
     if mean is not None and not atoms(mean.body) and measures["staleness"].value == 0:
@@ -309,11 +409,18 @@ def _distribution(model: Model, measures: Mapping[str, Estimate], options: Mappi
     if math.isfinite(budget.remaining()):
         sampling["max_seconds"] = budget.remaining()
     with budget.suspended():
-        found = histogram(model.variant({VERSIONS: 1}), f"#{AGE} | {GRADIENT}", precision=options["precision"], **sampling)
-    return tuple(Share(updates=round(b.low), share=b.share, half_width=b.half_width) for b in found.bins)
+        found = histogram(
+            model.variant({VERSIONS: 1}),
+            f"#{AGE} | {GRADIENT}",
+            precision=options["precision"],
+            **sampling,
+        )
+    return tuple(
+        Share(updates=round(b.low), share=b.share, half_width=b.half_width) for b in found.bins
+    )
 
 
-# --- curves -----------------------------------------------------------------------------------------------------------------------
+# --- curves ---------------------------------------------------------------------------------------
 
 
 def _lines(points: Iterable[P], first: str) -> dict[Line, list[P]]:
@@ -329,16 +436,30 @@ def _with_efficiency(points: Sequence[Point], asked: _Asked) -> Iterator[Point]:
     first, measure = asked.first, asked.measure
     for line in _lines(points, first).values():
         start = line[0]
-        slope = start.measures[measure].value / start.parameters[first] if start.parameters[first] > 0 else 0.0
+        slope = (
+            start.measures[measure].value / start.parameters[first]
+            if start.parameters[first] > 0
+            else 0.0
+        )
         for p in line:
-            yield replace(p, efficiency=p.measures[measure].value / p.parameters[first] / slope) if slope > 0 else p
+            yield (
+                replace(p, efficiency=p.measures[measure].value / p.parameters[first] / slope)
+                if slope > 0
+                else p
+            )
 
 
 def _curves(
-    points: Sequence[Point], failures: Sequence[Failure], asked: _Asked, found: Mapping[int, Bottleneck], *, scaling: bool
+    points: Sequence[Point],
+    failures: Sequence[Failure],
+    asked: _Asked,
+    found: Mapping[int, Bottleneck],
+    *,
+    scaling: bool,
 ) -> Iterator[Curve]:
-    """The curves; ``found`` are the bottlenecks by sensitivity at their ends, by the place of the last point. One without any answer stands
-    there by its name."""
+    """The curves; ``found`` are the bottlenecks by sensitivity at their ends, by the place of the
+    last point. One without any answer stands there by its name.
+    """
     first = asked.first
     place = {id(p): k for k, p in enumerate(points)}
     lines = _lines(points, first)
@@ -356,7 +477,7 @@ def _curves(
         )
 
 
-# --- bottlenecks ------------------------------------------------------------------------------------------------------------------
+# --- bottlenecks ----------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -386,27 +507,40 @@ def _ends(jobs: Sequence[Job], points: Sequence[Point], asked: _Asked) -> Iterat
         )
 
 
-def _bottlenecks(jobs: Sequence[Job], points: Sequence[Point], asked: _Asked) -> dict[int, Bottleneck]:
+def _bottlenecks(
+    jobs: Sequence[Job], points: Sequence[Point], asked: _Asked
+) -> dict[int, Bottleneck]:
     """Those at the ends of curves, by the place of the point."""
     ends = list(_ends(jobs, points, asked))
     with budget.share(0.5):
-        found, _, _ = answered(ends, partial(_most_sensitive, asked=asked), **asked.by)  # where it fails the busiest resource is told
+        # where it fails the busiest resource is told
+        found, _, _ = answered(ends, partial(_most_sensitive, asked=asked), **asked.by)
     return {place: b for place, b in found if b is not None}
 
 
-def _most_sensitive(job: Job, stop: Event | None, *, asked: _Asked) -> tuple[int, Bottleneck | None]:
-    """The parameters whose improvement helps most; None where parameters do not explain the rate (a distribution was given in place of one)."""
+def _most_sensitive(
+    job: Job, stop: Event | None, *, asked: _Asked
+) -> tuple[int, Bottleneck | None]:
+    """The parameters whose improvement helps most; None where parameters do not explain the rate (a
+    distribution was given in place of one).
+    """
     assert isinstance(job, _End)
     gains = {}
     if job.model.variant is not None and job.value.value > 0:
         sampling = asked.sampling(job, stop)
-        gains = {p.name: _gain(job, p, asked.measure, sampling) for p in job.model.parameters if _improvable(p)}
+        gains = {
+            p.name: _gain(job, p, asked.measure, sampling)
+            for p in job.model.parameters
+            if _improvable(p)
+        }
     if sum(g for g, _ in gains.values()) < EXPLAINED:
         return job.place, None
     best, unsure = max(gains.values())
     names = [n for n, (g, h) in gains.items() if best - g <= h + unsure + SAME]
     half = None if job.value.half_width is None else unsure
-    return job.place, Bottleneck(name=" or ".join(names), by="sensitivity", share=best, half_width=half)
+    return job.place, Bottleneck(
+        name=" or ".join(names), by="sensitivity", share=best, half_width=half
+    )
 
 
 def _improvable(p: Parameter) -> bool:
@@ -414,25 +548,33 @@ def _improvable(p: Parameter) -> bool:
 
 
 def _gain(end: _End, p: Parameter, measure: str, options: Mapping[str, Any]) -> tuple[float, float]:
-    """The elasticity of the measure to an improvement of a parameter, and its half-width: by a small step where answers are exact, by one
-    that stands out of the noise where they are simulated."""
+    """The elasticity of the measure to an improvement of a parameter, and its half-width: by a
+    small step where answers are exact, by one that stands out of the noise where they are
+    simulated.
+    """
     assert end.model.variant is not None
     exact = end.value.half_width is None
     factor = 1 + (FASTER if exact else MUCH_FASTER)
-    changed = end.model.variant({p.name: float(p.value) * (factor if p.dimension != TIME else 1 / factor)})
+    changed = end.model.variant(
+        {p.name: float(p.value) * (factor if p.dimension != TIME else 1 / factor)}
+    )
     if changed.net == end.model.net:
         return 0.0, 0.0
-    only = replace(changed, measures=tuple(m for m in changed.measures if m.name == measure), properties=())
+    only = replace(
+        changed, measures=tuple(m for m in changed.measures if m.name == measure), properties=()
+    )
     found = solved(only, {**options, "method": end.method}).measures[measure]
     relative = ((found.half_width or 0.0) + (end.value.half_width or 0.0)) / end.value.value
     return math.log(found.value / end.value.value) / math.log(factor), relative / math.log(factor)
 
 
-# --- crossings --------------------------------------------------------------------------------------------------------------------
+# --- crossings ------------------------------------------------------------------------------------
 
 
 def _crossings(points: Sequence[Point], asked: _Asked) -> Iterator[Crossing]:
-    """Where curves cross that differ in one thing only: the mechanism, or the value of one other parameter and the next."""
+    """Where curves cross that differ in one thing only: the mechanism, or the value of one other
+    parameter and the next.
+    """
     lines = _lines(points, asked.first)
     for one, other in combinations(lines, 2):
         if not _comparable(one, other, list(lines)):
@@ -462,7 +604,9 @@ def _comparable(one: Line, other: Line, lines: Sequence[Line]) -> bool:
     return abs(values.index(a[apart[0]]) - values.index(b[apart[0]])) == 1
 
 
-def _signs(one: Sequence[Point], other: Sequence[Point], asked: _Asked) -> Iterator[tuple[float, int]]:
+def _signs(
+    one: Sequence[Point], other: Sequence[Point], asked: _Asked
+) -> Iterator[tuple[float, int]]:
     """Which of two curves has more, 1 or -1, at the common values where their intervals tell."""
     first, measure = asked.first, asked.measure
     there = {p.parameters[first]: p.measures[measure] for p in other}
@@ -475,7 +619,7 @@ def _signs(one: Sequence[Point], other: Sequence[Point], asked: _Asked) -> Itera
                 yield at, 1 if gap > 0 else -1
 
 
-# --- proofs -----------------------------------------------------------------------------------------------------------------------
+# --- proofs ---------------------------------------------------------------------------------------
 
 
 def _proofs(jobs: Sequence[Job]) -> Iterator[Proof]:
@@ -490,10 +634,24 @@ def _proofs(jobs: Sequence[Job]) -> Iterator[Proof]:
         claims = _claims(job.model)
         key = job.mechanism, canonical((untimed_net(job.model.net), claims))
         proved = known.setdefault(key, {})
-        verdicts = proved | _decided(job.model, [p for p in claims if p.name not in proved], undecided[job.mechanism])
-        proved.update({p.name: verdicts[p.name] for p in claims if p.claim in SAFETY and verdicts[p.name].untimed})
+        verdicts = proved | _decided(
+            job.model, [p for p in claims if p.name not in proved], undecided[job.mechanism]
+        )
+        proved.update(
+            {
+                p.name: verdicts[p.name]
+                for p in claims
+                if p.claim in SAFETY and verdicts[p.name].untimed
+            }
+        )
         for name, f in ((p.name, verdicts[p.name]) for p in claims):
-            how = "" if f.holds is None else "structure" if f.reason.startswith(STRUCTURAL) else "state space"
+            how = (
+                ""
+                if f.holds is None
+                else "structure"
+                if f.reason.startswith(STRUCTURAL)
+                else "state space"
+            )
             before = together.get((job.mechanism, name, f.holds, how))
             together[job.mechanism, name, f.holds, how] = Proof(
                 mechanism=job.mechanism,
@@ -509,16 +667,26 @@ def _proofs(jobs: Sequence[Job]) -> Iterator[Proof]:
     yield from together.values()
 
 
-def _decided(model: Model, claims: Sequence[Property], undecided: dict[str, tuple[int, ...]]) -> dict[str, PropertyResult]:
+def _decided(
+    model: Model, claims: Sequence[Property], undecided: dict[str, tuple[int, ...]]
+) -> dict[str, PropertyResult]:
     """Check properties, with less effort for those that were undecided for a smaller net.
 
     ``undecided`` maps their names to the size of that net, and is updated.
     """
     net = model.net
     size = len(net.places), len(net.transitions), sum(p.initial for p in net.places)
-    hard = {name for name, smaller in undecided.items() if all(a <= b for a, b in zip(smaller, size, strict=True))}
-    verdicts = _found(replace(model, properties=tuple(p for p in claims if p.name not in hard)), PROVED)
-    verdicts |= _found(replace(model, properties=tuple(p for p in claims if p.name in hard)), max(1, PROVED // 10))
+    hard = {
+        name
+        for name, smaller in undecided.items()
+        if all(a <= b for a, b in zip(smaller, size, strict=True))
+    }
+    verdicts = _found(
+        replace(model, properties=tuple(p for p in claims if p.name not in hard)), PROVED
+    )
+    verdicts |= _found(
+        replace(model, properties=tuple(p for p in claims if p.name in hard)), max(1, PROVED // 10)
+    )
     for name, f in verdicts.items():
         if f.holds is None:
             undecided.setdefault(name, size)
@@ -526,11 +694,18 @@ def _decided(model: Model, claims: Sequence[Property], undecided: dict[str, tupl
 
 
 def _found(model: Model, max_states: int) -> dict[str, PropertyResult]:
-    """The verdicts; a claim that means nothing in some marking is undecided, with the error as the reason."""
+    """The verdicts; a claim that means nothing in some marking is undecided, with the error as the
+    reason.
+    """
     try:
         return findings(model, Limits(states=max_states))
     except SpnError as error:
-        return {p.name: PropertyResult(holds=None, claim=p.text or p.claim, reason=error.diagnostics[0].message) for p in model.properties}
+        return {
+            p.name: PropertyResult(
+                holds=None, claim=p.text or p.claim, reason=error.diagnostics[0].message
+            )
+            for p in model.properties
+        }
 
 
 def _claims(model: Model) -> tuple[Property, ...]:
@@ -539,21 +714,31 @@ def _claims(model: Model) -> tuple[Property, ...]:
     return (Property(name="alive", claim="deadlock_free", text="deadlock_free"), *model.properties)
 
 
-# --- the rest ---------------------------------------------------------------------------------------------------------------------
+# --- the rest -------------------------------------------------------------------------------------
 
 
 def _axis(name: str, jobs: Sequence[Job]) -> Axis:
     values = tuple(sorted({j.parameters[name] for j in jobs if name in j.parameters}))
     model = next(j.model for j in jobs if name in j.parameters)
-    dimension = NUMBER if model.unitless else next(p.dimension for p in model.parameters if p.name == name)
+    dimension = (
+        NUMBER if model.unitless else next(p.dimension for p in model.parameters if p.name == name)
+    )
     unit, factor = common_unit(values, dimension)
     return Axis(name=name, values=values, unit=unit, factor=factor)
 
 
-def _mechanism(name: str, file: str | Path, jobs: Sequence[Job], axes: Iterable[str], uneven: tuple[str, ...]) -> Mechanism:
+def _mechanism(
+    name: str, file: str | Path, jobs: Sequence[Job], axes: Iterable[str], uneven: tuple[str, ...]
+) -> Mechanism:
     job = next(j for j in jobs if j.mechanism == name)
     about = " ".join(job.model.doc.split("\n\n")[0].split())
-    return Mechanism(name=name, file=str(file), about=about, lacks=tuple(a for a in axes if a not in job.parameters), uneven=uneven)
+    return Mechanism(
+        name=name,
+        file=str(file),
+        about=about,
+        lacks=tuple(a for a in axes if a not in job.parameters),
+        uneven=uneven,
+    )
 
 
 def _notes(jobs: Sequence[Job], points: Sequence[Point], axes: Sequence[Axis]) -> Iterator[str]:
@@ -561,7 +746,10 @@ def _notes(jobs: Sequence[Job], points: Sequence[Point], axes: Sequence[Axis]) -
         without = dict.fromkeys(j.mechanism for j in jobs if name not in j.parameters)
         if without:
             mark, ranked = (UNEVEN, ", and not ranked") if name in CLUSTER else ("", "")
-            yield f"without a parameter {name}, one row for all of its values{ranked}: {', '.join(n + mark for n in without)}"
+            yield (
+                f"without a parameter {name}, one row for all of its values{ranked}: "
+                f"{', '.join(n + mark for n in without)}"
+            )
     for p in points:
         yield from (f"{p.mechanism} at {at_text(p.parameters, axes)}: {note}" for note in p.notes)
     loose = [p for p in points if not p.converged]
@@ -571,4 +759,7 @@ def _notes(jobs: Sequence[Job], points: Sequence[Point], axes: Sequence[Axis]) -
 
 def _slow(proving: float, answering: float) -> Iterator[str]:
     if proving > max(answering, LONG):
-        yield f"the proofs took {duration(proving)}, the answers {duration(answering)}; without proofs: --no-proofs, or proofs=False"
+        yield (
+            f"the proofs took {duration(proving)}, the answers {duration(answering)}; without "
+            "proofs: --no-proofs, or proofs=False"
+        )

@@ -1,7 +1,9 @@
-"""The record of a study: mechanisms compared over every combination of the values of some parameters.
+"""The record of a study: mechanisms compared over every combination of the values of some
+parameters.
 
-It holds figures alone, is frozen, and has one plain form, :meth:`Study.to_dict`, which stays as it is for one :data:`FORMAT`: fields may
-come, none goes or changes its meaning. :func:`spn.experiments.study.study` makes it; tables, plots, reports and files read it.
+It holds figures alone, is frozen, and has one plain form, :meth:`Study.to_dict`, which stays as it
+is for one :data:`FORMAT`: fields may come, none goes or changes its meaning.
+:func:`spn.experiments.study.study` makes it; tables, plots, reports and files read it.
 """
 
 from __future__ import annotations
@@ -18,7 +20,9 @@ FORMAT: Final = "spn-study/1"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Axis:
-    """A parameter that is varied: its ``values`` in base units, rising, shown as ``value / factor`` in ``unit``."""
+    """A parameter that is varied: its ``values`` in base units, rising, shown as ``value / factor``
+    in ``unit``.
+    """
 
     name: str
     values: tuple[float, ...]
@@ -28,9 +32,11 @@ class Axis:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mechanism:
-    """A model that takes part: its name in the study, its file, what its text says it is, and the varied parameters that it ``lacks``, so
-    that it has one point for all of their values. ``uneven`` are parameters of the cluster that were set or varied and that it does not
-    have: it was answered for another cluster than the others, and is not ranked among them."""
+    """A model that takes part: its name in the study, its file, what its text says it is, and the
+    varied parameters that it ``lacks``, so that it has one point for all of their values.
+    ``uneven`` are parameters of the cluster that were set or varied and that it does not have: it
+    was answered for another cluster than the others, and is not ranked among them.
+    """
 
     name: str
     file: str
@@ -43,10 +49,12 @@ class Mechanism:
 class Bottleneck:
     """What holds a mechanism up, by name.
 
-    ``by`` ``"sensitivity"``: the parameter that the rate depends on most. ``share`` is its elasticity: by how many percent the rate rises
-    where the parameter is better by 1 % (a time shorter, a bandwidth larger); of all parameters they add up to 1. Several names, joined by
-    "or", are not told apart by their intervals (``half_width``, None where exact). ``by`` ``"utilisation"``: the busiest of links, servers
-    and workers, and how busy."""
+    ``by`` ``"sensitivity"``: the parameter that the rate depends on most. ``share`` is its
+    elasticity: by how many percent the rate rises where the parameter is better by 1 % (a time
+    shorter, a bandwidth larger); of all parameters they add up to 1. Several names, joined by "or",
+    are not told apart by their intervals (``half_width``, None where exact). ``by``
+    ``"utilisation"``: the busiest of links, servers and workers, and how busy.
+    """
 
     name: str
     by: str
@@ -56,7 +64,9 @@ class Bottleneck:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Share:
-    """The share of all gradients whose staleness is ``updates``, with the half-width of its interval (None where it is exact)."""
+    """The share of all gradients whose staleness is ``updates``, with the half-width of its
+    interval (None where it is exact).
+    """
 
     updates: int
     share: float
@@ -67,10 +77,12 @@ class Share:
 class Point:
     """One mechanism at one value of each varied ``parameter`` that it has (base units).
 
-    ``measures`` are those of the model that hold in the long run, by name, and ``cost`` where there are prices. ``efficiency`` is the
-    measure of the study per unit of the first parameter, relative to the first point of the curve (None where that says nothing).
-    ``staleness`` is its distribution, empty where it was not asked for or the model does not tell gradients apart. ``notes`` say what else
-    could not be answered."""
+    ``measures`` are those of the model that hold in the long run, by name, and ``cost`` where there
+    are prices. ``efficiency`` is the measure of the study per unit of the first parameter, relative
+    to the first point of the curve (None where that says nothing). ``staleness`` is its
+    distribution, empty where it was not asked for or the model does not tell gradients apart.
+    ``notes`` say what else could not be answered.
+    """
 
     mechanism: str
     parameters: Mapping[str, float]
@@ -101,8 +113,10 @@ class Failure:
 class Curve:
     """The points of a mechanism over the first parameter, the others fixed at ``parameters``.
 
-    ``saturation`` is the first value from which one more unit adds less than a quarter of what the first ones add, None where the range
-    ends before; ``bottleneck`` is that at the last point with an answer."""
+    ``saturation`` is the first value from which one more unit adds less than a quarter of what the
+    first ones add, None where the range ends before; ``bottleneck`` is that at the last point with
+    an answer.
+    """
 
     mechanism: str
     parameters: Mapping[str, float]
@@ -112,9 +126,11 @@ class Curve:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Crossing:
-    """Two curves that cross: up to ``before`` (a value of the first parameter) ``lower`` has more of the measure, from ``after`` on
-    ``higher`` has; between the two, intervals do not tell them apart. The curves, mechanisms with the other parameters at
-    ``higher_parameters`` and ``lower_parameters``, differ in one thing only."""
+    """Two curves that cross: up to ``before`` (a value of the first parameter) ``lower`` has more
+    of the measure, from ``after`` on ``higher`` has; between the two, intervals do not tell them
+    apart. The curves, mechanisms with the other parameters at ``higher_parameters`` and
+    ``lower_parameters``, differ in one thing only.
+    """
 
     higher: str
     lower: str
@@ -126,10 +142,13 @@ class Crossing:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proof:
-    """Whether a claim about every reachable marking of a mechanism holds, at the points ``parameters``.
+    """Whether a claim about every reachable marking of a mechanism holds, at the points
+    ``parameters``.
 
-    ``holds`` is None where that is undecided. ``how`` is ``"structure"`` (arcs alone), ``"state space"`` (all markings) or empty;
-    ``reason`` says it in words. Where the claim fails, ``firings`` lead from the initial marking to ``marking``, which shows it."""
+    ``holds`` is None where that is undecided. ``how`` is ``"structure"`` (arcs alone), ``"state
+    space"`` (all markings) or empty; ``reason`` says it in words. Where the claim fails,
+    ``firings`` lead from the initial marking to ``marking``, which shows it.
+    """
 
     mechanism: str
     name: str
@@ -146,9 +165,10 @@ class Proof:
 class Reading:
     """One measure of one mechanism where the first parameter is ``at``.
 
-    ``value`` and ``half_width`` (None for an exact value) are in base units; shown as ``value / unit_factor`` in ``unit``.
-    ``efficiency`` is the measure per unit of the parameter, relative to that of the mechanism's first point; None where that says
-    nothing."""
+    ``value`` and ``half_width`` (None for an exact value) are in base units; shown as ``value /
+    unit_factor`` in ``unit``. ``efficiency`` is the measure per unit of the parameter, relative to
+    that of the mechanism's first point; None where that says nothing.
+    """
 
     mechanism: str
     at: float
@@ -166,13 +186,21 @@ class Reading:
 
 def reading(v: Estimate, **told: Any) -> Reading:
     """A value as a reading, with what is ``told`` of it besides."""
-    return Reading(value=v.value, half_width=v.half_width, confidence=v.confidence, unit=v.unit, unit_factor=v.unit_factor, **told)
+    return Reading(
+        value=v.value,
+        half_width=v.half_width,
+        confidence=v.confidence,
+        unit=v.unit,
+        unit_factor=v.unit_factor,
+        **told,
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Slice:
-    """One measure of all mechanisms over the first parameter, the others fixed at ``parameters``: a table, or a panel of a plot. Of the
-    ``uneven`` ones it cannot be said which is ahead."""
+    """One measure of all mechanisms over the first parameter, the others fixed at ``parameters``: a
+    table, or a panel of a plot. Of the ``uneven`` ones it cannot be said which is ahead.
+    """
 
     parameters: Mapping[str, float]
     title: str
@@ -193,9 +221,11 @@ class Slice:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Study:
-    """All that was found. ``measure`` is the one that curves, crossings and efficiency are about; ``parameters`` what was set for all
-    points, as written; ``prices`` what an hour of each of the things counted costs. ``points`` are those with an answer, ``failures`` the
-    others. ``complete`` is False after an interruption."""
+    """All that was found. ``measure`` is the one that curves, crossings and efficiency are about;
+    ``parameters`` what was set for all points, as written; ``prices`` what an hour of each of the
+    things counted costs. ``points`` are those with an answer, ``failures`` the others. ``complete``
+    is False after an interruption.
+    """
 
     axes: tuple[Axis, ...]
     mechanisms: tuple[Mechanism, ...]
@@ -215,26 +245,43 @@ class Study:
     version: str = ""
     seconds: float = 0.0
 
-    def of(self, mechanism: str, parameters: Mapping[str, float] | None = None) -> tuple[Point, ...]:
+    def of(
+        self, mechanism: str, parameters: Mapping[str, float] | None = None
+    ) -> tuple[Point, ...]:
         """The points of a mechanism, at those values of parameters that it has."""
-        return tuple(p for p in self.points if p.mechanism == mechanism and agrees(p.parameters, parameters or {}))
+        return tuple(
+            p
+            for p in self.points
+            if p.mechanism == mechanism and agrees(p.parameters, parameters or {})
+        )
 
     def end(self, curve: Curve) -> Point | None:
-        """The point of a curve at the last value of the first parameter; None where that has no answer."""
+        """The point of a curve at the last value of the first parameter; None where that has no
+        answer.
+        """
         first = self.axes[0]
-        return next(iter(self.of(curve.mechanism, {**curve.parameters, first.name: first.values[-1]})), None)
+        return next(
+            iter(self.of(curve.mechanism, {**curve.parameters, first.name: first.values[-1]})), None
+        )
 
     def measures(self) -> tuple[str, ...]:
         """The names of all measures, in the order in which the mechanisms have them."""
         return tuple(dict.fromkeys(name for p in self.points for name in p.measures))
 
     def slices(self, measure: str = "") -> tuple[Slice, ...]:
-        """The study as comparisons of one measure (that of the study, unless named) over the first parameter.
+        """The study as comparisons of one measure (that of the study, unless named) over the first
+        parameter.
 
-        A parameter that every mechanism has is an environment: there is a slice for each combination of such. One that some lack tells
-        variants of a mechanism apart, which then stand beside each other, as all do where there is one mechanism alone."""
+        A parameter that every mechanism has is an environment: there is a slice for each
+        combination of such. One that some lack tells variants of a mechanism apart, which then
+        stand beside each other, as all do where there is one mechanism alone.
+        """
         several = len(self.mechanisms) > 1
-        common = [a for a in self.axes[1:] if several and not any(a.name in m.lacks for m in self.mechanisms)]
+        common = [
+            a
+            for a in self.axes[1:]
+            if several and not any(a.name in m.lacks for m in self.mechanisms)
+        ]
         everywhere = [*(p.parameters for p in self.points), *(f.parameters for f in self.failures)]
         found = dict.fromkeys(tuple(at[a.name] for a in common) for at in everywhere)
         fixed = [dict(zip((a.name for a in common), values, strict=True)) for values in found]
@@ -249,7 +296,9 @@ class Study:
         failures: list[Failure] = []
         saturation: dict[str, float | None] = {}
         for c in (c for c in self.curves if agrees(c.parameters, fixed)):
-            name = ", ".join([c.mechanism, *([told] if (told := at_text(c.parameters, own)) else [])])
+            name = ", ".join(
+                [c.mechanism, *([told] if (told := at_text(c.parameters, own)) else [])]
+            )
             points = [p for p in self.of(c.mechanism, c.parameters) if measure in p.measures]
             rows += [
                 reading(
@@ -264,7 +313,11 @@ class Study:
                 )
                 for p in points
             ]
-            failed = [f for f in self.failures if f.mechanism == c.mechanism and agrees(f.parameters, c.parameters)]
+            failed = [
+                f
+                for f in self.failures
+                if f.mechanism == c.mechanism and agrees(f.parameters, c.parameters)
+            ]
             failures += [replace(f, mechanism=name) for f in failed]
             saturation[name] = c.saturation
             uneven += [name] if c.mechanism in unlike else []
@@ -285,25 +338,55 @@ class Study:
         )
 
     def rows(self) -> Iterator[dict[str, Any]]:
-        """A flat row a point and measure, values in the units they name: what CSV and Parquet files hold. A point that ``failed`` has one
-        row, without a value."""
+        """A flat row a point and measure, values in the units they name: what CSV and Parquet files
+        hold. A point that ``failed`` has one row, without a value.
+        """
         factors = {a.name: a.factor for a in self.axes}
 
         def where(p: Point | Failure) -> dict[str, float | None]:
-            return {name: p.parameters[name] / factors[name] if name in p.parameters else None for name in factors}
+            return {
+                name: p.parameters[name] / factors[name] if name in p.parameters else None
+                for name in factors
+            }
 
         for p in self.points:
             at = where(p)
             for name, v in p.measures.items():
                 half = None if v.half_width is None else v.half_width / v.unit_factor
-                told = {"measure": name, "value": v.value / v.unit_factor, "half_width": half, "unit": v.unit}
-                yield {"mechanism": p.mechanism, **at, **told, "method": p.method, "converged": p.converged, "failed": ""}
+                told = {
+                    "measure": name,
+                    "value": v.value / v.unit_factor,
+                    "half_width": half,
+                    "unit": v.unit,
+                }
+                yield {
+                    "mechanism": p.mechanism,
+                    **at,
+                    **told,
+                    "method": p.method,
+                    "converged": p.converged,
+                    "failed": "",
+                }
         for f in self.failures:
-            nothing = {"measure": self.measure, "value": None, "half_width": None, "unit": "", "method": "", "converged": False}
-            yield {"mechanism": f.mechanism, **where(f), **nothing, "failed": f"{f.code}: {f.reason}"}
+            nothing = {
+                "measure": self.measure,
+                "value": None,
+                "half_width": None,
+                "unit": "",
+                "method": "",
+                "converged": False,
+            }
+            yield {
+                "mechanism": f.mechanism,
+                **where(f),
+                **nothing,
+                "failed": f"{f.code}: {f.reason}",
+            }
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data for JSON: measures in their ``unit``, varied parameters in that of their axis; nan and infinities as strings."""
+        """Plain data for JSON: measures in their ``unit``, varied parameters in that of their axis;
+        nan and infinities as strings.
+        """
         data = {"format": FORMAT, **record_to_json(self)}
         factors = {a.name: a.factor for a in self.axes}
 
@@ -314,15 +397,27 @@ class Study:
             del told["factor"]
             told["values"] = [value_to_json(v / axis.factor) for v in axis.values]
         for point, told in zip(self.points, data["points"], strict=True):
-            told |= {"parameters": at(point.parameters), "measures": {n: estimate_to_json(v) for n, v in point.measures.items()}}
+            told |= {
+                "parameters": at(point.parameters),
+                "measures": {n: estimate_to_json(v) for n, v in point.measures.items()},
+            }
         for failure, told in zip(self.failures, data["failures"], strict=True):
             told["parameters"] = at(failure.parameters)
         first = self.axes[0].factor if self.axes else 1.0
         for curve, told in zip(self.curves, data["curves"], strict=True):
-            told |= {"parameters": at(curve.parameters), "saturation": _scaled(curve.saturation, first)}
+            told |= {
+                "parameters": at(curve.parameters),
+                "saturation": _scaled(curve.saturation, first),
+            }
         for crossing, told in zip(self.crossings, data["crossings"], strict=True):
-            told |= {"higher_parameters": at(crossing.higher_parameters), "lower_parameters": at(crossing.lower_parameters)}
-            told |= {"before": value_to_json(crossing.before / first), "after": value_to_json(crossing.after / first)}
+            told |= {
+                "higher_parameters": at(crossing.higher_parameters),
+                "lower_parameters": at(crossing.lower_parameters),
+            }
+            told |= {
+                "before": value_to_json(crossing.before / first),
+                "after": value_to_json(crossing.after / first),
+            }
         for proof, told in zip(self.proofs, data["proofs"], strict=True):
             told["parameters"] = [at(p) for p in proof.parameters]
         return data

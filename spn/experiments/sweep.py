@@ -31,7 +31,9 @@ class Row:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class SweepTable(NotebookDisplay):
-    """The results of one sweep, in the order of its points; ``model`` is the one swept. ``complete`` is false if points are missing."""
+    """The results of one sweep, in the order of its points; ``model`` is the one swept.
+    ``complete`` is false if points are missing.
+    """
 
     model: Model
     names: tuple[str, ...]
@@ -44,8 +46,16 @@ class SweepTable(NotebookDisplay):
         return sweep_text(self)
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data for JSON: a row a point, with its parameters in base units and the result as :meth:`Result.to_dict` gives it."""
-        rows = [{"parameters": {n: value_to_json(float(v)) for n, v in r.parameters.items()}, **r.result.to_dict()} for r in self.rows]
+        """Plain data for JSON: a row a point, with its parameters in base units and the result as
+        :meth:`Result.to_dict` gives it.
+        """
+        rows = [
+            {
+                "parameters": {n: value_to_json(float(v)) for n, v in r.parameters.items()},
+                **r.result.to_dict(),
+            }
+            for r in self.rows
+        ]
         return {"over": list(self.names), "complete": self.complete, "rows": rows}
 
 
@@ -58,28 +68,47 @@ def sweep(
     max_seconds: float | None = None,
     **options: Any,
 ) -> tuple[SweepTable, ...]:
-    """Solve a model at every point of every ``sweep`` it has; ``method`` and ``options`` are those of :func:`spn.solve`.
+    """Solve a model at every point of every ``sweep`` it has; ``method`` and ``options`` are those
+    of :func:`spn.solve`.
 
-    A parameter that was given a value is not swept. ``watch`` is told which point comes next, and which part of all is done; with an
-    ``executor`` (as :func:`spn.simulate` takes it), which answers many points at a time, which point was answered last.
+    A parameter that was given a value is not swept. ``watch`` is told which point comes next, and
+    which part of all is done; with an ``executor`` (as :func:`spn.simulate` takes it), which
+    answers many points at a time, which point was answered last.
 
-    ``max_seconds`` is shared by all points. A table that lacks points for that reason is incomplete."""
+    ``max_seconds`` is shared by all points. A table that lacks points for that reason is
+    incomplete.
+    """
     chosen = tuple(open_sweeps(validate_model(model)))
     if not chosen:
         name = next((p.name for p in model.parameters if p.name in options), "NAME")
-        help = f'add a `sweep` of a parameter that is not set to the model, or use spn.compare([path], ("{name}", values))'
+        help = (
+            "add a `sweep` of a parameter that is not set to the model, or use "
+            f'spn.compare([path], ("{name}", values))'
+        )
         raise make_error(AnalysisError, "E0616", f"{model.name} has nothing to sweep", help=help)
-    points = [(k, dict(zip(s.names, point, strict=True))) for k, s in enumerate(chosen) for point in s.points]
+    points = [
+        (k, dict(zip(s.names, point, strict=True)))
+        for k, s in enumerate(chosen)
+        for point in s.points
+    ]
     told = watch or (lambda _text, _share: None)
     by = _one_by_one if executor is None else partial(_elsewhere, executor)
     with budget.limit(max_seconds):
         rows, complete = by(model, [values for _, values in points], told, method, options)
-    tables = [_table(model, s, [rows[i] for i, (at, _) in enumerate(points) if at == k and i in rows]) for k, s in enumerate(chosen)]
+    tables = [
+        _table(model, s, [rows[i] for i, (at, _) in enumerate(points) if at == k and i in rows])
+        for k, s in enumerate(chosen)
+    ]
     if complete:
         if points and not rows:
             raise budget.time_limit_error()
-        return tuple(replace(t, complete=len(t.rows) == len(s.points)) for t, s in zip(tables, chosen, strict=True))
-    whole = next((k for k, t in enumerate(tables) if len(t.rows) < len(chosen[k].points)), len(tables) - 1)
+        return tuple(
+            replace(t, complete=len(t.rows) == len(s.points))
+            for t, s in zip(tables, chosen, strict=True)
+        )
+    whole = next(
+        (k for k, t in enumerate(tables) if len(t.rows) < len(chosen[k].points)), len(tables) - 1
+    )
     return (*tables[:whole], replace(tables[whole], complete=False))
 
 
@@ -88,9 +117,15 @@ def _table(model: Model, s: Sweep, rows: Sequence[Row]) -> SweepTable:
 
 
 def _one_by_one(
-    model: Model, points: Sequence[Point], watch: Callable[[str, float], None], method: str, options: Mapping[str, Any]
+    model: Model,
+    points: Sequence[Point],
+    watch: Callable[[str, float], None],
+    method: str,
+    options: Mapping[str, Any],
 ) -> tuple[dict[int, Row], bool]:
-    """The rows of the points, by number, and whether that is all of them: an interrupted simulation ends it."""
+    """The rows of the points, by number, and whether that is all of them: an interrupted simulation
+    ends it.
+    """
     rows: dict[int, Row] = {}
     for k, values in enumerate(points):
         watch(_shown(values), k / len(points))
@@ -112,7 +147,9 @@ def _elsewhere(
     method: str,
     options: Mapping[str, Any],
 ) -> tuple[dict[int, Row], bool]:
-    """As :func:`_one_by_one`, by an executor: the points before the first that is missing after an interruption."""
+    """As :func:`_one_by_one`, by an executor: the points before the first that is missing after an
+    interruption.
+    """
     rows: dict[int, Row] = {}
 
     def take(k: int, found: Result | None) -> None:
@@ -123,13 +160,23 @@ def _elsewhere(
     deadline = time.time() + budget.remaining()
     site = make_backend(executor)
     try:
-        run_units(site, [WorkUnit(_point, (portable(at(model, p)), p, method, dict(options), deadline)) for p in points], Patient(), take)
+        run_units(
+            site,
+            [
+                WorkUnit(_point, (portable(at(model, p)), p, method, dict(options), deadline))
+                for p in points
+            ],
+            Patient(),
+            take,
+        )
     except KeyboardInterrupt:
         return {k: rows[k] for k in takewhile(rows.__contains__, range(len(points)))}, False
     return rows, True
 
 
-def _point(model: Model, values: Point, method: str, options: Mapping[str, Any], deadline: float) -> Result | None:
+def _point(
+    model: Model, values: Point, method: str, options: Mapping[str, Any], deadline: float
+) -> Result | None:
     """Solve one point in one thread. Return None if ``deadline`` (Unix time) passes first."""
     try:
         with budget.limit(max(0.0, deadline - time.time())):
@@ -149,7 +196,9 @@ def _placed(values: Point, answer: Callable[[], Result]) -> Result:
         return answer()
     except SpnError as error:
         first, *others = error.diagnostics
-        raise type(error)(replace(first, notes=(*first.notes, f"at {_shown(values)} of the sweep")), *others) from None
+        raise type(error)(
+            replace(first, notes=(*first.notes, f"at {_shown(values)} of the sweep")), *others
+        ) from None
 
 
 def _shown(values: Mapping[str, Exact]) -> str:
@@ -162,10 +211,17 @@ def portable(model: Model) -> Model:
 
 
 def at(model: Model, values: Point) -> Model:
-    """The model with other values of parameters; AnalysisError where it was built by hand, so that nothing is known to depend on them."""
+    """The model with other values of parameters; AnalysisError where it was built by hand, so that
+    nothing is known to depend on them.
+    """
     if model.variant is None:
         help = "load it from a file or a text"
-        raise make_error(AnalysisError, "E0631", f"{model.name or 'the model'} was built by hand: its parameters cannot change", help=help)
+        raise make_error(
+            AnalysisError,
+            "E0631",
+            f"{model.name or 'the model'} was built by hand: its parameters cannot change",
+            help=help,
+        )
     return model.variant(values)
 
 

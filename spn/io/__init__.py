@@ -1,4 +1,6 @@
-"""Nets in the formats of other tools: one format a file, and these two tables of them, of what is read and of what is written."""
+"""Nets in the formats of other tools: one format a file, and these two tables of them, of what is
+read and of what is written.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,9 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Choice:
-    """What a caller chooses of a file: which of several nets (empty: the only one), and values of its parameters."""
+    """What a caller chooses of a file: which of several nets (empty: the only one), and values of
+    its parameters.
+    """
 
     net: str = ""
     values: Mapping[str, object] = field(default_factory=dict)
@@ -24,9 +28,11 @@ class Choice:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Format:
-    """``recognises`` looks at the first bytes of a file, ``suffixes`` say what a file is meant to be that shows nothing; ``read`` takes the
-    bytes, the name that messages show, a title and the choice, and raises ModelError or DataError with the place of what is wrong.
-    ``settable`` names the parameters of a net; None for a format that has none."""
+    """``recognises`` looks at the first bytes of a file, ``suffixes`` say what a file is meant to
+    be that shows nothing; ``read`` takes the bytes, the name that messages show, a title and the
+    choice, and raises ModelError or DataError with the place of what is wrong. ``settable`` names
+    the parameters of a net; None for a format that has none.
+    """
 
     name: str
     suffixes: tuple[str, ...]
@@ -95,7 +101,11 @@ def _is_xml(head: bytes) -> bool:
 
 def _is_greatspn(head: bytes) -> bool:
     """A project of the editor; one in UTF-16 is told by its suffix alone."""
-    return _is_xml(head) and re.search(rb"<(project|gspn)\b", head) is not None and b"<pnml" not in head
+    return (
+        _is_xml(head)
+        and re.search(rb"<(project|gspn)\b", head) is not None
+        and b"<pnml" not in head
+    )
 
 
 def _is_jmt(head: bytes) -> bool:
@@ -124,24 +134,44 @@ FORMATS = (
     ),
     Format(name="JMT", suffixes=(".jsimg", ".jsim"), recognises=_is_jmt, read=_read_jmt),
     Format(name="ORIS", suffixes=(".xpn",), recognises=_is_oris, read=_read_oris),
-    Format(name="JANI", suffixes=(".jani",), recognises=_is_jani, read=_read_jani, settable=_settable_jani),
-    Format(name="GreatSPN's .net", suffixes=(), recognises=_is_net, read=_read_def, settable=_settable_def),
+    Format(
+        name="JANI",
+        suffixes=(".jani",),
+        recognises=_is_jani,
+        read=_read_jani,
+        settable=_settable_jani,
+    ),
+    Format(
+        name="GreatSPN's .net",
+        suffixes=(),
+        recognises=_is_net,
+        read=_read_def,
+        settable=_settable_def,
+    ),
     Format(name="PNML", suffixes=(".pnml",), recognises=_is_xml, read=_read_pnml),
 )
 
 
 def format_of(data: bytes, name: str) -> Format | None:
-    """The format of a file by its content, else by its suffix; None for a text of the model language, which never begins with ``<``."""
+    """The format of a file by its content, else by its suffix; None for a text of the model
+    language, which never begins with ``<``.
+    """
     by_content = next((f for f in FORMATS if f.recognises(data[:1024])), None)
-    return by_content or next((f for f in FORMATS if PurePath(name).suffix.lower() in f.suffixes), None)
+    return by_content or next(
+        (f for f in FORMATS if PurePath(name).suffix.lower() in f.suffixes), None
+    )
 
 
 def as_bytes(text: str) -> bytes:
-    """A text as the file that it would be: in UTF-8, whatever encoding an XML declaration in it names."""
-    return re.sub(r"\A(\s*<\?xml[^>]*?)\s+encoding\s*=\s*(\"[^\"]*\"|'[^']*')", r"\1", text).encode()
+    """A text as the file that it would be: in UTF-8, whatever encoding an XML declaration in it
+    names.
+    """
+    return re.sub(
+        r"\A(\s*<\?xml[^>]*?)\s+encoding\s*=\s*(\"[^\"]*\"|'[^']*')", r"\1", text
+    ).encode()
 
 
-# --- what is written --------------------------------------------------------------------------------------------------------------
+# --- what is written ------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -208,6 +238,8 @@ TARGETS = (
 
 
 def target_of(key: str, path: str = "") -> Target | None:
-    """The target called ``key``, or the one that the suffix of a path means; None where there is none."""
+    """The target called ``key``, or the one that the suffix of a path means; None where there is
+    none.
+    """
     suffix = PurePath(path).suffix.lower()
     return next((t for t in TARGETS if t.key == key or (not key and suffix in t.suffixes)), None)

@@ -1,7 +1,8 @@
-"""Expressions as other tools write them in attributes and files: numbers, names, ``#place``, arithmetic, comparisons, calls.
+"""Expressions as other tools write them in attributes and files: numbers, names, ``#place``,
+arithmetic, comparisons, calls.
 
-One small grammar serves the formats; which names there are, and whether tokens are written ``#place``, the caller says. Nothing is
-evaluated as code.
+One small grammar serves the formats; which names there are, and whether tokens are written
+``#place``, the caller says. Nothing is evaluated as code.
 """
 
 from __future__ import annotations
@@ -13,17 +14,40 @@ from fractions import Fraction
 
 from spn.core.errors import ModelError, SpnError, closest_match, make_error
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import Binary, BinaryOp, Exact, Node, Number, Tokens, Unary, UnaryOp, call, constant, places_of
+from spn.core.expr.nodes import (
+    Binary,
+    BinaryOp,
+    Exact,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    UnaryOp,
+    call,
+    constant,
+    places_of,
+)
 from spn.core.source import Span
 
 LONGEST = 10_000  # characters: no expression of a model is longer
 DEEPEST = 40  # parentheses inside each other
 LARGEST_EXPONENT = 300  # of a number: 1e300 is still a float
-_TOKEN = re.compile(r"\s*(?:(\d+\.?\d*(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?)|(#?[^\W\d]\w*)|(<=|>=|==|!=|&&|\|\||.))", re.DOTALL)
+_TOKEN = re.compile(
+    r"\s*(?:(\d+\.?\d*(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?)|(#?[^\W\d]\w*)|(<=|>=|==|!=|&&|\|\||.))",
+    re.DOTALL,
+)
 _LEVELS: Sequence[Mapping[str, BinaryOp]] = (
     {"||": BinaryOp.OR, "|": BinaryOp.OR},
     {"&&": BinaryOp.AND, "&": BinaryOp.AND},
-    {"==": BinaryOp.EQ, "=": BinaryOp.EQ, "!=": BinaryOp.NE, "<": BinaryOp.LT, "<=": BinaryOp.LE, ">": BinaryOp.GT, ">=": BinaryOp.GE},
+    {
+        "==": BinaryOp.EQ,
+        "=": BinaryOp.EQ,
+        "!=": BinaryOp.NE,
+        "<": BinaryOp.LT,
+        "<=": BinaryOp.LE,
+        ">": BinaryOp.GT,
+        ">=": BinaryOp.GE,
+    },
     {"+": BinaryOp.ADD, "-": BinaryOp.SUB},
     {"*": BinaryOp.MUL, "/": BinaryOp.DIV},
 )
@@ -32,8 +56,9 @@ _FUNCTIONS = ("min", "max", "abs", "floor", "ceil", "sqrt", "ln", "exp")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Names:
-    """``values`` of constants, and the ``places`` that ``#name`` may mean, under the name that the net gives them; with ``bare`` the name
-    alone means its tokens too."""
+    """``values`` of constants, and the ``places`` that ``#name`` may mean, under the name that the
+    net gives them; with ``bare`` the name alone means its tokens too.
+    """
 
     values: Mapping[str, Exact]
     places: Mapping[str, str]
@@ -41,24 +66,36 @@ class Names:
 
 
 def parse(text: str, names: Names, what: str, span: Span | None = None) -> Node:
-    """The expression in a text, constant parts reduced to numbers. ModelError E0831 with ``what`` it is for and where, if it is none."""
+    """The expression in a text, constant parts reduced to numbers. ModelError E0831 with ``what``
+    it is for and where, if it is none.
+    """
     found = fold(_Reader(text, names, what, span).whole())
     if not isinstance(found, Number) and not places_of(found):  # a division by 0, say
-        raise make_error(ModelError, "E0831", f"{what} is {_short(text)!r}, which has no value", span=span)
+        raise make_error(
+            ModelError, "E0831", f"{what} is {_short(text)!r}, which has no value", span=span
+        )
     return found
 
 
 def number(text: str, names: Names, what: str, span: Span | None = None) -> Exact:
-    """The constant value of an expression; ModelError E0831 where it depends on the marking or is undefined."""
+    """The constant value of an expression; ModelError E0831 where it depends on the marking or is
+    undefined.
+    """
     found = constant(parse(text, names, what, span))
     if found is None:
-        raise make_error(ModelError, "E0831", f"{what} is {_short(text)!r}, not a constant number", span=span)
+        raise make_error(
+            ModelError, "E0831", f"{what} is {_short(text)!r}, not a constant number", span=span
+        )
     return found
 
 
 def called(text: str, opening: str, closing: str) -> tuple[str, list[str]] | None:
-    """The name and the arguments of ``Name[a, b]``, None where a text is no call; commas inside parentheses separate nothing."""
-    found = re.fullmatch(rf"\s*([^\W\d]\w*)\s*{re.escape(opening)}(.*){re.escape(closing)}\s*", text, re.DOTALL)
+    """The name and the arguments of ``Name[a, b]``, None where a text is no call; commas inside
+    parentheses separate nothing.
+    """
+    found = re.fullmatch(
+        rf"\s*([^\W\d]\w*)\s*{re.escape(opening)}(.*){re.escape(closing)}\s*", text, re.DOTALL
+    )
     if found is None:
         return None
     parts, depth = [""], 0
@@ -115,7 +152,11 @@ class _Reader:
             sign = self._next()
             self.at += 1
             operand = self._nested(self._signed)
-            return operand if sign == "+" else Unary(UnaryOp.NEGATE if sign == "-" else UnaryOp.NOT, operand)
+            return (
+                operand
+                if sign == "+"
+                else Unary(UnaryOp.NEGATE if sign == "-" else UnaryOp.NOT, operand)
+            )
         base = self._atom()
         if self._next() != "^":
             return base
@@ -162,12 +203,17 @@ class _Reader:
             return Tokens(self.names.places[name])
         near = closest_match(name, self.names.places if self.names.bare else self.names.values)
         what = "place" if self.names.bare else "constant"
-        raise self._wrong(f"has the name {name!r}, which is no {what}", f"did you mean {near}?" if near else "")
+        raise self._wrong(
+            f"has the name {name!r}, which is no {what}", f"did you mean {near}?" if near else ""
+        )
 
     def _tokens(self, name: str) -> Node:
         if name not in self.names.places:
             near = closest_match(name, self.names.places)
-            raise self._wrong(f"has #{name}, but there is no place {name}", f"did you mean #{near}?" if near else "")
+            raise self._wrong(
+                f"has #{name}, but there is no place {name}",
+                f"did you mean #{near}?" if near else "",
+            )
         return Tokens(self.names.places[name])
 
     def _call(self, function: str) -> Node:
@@ -182,4 +228,10 @@ class _Reader:
         return call(function, *arguments)
 
     def _wrong(self, how: str, help: str = "") -> SpnError:
-        return make_error(ModelError, "E0831", f"{self.what} is {_short(self.text)!r}: it {how}", span=self.span, help=help)
+        return make_error(
+            ModelError,
+            "E0831",
+            f"{self.what} is {_short(self.text)!r}: it {how}",
+            span=self.span,
+            help=help,
+        )

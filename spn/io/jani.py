@@ -1,10 +1,13 @@
-"""Nets as JANI models (jani-specification 1): one automaton with a location and an edge for each timed transition, a CTMC.
+"""Nets as JANI models (jani-specification 1): one automaton with a location and an edge for each
+timed transition, a CTMC.
 
-With immediate transitions it is a Markov automaton. An edge without a rate stands for all immediates of one priority: what is chance among
-them in a net would be a free choice among edges. Its destinations have the weights, divided by their sum, as probabilities.
+With immediate transitions it is a Markov automaton. An edge without a rate stands for all
+immediates of one priority: what is chance among them in a net would be a free choice among edges.
+Its destinations have the weights, divided by their sum, as probabilities.
 
-Rates are exact quotients. A reward is a transient variable: of a marking where the measure is an average, of an edge for a throughput.
-Source: C. E. Budde, C. Dehnert, E. M. Hahn, A. Hartmanns, S. Junges, A. Turrini, JANI: Quantitative Model and Tool Interaction, TACAS 2017,
+Rates are exact quotients. A reward is a transient variable: of a marking where the measure is an
+average, of an edge for a throughput. Source: C. E. Budde, C. Dehnert, E. M. Hahn, A. Hartmanns, S.
+Junges, A. Turrini, JANI: Quantitative Model and Tool Interaction, TACAS 2017,
 https://doi.org/10.1007/978-3-662-54580-5_9, and its specification at jani-spec.org.
 """
 
@@ -54,8 +57,9 @@ _E = 2.718281828459045
 
 
 def write(model: Model) -> ExportedModel:
-    """A model as a CTMC in JANI, with immediate transitions a Markov automaton. E0851 for distributions that are not exponential and for transfers;
-    see :mod:`spn.io.guarded`."""
+    """A model as a CTMC in JANI, with immediate transitions a Markov automaton. E0851 for
+    distributions that are not exponential and for transfers; see :mod:`spn.io.guarded`.
+    """
     net = guarded(model, NAME, frozenset({TIME, "net", "here"}), immediates=True)
     named = [] if net.immediates else [c.name for c in net.commands]
     names = net.names
@@ -77,9 +81,14 @@ def write(model: Model) -> ExportedModel:
         + [{"name": n, "type": "real", "transient": True, "initial-value": 0} for n in rewards],
         "properties": _properties(net),
         "automata": [_automaton(net, names)],
-        "system": {"elements": [{"automaton": "net"}], "syncs": [{"synchronise": [n], "result": n} for n in named]},
+        "system": {
+            "elements": [{"automaton": "net"}],
+            "syncs": [{"synchronise": [n], "result": n} for n in named],
+        },
     }
-    return ExportedModel(files={"": json.dumps(document, indent=1, ensure_ascii=False) + "\n"}, warnings=net.warnings)
+    return ExportedModel(
+        files={"": json.dumps(document, indent=1, ensure_ascii=False) + "\n"}, warnings=net.warnings
+    )
 
 
 def _automaton(net: Guarded, names: Mapping[str, str]) -> dict[str, Any]:
@@ -90,12 +99,17 @@ def _automaton(net: Guarded, names: Mapping[str, str]) -> dict[str, Any]:
         "name": "net",
         "locations": [location],
         "initial-locations": ["here"],
-        "edges": [*_choices(net, names), *(_edge(c, net, names) for c in net.commands if not c.priority)],
+        "edges": [
+            *_choices(net, names),
+            *(_edge(c, net, names) for c in net.commands if not c.priority),
+        ],
     }
 
 
 def _choices(net: Guarded, names: Mapping[str, str]) -> Iterator[dict[str, Any]]:
-    """An edge for the immediates of each priority, taken where one of them is enabled and none of a higher priority."""
+    """An edge for the immediates of each priority, taken where one of them is enabled and none of a
+    higher priority.
+    """
     above: list[Node] = []
     for level in sorted({c.priority for c in net.commands if c.priority}, reverse=True):
         group = [c for c in net.commands if c.priority == level]
@@ -111,17 +125,25 @@ def _choices(net: Guarded, names: Mapping[str, str]) -> Iterator[dict[str, Any]]
             }
             for c, w in zip(group, weights, strict=True)
         ]
-        yield {"location": "here", "guard": {"exp": condition(fold(guard), names)}, "destinations": ends}
+        yield {
+            "location": "here",
+            "guard": {"exp": condition(fold(guard), names)},
+            "destinations": ends,
+        }
         above.append(some)
 
 
 def _changes(c: Command, net: Guarded, names: Mapping[str, str]) -> list[dict[str, Any]]:
     changes = [{"ref": names[p], "value": value(n, names)} for p, n in c.updates.items()]
-    return changes + [{"ref": n, "value": 1} for n, command in net.firings.items() if command == c.name]
+    return changes + [
+        {"ref": n, "value": 1} for n, command in net.firings.items() if command == c.name
+    ]
 
 
 def _edge(c: Command, net: Guarded, names: Mapping[str, str]) -> dict[str, Any]:
-    """Of a Markov automaton without an action: its edges with a rate are one choice, which has no name (Storm insists)."""
+    """Of a Markov automaton without an action: its edges with a rate are one choice, which has no
+    name (Storm insists).
+    """
     action = "comment" if net.immediates else "action"
     return {
         "location": "here",
@@ -133,9 +155,17 @@ def _edge(c: Command, net: Guarded, names: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _properties(net: Guarded) -> list[dict[str, Any]]:
-    found = [{"name": n, "expression": _asked({"op": "Smin", "exp": n})} for n in (*net.averages, *net.firings)]
+    found = [
+        {"name": n, "expression": _asked({"op": "Smin", "exp": n})}
+        for n in (*net.averages, *net.firings)
+    ]
     for n, body in net.passages.items():
-        reach = {"op": "Emin", "exp": TIME, "accumulate": ["time"], "reach": condition(body, net.names)}
+        reach = {
+            "op": "Emin",
+            "exp": TIME,
+            "accumulate": ["time"],
+            "reach": condition(body, net.names),
+        }
         found.append({"name": n, "expression": _asked(reach)})
     return found
 
@@ -144,7 +174,7 @@ def _asked(values: dict[str, Any]) -> dict[str, Any]:
     return {"op": "filter", "fun": "values", "values": values, "states": {"op": "initial"}}
 
 
-# --- expressions ------------------------------------------------------------------------------------------------------------------------
+# --- expressions ----------------------------------------------------------------------------------
 
 
 def condition(node: Node, names: Mapping[str, str]) -> Any:
@@ -173,11 +203,19 @@ def value(node: Node, names: Mapping[str, str]) -> Any:
         case Unary(operand=x):
             return {"op": "-", "left": 0, "right": value(x, names)}
         case Binary(op=BinaryOp.IDIV, left=a, right=b):
-            return {"op": "floor", "exp": {"op": "/", "left": value(a, names), "right": value(b, names)}}
+            return {
+                "op": "floor",
+                "exp": {"op": "/", "left": value(a, names), "right": value(b, names)},
+            }
         case Binary(op=op, left=a, right=b):
             return _binary(op, value(a, names), value(b, names))
         case Conditional(test=c, then=a, otherwise=b):
-            return {"op": "ite", "if": condition(c, names), "then": value(a, names), "else": value(b, names)}
+            return {
+                "op": "ite",
+                "if": condition(c, names),
+                "then": value(a, names),
+                "else": value(b, names),
+            }
         case Call(function=f, arguments=arguments):
             return _call(f, [value(a, names) for a in arguments])
     raise cannot(NAME, f"the expression {node!r}", getattr(node, "span", None))
@@ -205,4 +243,8 @@ def _call(f: Function, a: list[Any]) -> Any:
 
 def _constant(v: Exact) -> Any:
     exact = Fraction(v)
-    return exact.numerator if exact.denominator == 1 else {"op": "/", "left": exact.numerator, "right": exact.denominator}
+    return (
+        exact.numerator
+        if exact.denominator == 1
+        else {"op": "/", "left": exact.numerator, "right": exact.denominator}
+    )

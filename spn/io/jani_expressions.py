@@ -1,4 +1,6 @@
-"""Expressions of JANI (jani-specification 1) over the tokens of places: guards, rates and values for :mod:`spn.io.jani_in`."""
+"""Expressions of JANI (jani-specification 1) over the tokens of places: guards, rates and values
+for :mod:`spn.io.jani_in`.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,19 @@ from fractions import Fraction
 from typing import Any
 
 from spn.core.errors import ModelError, SpnError, closest_match, make_error
-from spn.core.expr.nodes import Binary, BinaryOp, Call, Conditional, Exact, Function, Node, Number, Tokens, Unary, UnaryOp
+from spn.core.expr.nodes import (
+    Binary,
+    BinaryOp,
+    Call,
+    Conditional,
+    Exact,
+    Function,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    UnaryOp,
+)
 from spn.core.source import Source, Span
 
 DEEPEST = 200  # operators inside each other
@@ -30,7 +44,9 @@ _OPERATORS: Mapping[str, BinaryOp] = {
     "%": BinaryOp.MOD,
     "pow": BinaryOp.POW,
 }
-_FUNCTIONS = {f.value: f for f in (Function.ABS, Function.FLOOR, Function.CEIL, Function.MIN, Function.MAX)}
+_FUNCTIONS = {
+    f.value: f for f in (Function.ABS, Function.FLOOR, Function.CEIL, Function.MIN, Function.MAX)
+}
 
 
 def entries(of: Any, key: str) -> list[dict[str, Any]]:
@@ -56,7 +72,8 @@ class Scope:
     values: dict[str, Exact] = field(default_factory=dict)
     open: set[str] = field(default_factory=set)  # constants without a value
     variables: dict[str, Variable] = field(default_factory=dict)
-    bound: dict[str, Node] = field(default_factory=dict)  # parameters of the function that is written out
+    # parameters of the function that is written out
+    bound: dict[str, Node] = field(default_factory=dict)
     calls: int = 0
 
     def expression(self, e: Any, depth: int = 0) -> Node:
@@ -78,7 +95,9 @@ class Scope:
         if op in _OPERATORS and "left" in e:
             return Binary(_OPERATORS[op], part("left"), part("right"))
         if op in _FUNCTIONS:
-            return Call(_FUNCTIONS[op], (part("exp"),) if "exp" in e else (part("left"), part("right")))
+            return Call(
+                _FUNCTIONS[op], (part("exp"),) if "exp" in e else (part("left"), part("right"))
+            )
         match op:
             case "¬":
                 return Unary(UnaryOp.NOT, part("exp"))
@@ -98,10 +117,20 @@ class Scope:
         found = next((f for f in self.functions if f.get("name") == name), None)
         if found is None or len(entries(found, "parameters")) != len(arguments):
             raise self.unread(f"{name} is no function of {len(arguments)} arguments", "", str(name))
-        outer, self.bound = self.bound, {str(p["name"]): a for p, a in zip(entries(found, "parameters"), arguments, strict=True)}
+        outer, self.bound = (
+            self.bound,
+            {
+                str(p["name"]): a
+                for p, a in zip(entries(found, "parameters"), arguments, strict=True)
+            },
+        )
         self.calls += 1
         if self.calls > DEEPEST:
-            raise self.unread(f"{name} calls itself, or functions are more than {DEEPEST} levels deep", "", str(name))
+            raise self.unread(
+                f"{name} calls itself, or functions are more than {DEEPEST} levels deep",
+                "",
+                str(name),
+            )
         body = self.expression(found.get("body"))
         self.bound, self.calls = outer, self.calls - 1
         return body
@@ -116,9 +145,13 @@ class Scope:
             return Tokens(v.place) if v.low == 0 else Tokens(v.place) + Number(Fraction(v.low))
         if name in self.open:
             message = f"the constant {name} has no value in the file"
-            raise make_error(ModelError, "E0833", message, span=self.at(name), help=f"give it one: -p {name}=1")
+            raise make_error(
+                ModelError, "E0833", message, span=self.at(name), help=f"give it one: -p {name}=1"
+            )
         near = closest_match(name, [*self.values, *self.variables])
-        raise self.unread(f"{name} is no constant or variable", f"did you mean {near}?" if near else "", name)
+        raise self.unread(
+            f"{name} is no constant or variable", f"did you mean {near}?" if near else "", name
+        )
 
     def at(self, name: str) -> Span | None:
         """Where a name stands first in the file."""
@@ -126,4 +159,6 @@ class Scope:
         return None if at < 0 else Span(self.source, at, at + len(name) + 2)
 
     def unread(self, message: str, help: str, name: str = "") -> SpnError:
-        return make_error(ModelError, "E0832", message, span=self.at(name) if name else None, help=help)
+        return make_error(
+            ModelError, "E0832", message, span=self.at(name) if name else None, help=help
+        )

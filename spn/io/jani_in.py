@@ -1,10 +1,13 @@
-"""JANI models (jani-specification 1) as nets: continuous-time Markov chains, and Markov automata whose choices are left to chance.
+"""JANI models (jani-specification 1) as nets: continuous-time Markov chains, and Markov automata
+whose choices are left to chance.
 
-A variable is a place that holds its value above its lower bound; an automaton with several locations gets a place for each; an edge, or the
-edges of several automata that synchronise, becomes a transition for each of its destinations, with the product of the rates. ``x := x + 1``
-is an arc, any other assignment a flush arc with an arc back of as many tokens as the new value. Edges without a rate (Markov automata) are
-immediate transitions; where several of them are enabled at once, JANI leaves the choice open, and here each is equally likely, which is
-told. Source as in :mod:`spn.io.jani`.
+A variable is a place that holds its value above its lower bound; an automaton with several
+locations gets a place for each; an edge, or the edges of several automata that synchronise, becomes
+a transition for each of its destinations, with the product of the rates. ``x := x + 1`` is an arc,
+any other assignment a flush arc with an arc back of as many tokens as the new value. Edges without
+a rate (Markov automata) are immediate transitions; where several of them are enabled at once, JANI
+leaves the choice open, and here each is equally likely, which is told. Source as in
+:mod:`spn.io.jani`.
 """
 
 from __future__ import annotations
@@ -19,7 +22,15 @@ from itertools import product
 from typing import Any
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import DataError, Diagnostic, ModelError, Severity, SpnError, closest_match, make_error
+from spn.core.errors import (
+    DataError,
+    Diagnostic,
+    ModelError,
+    Severity,
+    SpnError,
+    closest_match,
+    make_error,
+)
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     ONE,
@@ -46,8 +57,10 @@ ZERO = Number(Fraction(0))
 
 
 def read(data: bytes, name: str, title: str, values: Mapping[str, object] | None = None) -> Model:
-    """The model in a JANI file. ``values`` set its constants. DataError E0820 where it is no JSON, E0822 where it is no JANI model;
-    ModelError E0832 for kinds of models and expressions that no net says, E0833 for a constant without a value."""
+    """The model in a JANI file. ``values`` set its constants. DataError E0820 where it is no JSON,
+    E0822 where it is no JANI model; ModelError E0832 for kinds of models and expressions that no
+    net says, E0833 for a constant without a value.
+    """
     document, source = _document(data, name)
     given = values or {}
     scope = Scope(source=source, functions=entries(document, "functions"))
@@ -60,7 +73,9 @@ def settable(data: bytes, name: str) -> tuple[str, ...]:
     return tuple(str(c.get("name")) for c in entries(document, "constants"))
 
 
-def _variant(data: bytes, name: str, title: str, values: Mapping[str, object], more: Mapping[str, Exact]) -> Model:
+def _variant(
+    data: bytes, name: str, title: str, values: Mapping[str, object], more: Mapping[str, Exact]
+) -> Model:
     return read(data, name, title, {**values, **more})
 
 
@@ -72,12 +87,26 @@ def _document(data: bytes, name: str) -> tuple[dict[str, Any], Source]:
     except json.JSONDecodeError as error:
         at = min(error.pos, max(0, len(text) - 1))
         help = "was the file cut off, or edited by hand?"
-        raise make_error(DataError, "E0820", f"this is not well-formed JSON: {error.msg}", span=Span(source, at, at + 1), help=help) from None
+        raise make_error(
+            DataError,
+            "E0820",
+            f"this is not well-formed JSON: {error.msg}",
+            span=Span(source, at, at + 1),
+            help=help,
+        ) from None
     except (RecursionError, ValueError) as error:
-        raise make_error(DataError, "E0820", f"{name} cannot be read as JSON: {error or 'too many levels'}") from None
+        raise make_error(
+            DataError, "E0820", f"{name} cannot be read as JSON: {error or 'too many levels'}"
+        ) from None
     if not isinstance(found, dict) or "automata" not in found:
-        help = "a profiling trace is read by `spn trace`" if isinstance(found, dict) and "traceEvents" in found else ""
-        raise make_error(DataError, "E0822", f"{name} is JSON, not a model: JANI has automata", help=help)
+        help = (
+            "a profiling trace is read by `spn trace`"
+            if isinstance(found, dict) and "traceEvents" in found
+            else ""
+        )
+        raise make_error(
+            DataError, "E0822", f"{name} is JSON, not a model: JANI has automata", help=help
+        )
     return found, source
 
 
@@ -112,12 +141,16 @@ class _Reader:
     places: list[Place] = field(default_factory=list)
     warnings: list[Diagnostic] = field(default_factory=list)
     held: dict[str, Node] = field(default_factory=dict)  # of a reward: its value in a marking
-    gains: dict[str, list[tuple[str, Node]]] = field(default_factory=dict)  # of a reward: transitions, and what a firing of each gives
+    # of a reward: transitions, and what a firing of each gives
+    gains: dict[str, list[tuple[str, Node]]] = field(default_factory=dict)
 
     def model(self, variant: Callable[[Mapping[str, Exact]], Model]) -> Model:
         kind = self.document.get("type")
         if kind not in ("ctmc", "ma"):
-            raise self.scope.unread(f"this is a model of the type {kind}", "read are ctmc (Markov chains in continuous time) and ma")
+            raise self.scope.unread(
+                f"this is a model of the type {kind}",
+                "read are ctmc (Markov chains in continuous time) and ma",
+            )
         parameters = tuple(self._constants())
         automata = entries(self.document, "automata")
         for v in entries(self.document, "variables"):
@@ -127,7 +160,11 @@ class _Reader:
                 self._variable(v)
         several = {str(a.get("name")): self._locations(a) for a in automata}
         transitions = tuple(self._transitions(automata, several, kind))
-        net = Net(name=str(self.document.get("name") or self.title), places=tuple(self.places), transitions=transitions)
+        net = Net(
+            name=str(self.document.get("name") or self.title),
+            places=tuple(self.places),
+            transitions=transitions,
+        )
         if problems := check(net):
             raise ModelError(*problems)
         measures = tuple(self._measures(automata, several))
@@ -150,22 +187,45 @@ class _Reader:
             if name not in declared:
                 near = closest_match(name, declared)
                 known = f"there are {', '.join(declared)}" if declared else "it has none"
-                raise make_error(ModelError, "E0828", f"this model has no constant {name}", help=f"did you mean {near}?" if near else known)
+                raise make_error(
+                    ModelError,
+                    "E0828",
+                    f"this model has no constant {name}",
+                    help=f"did you mean {near}?" if near else known,
+                )
         for name, c in declared.items():
-            value = self._given(name) if name in self.given else self._constant(c.get("value"), f"the constant {name}")
+            value = (
+                self._given(name)
+                if name in self.given
+                else self._constant(c.get("value"), f"the constant {name}")
+            )
             if value is None:  # which only matters where it is used
                 self.scope.open.add(name)
                 continue
             self.scope.values[name] = value
-            kind = "count" if c.get("type") == "int" and value >= 0 and value == int(value) else "number"
-            yield Parameter(name=name, kind=kind, value=value, given=name in self.given, span=self.scope.at(name))
+            kind = (
+                "count"
+                if c.get("type") == "int" and value >= 0 and value == int(value)
+                else "number"
+            )
+            yield Parameter(
+                name=name,
+                kind=kind,
+                value=value,
+                given=name in self.given,
+                span=self.scope.at(name),
+            )
 
     def _given(self, name: str) -> Exact:
         value = self.given[name]
         try:
-            return exact(value) if isinstance(value, int | float | Fraction) else Fraction(str(value))
+            return (
+                exact(value) if isinstance(value, int | float | Fraction) else Fraction(str(value))
+            )
         except (ValueError, ZeroDivisionError):
-            raise make_error(ModelError, "E0831", f"the value given for {name} is {value!r}, which is no number") from None
+            raise make_error(
+                ModelError, "E0831", f"the value given for {name} is {value!r}, which is no number"
+            ) from None
 
     def _constant(self, written: Any, what: str) -> Exact | None:
         return None if written is None else constant(self._known(written, what))
@@ -179,7 +239,11 @@ class _Reader:
     def _variable(self, v: dict[str, Any]) -> None:
         name, kind = str(v.get("name")), v.get("type")
         if name in self.scope.variables or name in self.scope.values:
-            raise self.scope.unread(f"the name {name} is used twice", "local variables are read where their names are unique", name)
+            raise self.scope.unread(
+                f"the name {name} is used twice",
+                "local variables are read where their names are unique",
+                name,
+            )
         if v.get("transient"):
             self.rewards.add(name)
             return
@@ -190,9 +254,15 @@ class _Reader:
             raise self.scope.unread(f"the variable {name} is neither int nor bool", "", name)
         start = self._constant(v.get("initial-value"), f"the initial value of {name}")
         if start is None:
-            raise self.scope.unread(f"the variable {name} has no initial value", "nets begin in one marking", name)
+            raise self.scope.unread(
+                f"the variable {name} has no initial value", "nets begin in one marking", name
+            )
         if start != int(start) or start < low:
-            raise self.scope.unread(f"the initial value of {name} is {float(start):g}; it is an integer from {low} on", "", name)
+            raise self.scope.unread(
+                f"the initial value of {name} is {float(start):g}; it is an integer from {low} on",
+                "",
+                name,
+            )
         self.scope.variables[name] = Variable(place=name, low=low)
         self.places.append(Place(name=name, initial=int(start) - low, span=self.scope.at(name)))
 
@@ -201,7 +271,10 @@ class _Reader:
         names = [str(x.get("name")) for x in entries(a, "locations")]
         initial = a.get("initial-locations") or []
         if len(initial) != 1:
-            raise self.scope.unread(f"the automaton {a.get('name')} has {len(initial)} initial locations", "nets begin in one marking")
+            raise self.scope.unread(
+                f"the automaton {a.get('name')} has {len(initial)} initial locations",
+                "nets begin in one marking",
+            )
         if len(names) < 2:
             return {}
         found = {n: f"{a.get('name')}.{n}" for n in names}
@@ -210,8 +283,15 @@ class _Reader:
 
     # --- transitions
 
-    def _transitions(self, automata: Sequence[dict[str, Any]], places: Mapping[str, Mapping[str, str]], kind: str) -> Iterator[Transition]:
-        edges = {str(a.get("name")): [self._edge(str(a.get("name")), i, e) for i, e in enumerate(entries(a, "edges"))] for a in automata}
+    def _transitions(
+        self, automata: Sequence[dict[str, Any]], places: Mapping[str, Mapping[str, str]], kind: str
+    ) -> Iterator[Transition]:
+        edges = {
+            str(a.get("name")): [
+                self._edge(str(a.get("name")), i, e) for i, e in enumerate(entries(a, "edges"))
+            ]
+            for a in automata
+        }
         raw = {str(a.get("name")): entries(a, "edges") for a in automata}
         used: set[str] = set()
         count = waiting = 0
@@ -219,24 +299,42 @@ class _Reader:
             for ends in product(*(e.destinations for e in group)):
                 count += 1
                 if count > MOST:
-                    raise self.scope.unread(f"the automata make more than {MOST:,} transitions together", "synchronise fewer edges")
+                    raise self.scope.unread(
+                        f"the automata make more than {MOST:,} transitions together",
+                        "synchronise fewer edges",
+                    )
                 t = self._transition(_fresh(name, used), group, ends, places, kind)
                 if t is not None:
                     waiting += isinstance(t, Immediate) and len(group[0].destinations) == 1
                     yield t
         if waiting > 1:
-            message = "where several edges without a rate are enabled at once, JANI leaves the choice open; here they are equally likely"
-            self.warnings.append(Diagnostic(code="W0503", message=message, severity=Severity.WARNING))
+            message = (
+                "where several edges without a rate are enabled at once, JANI leaves the choice "
+                "open; here they are equally likely"
+            )
+            self.warnings.append(
+                Diagnostic(code="W0503", message=message, severity=Severity.WARNING)
+            )
 
     def _edge(self, automaton: str, i: int, e: dict[str, Any]) -> _Edge:
         rate = e.get("rate")
         ends = []
         for d in entries(e, "destinations"):
-            chance = self.scope.expression(d["probability"].get("exp")) if isinstance(d.get("probability"), dict) else ONE
+            chance = (
+                self.scope.expression(d["probability"].get("exp"))
+                if isinstance(d.get("probability"), dict)
+                else ONE
+            )
             assigned = entries(d, "assignments")
             if len({a.get("index", 0) for a in assigned}) > 1:
                 raise self.scope.unread(f"edge {i + 1} of {automaton} assigns in several steps", "")
-            ends.append((fold(chance), str(d.get("location")), {str(a.get("ref")): a.get("value") for a in assigned}))
+            ends.append(
+                (
+                    fold(chance),
+                    str(d.get("location")),
+                    {str(a.get("ref")): a.get("value") for a in assigned},
+                )
+            )
         guard, said = e.get("guard"), str(e.get("comment", ""))
         return _Edge(
             automaton=automaton,
@@ -247,28 +345,53 @@ class _Reader:
             destinations=tuple(ends),
         )
 
-    def _groups(self, edges: Mapping[str, list[_Edge]], raw: Mapping[str, list[dict[str, Any]]]) -> Iterator[tuple[str, tuple[_Edge, ...]]]:
-        """Edges that are taken together: one without an action alone, others as the composition says."""
+    def _groups(
+        self, edges: Mapping[str, list[_Edge]], raw: Mapping[str, list[dict[str, Any]]]
+    ) -> Iterator[tuple[str, tuple[_Edge, ...]]]:
+        """Edges that are taken together: one without an action alone, others as the composition
+        says.
+        """
         for name, own in edges.items():
-            yield from ((e.name, (e,)) for e, r in zip(own, raw[name], strict=True) if not r.get("action"))
+            yield from (
+                (e.name, (e,)) for e, r in zip(own, raw[name], strict=True) if not r.get("action")
+            )
         system = self.document.get("system") or {}
         elements = [str(e.get("automaton")) for e in entries(system, "elements")] or list(edges)
         if unknown := [e for e in elements if e not in edges]:
-            raise self.scope.unread(f"the composition names {unknown[0]}, which is no automaton", "")
+            raise self.scope.unread(
+                f"the composition names {unknown[0]}, which is no automaton", ""
+            )
         if sorted(elements) != sorted(edges):
-            raise self.scope.unread("an automaton stands several times in the composition, or not at all", "write it out")
+            raise self.scope.unread(
+                "an automaton stands several times in the composition, or not at all",
+                "write it out",
+            )
         by_action = {
-            n: {a: [e for e, r in zip(own, raw[n], strict=True) if r.get("action") == a] for a in {r.get("action") for r in raw[n]}}
+            n: {
+                a: [e for e, r in zip(own, raw[n], strict=True) if r.get("action") == a]
+                for a in {r.get("action") for r in raw[n]}
+            }
             for n, own in edges.items()
         }
         syncs = system.get("syncs")
         if syncs is None:
-            actions = dict.fromkeys(str(r["action"]) for n in elements for r in raw[n] if r.get("action"))
-            syncs = [{"synchronise": [a if a in by_action[n] else None for n in elements], "result": a} for a in actions]
+            actions = dict.fromkeys(
+                str(r["action"]) for n in elements for r in raw[n] if r.get("action")
+            )
+            syncs = [
+                {"synchronise": [a if a in by_action[n] else None for n in elements], "result": a}
+                for a in actions
+            ]
         for s in syncs:
-            parts = [by_action[n].get(a, []) for n, a in zip(elements, s.get("synchronise") or [], strict=False) if a is not None]
+            parts = [
+                by_action[n].get(a, [])
+                for n, a in zip(elements, s.get("synchronise") or [], strict=False)
+                if a is not None
+            ]
             if parts:
-                yield from ((str(s.get("result") or group[0].name), group) for group in product(*parts))
+                yield from (
+                    (str(s.get("result") or group[0].name), group) for group in product(*parts)
+                )
 
     def _transition(
         self,
@@ -289,10 +412,14 @@ class _Reader:
             if here:
                 for at, way in ((e.source, ArcKind.INPUT), (to, ArcKind.OUTPUT)):
                     if at not in here:
-                        raise self.scope.unread(f"an edge of {e.automaton} leads to {at}, which is no location", "")
+                        raise self.scope.unread(
+                            f"an edge of {e.automaton} leads to {at}, which is no location", ""
+                        )
                     arcs.append(Arc(kind=way, place=here[at]))
         assigned = [(ref, value) for _, _, changes in ends for ref, value in changes.items()]
-        if len({ref for ref, _ in assigned if ref not in self.rewards}) < sum(ref not in self.rewards for ref, _ in assigned):
+        if len({ref for ref, _ in assigned if ref not in self.rewards}) < sum(
+            ref not in self.rewards for ref, _ in assigned
+        ):
             raise self.scope.unread(f"the edges of {name} assign one variable twice", "")
         for ref, value in assigned:
             if ref in self.rewards:
@@ -302,18 +429,38 @@ class _Reader:
         when = None if guard == ONE else guard
         if all(e.rate is None for e in group):
             if kind == "ctmc":
-                raise self.scope.unread(f"the edges of {name} have no rate", "in a ctmc every edge has one")
+                raise self.scope.unread(
+                    f"the edges of {name} have no rate", "in a ctmc every edge has one"
+                )
             return Immediate(name=name, arcs=tuple(arcs), guard=when, weight=chance)
         rate = fold(_product([chance, *(e.rate for e in group if e.rate is not None)]))
         value = constant(rate)
         if value is None:
-            return Timed(name=name, distribution=Exponential(rate=1.0), speed=rate, arcs=tuple(arcs), guard=when)
+            return Timed(
+                name=name,
+                distribution=Exponential(rate=1.0),
+                speed=rate,
+                arcs=tuple(arcs),
+                guard=when,
+            )
         if not 0 <= value < math.inf:
-            raise make_error(ModelError, "E0825", f"the rate of {name} is {float(value):g}; it is a positive number")
-        return Timed(name=name, distribution=Exponential(rate=float(value)), arcs=tuple(arcs), guard=when) if value else None
+            raise make_error(
+                ModelError,
+                "E0825",
+                f"the rate of {name} is {float(value):g}; it is a positive number",
+            )
+        return (
+            Timed(
+                name=name, distribution=Exponential(rate=float(value)), arcs=tuple(arcs), guard=when
+            )
+            if value
+            else None
+        )
 
     def _assigned(self, ref: str, value: Any, name: str) -> Iterator[Arc]:
-        """An assignment as arcs: a constant change, or all tokens taken and the new number given."""
+        """An assignment as arcs: a constant change, or all tokens taken and the new number
+        given.
+        """
         if ref not in self.scope.variables:
             raise self.scope.unread(f"{name} assigns {ref}, which is no variable", "", ref)
         v = self.scope.variables[ref]
@@ -324,11 +471,17 @@ class _Reader:
             if new != ZERO:
                 yield Arc(kind=ArcKind.OUTPUT, place=v.place, multiplicity=new)
         elif change:
-            yield Arc(kind=ArcKind.INPUT if change < 0 else ArcKind.OUTPUT, place=v.place, multiplicity=Number(abs(change)))
+            yield Arc(
+                kind=ArcKind.INPUT if change < 0 else ArcKind.OUTPUT,
+                place=v.place,
+                multiplicity=Number(abs(change)),
+            )
 
     # --- what is asked
 
-    def _measures(self, automata: Sequence[dict[str, Any]], places: Mapping[str, Mapping[str, str]]) -> Iterator[Measure]:
+    def _measures(
+        self, automata: Sequence[dict[str, Any]], places: Mapping[str, Mapping[str, str]]
+    ) -> Iterator[Measure]:
         self.held = self._held(automata, places)
         left = []
         for p in entries(self.document, "properties"):
@@ -336,16 +489,23 @@ class _Reader:
             if body is None:
                 left.append(str(p.get("name")))
             else:
-                yield Measure(name=str(p.get("name")), body=body, span=self.scope.at(str(p.get("name"))))
+                yield Measure(
+                    name=str(p.get("name")), body=body, span=self.scope.at(str(p.get("name")))
+                )
         if left:
             message = (
-                f"properties that are no averages, times until a condition, or chances of it within a time are left out: {', '.join(left)}"
+                "properties that are no averages, times until a condition, or chances of it "
+                f"within a time are left out: {', '.join(left)}"
             )
             if self.scope.open:
                 message += f" (without a value: {', '.join(sorted(self.scope.open))})"
-            self.warnings.append(Diagnostic(code="W0503", message=message, severity=Severity.WARNING))
+            self.warnings.append(
+                Diagnostic(code="W0503", message=message, severity=Severity.WARNING)
+            )
 
-    def _held(self, automata: Sequence[dict[str, Any]], places: Mapping[str, Mapping[str, str]]) -> dict[str, Node]:
+    def _held(
+        self, automata: Sequence[dict[str, Any]], places: Mapping[str, Mapping[str, str]]
+    ) -> dict[str, Node]:
         found: dict[str, Node] = {}
         for a in automata:
             here = places[str(a.get("name"))]
@@ -360,7 +520,11 @@ class _Reader:
 
     def _asked(self, e: Any) -> Node | None:
         """The measure that a property asks; None for one that is none."""
-        if not isinstance(e, dict) or e.get("op") != "filter" or not isinstance(e.get("values"), dict):
+        if (
+            not isinstance(e, dict)
+            or e.get("op") != "filter"
+            or not isinstance(e.get("values"), dict)
+        ):
             return None
         values, states = e["values"], e.get("states")
         if not isinstance(states, dict) or states.get("op") != "initial":
@@ -372,7 +536,11 @@ class _Reader:
                     return self._average(inner)
                 case "Pmin" | "Pmax":
                     return self._reached(inner)
-                case "Emin" | "Emax" if values.get("accumulate") == ["time"] and "reach" in values and self._is_time(inner):
+                case "Emin" | "Emax" if (
+                    values.get("accumulate") == ["time"]
+                    and "reach" in values
+                    and self._is_time(inner)
+                ):
                     return Passage(fold(self.scope.expression(values["reach"])))
         except SpnError:  # says more than a marking expression does
             return None
@@ -381,7 +549,10 @@ class _Reader:
     def _average(self, inner: Any) -> Node:
         if not isinstance(inner, str) or inner not in self.rewards:
             return Average(fold(self.scope.expression(inner)))
-        parts: list[Node] = [Throughput(t) if gain == ONE else Throughput(t) * gain for t, gain in self.gains.get(inner, [])]
+        parts: list[Node] = [
+            Throughput(t) if gain == ONE else Throughput(t) * gain
+            for t, gain in self.gains.get(inner, [])
+        ]
         if inner in self.held:
             parts.append(Average(fold(self.held[inner])))
         if any(places_of(gain) for _, gain in self.gains.get(inner, [])) or not parts:
@@ -389,7 +560,9 @@ class _Reader:
         return reduce(lambda a, b: a + b, parts)
 
     def _is_time(self, inner: Any) -> bool:
-        return inner == 1 or (isinstance(inner, str) and self.held.get(inner) == ONE and inner not in self.gains)
+        return inner == 1 or (
+            isinstance(inner, str) and self.held.get(inner) == ONE and inner not in self.gains
+        )
 
     def _reached(self, path: Any) -> Node | None:
         """``P(F condition)`` within a time."""
@@ -399,7 +572,11 @@ class _Reader:
         if set(bounds) != {"upper"}:
             return None
         within = constant(fold(self.scope.expression(bounds["upper"])))
-        return None if within is None else Passage(fold(self.scope.expression(path.get("exp"))), within=within)
+        return (
+            None
+            if within is None
+            else Passage(fold(self.scope.expression(path.get("exp"))), within=within)
+        )
 
 
 def _fresh(name: str, used: set[str]) -> str:
@@ -424,7 +601,10 @@ def _change(node: Node, place: str) -> Fraction | None:
     match node:
         case Tokens(place=p) if p == place:
             return Fraction(0)
-        case Binary(op=BinaryOp.ADD, left=Number(value=v), right=rest) | Binary(op=BinaryOp.ADD, left=rest, right=Number(value=v)):
+        case (
+            Binary(op=BinaryOp.ADD, left=Number(value=v), right=rest)
+            | Binary(op=BinaryOp.ADD, left=rest, right=Number(value=v))
+        ):
             change, step = _change(rest, place), Fraction(v)
         case Binary(op=BinaryOp.SUB, left=rest, right=Number(value=v)):
             change, step = _change(rest, place), -Fraction(v)

@@ -1,9 +1,12 @@
-"""Petri nets of JMT, the Java Modelling Tools (``.jsimg``, ``.jsim``): places and transitions of its simulator.
+"""Petri nets of JMT, the Java Modelling Tools (``.jsimg``, ``.jsim``): places and transitions of
+its simulator.
 
-A transition has modes, each with what it takes, what inhibits it, its servers, its distribution or none (immediate), a priority (higher first) and
-a weight; every mode becomes a transition of its own. Classes of customers are colours: with several, every place becomes one for each
-class, ``place.class``. Sources whose arrivals go straight to a place are read too, and sinks; queues and other stations are refused. Distributions
-and their parameters as in JMT's user manual (https://jmt.sourceforge.net).
+A transition has modes, each with what it takes, what inhibits it, its servers, its distribution or
+none (immediate), a priority (higher first) and a weight; every mode becomes a transition of its
+own. Classes of customers are colours: with several, every place becomes one for each class,
+``place.class``. Sources whose arrivals go straight to a place are read too, and sinks; queues and
+other stations are refused. Distributions and their parameters as in JMT's user manual
+(https://jmt.sourceforge.net).
 """
 
 from __future__ import annotations
@@ -30,11 +33,15 @@ MOST = 2**63 - 1
 
 
 def read(data: bytes, name: str, title: str) -> Model:
-    """The model in a file of JMT. DataError E0822 where it is none; ModelError E0832 for what is no Petri net in it, with its place."""
+    """The model in a file of JMT. DataError E0822 where it is none; ModelError E0832 for what is no
+    Petri net in it, with its place.
+    """
     root = parse_xml(data, name)
     sim = root if root.name == "sim" else root.first("sim")
     if sim is None:
-        raise make_error(DataError, "E0822", "there is no model (<sim>) in this file", span=root.span)
+        raise make_error(
+            DataError, "E0822", "there is no model (<sim>) in this file", span=root.span
+        )
     return _Reader(sim, title).model()
 
 
@@ -51,7 +58,9 @@ class _Reader:
     def model(self) -> Model:
         nodes = {e.attributes.get("name", ""): e for e in self.sim.all("node")}
         kinds = {n: _kind(e) for n, e in nodes.items()}
-        places = tuple(p for n, e in nodes.items() if kinds[n] == "place" for p in self._places(n, e))
+        places = tuple(
+            p for n, e in nodes.items() if kinds[n] == "place" for p in self._places(n, e)
+        )
         known = {p.name for p in places}
         sinks = frozenset(n for n, kind in kinds.items() if kind == "sink")
         transitions: list[Transition] = []
@@ -63,11 +72,20 @@ class _Reader:
                 transitions += found.values()
             elif kinds[n] == "source":
                 transitions += self._arrivals(n, e, known)
-        net = Net(name=self.title, places=places, transitions=tuple(transitions), span=self.sim.span)
+        net = Net(
+            name=self.title, places=places, transitions=tuple(transitions), span=self.sim.span
+        )
         if problems := check(net):
             raise ModelError(*problems)
         measures = tuple(self._measures(known, modes))
-        return Model(name=self.title, net=net, measures=measures, unitless=True, warnings=tuple(self.warnings), source=self.sim.span.source)
+        return Model(
+            name=self.title,
+            net=net,
+            measures=measures,
+            unitless=True,
+            warnings=tuple(self.warnings),
+            source=self.sim.span.source,
+        )
 
     # --- places
 
@@ -77,25 +95,40 @@ class _Reader:
 
     def _places(self, name: str, e: Element) -> Iterator[Place]:
         storage = _section(e, "Storage")
-        for c, most in {"": _value(_parameter(storage, "totalCapacity"), -1), **_by_class(_parameter(storage, "capacities"))}.items():
+        for c, most in {
+            "": _value(_parameter(storage, "totalCapacity"), -1),
+            **_by_class(_parameter(storage, "capacities")),
+        }.items():
             if most >= 0:
-                raise _unread(f"place {name} has a capacity{f' for {c}' if c else ''}, beyond which customers are lost or wait", e)
+                raise _unread(
+                    f"place {name} has a capacity{f' for {c}' if c else ''}, beyond which "
+                    "customers are lost or wait",
+                    e,
+                )
         held = self._preloaded(name)
         for c in self.classes:
             yield Place(name=self._coloured(name, c), initial=held.get(c, 0), span=e.span)
 
     def _preloaded(self, station: str) -> dict[str, int]:
         preload = self.sim.first("preload")
-        here = [p for p in (preload.children if preload else []) if p.attributes.get("stationName") == station]
+        here = [
+            p
+            for p in (preload.children if preload else [])
+            if p.attributes.get("stationName") == station
+        ]
         return {
-            c.attributes.get("refClass", ""): int(_number(c.attributes.get("population", "0"), c, whole=True))
+            c.attributes.get("refClass", ""): int(
+                _number(c.attributes.get("population", "0"), c, whole=True)
+            )
             for p in here
             for c in p.children
         }
 
     # --- transitions
 
-    def _modes(self, name: str, e: Element, places: set[str], sinks: frozenset[str]) -> dict[str, Transition]:
+    def _modes(
+        self, name: str, e: Element, places: set[str], sinks: frozenset[str]
+    ) -> dict[str, Transition]:
         enabling, timing, firing = (_section(e, s) for s in ("Enabling", "Timing", "Firing"))
         names = [_text(m) for m in _items(_parameter(timing, "modeNames"))]
         found = {}
@@ -105,7 +138,9 @@ class _Reader:
                 *self._arcs(_item(enabling, "inhibitingConditions", i), ArcKind.INHIBITOR, places),
                 *self._arcs(_item(firing, "firingOutcomes", i), ArcKind.OUTPUT, places, sinks),
             ]
-            found[mode] = self._mode(name if len(names) == 1 else f"{name}.{mode}", timing, i, tuple(arcs))
+            found[mode] = self._mode(
+                name if len(names) == 1 else f"{name}.{mode}", timing, i, tuple(arcs)
+            )
         return found
 
     def _mode(self, name: str, timing: Element, i: int, arcs: tuple[Arc, ...]) -> Transition:
@@ -113,7 +148,13 @@ class _Reader:
         priority, weight = (_item(timing, k, i) for k in ("firingPriorities", "firingWeights"))
         chance = Number(Fraction(_number(_text(weight) or "1", weight)))
         if _class(strategy) == "ZeroServiceTimeStrategy":
-            return Immediate(name=name, arcs=arcs, priority=max(0, _value(priority, 0)) + 1, weight=chance, span=strategy.span)
+            return Immediate(
+                name=name,
+                arcs=arcs,
+                priority=max(0, _value(priority, 0)) + 1,
+                weight=chance,
+                span=strategy.span,
+            )
         servers = _value(_item(timing, "numbersOfServers", i), 1)
         if servers == 0 or servers < -1:
             raise _unread(f"{name} has {servers} servers", strategy)
@@ -126,38 +167,76 @@ class _Reader:
             span=strategy.span,
         )
 
-    def _arcs(self, condition: Element, kind: ArcKind, places: set[str], sinks: frozenset[str] = frozenset()) -> Iterator[Arc]:
-        """The arcs of one condition or outcome: a number for each station and class; 0 is no arc."""
+    def _arcs(
+        self,
+        condition: Element,
+        kind: ArcKind,
+        places: set[str],
+        sinks: frozenset[str] = frozenset(),
+    ) -> Iterator[Arc]:
+        """The arcs of one condition or outcome: a number for each station and class; 0 is no
+        arc.
+        """
         for vector in (v for inner in _items(condition) for v in _items(inner)):
-            station = next((_text(p) for p in vector.children if p.attributes.get("name") == "stationName"), "")
-            entries = next((p for p in vector.children if p.attributes.get("array") == "true"), None)
+            station = next(
+                (_text(p) for p in vector.children if p.attributes.get("name") == "stationName"), ""
+            )
+            entries = next(
+                (p for p in vector.children if p.attributes.get("array") == "true"), None
+            )
             for c, n in _by_class(entries).items():
                 if n <= 0 or station in sinks:
                     continue
                 place = self._coloured(station, c)
                 if place not in places:
-                    raise _unread(f"an arc joins a transition and {station or 'nothing'}, which is no place", vector)
-                yield Arc(kind=kind, place=place, multiplicity=Number(Fraction(n)), span=vector.span)
+                    raise _unread(
+                        f"an arc joins a transition and {station or 'nothing'}, which is no place",
+                        vector,
+                    )
+                yield Arc(
+                    kind=kind, place=place, multiplicity=Number(Fraction(n)), span=vector.span
+                )
 
     def _arrivals(self, name: str, e: Element, places: set[str]) -> Iterator[Timed]:
-        targets = [c.attributes.get("target", "") for c in self.sim.all("connection") if c.attributes.get("source") == name]
+        targets = [
+            c.attributes.get("target", "")
+            for c in self.sim.all("connection")
+            if c.attributes.get("source") == name
+        ]
         strategies = _parameter(_section(e, "RandomSource"), "ServiceStrategy")
         for c, strategy in _paired(strategies):
             if _class(strategy) != "ServiceTimeStrategy":
                 continue  # customers of this class do not come from here
             if len(targets) != 1 or self._coloured(targets[0], c) not in places:
-                raise _unread(f"the source {name} sends customers to {', '.join(targets) or 'nowhere'}; one place is read", e)
+                raise _unread(
+                    f"the source {name} sends customers to {', '.join(targets) or 'nowhere'}; "
+                    "one place is read",
+                    e,
+                )
             arc = Arc(kind=ArcKind.OUTPUT, place=self._coloured(targets[0], c), span=e.span)
-            yield Timed(name=self._coloured(name, c), distribution=_distribution(strategy, name), arcs=(arc,), span=e.span)
+            yield Timed(
+                name=self._coloured(name, c),
+                distribution=_distribution(strategy, name),
+                arcs=(arc,),
+                span=e.span,
+            )
 
     # --- measures
 
-    def _measures(self, places: set[str], modes: Mapping[tuple[str, str], str]) -> Iterator[Measure]:
+    def _measures(
+        self, places: set[str], modes: Mapping[tuple[str, str], str]
+    ) -> Iterator[Measure]:
         left = []
         for e in self.sim.all("measure"):
-            kind, station, of = (e.attributes.get(k, "") for k in ("type", "referenceNode", "referenceUserClass"))
+            kind, station, of = (
+                e.attributes.get(k, "") for k in ("type", "referenceNode", "referenceUserClass")
+            )
             title = e.attributes.get("name", kind)
-            held: list[Node] = [Tokens(p) for c in self.classes if (p := self._coloured(station, c)) in places and of in ("", c)]
+            held: list[Node] = [
+                Tokens(p)
+                for c in self.classes
+                if (p := self._coloured(station, c)) in places and of in ("", c)
+            ]
             if kind == "Number of Customers" and held:
                 total = reduce(operator.add, held[1:], held[0])
                 yield Measure(name=title, body=Average(total), span=e.span)
@@ -166,21 +245,37 @@ class _Reader:
             else:
                 left.append(title)
         if left:
-            message = f"measures that are no numbers of customers or throughputs of a mode are left out: {', '.join(left)}"
-            self.warnings.append(Diagnostic(code="W0503", message=message, span=self.sim.span, severity=Severity.WARNING))
+            message = (
+                "measures that are no numbers of customers or throughputs of a mode are left "
+                f"out: {', '.join(left)}"
+            )
+            self.warnings.append(
+                Diagnostic(
+                    code="W0503", message=message, span=self.sim.span, severity=Severity.WARNING
+                )
+            )
 
 
-# --- the parts of a file --------------------------------------------------------------------------------------------------------------
+# --- the parts of a file --------------------------------------------------------------------------
 
 
 def _kind(e: Element) -> str:
     """What a node is, by the sections that it is made of."""
     sections = {s.attributes.get("className", "") for s in e.all("section")}
-    for section, kind in (("Storage", "place"), ("Enabling", "transition"), ("RandomSource", "source"), ("JobSink", "sink")):
+    for section, kind in (
+        ("Storage", "place"),
+        ("Enabling", "transition"),
+        ("RandomSource", "source"),
+        ("JobSink", "sink"),
+    ):
         if section in sections:
             return kind
     name = e.attributes.get("name", "")
-    raise _unread(f"{name} is no place, transition, source or sink but made of {', '.join(sorted(sections)) or 'nothing'}", e)
+    raise _unread(
+        f"{name} is no place, transition, source or sink but made of "
+        f"{', '.join(sorted(sections)) or 'nothing'}",
+        e,
+    )
 
 
 def _section(e: Element, name: str) -> Element:
@@ -235,7 +330,9 @@ def _number(text: str, e: Element, *, whole: bool = False) -> float:
     except ValueError:
         found = math.nan
     if not math.isfinite(found) or (whole and (found != int(found) or abs(found) > MOST)):
-        raise make_error(ModelError, "E0825", f"{text!r} is no {'whole ' if whole else ''}number", span=e.span)
+        raise make_error(
+            ModelError, "E0825", f"{text!r} is no {'whole ' if whole else ''}number", span=e.span
+        )
     return found
 
 
@@ -243,15 +340,19 @@ def _class(e: Element) -> str:
     return e.attributes.get("classPath", "").rpartition(".")[2]
 
 
-# --- distributions -----------------------------------------------------------------------------------------------------------------------------
+# --- distributions --------------------------------------------------------------------------------
 
 _DISTRIBUTIONS: Mapping[str, Callable[[Mapping[str, float]], Distribution]] = {
     "Exponential": lambda v: distribution("exp", rate=v["lambda"]),
     "DeterministicDistr": lambda v: distribution("det", v["t"]),
     "Uniform": lambda v: distribution("uniform", v["min"], v["max"]),
     "Erlang": lambda v: distribution("erlang", int(v["r"]), rate=v["alpha"]),
-    "HyperExp": lambda v: distribution("hyperexp", probs=[v["p"], 1 - v["p"]], rates=[v["lambda1"], v["lambda2"]]),
-    "CoxianDistr": lambda v: distribution("coxian", rates=[v["lambda0"], v["lambda1"]], completion=[v["phi0"], 1.0]),
+    "HyperExp": lambda v: distribution(
+        "hyperexp", probs=[v["p"], 1 - v["p"]], rates=[v["lambda1"], v["lambda2"]]
+    ),
+    "CoxianDistr": lambda v: distribution(
+        "coxian", rates=[v["lambda0"], v["lambda1"]], completion=[v["phi0"], 1.0]
+    ),
 }
 
 
@@ -260,12 +361,20 @@ def _distribution(strategy: Element, name: str) -> Distribution:
     parts = _items(strategy)
     family = _class(parts[0]) if parts else ""
     if family not in _DISTRIBUTIONS:
-        raise _unread(f"the times of {name} are {family or _class(strategy) or 'missing'}; read are {', '.join(_DISTRIBUTIONS)}", strategy)
-    given = {p.attributes.get("name", ""): _number(_text(p), p) for p in _items(parts[-1]) if _text(p)}
+        raise _unread(
+            f"the times of {name} are {family or _class(strategy) or 'missing'}; read are "
+            f"{', '.join(_DISTRIBUTIONS)}",
+            strategy,
+        )
+    given = {
+        p.attributes.get("name", ""): _number(_text(p), p) for p in _items(parts[-1]) if _text(p)
+    }
     try:
         return _DISTRIBUTIONS[family](given)
     except KeyError as missing:
-        raise _unread(f"the distribution of {name}, {family}, has no parameter {missing.args[0]}", strategy) from None
+        raise _unread(
+            f"the distribution of {name}, {family}, has no parameter {missing.args[0]}", strategy
+        ) from None
 
 
 def _unread(message: str, e: Element) -> SpnError:

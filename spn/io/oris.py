@@ -1,11 +1,14 @@
 """Nets of the ORIS tool (``.xpn``), stochastic time Petri nets, in.
 
-Places and transitions have ids, which arcs name, and names, which expressions use; arcs may run through joints, which only bend them. A
-transition has a distribution (uniform, constant, exponential or Erlang) and one server, its clock begins anew whenever it is enabled anew, and it
-may have an enabling function over the marking and a set of transitions that its firing resets. Immediate ones have priorities (higher
-first) and weights. Expolynomial distributions, marking updates, and transitions of time Petri nets or with resources are refused. The meaning is
-that of Sirio, the library of ORIS (M. Paolieri, M. Biagi, L. Carnevali, E. Vicario, The ORIS Tool: Quantitative Evaluation of Non-Markovian
-Systems, IEEE Trans. Softw. Eng. 47, 2021, https://doi.org/10.1109/TSE.2019.2917202).
+Places and transitions have ids, which arcs name, and names, which expressions use; arcs may run
+through joints, which only bend them. A transition has a distribution (uniform, constant,
+exponential or Erlang) and one server, its clock begins anew whenever it is enabled anew, and it may
+have an enabling function over the marking and a set of transitions that its firing resets.
+Immediate ones have priorities (higher first) and weights. Expolynomial distributions, marking
+updates, and transitions of time Petri nets or with resources are refused. The meaning is that of
+Sirio, the library of ORIS (M. Paolieri, M. Biagi, L. Carnevali, E. Vicario, The ORIS Tool:
+Quantitative Evaluation of Non-Markovian Systems, IEEE Trans. Softw. Eng. 47, 2021,
+https://doi.org/10.1109/TSE.2019.2917202).
 """
 
 from __future__ import annotations
@@ -35,11 +38,15 @@ _DISTRIBUTIONS: Mapping[str, Callable[[Callable[[str], Exact]], Distribution]] =
 
 
 def read(data: bytes, name: str, title: str) -> Model:
-    """The model in a file of ORIS. DataError E0822 where there is no net in it; ModelError with the place of what is wrong."""
+    """The model in a file of ORIS. DataError E0822 where there is no net in it; ModelError with the
+    place of what is wrong.
+    """
     root = parse_xml(data, name)
     entities = root if root.name == "tpn-entities" else root.first("tpn-entities")
     if entities is None:
-        raise make_error(DataError, "E0822", "there is no net (<tpn-entities>) in this file", span=root.span)
+        raise make_error(
+            DataError, "E0822", "there is no net (<tpn-entities>) in this file", span=root.span
+        )
     net = _Reader(entities).net(title)
     if problems := check(net):
         raise ModelError(*problems)
@@ -54,7 +61,12 @@ class _Reader:
             if e.name in ("place", "transition", "joint"):
                 uuid = e.attributes.get("uuid", "")
                 if not uuid or uuid in self.nodes:
-                    raise make_error(ModelError, "E0824", f"a {e.name} has {'an id that is taken' if uuid else 'no id (uuid)'}", span=e.span)
+                    raise make_error(
+                        ModelError,
+                        "E0824",
+                        f"a {e.name} has {'an id that is taken' if uuid else 'no id (uuid)'}",
+                        span=e.span,
+                    )
                 self.nodes[uuid] = e
         places = [_name(e) for e in entities.all("place")]
         self.names = Names(values={}, places={p: p for p in places}, bare=True)
@@ -62,12 +74,20 @@ class _Reader:
     def net(self, title: str) -> Net:
         arcs = self._arcs()
         places = tuple(self._place(e) for e in self.entities.all("place"))
-        transitions = tuple(self._transition(e, tuple(arcs.get(uuid, ()))) for uuid, e in self.nodes.items() if e.name == "transition")
+        transitions = tuple(
+            self._transition(e, tuple(arcs.get(uuid, ())))
+            for uuid, e in self.nodes.items()
+            if e.name == "transition"
+        )
         return Net(name=title, places=places, transitions=transitions, span=self.entities.span)
 
     def _place(self, e: Element) -> Place:
         held = _property(e, "default.marking", "marking") or "0"
-        return Place(name=_name(e), initial=_whole(self._number(held, f"the marking of {_name(e)}", e), e, least=0), span=e.span)
+        return Place(
+            name=_name(e),
+            initial=_whole(self._number(held, f"the marking of {_name(e)}", e), e, least=0),
+            span=e.span,
+        )
 
     def _number(self, text: str, what: str, e: Element) -> Exact:
         return number(text, self.names, what, e.span)
@@ -77,47 +97,118 @@ class _Reader:
     def _transition(self, e: Element, arcs: tuple[Arc, ...]) -> Transition:
         name = _name(e)
         if update := _property(e, "11.default.markingUpdate", "marking-update"):
-            raise _unread(f"{name} changes the marking by {update!r} when it fires", e, "write the change with arcs")
+            raise _unread(
+                f"{name} changes the marking by {update!r} when it fires",
+                e,
+                "write the change with arcs",
+            )
         condition = _property(e, "10.default.enablingFunction", "enabling-function")
-        guard = parse(condition, self.names, f"the enabling function of {name}", e.span) if condition else None
-        resets = tuple(
-            self._known(n, e) for n in re.split(r"[;,\s]+", _property(e, "12.default.resetTransitions", "reset-transitions")) if n
+        guard = (
+            parse(condition, self.names, f"the enabling function of {name}", e.span)
+            if condition
+            else None
         )
-        times = next((p for p in _properties(e) if p.attributes.get("id") == "transition.stochastic"), None)
-        kind = "" if times is None else times.attributes.get("property-data-type", "").rpartition(".")[2]
+        resets = tuple(
+            self._known(n, e)
+            for n in re.split(
+                r"[;,\s]+", _property(e, "12.default.resetTransitions", "reset-transitions")
+            )
+            if n
+        )
+        times = next(
+            (p for p in _properties(e) if p.attributes.get("id") == "transition.stochastic"), None
+        )
+        kind = (
+            ""
+            if times is None
+            else times.attributes.get("property-data-type", "").rpartition(".")[2]
+        )
         if times is None or kind not in ("immediate", *_DISTRIBUTIONS):
             raise _unread(
-                f"{name} has {f'the distribution {kind}' if kind else 'no distribution of its times'}", e, f"read are immediate, {', '.join(_DISTRIBUTIONS)}"
+                f"{name} has "
+                f"{f'the distribution {kind}' if kind else 'no distribution of its times'}",
+                e,
+                f"read are immediate, {', '.join(_DISTRIBUTIONS)}",
             )
 
         def value(key: str) -> Exact:
             return self._number(times.attributes.get(key, ""), f"{key} of {name}", e)
 
-        weight: Node = parse(times.attributes.get("weight") or "1", self.names, f"the weight of {name}", e.span)
+        weight: Node = parse(
+            times.attributes.get("weight") or "1", self.names, f"the weight of {name}", e.span
+        )
         if kind == "immediate" or (kind == "deterministic" and value("value") == 0):
-            priority = _whole(self._number(times.attributes.get("priority") or "0", f"the priority of {name}", e), e, least=0) + 1
-            return Immediate(name=name, arcs=arcs, guard=guard, resets=resets, weight=weight, priority=priority, span=e.span)
-        return Timed(name=name, distribution=_DISTRIBUTIONS[kind](value), arcs=arcs, guard=guard, resets=resets, weight=weight, span=e.span)
+            priority = (
+                _whole(
+                    self._number(
+                        times.attributes.get("priority") or "0", f"the priority of {name}", e
+                    ),
+                    e,
+                    least=0,
+                )
+                + 1
+            )
+            return Immediate(
+                name=name,
+                arcs=arcs,
+                guard=guard,
+                resets=resets,
+                weight=weight,
+                priority=priority,
+                span=e.span,
+            )
+        return Timed(
+            name=name,
+            distribution=_DISTRIBUTIONS[kind](value),
+            arcs=arcs,
+            guard=guard,
+            resets=resets,
+            weight=weight,
+            span=e.span,
+        )
 
     def _known(self, name: str, e: Element) -> str:
         if name not in {_name(t) for t in self.entities.all("transition")}:
-            raise make_error(ModelError, "E0824", f"{_name(e)} resets {name}, which is no transition", span=e.span)
+            raise make_error(
+                ModelError,
+                "E0824",
+                f"{_name(e)} resets {name}, which is no transition",
+                span=e.span,
+            )
         return name
 
     # --- arcs
 
     def _arcs(self) -> dict[str, list[Arc]]:
-        """The arcs of each transition, by its id; several between the same two nodes are one of that multiplicity."""
+        """The arcs of each transition, by its id; several between the same two nodes are one of
+        that multiplicity.
+        """
         found: Counter[tuple[str, str, ArcKind]] = Counter()
         spans = {}
         for e, source, target in self._joined():
             first, last = self.nodes[source], self.nodes[target]
             if {first.name, last.name} != {"place", "transition"}:
-                raise make_error(ModelError, "E0826", f"an arc joins a {first.name} to a {last.name}", span=e.span)
+                raise make_error(
+                    ModelError,
+                    "E0826",
+                    f"an arc joins a {first.name} to a {last.name}",
+                    span=e.span,
+                )
             leaving = first.name == "transition"
             if e.name == "inhibitor-arc" and leaving:
-                raise make_error(ModelError, "E0826", "an inhibitor arc leads from a transition to a place", span=e.span)
-            kind = ArcKind.INHIBITOR if e.name == "inhibitor-arc" else ArcKind.OUTPUT if leaving else ArcKind.INPUT
+                raise make_error(
+                    ModelError,
+                    "E0826",
+                    "an inhibitor arc leads from a transition to a place",
+                    span=e.span,
+                )
+            kind = (
+                ArcKind.INHIBITOR
+                if e.name == "inhibitor-arc"
+                else ArcKind.OUTPUT
+                if leaving
+                else ArcKind.INPUT
+            )
             key = (source, target, kind) if leaving else (target, source, kind)
             found[key] += 1
             spans[key] = e.span
@@ -145,7 +236,12 @@ class _Reader:
             last, target, passed = e, first, {source}
             while self.nodes[target].name == "joint":
                 if target in passed or len(following.get(target, ())) != 1:
-                    raise make_error(ModelError, "E0826", "an arc ends at a joint, or parts there", span=last.span)
+                    raise make_error(
+                        ModelError,
+                        "E0826",
+                        "an arc ends at a joint, or parts there",
+                        span=last.span,
+                    )
                 passed.add(target)
                 last, target = following[target][0]
             yield last if last.name == "inhibitor-arc" else e, source, target
@@ -153,7 +249,12 @@ class _Reader:
     def _end(self, e: Element, side: str) -> str:
         uuid = e.attributes.get(side, "")
         if uuid not in self.nodes:
-            raise make_error(ModelError, "E0826", f"an arc leads {side} {uuid or 'nothing'}, which is not in the net", span=e.span)
+            raise make_error(
+                ModelError,
+                "E0826",
+                f"an arc leads {side} {uuid or 'nothing'}, which is not in the net",
+                span=e.span,
+            )
         return uuid
 
 
@@ -164,7 +265,14 @@ def _properties(e: Element) -> list[Element]:
 
 def _property(e: Element, id: str, attribute: str) -> str:
     """What a property of a node says, empty where it has none."""
-    return next((p.attributes.get(attribute, "").strip() for p in _properties(e) if p.attributes.get("id") == id), "")
+    return next(
+        (
+            p.attributes.get(attribute, "").strip()
+            for p in _properties(e)
+            if p.attributes.get("id") == id
+        ),
+        "",
+    )
 
 
 def _name(e: Element) -> str:
@@ -173,7 +281,12 @@ def _name(e: Element) -> str:
 
 def _whole(value: Exact, e: Element, least: int) -> int:
     if value != int(value) or not least <= value < 2**63:
-        raise make_error(ModelError, "E0825", f"{_name(e)} has {float(value):g} where an integer from {least} on is due", span=e.span)
+        raise make_error(
+            ModelError,
+            "E0825",
+            f"{_name(e)} has {float(value):g} where an integer from {least} on is due",
+            span=e.span,
+        )
     return int(value)
 
 

@@ -1,4 +1,6 @@
-"""What the formats of other tools have in common when a net is written in them: constant arcs, names, and what is refused."""
+"""What the formats of other tools have in common when a net is written in them: constant arcs,
+names, and what is refused.
+"""
 
 from __future__ import annotations
 
@@ -19,21 +21,26 @@ from spn.core.source import Span
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExportedModel:
-    """A model in another format: the text of each file by suffix (``""`` for the one file that was asked for), and what was lost or
-    approximated on the way, as warnings."""
+    """A model in another format: the text of each file by suffix (``""`` for the one file that was
+    asked for), and what was lost or approximated on the way, as warnings.
+    """
 
     files: Mapping[str, str]
     warnings: tuple[Diagnostic, ...] = ()
 
     def placed(self, path: Path) -> dict[Path, str]:
         """The texts by the file that each belongs in."""
-        return {path.with_suffix(suffix) if suffix else path: text for suffix, text in self.files.items()}
+        return {
+            path.with_suffix(suffix) if suffix else path: text
+            for suffix, text in self.files.items()
+        }
 
 
 @dataclass(slots=True, kw_only=True)
 class Plain:
-    """The arcs of a transition by place, their multiplicities constant. ``tests`` are the tokens that must be there without being taken,
-    ``below`` the numbers that inhibit."""
+    """The arcs of a transition by place, their multiplicities constant. ``tests`` are the tokens
+    that must be there without being taken, ``below`` the numbers that inhibit.
+    """
 
     takes: dict[str, int] = field(default_factory=dict)
     gives: dict[str, int] = field(default_factory=dict)
@@ -47,19 +54,35 @@ def capacities(net: Net) -> dict[str, int]:
 
 
 def plain(t: Transition, capacities: Mapping[str, int], to: str) -> Plain:
-    """The arcs of a transition, capacities of places as inhibitor arcs. E0851 for guards, flush arcs and multiplicities that depend on the
-    marking."""
+    """The arcs of a transition, capacities of places as inhibitor arcs. E0851 for guards, flush
+    arcs and multiplicities that depend on the marking.
+    """
     if t.guard is not None:
-        raise cannot(to, f"the guard of {t.name}", t.span, "write it as test and inhibitor arcs, or export the chain")
+        raise cannot(
+            to,
+            f"the guard of {t.name}",
+            t.span,
+            "write it as test and inhibitor arcs, or export the chain",
+        )
     found = Plain()
     for arc in t.arcs:
         if arc.kind is ArcKind.FLUSH:
-            raise cannot(to, f"the flush arc from {arc.place} to {t.name}", arc.span or t.span, "export the chain")
+            raise cannot(
+                to,
+                f"the flush arc from {arc.place} to {t.name}",
+                arc.span or t.span,
+                "export the chain",
+            )
         _enter(found, arc, _multiplicity(arc, t, to))
     for place in [p for p in found.gives if p in capacities]:
         room = capacities[place] + found.takes.get(place, 0) - found.gives[place] + 1
         if room < 1:
-            raise cannot(to, f"that {t.name} can never fire, for the capacity of {place}", t.span, "leave it out")
+            raise cannot(
+                to,
+                f"that {t.name} can never fire, for the capacity of {place}",
+                t.span,
+                "leave it out",
+            )
         found.below[place] = min(room, found.below.get(place, room))
     return found
 
@@ -79,19 +102,31 @@ def _enter(found: Plain, arc: Arc, n: int) -> None:
 def _multiplicity(arc: Arc, t: Transition, to: str) -> int:
     value = constant(arc.multiplicity)
     if value is None or value != int(value) or value < 1:
-        raise cannot(to, f"the multiplicity of the arc between {arc.place} and {t.name}", arc.span or t.span, "export the chain")
+        raise cannot(
+            to,
+            f"the multiplicity of the arc between {arc.place} and {t.name}",
+            arc.span or t.span,
+            "export the chain",
+        )
     return int(value)
 
 
 def without_tests(arcs: Plain, t: Transition, to: str) -> Plain:
-    """The same with test arcs as pairs of arcs that take and give back: exact for a single server, as for an immediate transition."""
+    """The same with test arcs as pairs of arcs that take and give back: exact for a single server,
+    as for an immediate transition.
+    """
     if not arcs.tests:
         return arcs
     takes, gives = dict(arcs.takes), dict(arcs.gives)
     for place, n in arcs.tests.items():
         more = n - takes.get(place, 0)
         if more > 0 and isinstance(t, Timed) and t.servers != 1:
-            raise cannot(to, f"the test arc from {place} to {t.name}, which has several servers", t.span, "export the chain")
+            raise cannot(
+                to,
+                f"the test arc from {place} to {t.name}, which has several servers",
+                t.span,
+                "export the chain",
+            )
         if more > 0:
             takes[place] = takes.get(place, 0) + more
             gives[place] = gives.get(place, 0) + more
@@ -107,7 +142,9 @@ def scale_of(t: Timed, to: str) -> Exact:
 
 
 def rational(x: float) -> Exact:
-    """The simplest quotient that is this float: 1/3, not 0.3333333333333333; where there is none, the decimal that it prints as."""
+    """The simplest quotient that is this float: 1/3, not 0.3333333333333333; where there is none,
+    the decimal that it prints as.
+    """
     found = Fraction(x).limit_denominator(10**6)
     return found if float(found) == x else exact(x)
 
@@ -115,7 +152,12 @@ def rational(x: float) -> Exact:
 def no_links(net: Net, to: str) -> None:
     for t in net.transitions:
         if isinstance(t, Timed) and t.transfer is not None:
-            raise cannot(to, f"the transfer of {t.name} over a link", t.span, "export the chain, or model the link's rate yourself")
+            raise cannot(
+                to,
+                f"the transfer of {t.name} over a link",
+                t.span,
+                "export the chain, or model the link's rate yourself",
+            )
 
 
 def cannot(to: str, what: str, span: Span | None, help: str = "") -> SpnError:
@@ -123,26 +165,48 @@ def cannot(to: str, what: str, span: Span | None, help: str = "") -> SpnError:
 
 
 def lost(message: str, span: Span | None = None, help: str = "") -> Diagnostic:
-    return Diagnostic(code="W0504", message=message, span=span, help=help, severity=Severity.WARNING)
+    return Diagnostic(
+        code="W0504", message=message, span=span, help=help, severity=Severity.WARNING
+    )
 
 
-def unwritten(model: Model, to: str, *, measures: bool = False, properties: bool = False) -> list[Diagnostic]:
-    """Warnings of the parts of a model that a format leaves out; ``measures`` and ``properties`` say that these are written."""
+def unwritten(
+    model: Model, to: str, *, measures: bool = False, properties: bool = False
+) -> list[Diagnostic]:
+    """Warnings of the parts of a model that a format leaves out; ``measures`` and ``properties``
+    say that these are written.
+    """
     found = []
     if model.parameters:
-        found.append(lost(f"{to}: parameters are written as their values ({', '.join(p.name for p in model.parameters)})"))
-    for what, items, written in (("measure", model.measures, measures), ("property", model.properties, properties)):
+        found.append(
+            lost(
+                f"{to}: parameters are written as their values "
+                f"({', '.join(p.name for p in model.parameters)})"
+            )
+        )
+    for what, items, written in (
+        ("measure", model.measures, measures),
+        ("property", model.properties, properties),
+    ):
         if items and not written:
             names = ", ".join(x.name for x in items)
-            found.append(lost(f"{to}: {count(len(items), what, 'properties' if what == 'property' else '')} not written: {names}"))
+            found.append(
+                lost(
+                    f"{to}: "
+                    f"{count(len(items), what, 'properties' if what == 'property' else '')} not "
+                    f"written: {names}"
+                )
+            )
     return found
 
 
-# --- names ------------------------------------------------------------------------------------------------------------------------
+# --- names ----------------------------------------------------------------------------------------
 
 
 def identifiers(names: Iterable[str], taken: Iterable[str] = ()) -> dict[str, str]:
-    """Names as identifiers of letters, digits and underscores that begin with a letter, all different, none of ``taken``."""
+    """Names as identifiers of letters, digits and underscores that begin with a letter, all
+    different, none of ``taken``.
+    """
     used, found = set(taken), {}
     wanted = {n: n if re.fullmatch(r"[A-Za-z]\w*", n, re.ASCII) else "" for n in names}
     used.update(i for i in wanted.values() if i)

@@ -1,8 +1,10 @@
 """Place/transition nets as PNML (ISO/IEC 15909-2), with the labels by which PIPE says times.
 
-The standard has no times and no kinds of arcs. Exponential distributions of constant rate and immediates get PIPE's labels (``timed``, ``rate``,
-``infiniteServer``, ``priority``), which :mod:`spn.io.pnml` reads again and other tools pass over; other times are left out, and a
-warning says so. Inhibitor arcs carry ``type``, as PIPE and TAPAAL write them; test arcs become pairs of arcs, capacities inhibitor arcs.
+The standard has no times and no kinds of arcs. Exponential distributions of constant rate and
+immediates get PIPE's labels (``timed``, ``rate``, ``infiniteServer``, ``priority``), which
+:mod:`spn.io.pnml` reads again and other tools pass over; other times are left out, and a warning
+says so. Inhibitor arcs carry ``type``, as PIPE and TAPAAL write them; test arcs become pairs of
+arcs, capacities inhibitor arcs.
 """
 
 from __future__ import annotations
@@ -15,7 +17,17 @@ from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.expr.text import decimal
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Immediate, Net, Timed, Transition
-from spn.io.plain import ExportedModel, capacities, identifiers, lost, no_links, plain, scale_of, unwritten, without_tests
+from spn.io.plain import (
+    ExportedModel,
+    capacities,
+    identifiers,
+    lost,
+    no_links,
+    plain,
+    scale_of,
+    unwritten,
+    without_tests,
+)
 
 NAME = "PNML"
 SPACE = "http://www.pnml.org/version-2009/grammar/pnml"
@@ -23,21 +35,32 @@ KIND = "http://www.pnml.org/version-2009/grammar/ptnet"
 
 
 def write(model: Model) -> ExportedModel:
-    """A model as a net on one page. E0851 for guards, flush arcs, multiplicities that depend on the marking, and transfers."""
+    """A model as a net on one page. E0851 for guards, flush arcs, multiplicities that depend on the
+    marking, and transfers.
+    """
     net = model.net
     no_links(net, NAME)
     places = identifiers(p.name for p in net.places)
     transitions = identifiers((t.name for t in net.transitions), taken=places.values())
-    lines = ['<?xml version="1.0" encoding="UTF-8"?>', f"<pnml xmlns={quoteattr(SPACE)}>", f'  <net id="net" type={quoteattr(KIND)}>']
+    lines = [
+        '<?xml version="1.0" encoding="UTF-8"?>',
+        f"<pnml xmlns={quoteattr(SPACE)}>",
+        f'  <net id="net" type={quoteattr(KIND)}>',
+    ]
     lines += [f"    {_named(model.name or 'net')}", '    <page id="page">']
     for p in net.places:
         marking = f"<initialMarking><text>{p.initial}</text></initialMarking>" if p.initial else ""
         lines.append(f'      <place id="{places[p.name]}">{_named(p.name)}{marking}</place>')
     for t in net.transitions:
-        lines.append(f'      <transition id="{transitions[t.name]}">{_named(t.name)}{_labels(t)}</transition>')
+        lines.append(
+            f'      <transition id="{transitions[t.name]}">{_named(t.name)}'
+            f"{_labels(t)}</transition>"
+        )
     lines += _arcs(net, places, transitions)
     lines += ["    </page>", "  </net>", "</pnml>", ""]
-    return ExportedModel(files={"": "\n".join(lines)}, warnings=(*unwritten(model, NAME), *_untimed(net)))
+    return ExportedModel(
+        files={"": "\n".join(lines)}, warnings=(*unwritten(model, NAME), *_untimed(net))
+    )
 
 
 def _named(name: str) -> str:
@@ -55,8 +78,14 @@ def _arcs(net: Net, places: dict[str, str], transitions: dict[str, str]) -> list
         arcs = without_tests(plain(t, most, NAME), t, NAME)
         here = transitions[t.name]
         for kind, side in (("", arcs.takes), ("inhibitor", arcs.below)):
-            found += [_arc(f"{prefix}{len(found) + k}", places[p], here, n, kind) for k, (p, n) in enumerate(side.items())]
-        found += [_arc(f"{prefix}{len(found) + k}", here, places[p], n, "") for k, (p, n) in enumerate(arcs.gives.items())]
+            found += [
+                _arc(f"{prefix}{len(found) + k}", places[p], here, n, kind)
+                for k, (p, n) in enumerate(side.items())
+            ]
+        found += [
+            _arc(f"{prefix}{len(found) + k}", here, places[p], n, "")
+            for k, (p, n) in enumerate(arcs.gives.items())
+        ]
     return found
 
 
@@ -70,7 +99,11 @@ def _rate(t: Transition) -> Exact | None:
     """The rate or the weight that PIPE's labels can say; None where they cannot."""
     if isinstance(t, Immediate):
         return constant(t.weight)
-    if not isinstance(t.distribution, Exponential) or t.servers not in (1, INFINITE) or t.speed != ONE:
+    if (
+        not isinstance(t.distribution, Exponential)
+        or t.servers not in (1, INFINITE)
+        or t.speed != ONE
+    ):
         return None
     return exact(t.distribution.rate) / scale_of(t, NAME)
 
@@ -83,7 +116,10 @@ def _labels(t: Transition) -> str:
     if isinstance(t, Immediate):
         values += [("timed", "false"), ("priority", str(t.priority))]
     else:
-        values += [("timed", "true"), ("infiniteServer", "true" if t.servers == INFINITE else "false")]
+        values += [
+            ("timed", "true"),
+            ("infiniteServer", "true" if t.servers == INFINITE else "false"),
+        ]
     return "".join(f"<{k}><value>{v}</value></{k}>" for k, v in values)
 
 
@@ -95,6 +131,23 @@ def _decimal(x: Exact) -> str:
 
 def _untimed(net: Net) -> list[Diagnostic]:
     without = [t.name for t in net.transitions if _rate(t) is None]
-    clashing = [t.name for t in net.transitions if isinstance(t, Timed) and (t.priority != 1 or t.weight != ONE)]
-    found = [lost(f"{NAME}: the times or weights of {', '.join(without)} are left out")] if without else []
-    return found + ([lost(f"{NAME}: priority and weight of timed transitions are left out: {', '.join(clashing)}")] if clashing else [])
+    clashing = [
+        t.name
+        for t in net.transitions
+        if isinstance(t, Timed) and (t.priority != 1 or t.weight != ONE)
+    ]
+    found = (
+        [lost(f"{NAME}: the times or weights of {', '.join(without)} are left out")]
+        if without
+        else []
+    )
+    return found + (
+        [
+            lost(
+                f"{NAME}: priority and weight of timed transitions are left out: "
+                f"{', '.join(clashing)}"
+            )
+        ]
+        if clashing
+        else []
+    )

@@ -1,8 +1,9 @@
-"""Nets in the language of PRISM: one module, a variable for each place, a command for each transition.
+"""Nets in the language of PRISM: one module, a variable for each place, a command for each
+transition.
 
-Rates are exact (quotients as such). Measures become rewards: the long-run average ``R{"name"}=? [S]`` (Storm: ``[LRA]``) of an ``E``, a
-``P`` or a throughput is the measure, and a mean time until a condition is ``R{"time"}=? [F "name"]``. Source: the PRISM manual, "The PRISM
-Language".
+Rates are exact (quotients as such). Measures become rewards: the long-run average ``R{"name"}=?
+[S]`` (Storm: ``[LRA]``) of an ``E``, a ``P`` or a throughput is the measure, and a mean time until
+a condition is ``R{"time"}=? [F "name"]``. Source: the PRISM manual, "The PRISM Language".
 """
 
 from __future__ import annotations
@@ -38,7 +39,19 @@ prob pta rate rewards Rmax Rmin R S stochastic system true U W floor ceil round 
 """
 RESERVED = frozenset(_WORDS.split())
 _SIGNS = {
-    **{op: op.value for op in (BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.DIV, BinaryOp.LT, BinaryOp.LE, BinaryOp.GT, BinaryOp.GE)},
+    **{
+        op: op.value
+        for op in (
+            BinaryOp.ADD,
+            BinaryOp.SUB,
+            BinaryOp.MUL,
+            BinaryOp.DIV,
+            BinaryOp.LT,
+            BinaryOp.LE,
+            BinaryOp.GT,
+            BinaryOp.GE,
+        )
+    },
     BinaryOp.EQ: "=",
     BinaryOp.NE: "!=",
     BinaryOp.AND: "&",
@@ -48,7 +61,9 @@ _NEITHER = frozenset({BinaryOp.POW, BinaryOp.MOD, BinaryOp.IDIV})
 
 
 def write(model: Model) -> ExportedModel:
-    """A model as a CTMC in PRISM's language. E0851 for what is no net of exponential transitions; see :mod:`spn.io.guarded`."""
+    """A model as a CTMC in PRISM's language. E0851 for what is no net of exponential transitions;
+    see :mod:`spn.io.guarded`.
+    """
     net = guarded(model, NAME, RESERVED)
     names = net.names
     lines = ["ctmc", "", "module net"]
@@ -60,7 +75,9 @@ def write(model: Model) -> ExportedModel:
         lines += _reward(name, f"[{command}] true : 1;")
     lines += _reward("time", "true : 1;") if net.passages else []
     lines += [f'label "{name}" = {condition(body, names)};' for name, body in net.passages.items()]
-    return ExportedModel(files={"": "\n".join(lines) + "\n", ".props": properties(net)}, warnings=net.warnings)
+    return ExportedModel(
+        files={"": "\n".join(lines) + "\n", ".props": properties(net)}, warnings=net.warnings
+    )
 
 
 def properties(net: Guarded) -> str:
@@ -79,7 +96,7 @@ def _command(c: Command, names: Mapping[str, str]) -> str:
     return f"[{c.name}] {condition(c.guard, names)} -> {value(c.rate, names)} : {updates};"
 
 
-# --- expressions ------------------------------------------------------------------------------------------------------------------------
+# --- expressions ----------------------------------------------------------------------------------
 
 
 def is_condition(node: Node) -> bool:
@@ -149,7 +166,11 @@ _E = "2.718281828459045"
 
 def _constant(v: Exact) -> str:
     exact = Fraction(v)
-    text = str(exact.numerator) if exact.denominator == 1 else f"({exact.numerator}/{exact.denominator})"
+    text = (
+        str(exact.numerator)
+        if exact.denominator == 1
+        else f"({exact.numerator}/{exact.denominator})"
+    )
     return f"({text})" if exact < 0 else text
 
 

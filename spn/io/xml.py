@@ -1,4 +1,6 @@
-"""XML to a small tree with the place of every element: bounded in size and depth, without document types, entities or anything fetched."""
+"""XML to a small tree with the place of every element: bounded in size and depth, without document
+types, entities or anything fetched.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +13,18 @@ from spn.core.errors import DataError, SpnError, make_error
 from spn.core.source import Source, Span
 
 MAX_DEPTH = 200
-_DECLARED = re.compile(rb"<\?xml[^>]*\sencoding\s*=\s*[\"'](iso-8859-\d+|windows-125\d|us-ascii|latin-?1)[\"']", re.IGNORECASE)
+_DECLARED = re.compile(
+    rb"<\?xml[^>]*\sencoding\s*=\s*[\"'](iso-8859-\d+|windows-125\d|us-ascii|latin-?1)[\"']",
+    re.IGNORECASE,
+)
 MAX_ELEMENTS = 2_000_000
 
 
 @dataclass(slots=True)
 class Element:
-    """``name`` is the local name, ``space`` its namespace or empty; ``text`` the characters directly inside."""
+    """``name`` is the local name, ``space`` its namespace or empty; ``text`` the characters
+    directly inside.
+    """
 
     name: str
     space: str
@@ -34,7 +41,9 @@ class Element:
 
 
 def parse(data: bytes, name: str) -> Element:
-    """The root element of a document. DataError E0820 where it is not well-formed, E0821 for document types, entities, and size."""
+    """The root element of a document. DataError E0820 where it is not well-formed, E0821 for
+    document types, entities, and size.
+    """
     return _Reader(data, name).root()
 
 
@@ -64,7 +73,9 @@ class _Reader:
         except expat.ExpatError as error:
             raise self._broken(error) from None
         except (ValueError, LookupError) as error:  # an encoding that nobody knows
-            raise make_error(DataError, "E0820", f"{self.source.name} cannot be read as XML: {error}") from None
+            raise make_error(
+                DataError, "E0820", f"{self.source.name} cannot be read as XML: {error}"
+            ) from None
         assert self.top is not None
         return self.top
 
@@ -72,7 +83,11 @@ class _Reader:
         what = expat.errors.messages.get(error.code, "not well-formed")
         span = self._span(error.lineno, error.offset, mark=False)
         return make_error(
-            DataError, "E0820", f"this is not well-formed XML: {what}", span=span, help="was the file cut off, or edited by hand?"
+            DataError,
+            "E0820",
+            f"this is not well-formed XML: {what}",
+            span=span,
+            help="was the file cut off, or edited by hand?",
         )
 
     # --- places
@@ -93,8 +108,17 @@ class _Reader:
         space, _, local = name.rpartition(" ")
         self.count += 1
         if len(self.open) >= MAX_DEPTH or self.count > MAX_ELEMENTS:
-            limit = f"{MAX_DEPTH} elements inside each other" if len(self.open) >= MAX_DEPTH else f"{MAX_ELEMENTS:,} elements"
-            raise make_error(DataError, "E0821", f"there are more than {limit}; no net needs as many", span=self._here())
+            limit = (
+                f"{MAX_DEPTH} elements inside each other"
+                if len(self.open) >= MAX_DEPTH
+                else f"{MAX_ELEMENTS:,} elements"
+            )
+            raise make_error(
+                DataError,
+                "E0821",
+                f"there are more than {limit}; no net needs as many",
+                span=self._here(),
+            )
         element = Element(local, space, attributes, self._here())
         if self.open:
             self.open[-1].children.append(element)
@@ -110,19 +134,43 @@ class _Reader:
 
     def _doctype(self, name: str, system: str | None, public: str | None, inside: int) -> None:
         if name.lower() == "html":
-            raise make_error(DataError, "E0822", "this is a web page (HTML), not a net", span=self._here(), help="was it an error page?")
+            raise make_error(
+                DataError,
+                "E0822",
+                "this is a web page (HTML), not a net",
+                span=self._here(),
+                help="was it an error page?",
+            )
         help = "remove the <!DOCTYPE …> with all it declares; a net needs none"
-        raise make_error(DataError, "E0821", "document types are not read, for the entities they may declare", span=self._here(), help=help)
+        raise make_error(
+            DataError,
+            "E0821",
+            "document types are not read, for the entities they may declare",
+            span=self._here(),
+            help=help,
+        )
 
     def _entity(self, name: str, *_: object) -> None:
-        raise make_error(DataError, "E0821", f"the entity {name} is declared; entities are not read", span=self._here())
+        raise make_error(
+            DataError,
+            "E0821",
+            f"the entity {name} is declared; entities are not read",
+            span=self._here(),
+        )
 
     def _external(self, *_: object) -> int:
-        raise make_error(DataError, "E0821", "this refers to another file; nothing is read from there", span=self._here())
+        raise make_error(
+            DataError,
+            "E0821",
+            "this refers to another file; nothing is read from there",
+            span=self._here(),
+        )
 
 
 def _text(data: bytes) -> str:
-    """The text for messages: as its declaration says, with other bytes shown as such; one kind of line break."""
+    """The text for messages: as its declaration says, with other bytes shown as such; one kind of
+    line break.
+    """
     encoding = "utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"
     declared = _DECLARED.match(data[:200])
     if declared is not None:

@@ -1,4 +1,6 @@
-"""The syntax tree of a model file: what was written, with the span of everything; nothing is resolved or computed yet."""
+"""The syntax tree of a model file: what was written, with the span of everything; nothing is
+resolved or computed yet.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +13,15 @@ from spn.core.expr.nodes import BinaryOp, Exact, UnaryOp
 from spn.core.net.model import ArcKind
 from spn.core.source import Source, Span
 
-# --- expressions ------------------------------------------------------------------------------------------------------------
+# --- expressions ----------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class Name:
     """A name, without its backquotes: of whatever the place where it stands asks for.
 
-    A qualified or indexed one, ``w[2].idle``, has its steps in ``path``, and ``text`` as written; expansion makes plain names of them.
+    A qualified or indexed one, ``w[2].idle``, has its steps in ``path``, and ``text`` as written;
+    expansion makes plain names of them.
     """
 
     text: str
@@ -130,7 +133,9 @@ class ListOf:
 
 @dataclass(frozen=True, slots=True)
 class Argument:
-    """An argument of a call: ``value``, ``name = value``, ``weight : value`` or ``value | given``."""
+    """An argument of a call: ``value``, ``name = value``, ``weight : value`` or ``value |
+    given``.
+    """
 
     value: Expr
     span: Span = field(compare=False, repr=False)
@@ -158,7 +163,9 @@ class Reduction:
 
 @dataclass(frozen=True, slots=True)
 class Timed:
-    """A measure at a time: ``P(…) at 10 s`` (``start`` is None), ``over start..end``, or with ``total`` the sum over it."""
+    """A measure at a time: ``P(…) at 10 s`` (``start`` is None), ``over start..end``, or with
+    ``total`` the sum over it.
+    """
 
     measure: Call
     start: Expr | None
@@ -188,11 +195,26 @@ class FromTo:
     span: Span = field(compare=False, repr=False)
 
 
-Written = Name | Number | Quantity | Truth | Text | Marking | Unary | Binary | Conditional | ListOf | Call | Timed | Until | FromTo
+Written = (
+    Name
+    | Number
+    | Quantity
+    | Truth
+    | Text
+    | Marking
+    | Unary
+    | Binary
+    | Conditional
+    | ListOf
+    | Call
+    | Timed
+    | Until
+    | FromTo
+)
 Expr = Written | Reduction | Star | Value
 
 
-# --- statements -------------------------------------------------------------------------------------------------------------
+# --- statements -----------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -201,7 +223,8 @@ class Statement:
     doc: str = ""
 
 
-Index = tuple[Range | Expr, ...]  # after the name of what is declared: w[i in 1..n], and in `for` w[i]
+# after the name of what is declared: w[i in 1..n], and in `for` w[i]
+Index = tuple[Range | Expr, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -269,7 +292,9 @@ class Clause:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transition(Statement):
-    """``distribution`` is None for an immediate transition; ``over`` lists the links of a transfer."""
+    """``distribution`` is None for an immediate transition; ``over`` lists the links of a
+    transfer.
+    """
 
     name: Name
     index: Index = ()
@@ -307,7 +332,9 @@ class Setting:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Property(Statement):
-    """``claim`` is the word: ``always`` and ``invariant`` with one expression, ``live`` … with none, ``home`` and ``leads`` called."""
+    """``claim`` is the word: ``always`` and ``invariant`` with one expression, ``live`` … with
+    none, ``home`` and ``leads`` called.
+    """
 
     name: Name
     claim: Name
@@ -332,7 +359,9 @@ class Sweep(Statement):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Formal:
-    """A parameter of a component; ``type`` is the type of a ``param``, or one of the words dist, place, link, transition."""
+    """A parameter of a component; ``type`` is the type of a ``param``, or one of the words dist,
+    place, link, transition.
+    """
 
     name: Name
     type: Expr
@@ -395,7 +424,7 @@ class File:
     doc: str = ""
 
 
-# --- walking ----------------------------------------------------------------------------------------------------------------
+# --- walking --------------------------------------------------------------------------------------
 
 
 def children(node: Expr) -> tuple[Expr, ...]:
@@ -442,9 +471,19 @@ def expressions(statement: Statement) -> Iterator[Expr]:
         case Link(index=index, arguments=arguments):
             found = [*_index(index), *(a.value for a in arguments)]
         case Places(items=items):
-            found = [e for item in items for e in (item.initial, item.capacity, *_index(item.index))]
-        case Transition(index=index, arcs=arcs, distribution=distribution, over=over, clauses=clauses):
-            found = [*_index(index), *_of_arcs(arcs), distribution, *_paths(over), *_of_clauses(clauses)]
+            found = [
+                e for item in items for e in (item.initial, item.capacity, *_index(item.index))
+            ]
+        case Transition(
+            index=index, arcs=arcs, distribution=distribution, over=over, clauses=clauses
+        ):
+            found = [
+                *_index(index),
+                *_of_arcs(arcs),
+                distribution,
+                *_paths(over),
+                *_of_clauses(clauses),
+            ]
         case Join(transition=transition, arcs=arcs, clauses=clauses):
             found = [*_paths((transition,)), *_of_arcs(arcs), *_of_clauses(clauses)]
         case Component(formals=formals):
@@ -467,7 +506,9 @@ def expressions(statement: Statement) -> Iterator[Expr]:
 
 
 def _index(index: Index) -> list[Expr]:
-    return [e for slot in index for e in ((slot.low, slot.high) if isinstance(slot, Range) else (slot,))]
+    return [
+        e for slot in index for e in ((slot.low, slot.high) if isinstance(slot, Range) else (slot,))
+    ]
 
 
 def _of_arcs(arcs: tuple[ArcItem, ...]) -> list[Expr]:

@@ -1,7 +1,7 @@
 """Statements, checked for names and dimensions before any value is known.
 
-:meth:`Checker.statement` reports all that is wrong with a statement whatever the values of the parameters; :mod:`spn.lang.elaborate`
-computes the values of statements that pass.
+:meth:`Checker.statement` reports all that is wrong with a statement whatever the values of the
+parameters; :mod:`spn.lang.elaborate` computes the values of statements that pass.
 """
 
 from __future__ import annotations
@@ -71,7 +71,9 @@ class Checker(Questions):
             case ast.Param():
                 self._param(statement)
             case ast.Dist(name=name, distribution=distribution):
-                self.check_dist(name.text, distribution, Context(f"the distribution {quoted(name.text)}"))
+                self.check_dist(
+                    name.text, distribution, Context(f"the distribution {quoted(name.text)}")
+                )
             case ast.Link():
                 with self.indexed(statement.index):
                     self._link(statement)
@@ -119,27 +121,58 @@ class Checker(Questions):
 
     def _unknown_type(self, p: ast.Param) -> None:
         text = p.type.span.text
-        near = {"int": "count", "integer": "count", "float": "number", "real": "number", "rate": "1/s", "bandwidth": "bytes/s"}
-        near |= {"boolean": "bool", "size": "bytes", "data": "bytes", "duration": "time", "seconds": "time", "string": "number"}
+        near = {
+            "int": "count",
+            "integer": "count",
+            "float": "number",
+            "real": "number",
+            "rate": "1/s",
+            "bandwidth": "bytes/s",
+        }
+        near |= {
+            "boolean": "bool",
+            "size": "bytes",
+            "data": "bytes",
+            "duration": "time",
+            "seconds": "time",
+            "string": "number",
+        }
         close = near.get(text) or closest_match(text, KINDS)
         unit = unit_of(p.type)
         if unit is not None:
-            help = f"a type names a dimension: {'time' if unit[0] == TIME else unit[0]}; the unit goes with the value"
+            help = (
+                f"a type names a dimension: {'time' if unit[0] == TIME else unit[0]}; the unit "
+                "goes with the value"
+            )
         else:
             help = f"did you mean {close}?" if close else ""
-        types = "count, number, bool, probability, time, bytes, or a product of units such as 1/s or bytes/s"
-        self.report.error("E0208", f"{text} is not a type", p.type.span, help=help, notes=[f"types are {types}"])
+        types = (
+            "count, number, bool, probability, time, bytes, or a product of units such as 1/s "
+            "or bytes/s"
+        )
+        self.report.error(
+            "E0208", f"{text} is not a type", p.type.span, help=help, notes=[f"types are {types}"]
+        )
 
     def _link(self, link: ast.Link) -> None:
         for argument in link.arguments:
             if argument.name is None or argument.name.text != "capacity":
                 message = f"link {quoted(link.name.text)} takes `capacity = …` alone"
-                self.report.error("E0207", message, argument.span, help=f"link {quoted(link.name.text)}(capacity = 10 Gbit/s)")
+                self.report.error(
+                    "E0207",
+                    message,
+                    argument.span,
+                    help=f"link {quoted(link.name.text)}(capacity = 10 Gbit/s)",
+                )
         given = [a for a in link.arguments if a.name is not None and a.name.text == "capacity"]
         if len(given) != 1 and len(link.arguments) == len(given):
-            self.report.error("E0207", f"link {quoted(link.name.text)} takes one `capacity = …`", link.span)
+            self.report.error(
+                "E0207", f"link {quoted(link.name.text)} takes one `capacity = …`", link.span
+            )
         for argument in given:
-            self.quantity(argument.value, BANDWIDTH, Context(f"the capacity of link {quoted(link.name.text)}"))
+            self.quantity(
+                argument.value, BANDWIDTH, Context(f"the capacity of link {quoted(link.name.text)}")
+            )
 
     def _place(self, place: ast.Place) -> None:
         name = quoted(place.name.text)
@@ -156,11 +189,20 @@ class Checker(Questions):
         unit = shown_unit(m.unit)
         if unit is None:
             near = closest_match(m.unit.span.text, UNITS)
-            self.report.error("E0302", f"{m.unit.span.text} is not a unit", m.unit.span, help=f"did you mean {near}?" if near else "")
+            self.report.error(
+                "E0302",
+                f"{m.unit.span.text} is not a unit",
+                m.unit.span,
+                help=f"did you mean {near}?" if near else "",
+            )
         elif self.scope.unitless and unit[0] != NUMBER:
             self.report.error("E0304", "a file with `units none` has no units", m.unit.span)
         elif found is not None and found.dimension != unit[0]:
-            self.report.error("E0303", f"the measure is {spell(found.dimension)}, the unit is one of {spell(unit[0])}", m.unit.span)
+            self.report.error(
+                "E0303",
+                f"the measure is {spell(found.dimension)}, the unit is one of {spell(unit[0])}",
+                m.unit.span,
+            )
 
     def _expect(self, e: ast.Expect) -> None:
         where = Context("an expectation", measures=True)
@@ -173,17 +215,27 @@ class Checker(Questions):
         if left is None or right is None:
             return
         if left.dimension != right.dimension:
-            self.two_sides(ast.Binary(e.op, e.left, e.right, e.left.span.to(e.right.span)), left.dimension, right.dimension)
+            self.two_sides(
+                ast.Binary(e.op, e.left, e.right, e.left.span.to(e.right.span)),
+                left.dimension,
+                right.dimension,
+            )
         if e.tolerance is not None:
             due = left.dimension if e.absolute else NUMBER
-            self.quantity(e.tolerance, due, Context("an absolute tolerance" if e.absolute else "a relative tolerance"))
+            self.quantity(
+                e.tolerance,
+                due,
+                Context("an absolute tolerance" if e.absolute else "a relative tolerance"),
+            )
 
     def _wrong_tolerance(self, e: ast.Expect) -> None:
         if e.tolerance is None:
             help = f"{e.span.text} within 1 %, or within abs …"
             self.report.error("E0209", "an expected value needs a tolerance", e.span, help=help)
         else:
-            self.report.error("E0209", f"only == has a tolerance, `{e.op}` is exact", e.tolerance.span)
+            self.report.error(
+                "E0209", f"only == has a tolerance, `{e.op}` is exact", e.tolerance.span
+            )
 
     # --- transitions
 
@@ -197,7 +249,13 @@ class Checker(Questions):
             self.scope.use(Kind.LINK, link, self.report, stars=True)
         if t.distribution is not None:
             due = self.dimension(DATA if t.over else TIME)
-            check_distribution(self, t.distribution, due, Context(f"the distribution of {name}", transfer=bool(t.over)), rates=True)
+            check_distribution(
+                self,
+                t.distribution,
+                due,
+                Context(f"the distribution of {name}", transfer=bool(t.over)),
+                rates=True,
+            )
         self._clauses(t)
 
     def _clauses(self, t: ast.Transition) -> None:
@@ -207,12 +265,19 @@ class Checker(Questions):
                 self.report.error("E0207", f"`{clause.word}` stands twice", clause.span)
             seen.add(clause.word)
             if clause.word in TRANSFER_ONLY and not t.over:
-                self.report.error("E0207", f"`{clause.word}` belongs to a transfer", clause.span, help="~ size over link")
+                self.report.error(
+                    "E0207",
+                    f"`{clause.word}` belongs to a transfer",
+                    clause.span,
+                    help="~ size over link",
+                )
             else:
                 self._clause(t, clause)
 
     def _clause(self, t: ast.Transition, clause: ast.Clause) -> None:
-        where = Context(f"`{clause.word}` of {quoted(t.name.text)}", markings=clause.word in READS_MARKINGS)
+        where = Context(
+            f"`{clause.word}` of {quoted(t.name.text)}", markings=clause.word in READS_MARKINGS
+        )
         if clause.word == "resets":
             for target in clause.names:
                 symbol = self.scope.find(Kind.TRANSITION, target, self.report, stars=True)
@@ -224,7 +289,9 @@ class Checker(Questions):
             if word.text not in set(Memory):
                 near = closest_match(word.text, list(Memory))
                 help = f"did you mean {near}?" if near else ""
-                self.report.error("E0207", "a memory is restart, resume or repeat", word.span, help=help)
+                self.report.error(
+                    "E0207", "a memory is restart, resume or repeat", word.span, help=help
+                )
         elif clause.value is None:
             return
         elif clause.word == "when":

@@ -1,7 +1,9 @@
-"""A model text as nested statements of tokens and comments, for the formatter: nothing is dropped but white space.
+"""A model text as nested statements of tokens and comments, for the formatter: nothing is dropped
+but white space.
 
-The statements come from the syntax tree, since only the grammar knows where one begins (``if`` opens a statement or an expression);
-what stands between their first characters comes from the text, so that no number, pair of parentheses or comment is spelt anew.
+The statements come from the syntax tree, since only the grammar knows where one begins (``if``
+opens a statement or an expression); what stands between their first characters comes from the text,
+so that no number, pair of parentheses or comment is spelt anew.
 """
 
 from __future__ import annotations
@@ -27,7 +29,9 @@ _PIECE = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """A token or a comment; ``breaks`` counts the line breaks between it and the piece before it."""
+    """A token or a comment; ``breaks`` counts the line breaks between it and the piece before
+    it.
+    """
 
     kind: str
     text: str
@@ -45,8 +49,9 @@ class Piece:
 
 @dataclass(slots=True)
 class Statement:
-    """A statement: pieces and the blocks among them. ``lead`` are comments before it on its line, ``trail`` those after it;
-    ``blank`` says that an empty line stands above it."""
+    """A statement: pieces and the blocks among them. ``lead`` are comments before it on its line,
+    ``trail`` those after it; ``blank`` says that an empty line stands above it.
+    """
 
     parts: list[Piece | Block] = field(default_factory=list)
     lead: list[Piece] = field(default_factory=list)
@@ -69,7 +74,9 @@ class Remark:
 
 @dataclass(slots=True)
 class Block:
-    """What stands in braces; ``open`` are the comments after the brace on its line, ``folded`` says that it was written on one line."""
+    """What stands in braces; ``open`` are the comments after the brace on its line, ``folded`` says
+    that it was written on one line.
+    """
 
     items: list[Statement | Remark] = field(default_factory=list)
     open: list[Piece] = field(default_factory=list)
@@ -92,7 +99,9 @@ def pieces(text: str) -> list[Piece]:
 
 
 def nodes(node: object) -> Iterator[object]:
-    """A node of the syntax tree and all below it, statements, names and parts of them too, whatever kinds there are."""
+    """A node of the syntax tree and all below it, statements, names and parts of them too, whatever
+    kinds there are.
+    """
     stack: list[object] = [node]
     while stack:
         top = stack.pop()
@@ -105,7 +114,9 @@ def nodes(node: object) -> Iterator[object]:
 
 def _parts(node: Any) -> list[str]:
     """The fields of a node that may hold nodes."""
-    return [name for name in node.__dataclass_fields__ if name not in ("span", "source", "doc", "text")]
+    return [
+        name for name in node.__dataclass_fields__ if name not in ("span", "source", "doc", "text")
+    ]
 
 
 def statements(node: object) -> Iterator[ast.Statement]:
@@ -132,7 +143,9 @@ def structure(file: ast.File) -> Block:
 
 @dataclass(frozen=True, slots=True)
 class _Reader:
-    """Reads nested statements; each method takes the index of a piece and gives the index of the first one it leaves."""
+    """Reads nested statements; each method takes the index of a piece and gives the index of the
+    first one it leaves.
+    """
 
     found: Sequence[Piece]
     starts: frozenset[int]
@@ -155,7 +168,9 @@ class _Reader:
     def statement(self, at: int) -> tuple[Statement, int]:
         """A statement from its first token to its last one."""
         made, begin, last = Statement(), at, at
-        while at < len(self.found) and not self._closes(at) and (at == begin or not self._begins(at)):
+        while (
+            at < len(self.found) and not self._closes(at) and (at == begin or not self._begins(at))
+        ):
             piece = self.found[at]
             if piece.kind == "mark" and piece.text == "{":
                 block, end = self.block(at + 1)
@@ -171,7 +186,9 @@ class _Reader:
         return made, last + 1
 
     def _comments(self, block: Block, run: list[Piece], lead: list[Piece], goes_on: bool) -> None:
-        """File the comments of one line: with what comes before them on it, or after them, or by themselves."""
+        """File the comments of one line: with what comes before them on it, or after them, or by
+        themselves.
+        """
         if goes_on:
             lead.extend(run)
         elif run[0].breaks or run[0].start == self.found[0].start:
@@ -184,7 +201,11 @@ class _Reader:
     def _run(self, at: int) -> int:
         """The end of the comments that stand side by side from here."""
         end = at + 1
-        while end < len(self.found) and self.found[end].kind == "comment" and not self.found[end].breaks:
+        while (
+            end < len(self.found)
+            and self.found[end].kind == "comment"
+            and not self.found[end].breaks
+        ):
             end += 1
         return end
 

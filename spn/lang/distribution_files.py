@@ -1,4 +1,6 @@
-"""What distributions of all kinds share while they are checked: their files, and the dimension of their work."""
+"""What distributions of all kinds share while they are checked: their files, and the dimension of
+their work.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,13 @@ FILE_OPTIONS = {
 }
 
 
-def agreed(inference: Inference, work: Dimension | None, due: Dimension | None, node: ast.Expr, where: Context) -> Dimension | None:
+def agreed(
+    inference: Inference,
+    work: Dimension | None,
+    due: Dimension | None,
+    node: ast.Expr,
+    where: Context,
+) -> Dimension | None:
     if work is None or due is None or work == due:
         return work or due
     help = "over a link the distribution is of a size, elsewhere of a time"
@@ -37,11 +45,17 @@ def check_file(inference: Inference, node: ast.Call) -> None:
             help = f"did you mean {near} = …?" if near else f"options are {', '.join(options)}"
             report.error("E0207", f"{name}(…) does not take this", a.span, help=help)
         elif not isinstance(a.value, ast.Text | ast.Name):
-            report.error("E0207", f"{a.name.text} is a word or a text in double quotes", a.value.span)
+            report.error(
+                "E0207", f"{a.name.text} is a word or a text in double quotes", a.value.span
+            )
 
 
 def file_arguments(node: ast.Call) -> tuple[str, dict[str, str]]:
     first, *rest = node.arguments
     assert isinstance(first.value, ast.Text)
-    options = {a.name.text: a.value.value if isinstance(a.value, ast.Text) else a.value.span.text for a in rest if a.name}
+    options = {
+        a.name.text: a.value.value if isinstance(a.value, ast.Text) else a.value.span.text
+        for a in rest
+        if a.name
+    }
     return first.value.value, options

@@ -1,7 +1,7 @@
 """From the syntax tree to the model: checks, then values, then the net and its measures.
 
-All errors of the passes are collected and raised together; a statement that depends on a value that could not be computed is left out
-in silence, since the reason is reported where it lies.
+All errors of the passes are collected and raised together; a statement that depends on a value that
+could not be computed is left out in silence, since the reason is reported where it lies.
 """
 
 from __future__ import annotations
@@ -16,10 +16,33 @@ from spn.core.distributions.families import Exponential
 from spn.core.errors import Diagnostic, ModelError, Severity
 from spn.core.expr.dimensions import NUMBER, base_unit
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number
-from spn.core.measure import Delay, Expectation, Horizon, Measure, Passage, Quantile, Sojourn, Utilisation, atoms
+from spn.core.measure import (
+    Delay,
+    Expectation,
+    Horizon,
+    Measure,
+    Passage,
+    Quantile,
+    Sojourn,
+    Utilisation,
+    atoms,
+)
 from spn.core.model import RECORDED_STEPS, Model, Parameter, Property, Sweep
 from spn.core.net.check import check as check_net
-from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Link, Memory, Net, Place, Servers, Timed, Transfer, Transition
+from spn.core.net.model import (
+    INFINITE,
+    Arc,
+    ArcKind,
+    Immediate,
+    Link,
+    Memory,
+    Net,
+    Place,
+    Servers,
+    Timed,
+    Transfer,
+    Transition,
+)
 from spn.core.source import Span
 from spn.lang import ast, parameters
 from spn.lang.check import Checker, kind_of, shown_unit
@@ -41,25 +64,42 @@ MAX_NODES = 10_000  # of a measure, with the measures it uses written out
 MAX_DEPTH = 150
 
 
-def elaborate(file: ast.File, *, name: str, given: Mapping[str, Setting], resolver: Resolver, reader: Reader | None = None) -> Model:
-    """The model that a file means with these values of parameters and distributions; one ModelError holds all that is wrong.
-    ``reader`` reads the files of imports."""
+def elaborate(
+    file: ast.File,
+    *,
+    name: str,
+    given: Mapping[str, Setting],
+    resolver: Resolver,
+    reader: Reader | None = None,
+) -> Model:
+    """The model that a file means with these values of parameters and distributions; one ModelError
+    holds all that is wrong. ``reader`` reads the files of imports.
+    """
     work = _Elaboration(apply(file, given), resolver, reader)
     work.run()
     return work.model(name)
 
 
 def flat(
-    file: ast.File, *, name: str, given: Mapping[str, Setting], resolver: Resolver, reader: Reader | None = None
+    file: ast.File,
+    *,
+    name: str,
+    given: Mapping[str, Setting],
+    resolver: Resolver,
+    reader: Reader | None = None,
 ) -> tuple[list[ast.Statement], Model]:
-    """The statements of a file written out, with flat names and the values of parameters in them, and the model they make."""
+    """The statements of a file written out, with flat names and the values of parameters in them,
+    and the model they make.
+    """
     work = _Keeping(apply(file, given), resolver, reader)
     work.run()
     return work.kept, work.model(name)
 
 
 def declarations(file: ast.File) -> tuple[Declared, ...]:
-    """The parameters that a file declares, with defaults and ranges; nothing else of the file is looked at."""
+    """The parameters that a file declares, with defaults and ranges; nothing else of the file is
+    looked at.
+    """
     report = Report()
     scope = declare(file, report)
     assert scope.file is not None
@@ -76,7 +116,11 @@ def declarations(file: ast.File) -> tuple[Declared, ...]:
             if d.default is not None:
                 values.numbers[d.name] = d.default
     own = [s.span for s in file.statements if isinstance(s, ast.Param)]
-    errors = [e for e in report.errors if e.span is None or any(p.start <= e.span.start < p.end for p in own)]
+    errors = [
+        e
+        for e in report.errors
+        if e.span is None or any(p.start <= e.span.start < p.end for p in own)
+    ]
     if errors:
         raise ModelError(*errors)
     return tuple(found)
@@ -86,7 +130,12 @@ class _Elaboration:
     """The state of one run: what was computed so far, in base units."""
 
     def __init__(self, settings: Settings, resolver: Resolver, reader: Reader | None) -> None:
-        self.file, self.given, self.given_distributions, self.report = settings.file, settings.numbers, settings.distributions, Report()
+        self.file, self.given, self.given_distributions, self.report = (
+            settings.file,
+            settings.numbers,
+            settings.distributions,
+            Report(),
+        )
         self.home = Libraries(reader, self.report).home(self.file)
         self.scope: Scope = self.home.scope
         self.checker = Composition(self.scope, self.report)
@@ -106,7 +155,9 @@ class _Elaboration:
         self.varying: set[str] = set()  # places whose initial tokens are computed
 
     def run(self) -> None:
-        """Check every statement as it stands, components before what uses them; then write them out and compute them."""
+        """Check every statement as it stands, components before what uses them; then write them out
+        and compute them.
+        """
         for library in inner_homes(self.home):
             self.library(library)
         good = self.check(self.checker, self.home)
@@ -116,8 +167,12 @@ class _Elaboration:
                 if id(p) in good:
                     with suppress(Missing, TooLarge):
                         self.statement(self.expansion.param(p, self.home))
-        dimensions = {name: kind.dimension for name, kind in self.checker.types.items() if kind is not None}
-        self.home.numbers.update({n: (v, dimensions.get(n, NUMBER)) for n, v in self.values.numbers.items()})
+        dimensions = {
+            name: kind.dimension for name, kind in self.checker.types.items() if kind is not None
+        }
+        self.home.numbers.update(
+            {n: (v, dimensions.get(n, NUMBER)) for n, v in self.values.numbers.items()}
+        )
         statements = [s for s in self.file.statements if id(s) in good]
         self.expansion.complete = not self.report.errors
         try:
@@ -136,7 +191,9 @@ class _Elaboration:
         return {id(s) for s in [*params, *components, *others] if checker.statement(s)}
 
     def library(self, home: Home) -> None:
-        """Check the parameters and components of an imported file; its parameters have their defaults."""
+        """Check the parameters and components of an imported file; its parameters have their
+        defaults.
+        """
         checker, values = Composition(home.scope, self.report), Values()
         params = [s for s in home.file.statements if isinstance(s, ast.Param)]
         for p in params:
@@ -158,7 +215,9 @@ class _Elaboration:
                 case ast.Param():
                     self.param(statement)
                 case ast.Dist(name=name, distribution=distribution):
-                    self.distributions.declare(name.text, distribution, self.given_distributions.get(name.text))
+                    self.distributions.declare(
+                        name.text, distribution, self.given_distributions.get(name.text)
+                    )
                 case ast.Link():
                     self.link(statement)
                 case ast.Places(items=items, doc=doc):
@@ -190,7 +249,12 @@ class _Elaboration:
     def positive(self, node: ast.Expr, what: str, *, zero: bool = False) -> Exact:
         value = self.number(node, what)
         if value < 0 or (value == 0 and not zero):
-            self.report.error("E0404", f"{what} is {float(value):g}; it must {'not be negative' if zero else 'be positive'}", node.span)
+            self.report.error(
+                "E0404",
+                f"{what} is {float(value):g}; it must "
+                f"{'not be negative' if zero else 'be positive'}",
+                node.span,
+            )
             raise Missing
         return value
 
@@ -202,7 +266,9 @@ class _Elaboration:
             self.report.error("E0402", f"{what} {problem}: {float(value):g}", node.span)
             raise Missing
         if least is not None and value < least:
-            self.report.error("E0402", f"{what} is {int(value)}; it must be at least {least}", node.span)
+            self.report.error(
+                "E0402", f"{what} is {int(value)}; it must be at least {least}", node.span
+            )
             raise Missing
         return int(value)
 
@@ -211,22 +277,40 @@ class _Elaboration:
     def param(self, p: ast.Param) -> None:
         dimension = self.checker.dimension((kind_of(p.type) or Type()).dimension)
         d = parameters.declared(p, self.values, self.report, dimension)
-        parameter = parameters.valued(d, p, self.given.get(d.name), self.report, self.scope.unitless)
+        parameter = parameters.valued(
+            d, p, self.given.get(d.name), self.report, self.scope.unitless
+        )
         self.values.numbers[d.name] = parameter.value
         self.parameters.append(parameter)
 
     def link(self, statement: ast.Link) -> None:
         name = statement.name.text
-        capacity = self.positive(statement.arguments[0].value, f"the capacity of link {quoted(name)}")
-        self.links.append(Link(name=name, capacity=capacity, doc=statement.doc, span=statement.span))
+        capacity = self.positive(
+            statement.arguments[0].value, f"the capacity of link {quoted(name)}"
+        )
+        self.links.append(
+            Link(name=name, capacity=capacity, doc=statement.doc, span=statement.span)
+        )
 
     def place(self, place: ast.Place, doc: str) -> None:
         name = quoted(place.name.text)
-        initial = self.whole(place.initial, f"the initial marking of {name}", least=0) if place.initial is not None else 0
-        capacity = self.whole(place.capacity, f"the capacity of {name}", least=1) if place.capacity is not None else None
+        initial = (
+            self.whole(place.initial, f"the initial marking of {name}", least=0)
+            if place.initial is not None
+            else 0
+        )
+        capacity = (
+            self.whole(place.capacity, f"the capacity of {name}", least=1)
+            if place.capacity is not None
+            else None
+        )
         if place.initial is not None and not isinstance(place.initial, ast.Number):
             self.varying.add(place.name.text)
-        self.places.append(Place(name=place.name.text, initial=initial, capacity=capacity, doc=doc, span=place.span))
+        self.places.append(
+            Place(
+                name=place.name.text, initial=initial, capacity=capacity, doc=doc, span=place.span
+            )
+        )
 
     def measure(self, m: ast.Measure) -> None:
         body = self.result(m.body, f"measure {quoted(m.name.text)}")
@@ -254,7 +338,10 @@ class _Elaboration:
         if e.tolerance is not None:
             tolerance = self.number(e.tolerance, "a tolerance")
             self.tolerance(e, tolerance, right)
-        named = next((m for m in self.measures if isinstance(e.left, ast.Name) and m.name == e.left.text), None)
+        named = next(
+            (m for m in self.measures if isinstance(e.left, ast.Name) and m.name == e.left.text),
+            None,
+        )
         self.expectations.append(
             Expectation(
                 left=left,
@@ -276,11 +363,20 @@ class _Elaboration:
 
     def sweep(self, s: ast.Sweep) -> None:
         self.sweeps.append(
-            Sweep(names=tuple(a.name.text for a in s.axes), points=self.study().points(s, self.values), doc=s.doc, span=s.span)
+            Sweep(
+                names=tuple(a.name.text for a in s.axes),
+                points=self.study().points(s, self.values),
+                doc=s.doc,
+                span=s.span,
+            )
         )
 
     def study(self) -> Study:
-        return Study([s for s in self.file.statements if isinstance(s, ast.Param)], {p.name: p for p in self.parameters}, self.report)
+        return Study(
+            [s for s in self.file.statements if isinstance(s, ast.Param)],
+            {p.name: p for p in self.parameters},
+            self.report,
+        )
 
     def property(self, p: ast.Property) -> None:
         what = f"property {quoted(p.name.text)}"
@@ -289,22 +385,42 @@ class _Elaboration:
             parts = (parts[0].left, parts[0].right)
         conditions = tuple(self.expression(part, what) for part in parts)
         text = " ".join(p.span.text.split()).partition(":")[2].strip()
-        self.properties.append(Property(name=p.name.text, claim=p.claim.text, conditions=conditions, text=text, doc=p.doc, span=p.span))
+        self.properties.append(
+            Property(
+                name=p.name.text,
+                claim=p.claim.text,
+                conditions=conditions,
+                text=text,
+                doc=p.doc,
+                span=p.span,
+            )
+        )
 
     def tolerance(self, e: ast.Expect, tolerance: Exact, right: Node) -> None:
-        """Refuse one that leaves no room; but where given values make the right side 0, the model is still good for other questions."""
+        """Refuse one that leaves no room; but where given values make the right side 0, the model
+        is still good for other questions.
+        """
         assert e.tolerance is not None
         if tolerance < 0:
             self.report.error("E0414", "a tolerance is not negative", e.tolerance.span)
-        elif isinstance(right, Number) and right.value == 0 and not e.absolute and not any(p.given for p in self.parameters):
+        elif (
+            isinstance(right, Number)
+            and right.value == 0
+            and not e.absolute
+            and not any(p.given for p in self.parameters)
+        ):
             help = "give an absolute tolerance: within abs …"
-            self.report.error("E0414", "a tolerance relative to 0 leaves no room", e.tolerance.span, help=help)
+            self.report.error(
+                "E0414", "a tolerance relative to 0 leaves no room", e.tolerance.span, help=help
+            )
 
     def result(self, node: ast.Expr, what: str) -> Node:
         """The body of a measure; one grown too large by the measures inside it is refused."""
         nodes, depth = self.extent(node)
         if nodes > MAX_NODES or depth > MAX_DEPTH:
-            self.report.error("E0409", f"{what} is too large once the measures it uses are written out", node.span)
+            self.report.error(
+                "E0409", f"{what} is too large once the measures it uses are written out", node.span
+            )
             raise Missing
         return self.expression(node, what)
 
@@ -343,7 +459,9 @@ class _Elaboration:
                 arcs=self.arcs(t),
                 guard=self.guard(t, clauses),
                 servers=self.servers(t, clauses),
-                memory=Memory(clauses["memory"].names[0].text) if "memory" in clauses else Memory.RESTART,
+                memory=Memory(clauses["memory"].names[0].text)
+                if "memory" in clauses
+                else Memory.RESTART,
                 speed=speed,
                 scale=self.factor(t, clauses, "scaled"),
                 transfer=self.transfer(t, clauses) if t.over else None,
@@ -356,16 +474,25 @@ class _Elaboration:
             )
         )
 
-    def distribution(self, node: ast.Expr, t: ast.Transition, speed: Node) -> tuple[Distribution, Node]:
-        """The distribution and the speed: a rate that depends on the marking is Exp(1) at that speed, times any `speed` given."""
+    def distribution(
+        self, node: ast.Expr, t: ast.Transition, speed: Node
+    ) -> tuple[Distribution, Node]:
+        """The distribution and the speed: a rate that depends on the marking is Exp(1) at that
+        speed, times any `speed` given.
+        """
         what = quoted(t.name.text)
         rate = self.distributions.rate(node, what)
         if rate is None:
             return self.distributions.build(node, f"the distribution of {what}"), speed
-        return Exponential(rate=1.0), rate if speed == ONE else Binary(BinaryOp.MUL, rate, speed, span=node.span)
+        return Exponential(rate=1.0), rate if speed == ONE else Binary(
+            BinaryOp.MUL, rate, speed, span=node.span
+        )
 
     def arcs(self, t: ast.Transition) -> tuple[Arc, ...]:
-        return tuple(Arc(kind=a.kind, place=a.place.text, multiplicity=self.multiplicity(a, t), span=a.span) for a in t.arcs)
+        return tuple(
+            Arc(kind=a.kind, place=a.place.text, multiplicity=self.multiplicity(a, t), span=a.span)
+            for a in t.arcs
+        )
 
     def multiplicity(self, arc: ast.ArcItem, t: ast.Transition) -> Node:
         if not arc.factors:
@@ -376,30 +503,56 @@ class _Elaboration:
         return self.expression(product, f"a multiplicity of {quoted(t.name.text)}")
 
     def guard(self, t: ast.Transition, clauses: Clauses) -> Node | None:
-        return self.expression(_value(clauses["when"]), f"the guard of {quoted(t.name.text)}") if "when" in clauses else None
+        return (
+            self.expression(_value(clauses["when"]), f"the guard of {quoted(t.name.text)}")
+            if "when" in clauses
+            else None
+        )
 
     def factor(self, t: ast.Transition, clauses: Clauses, word: str) -> Node:
         """The expression of a clause, 1 where it is not given."""
-        return self.expression(_value(clauses[word]), f"`{word}` of {quoted(t.name.text)}") if word in clauses else ONE
+        return (
+            self.expression(_value(clauses[word]), f"`{word}` of {quoted(t.name.text)}")
+            if word in clauses
+            else ONE
+        )
 
     def priority(self, t: ast.Transition, clauses: Clauses) -> int:
-        return self.whole(_value(clauses["priority"]), f"the priority of {quoted(t.name.text)}", least=1) if "priority" in clauses else 1
+        return (
+            self.whole(
+                _value(clauses["priority"]), f"the priority of {quoted(t.name.text)}", least=1
+            )
+            if "priority" in clauses
+            else 1
+        )
 
     def servers(self, t: ast.Transition, clauses: Clauses) -> Servers:
         clause = clauses.get("servers")
         if clause is None:
             return INFINITE if t.over else 1
         self.said.add(t.name.text)
-        return INFINITE if clause.value is None else self.whole(clause.value, f"the number of servers of {quoted(t.name.text)}", least=1)
+        return (
+            INFINITE
+            if clause.value is None
+            else self.whole(
+                clause.value, f"the number of servers of {quoted(t.name.text)}", least=1
+            )
+        )
 
     def transfer(self, t: ast.Transition, clauses: Clauses) -> Transfer:
-        spans = [name.span for name in t.over] + [clauses[w].span for w in TRANSFER_ONLY if w in clauses]
+        spans = [name.span for name in t.over] + [
+            clauses[w].span for w in TRANSFER_ONLY if w in clauses
+        ]
         name = quoted(t.name.text)
         return Transfer(
             links=tuple(link.text for link in t.over),
             share=self.factor(t, clauses, "share"),
-            cap=self.positive(_value(clauses["cap"]), f"the cap of {name}") if "cap" in clauses else None,
-            latency=self.positive(_value(clauses["latency"]), f"the latency of {name}", zero=True) if "latency" in clauses else Fraction(0),
+            cap=self.positive(_value(clauses["cap"]), f"the cap of {name}")
+            if "cap" in clauses
+            else None,
+            latency=self.positive(_value(clauses["latency"]), f"the latency of {name}", zero=True)
+            if "latency" in clauses
+            else Fraction(0),
             span=Span(t.span.source, min(s.start for s in spans), max(s.end for s in spans)),
         )
 
@@ -439,13 +592,21 @@ class _Elaboration:
         )
 
     def position(self, d: Diagnostic) -> tuple[bool, int]:
-        """Where to list a diagnostic: those of this file in the order of its text, then those of imported ones."""
-        inside = d.span is None or d.span.source is self.file.source or d.span.source.name.startswith("<")
+        """Where to list a diagnostic: those of this file in the order of its text, then those of
+        imported ones.
+        """
+        inside = (
+            d.span is None
+            or d.span.source is self.file.source
+            or d.span.source.name.startswith("<")
+        )
         return not inside, d.span.start if d.span else -1
 
     def atoms(self, net: Net) -> None:
         """Check what a measure asks of the net."""
-        bodies = [m.body for m in self.measures] + [side for e in self.expectations for side in (e.left, e.right)]
+        bodies = [m.body for m in self.measures] + [
+            side for e in self.expectations for side in (e.left, e.right)
+        ]
         for atom in dict.fromkeys(a for body in bodies for a in atoms(body)):
             match atom:
                 case Utilisation(target=target, span=span):
@@ -459,14 +620,31 @@ class _Elaboration:
         t = next((t for t in net.transitions if t.name == target), None)
         help = f"E of its tokens or throughput({quoted(target)}) may be meant"
         if isinstance(t, Immediate):
-            self.report.error("E0413", f"{quoted(target)} is immediate: it has no servers to use", span, help=help)
+            self.report.error(
+                "E0413", f"{quoted(target)} is immediate: it has no servers to use", span, help=help
+            )
         elif isinstance(t, Timed) and t.servers == INFINITE:
-            self.report.error("E0413", f"{quoted(target)} has no finite number of servers, so no utilisation", span, help=help)
+            self.report.error(
+                "E0413",
+                f"{quoted(target)} has no finite number of servers, so no utilisation",
+                span,
+                help=help,
+            )
 
     def sojourn(self, place: str, span: Span | None, net: Net) -> None:
-        into = any(a.kind is ArcKind.OUTPUT and a.place == place for t in net.transitions for a in t.arcs)
-        if not into and self.expansion.complete and len(net.transitions) == len(self.expansion.transitions):
-            self.report.error("E0412", f"no transition puts tokens into {quoted(place)}, so none stays there", span)
+        into = any(
+            a.kind is ArcKind.OUTPUT and a.place == place for t in net.transitions for a in t.arcs
+        )
+        if (
+            not into
+            and self.expansion.complete
+            and len(net.transitions) == len(self.expansion.transitions)
+        ):
+            self.report.error(
+                "E0412",
+                f"no transition puts tokens into {quoted(place)}, so none stays there",
+                span,
+            )
 
 
 class _Keeping(_Elaboration):
@@ -490,7 +668,9 @@ def _value(clause: ast.Clause) -> ast.Expr:
 
 
 def _resets(clauses: Clauses) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(n.text for n in clauses["resets"].names)) if "resets" in clauses else ()
+    return (
+        tuple(dict.fromkeys(n.text for n in clauses["resets"].names)) if "resets" in clauses else ()
+    )
 
 
 def once(found: Iterable[Diagnostic]) -> list[Diagnostic]:
@@ -512,33 +692,60 @@ def _replicated(message: str) -> bool:
 def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:
     """A text without any statement; what is declared and not used; a place that no arc touches."""
     if not file.statements:
-        yield _warning("W0203", "there is no statement in this text, so the model is empty", Span(file.source, 0, 0))
+        yield _warning(
+            "W0203",
+            "there is no statement in this text, so the model is empty",
+            Span(file.source, 0, 0),
+        )
     touched = {a.place for t in net.transitions for a in t.arcs}
     for place in net.places:
         if place.name not in touched:
             yield _warning("W0201", f"no arc touches place {quoted(place.name)}", place.span)
-    # A distribution that the caller replaced may have been the only one to use a parameter: no fault of the file's.
-    replaced = any(isinstance(s, ast.Dist) and s.distribution.span.source is not s.span.source for s in file.statements)
+    # A distribution that the caller replaced may have been the only one to use a parameter: no
+    # fault of the file's.
+    replaced = any(
+        isinstance(s, ast.Dist) and s.distribution.span.source is not s.span.source
+        for s in file.statements
+    )
     values = () if replaced else ((Kind.PARAM, scope.values), (Kind.DIST, scope.values))
     for kind, space in (*values, (Kind.LINK, scope.links)):
         for symbol in space.values():
-            if symbol.kind is kind and (kind, symbol.name.text) not in scope.used and symbol.name.text != RECORDED_STEPS:
-                yield _warning("W0202", f"{kind} {quoted(symbol.name.text)} is not used", symbol.name.span)
+            if (
+                symbol.kind is kind
+                and (kind, symbol.name.text) not in scope.used
+                and symbol.name.text != RECORDED_STEPS
+            ):
+                yield _warning(
+                    "W0202", f"{kind} {quoted(symbol.name.text)} is not used", symbol.name.span
+                )
     yield from _unused_parts(file, scope)
 
 
 def _unused_parts(file: ast.File, scope: Scope) -> Iterator[Diagnostic]:
-    """Parameters that a component does not use; components and imports that nothing uses, in a file that uses any."""
-    used = scope.used_components.union(*(c.scope.used_components for c in scope.components.values()))
+    """Parameters that a component does not use; components and imports that nothing uses, in a file
+    that uses any.
+    """
+    used = scope.used_components.union(
+        *(c.scope.used_components for c in scope.components.values())
+    )
     for component in scope.components.values():
         if used and component.name not in used:
-            yield _warning("W0202", f"component {quoted(component.name)} is not used", component.statement.name.span)
+            yield _warning(
+                "W0202",
+                f"component {quoted(component.name)} is not used",
+                component.statement.name.span,
+            )
         for formal in component.statement.formals:
             if (kind_of_formal(formal), formal.name.text) not in component.scope.used:
-                message = f"parameter {quoted(formal.name.text)} of component {quoted(component.name)} is not used"
+                message = (
+                    f"parameter {quoted(formal.name.text)} of component {quoted(component.name)} "
+                    "is not used"
+                )
                 yield _warning("W0202", message, formal.name.span)
     for s in file.statements:
-        if isinstance(s, ast.Import) and not any(u.partition(".")[0] == s.name.text for u in used if "." in u):
+        if isinstance(s, ast.Import) and not any(
+            u.partition(".")[0] == s.name.text for u in used if "." in u
+        ):
             yield _warning("W0202", f"import {quoted(s.name.text)} is not used", s.name.span)
 
 

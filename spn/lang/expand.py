@@ -1,7 +1,9 @@
-"""Expansion: components, replicas, loops and branches written out, with the values of parameters put in.
+"""Expansion: components, replicas, loops and branches written out, with the values of parameters
+put in.
 
-The result is a list of plain statements whose names are flat, ``w[2].idle``, in the order of the text. Spans stay those of the text, so
-that all replicas of a statement share one; a note names the replica. All bounds are checked before anything is written out.
+The result is a list of plain statements whose names are flat, ``w[2].idle``, in the order of the
+text. Spans stay those of the text, so that all replicas of a statement share one; a note names the
+replica. All bounds are checked before anything is written out.
 """
 
 from __future__ import annotations
@@ -33,14 +35,20 @@ MAX_WHOLE = 2**53
 MAX_TERMS = 200_000  # of all sums over an index
 
 Index = tuple[int, ...]
-TARGETS = {"throughput": (Kind.TRANSITION,), "sojourn": (Kind.PLACE,), "utilisation": (Kind.LINK, Kind.TRANSITION)}
+TARGETS = {
+    "throughput": (Kind.TRANSITION,),
+    "sojourn": (Kind.PLACE,),
+    "utilisation": (Kind.LINK, Kind.TRANSITION),
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Frame:
-    """Where a statement is written out: the names and values that it sees, and what goes before its own names.
+    """Where a statement is written out: the names and values that it sees, and what goes before its
+    own names.
 
-    ``numbers`` holds values in base units with their dimensions, ``given`` the flat names of what a component was given.
+    ``numbers`` holds values in base units with their dimensions, ``given`` the flat names of what a
+    component was given.
     """
 
     scope: Scope
@@ -56,16 +64,22 @@ class Frame:
 
 @dataclass(slots=True)
 class Family:
-    """The elements of an array so far: for each index, from where to where its names lie in the lists of all names."""
+    """The elements of an array so far: for each index, from where to where its names lie in the
+    lists of all names.
+    """
 
     name: str
     shifted: bool
-    members: dict[Index, tuple[tuple[int, int, int], tuple[int, int, int]]] = field(default_factory=dict)
+    members: dict[Index, tuple[tuple[int, int, int], tuple[int, int, int]]] = field(
+        default_factory=dict
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class Later:
-    """A statement to be written out when all names are known; ``name`` is the flat name of a transition."""
+    """A statement to be written out when all names are known; ``name`` is the flat name of a
+    transition.
+    """
 
     statement: ast.Statement
     frame: Frame
@@ -74,7 +88,9 @@ class Later:
 
 @dataclass(slots=True)
 class Expansion:
-    """Writes out the checked statements of a file. ``complete`` turns False where something was left out because of an error."""
+    """Writes out the checked statements of a file. ``complete`` turns False where something was
+    left out because of an error.
+    """
 
     values: Values
     report: Report
@@ -85,9 +101,13 @@ class Expansion:
     places: list[str] = field(default_factory=list)
     links: list[str] = field(default_factory=list)
     transitions: list[str] = field(default_factory=list)
-    declared: dict[tuple[Kind, str], bool] = field(default_factory=dict)  # and whether it is an immediate transition
+    # and whether it is an immediate transition
+    declared: dict[tuple[Kind, str], bool] = field(default_factory=dict)
     families: dict[tuple[Kind, str], Family] = field(default_factory=dict)
-    used: list[tuple[str, str, tuple[int, int, int], tuple[int, int, int]]] = field(default_factory=list)  # instances of the file itself
+    # instances of the file itself
+    used: list[tuple[str, str, tuple[int, int, int], tuple[int, int, int]]] = field(
+        default_factory=list
+    )
     joins: dict[str, list[Later]] = field(default_factory=dict)
     asked: dict[tuple[Kind, Span, bool], tuple[str, str]] = field(default_factory=dict)
     distributions: dict[int, tuple[ast.Expr, str]] = field(default_factory=dict)
@@ -95,7 +115,9 @@ class Expansion:
 
     # --- the whole
 
-    def statements(self, statements: Sequence[ast.Statement], home: Home) -> Iterator[tuple[ast.Statement, str]]:
+    def statements(
+        self, statements: Sequence[ast.Statement], home: Home
+    ) -> Iterator[tuple[ast.Statement, str]]:
         """The statements written out, each with the note that names its replica."""
         frame = Frame(scope=home.scope)
         self._walk(statements, frame)
@@ -122,7 +144,12 @@ class Expansion:
     def instances(self) -> tuple[Instance, ...]:
         """The instances that stand in the file itself."""
         return tuple(
-            Instance(name=name, component=component, links=tuple(self.links[a[1] : b[1]]), transitions=tuple(self.transitions[a[2] : b[2]]))
+            Instance(
+                name=name,
+                component=component,
+                links=tuple(self.links[a[1] : b[1]]),
+                transitions=tuple(self.transitions[a[2] : b[2]]),
+            )
             for name, component, a, b in self.used
         )
 
@@ -130,7 +157,9 @@ class Expansion:
         everything = (self.places, self.links, self.transitions)
         members = []
         for index, (start, end) in family.members.items():
-            places, links, transitions = (tuple(names[a:b]) for names, a, b in zip(everything, start, end, strict=True))
+            places, links, transitions = (
+                tuple(names[a:b]) for names, a, b in zip(everything, start, end, strict=True)
+            )
             members.append(Member(index=index, places=places, links=links, transitions=transitions))
         return Replicas(name=family.name, members=tuple(members), shifted=family.shifted)
 
@@ -158,17 +187,26 @@ class Expansion:
             case ast.Dist():
                 name = self._own(s.name, frame)
                 self._new(Kind.DIST, name, frame)
-                self._put(replace(s, name=name, distribution=self.expr(s.distribution, frame)), frame)
+                self._put(
+                    replace(s, name=name, distribution=self.expr(s.distribution, frame)), frame
+                )
             case ast.Transition():
-                for name, inner in self._elements(Kind.TRANSITION, s.name, s.index, s, frame, immediate=s.distribution is None):
+                for name, inner in self._elements(
+                    Kind.TRANSITION, s.name, s.index, s, frame, immediate=s.distribution is None
+                ):
                     self._put(Later(s, inner, name), inner)
             case ast.Use():
                 self._use(s, frame)
             case ast.For(range=each, body=body):
                 for i in self._round(each, frame, self._least_of(body, frame)):
-                    self._walk(body, _noted(frame.at(each.variable.text, i), f"for {each.variable.text} = {i}"))
+                    self._walk(
+                        body,
+                        _noted(frame.at(each.variable.text, i), f"for {each.variable.text} = {i}"),
+                    )
             case ast.If(test=test, then=then, otherwise=otherwise):
-                self._walk(then if self._number(test, frame, "the condition of `if`") else otherwise, frame)
+                self._walk(
+                    then if self._number(test, frame, "the condition of `if`") else otherwise, frame
+                )
             case ast.Join(transition=transition):
                 for name in self._refs(Kind.TRANSITION, transition, frame):
                     self.joins.setdefault(name.text, []).append(Later(s, frame))
@@ -181,7 +219,10 @@ class Expansion:
     def _places(self, s: ast.Places, items: Iterable[ast.Place], frame: Frame) -> None:
         for item in items:
             for name, inner in self._elements(Kind.PLACE, item.name, item.index, item, frame):
-                initial, capacity = (None if e is None else self.expr(e, inner) for e in (item.initial, item.capacity))
+                initial, capacity = (
+                    None if e is None else self.expr(e, inner)
+                    for e in (item.initial, item.capacity)
+                )
                 flat = replace(item, name=name, index=(), initial=initial, capacity=capacity)
                 self._put(ast.Places(items=(flat,), span=s.span, doc=s.doc), inner)
 
@@ -197,17 +238,31 @@ class Expansion:
         if (kind, name.text) in self.declared:
             if self.complete:  # else that may be reported
                 message = f"{kind} {quoted(name.text)} is declared twice"
-                self.report.error("E0202", message, name.span, help="every one needs an index of its own")
+                self.report.error(
+                    "E0202", message, name.span, help="every one needs an index of its own"
+                )
             raise Missing
         self.declared[kind, name.text] = immediate
-        names = {Kind.PLACE: self.places, Kind.LINK: self.links, Kind.TRANSITION: self.transitions}.get(kind)
+        names = {
+            Kind.PLACE: self.places,
+            Kind.LINK: self.links,
+            Kind.TRANSITION: self.transitions,
+        }.get(kind)
         if names is not None:
             names.append(name.text)
 
     def _elements(
-        self, kind: Kind, name: ast.Name, index: ast.Index, node: Any, frame: Frame, immediate: bool = False
+        self,
+        kind: Kind,
+        name: ast.Name,
+        index: ast.Index,
+        node: Any,
+        frame: Frame,
+        immediate: bool = False,
     ) -> Iterator[tuple[ast.Name, Frame]]:
-        """The flat names of a declaration, one for each index, each with the frame that knows the index."""
+        """The flat names of a declaration, one for each index, each with the frame that knows the
+        index.
+        """
         if not index:
             flat = self._own(name, frame)
             self._new(kind, flat, frame, immediate)
@@ -223,18 +278,27 @@ class Expansion:
     def _sizes(self) -> tuple[int, int, int]:
         return len(self.places), len(self.links), len(self.transitions)
 
-    def _family(self, kind: Kind, name: ast.Name, index: ast.Index, node: Any, frame: Frame) -> Family:
+    def _family(
+        self, kind: Kind, name: ast.Name, index: ast.Index, node: Any, frame: Frame
+    ) -> Family:
         key = (kind, frame.prefix + name.text)
         family = self.families.get(key)
         if family is None:
-            variables = {n.text for slot in index for n in ((slot.variable,) if isinstance(slot, ast.Range) else _names_in(slot))}
+            variables = {
+                n.text
+                for slot in index
+                for n in ((slot.variable,) if isinstance(slot, ast.Range) else _names_in(slot))
+            }
             family = self.families[key] = Family(key[1], _shifts(node, frozenset(variables)))
         return family
 
     def _frames(self, index: ast.Index, frame: Frame, each: int) -> Iterator[tuple[Index, Frame]]:
         """Every value of an index, with the frame in which its variables have that value."""
         ranges = [
-            self._round(slot, frame, each) if isinstance(slot, ast.Range) else (self._whole(slot, frame, "an index"),) for slot in index
+            self._round(slot, frame, each)
+            if isinstance(slot, ast.Range)
+            else (self._whole(slot, frame, "an index"),)
+            for slot in index
         ]
         variables = [slot.variable.text if isinstance(slot, ast.Range) else "" for slot in index]
         many = math.prod(len(r) for r in ranges)
@@ -273,12 +337,19 @@ class Expansion:
             self._used(name, component, before, frame)
             family.members[place] = (before, self._sizes())
 
-    def _used(self, name: ast.Name, component: Component, before: tuple[int, int, int], frame: Frame) -> None:
+    def _used(
+        self, name: ast.Name, component: Component, before: tuple[int, int, int], frame: Frame
+    ) -> None:
         if not frame.prefix:
             self.used.append((name.text, component.name, before, self._sizes()))
 
     def _instance(
-        self, component: Component, name: str, given: list[tuple[ast.Formal, ast.Argument | None]], caller: Frame, line: int
+        self,
+        component: Component,
+        name: str,
+        given: list[tuple[ast.Formal, ast.Argument | None]],
+        caller: Frame,
+        line: int,
     ) -> None:
         inner = Frame(
             scope=component.scope,
@@ -288,7 +359,9 @@ class Expansion:
         )
         for formal, argument in given:
             self.report.instance = inner.note
-            node, where = (argument.value, caller) if argument is not None else (formal.default, inner)
+            node, where = (
+                (argument.value, caller) if argument is not None else (formal.default, inner)
+            )
             assert node is not None
             kind, key = kind_of_formal(formal), formal.name.text
             if kind is Kind.PARAM:
@@ -296,13 +369,17 @@ class Expansion:
                 inner.numbers[key] = self._value_for(formal, node, where, inner)
             elif kind is Kind.DIST:
                 table = any(joint.asked(component.works, key))
-                inner.given[kind, key] = (self._row if table else self._distribution)(node, where, f"{name}.{key}", formal)
+                inner.given[kind, key] = (self._row if table else self._distribution)(
+                    node, where, f"{name}.{key}", formal
+                )
             else:
                 assert isinstance(node, ast.Name)
                 inner.given[kind, key] = self._refs(kind, node, where)[0].text
         self._walk(component.statement.body, inner)
 
-    def _value_for(self, formal: ast.Formal, node: ast.Expr, where: Frame, inner: Frame) -> tuple[Exact, Dimension]:
+    def _value_for(
+        self, formal: ast.Formal, node: ast.Expr, where: Frame, inner: Frame
+    ) -> tuple[Exact, Dimension]:
         what = f"{quoted(formal.name.text)} of {quoted(inner.prefix.rstrip('.'))}"
         value = self._number(node, where, what)
         type_ = kind_of(formal.type)
@@ -314,21 +391,40 @@ class Expansion:
         return value, type_.dimension if type_ is not None and not inner.scope.unitless else NUMBER
 
     def _distribution(self, node: ast.Expr, where: Frame, name: str, formal: ast.Formal) -> str:
-        """The flat name of a distribution that a component is given; a distribution without name gets one, shared by the replicas that it is the same for."""
+        """The flat name of a distribution that a component is given; a distribution without name
+        gets one, shared by the replicas that it is the same for.
+        """
         distribution = self.expr(node, where)
         if isinstance(distribution, ast.Name) and distribution.text not in UNITS:
             return distribution.text
         known = self.distributions.get(id(distribution))
         if known is None:
-            known = self.distributions[id(distribution)] = (distribution, name)  # the distribution is kept, so that no other gets its id
-            self._put(ast.Dist(name=ast.Name(name, formal.name.span), distribution=distribution, span=distribution.span), where)
+            # the distribution is kept, so that no other gets its id
+            known = self.distributions[id(distribution)] = (distribution, name)
+            self._put(
+                ast.Dist(
+                    name=ast.Name(name, formal.name.span),
+                    distribution=distribution,
+                    span=distribution.span,
+                ),
+                where,
+            )
         return known[1]
 
     def _row(self, node: ast.Expr, where: Frame, name: str, formal: ast.Formal) -> str:
-        """The flat name of a table that a component is given: every instance has a row of its own."""
+        """The flat name of a table that a component is given: every instance has a row of its
+        own.
+        """
         distribution = self.expr(node, where)
         self._charge(1, node.span)
-        self._put(ast.Dist(name=ast.Name(name, formal.name.span), distribution=distribution, span=distribution.span), where)
+        self._put(
+            ast.Dist(
+                name=ast.Name(name, formal.name.span),
+                distribution=distribution,
+                span=distribution.span,
+            ),
+            where,
+        )
         return name
 
     # --- bounds
@@ -340,13 +436,19 @@ class Expansion:
 
     def _too_many(self, many: int, span: Span) -> None:
         self.left = -1
-        help = "are the ends of the range meant so? tokens in one place are replicas too, at no cost"
+        help = (
+            "are the ends of the range meant so? tokens in one place are replicas too, at no cost"
+        )
         message = f"written out, this model has more than {MAX_STATEMENTS:,} statements"
-        self.report.error("E0431", message, span, help=help, notes=[f"here are {many:,}"] if many > 1 else [])
+        self.report.error(
+            "E0431", message, span, help=help, notes=[f"here are {many:,}"] if many > 1 else []
+        )
         raise TooLarge
 
     def _round(self, each: ast.Range, frame: Frame, least: int) -> range:
-        """The values of an index; those of an empty range are none. ``least``: the statements that every one brings at least."""
+        """The values of an index; those of an empty range are none. ``least``: the statements that
+        every one brings at least.
+        """
         what = f"the range of {quoted(each.variable.text)}"
         low, high = (self._whole(end, frame, what) for end in (each.low, each.high))
         many = max(0, high - low + 1)
@@ -356,7 +458,9 @@ class Expansion:
         return range(low, high + 1)
 
     def _least(self, component: Component) -> int:
-        """How many statements an instance brings at least; where a range depends on what it is given, that counts as none."""
+        """How many statements an instance brings at least; where a range depends on what it is
+        given, that counts as none.
+        """
         key = id(component)
         if key not in self.least:
             self.least[key] = 1
@@ -378,7 +482,11 @@ class Expansion:
                 return self._many(index, frame)
             case ast.Use(index=index):
                 component = frame.scope.component(s)
-                return 0 if component is None or component.broken else self._many(index, frame) * self._least(component)
+                return (
+                    0
+                    if component is None or component.broken
+                    else self._many(index, frame) * self._least(component)
+                )
             case ast.For(range=each, body=body):
                 inner = replace(frame, numbers={**frame.numbers, each.variable.text: None})
                 return self._many((each,), frame) * max(1, self._least_of(body, inner))
@@ -426,11 +534,19 @@ class Expansion:
         scope: Scope | None = frame.scope
         for number, step in enumerate(name.path):
             last = number == len(name.path) - 1
-            found = [f + e for f in found for e in self._step(kind if last else Kind.INSTANCE, step, frame, frame.prefix + f)]
+            found = [
+                f + e
+                for f in found
+                for e in self._step(kind if last else Kind.INSTANCE, step, frame, frame.prefix + f)
+            ]
             if not last:
                 found = [f"{f}." for f in found]
                 symbol = scope.instances.get(step.text) if scope is not None else None
-                component = scope.component(symbol.use) if scope is not None and symbol is not None and symbol.use is not None else None
+                component = (
+                    scope.component(symbol.use)
+                    if scope is not None and symbol is not None and symbol.use is not None
+                    else None
+                )
                 scope = component.scope if component is not None else None
         if len(found) > 1:
             self._charge(len(found), name.span)
@@ -452,15 +568,26 @@ class Expansion:
         if not step.indices:
             return [step.text]
         if not any(isinstance(i, ast.Star) for i in step.indices):
-            return [step.text + _indices(tuple(self._whole(i, frame, "an index") for i in step.indices))]
-        wanted = [None if isinstance(i, ast.Star) else self._whole(i, frame, "an index") for i in step.indices]
+            return [
+                step.text + _indices(tuple(self._whole(i, frame, "an index") for i in step.indices))
+            ]
+        wanted = [
+            None if isinstance(i, ast.Star) else self._whole(i, frame, "an index")
+            for i in step.indices
+        ]
         family = self.families.get((kind, before + step.text))
         members = family.members if family is not None else {}
-        return [step.text + _indices(m) for m in members if all(w in (None, v) for w, v in zip(wanted, m, strict=True))]
+        return [
+            step.text + _indices(m)
+            for m in members
+            if all(w in (None, v) for w, v in zip(wanted, m, strict=True))
+        ]
 
     def _ask(self, kind: Kind, name: ast.Name, frame: Frame, clock: bool = False) -> None:
         """Remember that a flat name must exist, and be a timed transition if it has a ``clock``."""
-        if (self.declared.get((kind, name.text), True) and (kind, name.text) not in self.declared) or clock:
+        if (
+            self.declared.get((kind, name.text), True) and (kind, name.text) not in self.declared
+        ) or clock:
             self.asked.setdefault((kind, name.span, clock), (name.text, frame.note))
 
     def _verify(self) -> None:
@@ -469,7 +596,9 @@ class Expansion:
             if (kind, name) not in self.declared:
                 self._missing(kind, name, span)
             elif clock and self.declared[kind, name]:
-                self.report.error("E0207", f"{quoted(name)} is immediate: it has no clock to reset", span)
+                self.report.error(
+                    "E0207", f"{quoted(name)} is immediate: it has no clock to reset", span
+                )
         self.report.instance = ""
 
     def _missing(self, kind: Kind, name: str, span: Span) -> None:
@@ -478,17 +607,32 @@ class Expansion:
         head = name.rpartition(".")[0]
         owner = self.families.get((Kind.INSTANCE, head.rpartition("[")[0])) if head else None
         if family is not None:
-            self.report.error("E0430", f"there is no {kind} {quoted(name)}", span, help=f"{quoted(stem)} has {_listed(family)}")
+            self.report.error(
+                "E0430",
+                f"there is no {kind} {quoted(name)}",
+                span,
+                help=f"{quoted(stem)} has {_listed(family)}",
+            )
         elif head and (Kind.INSTANCE, head) not in self.declared and owner is not None:
-            self.report.error("E0430", f"there is no instance {quoted(head)}", span, help=f"{quoted(owner.name)} has {_listed(owner)}")
+            self.report.error(
+                "E0430",
+                f"there is no instance {quoted(head)}",
+                span,
+                help=f"{quoted(owner.name)} has {_listed(owner)}",
+            )
         else:
-            help = "with these values of the parameters its range is empty, or its `if` takes the other branch"
+            help = (
+                "with these values of the parameters its range is empty, or its `if` takes the "
+                "other branch"
+            )
             self.report.error("E0430", f"there is no {kind} {quoted(name)}", span, help=help)
 
     # --- expressions
 
     def expr(self, node: ast.Expr, frame: Frame) -> ast.Expr:
-        """An expression with flat names, the values of this frame, and sums over an index written out; itself where nothing changes."""
+        """An expression with flat names, the values of this frame, and sums over an index written
+        out; itself where nothing changes.
+        """
         match node:
             case ast.Number() | ast.Quantity() | ast.Truth() | ast.Text() | ast.Value():
                 return node
@@ -499,16 +643,28 @@ class Expansion:
                 return node if flat is place else ast.Marking(flat, node.span)
             case ast.Binary(op=op, left=left, right=right):
                 new = self.expr(left, frame), self.expr(right, frame)
-                return node if new[0] is left and new[1] is right else ast.Binary(op, *new, node.span)
+                return (
+                    node if new[0] is left and new[1] is right else ast.Binary(op, *new, node.span)
+                )
             case ast.Reduction():
                 return self._reduction(node, frame)
             case ast.Call(function=function, arguments=arguments):
                 kinds = TARGETS.get(function.text, ())
                 given = tuple(self._argument(a, frame, kinds) for a in arguments)
-                return node if all(a is b for a, b in zip(given, arguments, strict=True)) else ast.Call(function, given, node.span)
+                return (
+                    node
+                    if all(a is b for a, b in zip(given, arguments, strict=True))
+                    else ast.Call(function, given, node.span)
+                )
             case ast.FromTo(first=first, second=second, bound=bound):
                 ends = [self._refs(Kind.TRANSITION, t, frame)[0] for t in (first, second)]
-                return ast.FromTo(ends[0], ends[1], node.op, None if bound is None else self.expr(bound, frame), node.span)
+                return ast.FromTo(
+                    ends[0],
+                    ends[1],
+                    node.op,
+                    None if bound is None else self.expr(bound, frame),
+                    node.span,
+                )
         rebuilt: ast.Expr = _rebuilt(node, lambda e: self.expr(e, frame))
         return rebuilt
 
@@ -533,9 +689,17 @@ class Expansion:
         """A column of a table, by the flat name of its row."""
         table, *rest = name.path
         flat = self._plain(Kind.DIST, ast.Name(table.text, table.span), frame).text
-        return name if flat == table.text else ast.Name(f"{flat}.{rest[0].text}", name.span, path=(replace(table, text=flat), *rest))
+        return (
+            name
+            if flat == table.text
+            else ast.Name(
+                f"{flat}.{rest[0].text}", name.span, path=(replace(table, text=flat), *rest)
+            )
+        )
 
-    def _argument(self, argument: ast.Argument, frame: Frame, kinds: tuple[Kind, ...] = ()) -> ast.Argument:
+    def _argument(
+        self, argument: ast.Argument, frame: Frame, kinds: tuple[Kind, ...] = ()
+    ) -> ast.Argument:
         value, target = argument.value, argument.value
         if kinds and isinstance(target, ast.Name):
             kind = next((k for k in kinds if frame.scope.leads_to(k, target)), kinds[-1])
@@ -543,7 +707,11 @@ class Expansion:
         else:
             value = self.expr(value, frame)
         weight = None if argument.weight is None else self.expr(argument.weight, frame)
-        given = None if argument.given is None else self._refs(Kind.TRANSITION, argument.given, frame)[0]
+        given = (
+            None
+            if argument.given is None
+            else self._refs(Kind.TRANSITION, argument.given, frame)[0]
+        )
         if value is argument.value and weight is argument.weight and given is argument.given:
             return argument
         return replace(argument, value=value, weight=weight, given=given)
@@ -553,12 +721,21 @@ class Expansion:
         name, span = node.function.text, node.span
         match name:
             case "sum":
-                return chain(BinaryOp.ADD, terms, span) if terms else ast.Value(Fraction(0), NUMBER, span)
+                return (
+                    chain(BinaryOp.ADD, terms, span)
+                    if terms
+                    else ast.Value(Fraction(0), NUMBER, span)
+                )
             case "all" | "any":
                 op = BinaryOp.AND if name == "all" else BinaryOp.OR
                 return chain(op, terms, span) if terms else ast.Truth(name == "all", span)
         if not terms:
-            self.report.error("E0432", f"{name} over an empty range is no number", span, help="if(n > 0, …, 0) chooses another value")
+            self.report.error(
+                "E0432",
+                f"{name} over an empty range is no number",
+                span,
+                help="if(n > 0, …, 0) chooses another value",
+            )
             raise Missing
         if len(terms) == 1:
             return terms[0]
@@ -573,7 +750,12 @@ class Expansion:
                 self.terms -= max(1, high - low + 1)
                 if self.terms < 0:
                     help = "are the ends of the range meant so?"
-                    self.report.error("E0431", f"written out, sums over an index have more than {MAX_TERMS:,} terms", r.span, help=help)
+                    self.report.error(
+                        "E0431",
+                        f"written out, sums over an index have more than {MAX_TERMS:,} terms",
+                        r.span,
+                        help=help,
+                    )
                     raise TooLarge
                 grown += [f.at(r.variable.text, i) for i in range(low, high + 1)]
             frames = grown
@@ -603,13 +785,24 @@ class Expansion:
             arcs.sort(key=lambda a: a.kind is ArcKind.OUTPUT)  # inputs first, as they are written
         distribution = None if s.distribution is None else self.expr(s.distribution, frame)
         over = tuple(n for link in s.over for n in self._refs(Kind.LINK, link, frame))
-        return replace(s, name=name, index=(), arcs=tuple(arcs), distribution=distribution, over=over, clauses=tuple(clauses))
+        return replace(
+            s,
+            name=name,
+            index=(),
+            arcs=tuple(arcs),
+            distribution=distribution,
+            over=over,
+            clauses=tuple(clauses),
+        )
 
     def _arcs(self, arcs: Iterable[ast.ArcItem], frame: Frame) -> list[ast.ArcItem]:
         flat: list[ast.ArcItem] = []
         for arc in arcs:
             factors = tuple(self.expr(f, frame) for f in arc.factors)
-            flat += [replace(arc, factors=factors, place=place) for place in self._refs(Kind.PLACE, arc.place, frame)]
+            flat += [
+                replace(arc, factors=factors, place=place)
+                for place in self._refs(Kind.PLACE, arc.place, frame)
+            ]
         return flat
 
     def _clauses(self, clauses: Iterable[ast.Clause], frame: Frame) -> list[ast.Clause]:
@@ -644,7 +837,10 @@ def _listed(family: Family) -> str:
         return f"the index {_indices(found[0])[1:-1]} alone"
     if all(len(i) == 1 for i in found) and found[-1][0] - found[0][0] == len(found) - 1:
         return f"the indices {found[0][0]} to {found[-1][0]}"
-    return f"the indices {', '.join(_indices(i)[1:-1] for i in found[:8])}{', …' if len(found) > 8 else ''}"
+    return (
+        f"the indices {', '.join(_indices(i)[1:-1] for i in found[:8])}"
+        f"{', …' if len(found) > 8 else ''}"
+    )
 
 
 def _joined(clauses: list[ast.Clause], more: Iterable[ast.Clause]) -> list[ast.Clause]:
@@ -655,17 +851,23 @@ def _joined(clauses: list[ast.Clause], more: Iterable[ast.Clause]) -> list[ast.C
         if own is None:
             found[c.word] = c
         elif own.value is not None and c.value is not None:
-            found[c.word] = replace(own, value=ast.Binary(BinaryOp.AND, own.value, c.value, own.value.span))
+            found[c.word] = replace(
+                own, value=ast.Binary(BinaryOp.AND, own.value, c.value, own.value.span)
+            )
         else:
             found[c.word] = replace(own, names=own.names + c.names)
     return list(found.values())
 
 
 def chain(op: BinaryOp, nodes: Sequence[ast.Expr], span: Span) -> ast.Expr:
-    """``a op b op c …`` as the parser makes it: to the left, long ones balanced, so that they are not deep."""
+    """``a op b op c …`` as the parser makes it: to the left, long ones balanced, so that they are
+    not deep.
+    """
     if len(nodes) > LONG_CHAIN:
         half = len(nodes) // 2
-        return ast.Binary(op, _balanced(op, nodes[:half], span), _balanced(op, nodes[half:], span), span)
+        return ast.Binary(
+            op, _balanced(op, nodes[:half], span), _balanced(op, nodes[half:], span), span
+        )
     node = nodes[0]
     for right in nodes[1:]:
         node = ast.Binary(op, node, right, span)
@@ -676,10 +878,12 @@ def _balanced(op: BinaryOp, nodes: Sequence[ast.Expr], span: Span) -> ast.Expr:
     if len(nodes) == 1:
         return nodes[0]
     half = len(nodes) // 2
-    return ast.Binary(op, _balanced(op, nodes[:half], span), _balanced(op, nodes[half:], span), span)
+    return ast.Binary(
+        op, _balanced(op, nodes[:half], span), _balanced(op, nodes[half:], span), span
+    )
 
 
-# --- any node -----------------------------------------------------------------------------------------------------------------------
+# --- any node -------------------------------------------------------------------------------------
 
 _NO_EXPRESSIONS = frozenset({"span", "name", "unit", "function", "claim", "doc", "op", "index"})
 
@@ -688,15 +892,21 @@ _PARTS: dict[type, tuple[str, ...]] = {}
 
 
 def _parts(node: Any) -> tuple[str, ...]:
-    """The fields of a node in which expressions may lie; names in `name`, `unit`, `claim` are no values."""
+    """The fields of a node in which expressions may lie; names in `name`, `unit`, `claim` are no
+    values.
+    """
     known = _PARTS.get(type(node))
     if known is None:
-        known = _PARTS[type(node)] = tuple(f.name for f in fields(node) if f.name not in _NO_EXPRESSIONS)
+        known = _PARTS[type(node)] = tuple(
+            f.name for f in fields(node) if f.name not in _NO_EXPRESSIONS
+        )
     return known
 
 
 def _rebuilt(node: Any, change: Callable[[ast.Expr], ast.Expr]) -> Any:
-    """The node with ``change`` applied to the expressions right below it; itself where nothing changes."""
+    """The node with ``change`` applied to the expressions right below it; itself where nothing
+    changes.
+    """
     changed = {}
     for name in _parts(node):
         before = getattr(node, name)
@@ -725,7 +935,9 @@ def _names_in(node: ast.Expr) -> Iterator[ast.Name]:
 
 
 def _shifts(node: Any, variables: frozenset[str]) -> bool:
-    """Does a declaration reach other indices than its own: ``i mod n + 1`` or ``1`` where the index is i?"""
+    """Does a declaration reach other indices than its own: ``i mod n + 1`` or ``1`` where the index
+    is i?
+    """
     stack = [node]
     while stack:
         top = stack.pop()

@@ -1,9 +1,11 @@
-"""Canonical text of a model: the same tokens and comments in the same order, with white space that shows their structure.
+"""Canonical text of a model: the same tokens and comments in the same order, with white space that
+shows their structure.
 
-What follows from the text alone: statements begin a line, blocks are indented by two columns, statements of one kind that follow each
-other are lined up in columns, at most one empty line is kept, lines are broken at WIDTH where they can be, and line breaks are ``\\n``. A
-block of one statement that was written on one line stays there. Comments stand where they stood: on lines of their own, or after what they
-follow.
+What follows from the text alone: statements begin a line, blocks are indented by two columns,
+statements of one kind that follow each other are lined up in columns, at most one empty line is
+kept, lines are broken at WIDTH where they can be, and line breaks are ``\\n``. A block of one
+statement that was written on one line stays there. Comments stand where they stood: on lines of
+their own, or after what they follow.
 """
 
 from __future__ import annotations
@@ -19,7 +21,8 @@ from spn.lang.spacing import TRANSITIONS, Word, words
 
 WIDTH = 120
 INDENT = "  "
-HANGING = 24  # columns: a continued line begins below the first value, but not further right than this
+# columns: a continued line begins below the first value, but not further right than this
+HANGING = 24
 _OPEN, _SHUT = Piece("mark", "{", -1, 0), Piece("mark", "}", -1, 0)
 
 
@@ -35,16 +38,19 @@ def _signature(text: str) -> list[tuple[str, str]]:
     return [(p.kind, p.text) for p in pieces(text)]
 
 
-# --- blocks -----------------------------------------------------------------------------------------------------------------------
+# --- blocks ---------------------------------------------------------------------------------------
 
 
 @dataclass(slots=True)
 class _Row:
-    """An item as lines of text, or as the cells of one line that is to be lined up: text and the column where each begins."""
+    """An item as lines of text, or as the cells of one line that is to be lined up: text and the
+    column where each begins.
+    """
 
     lines: list[str]
     cells: list[tuple[int, str]] = field(default_factory=list)
-    broken: Statement | None = None  # the statement, where it takes several lines: then its head alone is lined up
+    # the statement, where it takes several lines: then its head alone is lined up
+    broken: Statement | None = None
     group: str = ""
     trail: str = ""
     blank: bool = False
@@ -66,7 +72,9 @@ def _lines(block: Block, indent: str) -> list[str]:
 
 def _row(item: Statement | Remark, indent: str) -> _Row:
     if isinstance(item, Remark):
-        return _Row([indent + " ".join(c.text for c in item.comments)], blank=item.blank, remark=True)
+        return _Row(
+            [indent + " ".join(c.text for c in item.comments)], blank=item.blank, remark=True
+        )
     trail = " ".join(c.text for c in item.trail)
     flat = None if item.lead else _flat(item)
     cells = [] if item.lead else _cells(item)
@@ -117,7 +125,7 @@ def _joined(run: Sequence[Word]) -> str:
     return run[0].text + "".join(w.space + w.text for w in run[1:])
 
 
-# --- columns ----------------------------------------------------------------------------------------------------------------------
+# --- columns --------------------------------------------------------------------------------------
 
 
 def _cells(statement: Statement) -> list[tuple[int, str]]:
@@ -159,17 +167,29 @@ def _line_up(run: Sequence[_Row], indent: str) -> None:
 
 
 def _columns(rows: Sequence[Sequence[tuple[int, str]]], columns: int) -> list[str]:
-    """The rows as text with the first columns lined up. Clauses are lined up after all distributions, other columns after what precedes them."""
+    """The rows as text with the first columns lined up. Clauses are lined up after all
+    distributions, other columns after what precedes them.
+    """
     lines = [cells[0][1] for cells in rows]
     by_column = [dict(cells) for cells in rows]
     for column in range(1, 5):
         here = [i for i, cells in enumerate(by_column) if column in cells]
         headed = [i for i, cells in enumerate(rows) if len(cells) == 1 or cells[1][0] == 1]
-        beside = {1: headed, 4: [i for i, cells in enumerate(by_column) if 3 in cells]}.get(column, here)
+        beside = {1: headed, 4: [i for i, cells in enumerate(by_column) if 3 in cells]}.get(
+            column, here
+        )
         edge = max((len(lines[i]) for i in beside), default=0)
         for i in here:
-            gap = "  " if column == 4 or (column == 3 and not by_column[i][3].startswith("~")) else " "
-            lines[i] = (lines[i].ljust(edge) if column <= columns else lines[i]) + gap + by_column[i][column]
+            gap = (
+                "  "
+                if column == 4 or (column == 3 and not by_column[i][3].startswith("~"))
+                else " "
+            )
+            lines[i] = (
+                (lines[i].ljust(edge) if column <= columns else lines[i])
+                + gap
+                + by_column[i][column]
+            )
     return lines
 
 
@@ -188,11 +208,13 @@ def _trails(rows: Sequence[_Row]) -> None:
             row.lines[-1] += f"  {row.trail}"
 
 
-# --- several lines ----------------------------------------------------------------------------------------------------------------
+# --- several lines --------------------------------------------------------------------------------
 
 
 def _broken(statement: Statement, indent: str, head: int = 0) -> list[str]:
-    """A statement on as many lines as it takes; ``head``: how wide what stands before its first column is made."""
+    """A statement on as many lines as it takes; ``head``: how wide what stands before its first
+    column is made.
+    """
     lines = [indent]
     for piece in statement.lead:
         lines[-1] += piece.text + " "
@@ -230,7 +252,9 @@ def _hanging(run: Sequence[Word], braces: bool) -> int:
 
 
 def _fill(run: Sequence[Word], lines: list[str], hanging: str, *, fresh: bool) -> None:
-    """Write words at the end of the last line, breaking where it is due; ``fresh``: nothing needs a space before them."""
+    """Write words at the end of the last line, breaking where it is due; ``fresh``: nothing needs a
+    space before them.
+    """
     hard = [i for i, w in enumerate(run) if w.hard and i > 0]
     if hard:
         for number, (start, end) in enumerate(zip([0, *hard], [*hard, len(run)], strict=True)):

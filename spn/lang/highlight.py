@@ -1,11 +1,23 @@
-"""Colours for model texts wherever Pygments is used (Sphinx, MkDocs, LaTeX's minted, the console). The only module that knows Pygments."""
+"""Colours for model texts wherever Pygments is used (Sphinx, MkDocs, LaTeX's minted, the console).
+The only module that knows Pygments.
+"""
 
 from __future__ import annotations
 
 from typing import Any, ClassVar
 
 from pygments.lexer import RegexLexer, bygroups, words
-from pygments.token import Comment, Keyword, Name, Number, Operator, Punctuation, String, Text, Whitespace
+from pygments.token import (
+    Comment,
+    Keyword,
+    Name,
+    Number,
+    Operator,
+    Punctuation,
+    String,
+    Text,
+    Whitespace,
+)
 
 from spn.core.distributions.families import FAMILIES
 from spn.lang.keywords import (
@@ -23,7 +35,9 @@ from spn.lang.keywords import (
 from spn.lang.units import UNITS
 
 CONSTANTS = ("true", "false")
-CALLED = tuple(sorted({*FAMILIES, *COMBINATORS, *FUNCTIONS, *MEASURES, *REDUCTIONS, "home", "leads"}))
+CALLED = tuple(
+    sorted({*FAMILIES, *COMBINATORS, *FUNCTIONS, *MEASURES, *REDUCTIONS, "home", "leads"})
+)
 _UNITS = tuple(u for u in UNITS if u.isalpha())
 
 
@@ -46,7 +60,10 @@ class SpnLexer(RegexLexer):  # type: ignore[misc]  # Pygments has no types
             (r"/\*[\s\S]*?\*/", Comment.Multiline),
             (r'"[^"\n]*"', String.Double),
             (r"`[^`\n]+`", Name),
-            (r"(\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(\s*)(%)", bygroups(Number, Whitespace, Keyword.Type)),
+            (
+                r"(\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(\s*)(%)",
+                bygroups(Number, Whitespace, Keyword.Type),
+            ),
             (
                 rf"(\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(\s*)((?:{'|'.join(sorted(_UNITS, key=len, reverse=True))})\b)",
                 bygroups(Number, Whitespace, Keyword.Type),

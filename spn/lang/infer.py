@@ -22,7 +22,9 @@ from spn.lang.units import MAX_POWER, UNITS, proposed
 
 @dataclass(frozen=True, slots=True)
 class Type:
-    """What an expression is: its dimension, and whether it is a condition (which counts as 0 or 1 in arithmetic)."""
+    """What an expression is: its dimension, and whether it is a condition (which counts as 0 or 1
+    in arithmetic).
+    """
 
     dimension: Dimension = NUMBER
     condition: bool = False
@@ -45,14 +47,20 @@ class Context:
 
 def spell(dimension: Dimension) -> str:
     """A dimension as people say it."""
-    return {NUMBER: "a plain number", TIME: "a time", DATA: "a size (bytes)", RATE: "a rate (1/s)"}.get(dimension, str(dimension))
+    return {
+        NUMBER: "a plain number",
+        TIME: "a time",
+        DATA: "a size (bytes)",
+        RATE: "a rate (1/s)",
+    }.get(dimension, str(dimension))
 
 
 @dataclass(slots=True)
 class Inference:
     """Infers the types of expressions against a scope.
 
-    ``types`` are those of the parameters and measures checked so far, ``works`` the dimensions of the work of distributions.
+    ``types`` are those of the parameters and measures checked so far, ``works`` the dimensions of
+    the work of distributions.
     """
 
     scope: Scope
@@ -94,14 +102,29 @@ class Inference:
                 return Type(self.dimension(dimension))
             case ast.Timed() | ast.Until() | ast.FromTo():
                 return self.question(node, where)
-        what = "a list" if isinstance(node, ast.ListOf) else "`*`" if isinstance(node, ast.Star) else "a text"
-        self.report.error("E0204", f"{what} cannot stand here: {where.what} is one value", node.span)
+        what = (
+            "a list"
+            if isinstance(node, ast.ListOf)
+            else "`*`"
+            if isinstance(node, ast.Star)
+            else "a text"
+        )
+        self.report.error(
+            "E0204", f"{what} cannot stand here: {where.what} is one value", node.span
+        )
         return None
 
     def question(self, node: ast.Timed | ast.Until | ast.FromTo, where: Context) -> Type | None:
-        """The type of a measure at a time, and of ``time until`` and ``time from``: :mod:`spn.lang.queries` knows them."""
+        """The type of a measure at a time, and of ``time until`` and ``time from``:
+        :mod:`spn.lang.queries` knows them.
+        """
         help = "it stands in `measure` and `expect` only"
-        self.report.error("E0220", f"{short(node)} is a result; {where.what} cannot depend on it", node.span, help=help)
+        self.report.error(
+            "E0220",
+            f"{short(node)} is a result; {where.what} cannot depend on it",
+            node.span,
+            help=help,
+        )
         return None
 
     def quantity(self, node: ast.Expr, due: Dimension, where: Context) -> bool:
@@ -120,7 +143,12 @@ class Inference:
         if found is None or found.condition:
             return found is not None
         help = f"compare it: {node.span.text} > 0" if found.dimension == NUMBER else ""
-        self.report.error("E0305", f"{where.what}: a condition is due, this is {spell(found.dimension)}", node.span, help=help)
+        self.report.error(
+            "E0305",
+            f"{where.what}: a condition is due, this is {spell(found.dimension)}",
+            node.span,
+            help=help,
+        )
         return False
 
     def dimension(self, dimension: Dimension) -> Dimension:
@@ -130,24 +158,44 @@ class Inference:
     def _mismatch(self, node: ast.Expr, found: Dimension, due: Dimension, where: Context) -> None:
         text = node.span.text
         if found == NUMBER and not self.scope.unitless:
-            example = proposed(due, text if isinstance(node, ast.Number | ast.Name) else f"({text})")
-            self.report.error("E0301", f"{where.what}: the unit is missing, {spell(due)} is due", node.span, help=f"write {example}")
+            example = proposed(
+                due, text if isinstance(node, ast.Number | ast.Name) else f"({text})"
+            )
+            self.report.error(
+                "E0301",
+                f"{where.what}: the unit is missing, {spell(due)} is due",
+                node.span,
+                help=f"write {example}",
+            )
             return
         help = ""
         if isinstance(node, ast.Binary) and node.op is BinaryOp.DIV and found * TIME * TIME == due:
-            help = "`/` binds to the left, so that a / 10 Gbit/s is (a / 10 Gbit) / s: write a / (10 Gbit/s)"
+            help = (
+                "`/` binds to the left, so that a / 10 Gbit/s is (a / 10 Gbit) / s: write a / "
+                "(10 Gbit/s)"
+            )
         elif found == due * TIME and due != NUMBER and not isinstance(node, ast.Binary):
             help = f"write {text}/s"
         elif found * due == NUMBER:
             help = f"write 1 / ({text})"
         label = f"this is {spell(found)}"
-        self.report.error("E0303", f"{where.what}: {spell(due)} is due, found {spell(found)}", node.span, label=label, help=help)
+        self.report.error(
+            "E0303",
+            f"{where.what}: {spell(due)} is due, found {spell(found)}",
+            node.span,
+            label=label,
+            help=help,
+        )
 
     def _unit(self, word: ast.Name, span: Span, *, after_number: bool = False) -> Type | None:
         unit = None if word.in_quotes else UNITS.get(word.text)
         if unit is None:
             near = ALIASES.get(word.text) or closest_match(word.text, UNITS)
-            help = f"did you mean {near}?" if near else "between a number and a name stands an operator, or a comma"
+            help = (
+                f"did you mean {near}?"
+                if near
+                else "between a number and a name stands an operator, or a comma"
+            )
             if after_number and (word.text in self.scope.values or word.text in self.scope.places):
                 help = "between a number and a name stands an operator, as in 2 * n, or a comma"
             self.report.error("E0302", f"{quoted(word.text)} is not a unit", word.span, help=help)
@@ -168,24 +216,37 @@ class Inference:
         if symbol is None:
             return None
         if symbol.kind is Kind.DIST:
-            self.report.error("E0204", f"{quoted(name.text)} is a distribution, but {where.what} is a value", name.span)
+            self.report.error(
+                "E0204",
+                f"{quoted(name.text)} is a distribution, but {where.what} is a value",
+                name.span,
+            )
             return None
         if symbol.kind is Kind.MEASURE and not where.measures:
-            self.report.error("E0204", f"{quoted(name.text)} is a measure, a result; {where.what} cannot depend on it", name.span)
+            self.report.error(
+                "E0204",
+                f"{quoted(name.text)} is a measure, a result; {where.what} cannot depend on it",
+                name.span,
+            )
             return None
         return self.types.get(name.text)
 
     def _path(self, name: ast.Name, where: Context) -> None:
         """The error for ``w[2].idle`` where a value is due."""
         help = "instances have places, transitions and links"
-        for kind, how in ((Kind.PLACE, "#{0} is its marking"), (Kind.TRANSITION, "throughput({0}) is its rate")):
+        for kind, how in (
+            (Kind.PLACE, "#{0} is its marking"),
+            (Kind.TRANSITION, "throughput({0}) is its rate"),
+        ):
             if self.scope.leads_to(kind, name):
                 help = how.format(name.text)
         self.report.error("E0204", f"{name.text} is no value", name.span, help=help)
 
     @contextmanager
     def indexed(self, ranges: Sequence[ast.Range | ast.Expr]) -> Iterator[None]:
-        """Check ranges such as ``i in 1..n``; inside, their variables have values. Other indices are numbers."""
+        """Check ranges such as ``i in 1..n``; inside, their variables have values. Other indices
+        are numbers.
+        """
         names = [r.variable.text for r in ranges if isinstance(r, ast.Range)]
         before = {n: (self.scope.values.get(n), self.types.get(n)) for n in names}
         for r in ranges:
@@ -198,13 +259,22 @@ class Inference:
             self.quantity(r.high, NUMBER, where)
             taken = self.scope.values.get(name)
             if taken is not None and self.scope.home_of(name):
-                message = f"index {quoted(name)} has the name of a{'n' if taken.kind is Kind.INDEX else ''} {taken.kind}"
+                message = (
+                    f"index {quoted(name)} has the name of "
+                    f"a{'n' if taken.kind is Kind.INDEX else ''} {taken.kind}"
+                )
                 self.report.error("E0202", message, r.variable.span, help="choose another name")
             elif name in UNITS:
-                message = f"an index cannot be called {quoted(name)}: in an expression that is always the unit"
+                message = (
+                    f"an index cannot be called {quoted(name)}: in an expression that is always "
+                    "the unit"
+                )
                 self.report.error("E0203", message, r.variable.span, help="choose another name")
             else:
-                self.scope.values[name], self.types[name] = Symbol(Kind.INDEX, r.variable, -1), Type()
+                self.scope.values[name], self.types[name] = (
+                    Symbol(Kind.INDEX, r.variable, -1),
+                    Type(),
+                )
         yield
         for name, (symbol, kind) in before.items():
             self.scope.values.pop(name, None)
@@ -219,7 +289,12 @@ class Inference:
         if name not in REDUCTIONS:
             near = closest_match(name, REDUCTIONS)
             help = f"did you mean {near}?" if near else f"over an index go {', '.join(REDUCTIONS)}"
-            self.report.error("E0201", f"{quoted(name)}(…) does not go over an index", node.function.span, help=help)
+            self.report.error(
+                "E0201",
+                f"{quoted(name)}(…) does not go over an index",
+                node.function.span,
+                help=help,
+            )
         with self.indexed(node.ranges):
             if name in ("all", "any"):
                 return CONDITION if self.condition(node.body, where) else None
@@ -230,8 +305,14 @@ class Inference:
         if where.markings:
             return Type() if self.scope.use(Kind.PLACE, node.place, self.report) else None
         self.scope.used.add((Kind.PLACE, node.place.text))
-        help = f"a measure is a number: E({node.span.text}) is the mean" if where.measures else where.hint
-        self.report.error("E0206", f"{where.what} cannot depend on the marking", node.span, help=help)
+        help = (
+            f"a measure is a number: E({node.span.text}) is the mean"
+            if where.measures
+            else where.hint
+        )
+        self.report.error(
+            "E0206", f"{where.what} cannot depend on the marking", node.span, help=help
+        )
         return None
 
     def _binary(self, node: ast.Binary, where: Context) -> Type | None:
@@ -257,21 +338,36 @@ class Inference:
 
     def two_sides(self, node: ast.Binary, left: Dimension, right: Dimension) -> None:
         notes = [f"{short(node.left)} is {spell(left)}", f"{short(node.right)} is {spell(right)}"]
-        bare = next((side for side, d in ((node.left, left), (node.right, right)) if isinstance(side, ast.Number) and d == NUMBER), None)
+        bare = next(
+            (
+                side
+                for side, d in ((node.left, left), (node.right, right))
+                if isinstance(side, ast.Number) and d == NUMBER
+            ),
+            None,
+        )
         due = right if bare is node.left else left
         help = f"write {proposed(due, bare.span.text)}" if bare is not None else ""
-        self.report.error("E0302", f"`{node.op}` joins two dimensions", node.span, notes=notes, help=help)
+        self.report.error(
+            "E0302", f"`{node.op}` joins two dimensions", node.span, notes=notes, help=help
+        )
 
     def _power(self, node: ast.Binary, base: Type, exponent: Type, where: Context) -> Type | None:
         if exponent.dimension != NUMBER:
-            self.report.error("E0303", f"an exponent is a plain number, this is {spell(exponent.dimension)}", node.right.span)
+            self.report.error(
+                "E0303",
+                f"an exponent is a plain number, this is {spell(exponent.dimension)}",
+                node.right.span,
+            )
             return None
         if base.dimension == NUMBER:
             return Type()
         power = _literal(node.right)
         if power is None or abs(power) > MAX_POWER:
             limits = f"a literal number from -{MAX_POWER} to {MAX_POWER}"
-            message = f"{short(node.left)} is {spell(base.dimension)}; its exponent must be {limits}"
+            message = (
+                f"{short(node.left)} is {spell(base.dimension)}; its exponent must be {limits}"
+            )
             self.report.error("E0303", message, node.right.span)
             return None
         return Type(base.dimension**power)
@@ -282,8 +378,13 @@ class Inference:
         if then is None or otherwise is None or not good:
             return None
         if then.dimension != otherwise.dimension:
-            notes = [f"{short(n)} is {spell(t.dimension)}" for n, t in ((node.then, then), (node.otherwise, otherwise))]
-            self.report.error("E0302", "the two values of `if` have different dimensions", node.span, notes=notes)
+            notes = [
+                f"{short(n)} is {spell(t.dimension)}"
+                for n, t in ((node.then, then), (node.otherwise, otherwise))
+            ]
+            self.report.error(
+                "E0302", "the two values of `if` have different dimensions", node.span, notes=notes
+            )
             return None
         return Type(then.dimension, then.condition and otherwise.condition)
 
@@ -297,13 +398,22 @@ class Inference:
             self._unknown_function(node, where)
             return None
         if any(a.name or a.weight or a.given for a in node.arguments):
-            what = "the distribution exp(rate = …) stands after `~` and in `dist`; scale(distribution, factor) multiplies it" if name == "exp" else ""
+            what = (
+                "the distribution exp(rate = …) stands after `~` and in `dist`; "
+                "scale(distribution, factor) multiplies it"
+                if name == "exp"
+                else ""
+            )
             self.report.error("E0207", f"{name}(…) takes plain values here", node.span, help=what)
             return None
         found = [self.infer(a.value, where) for a in node.arguments]
         most = len(found) if name in ("min", "max") else 1
         if not 1 <= len(found) <= most:
-            self.report.error("E0207", f"{name}(…) takes {'at least ' if name in ('min', 'max') else ''}one value", node.span)
+            self.report.error(
+                "E0207",
+                f"{name}(…) takes {'at least ' if name in ('min', 'max') else ''}one value",
+                node.span,
+            )
             return None
         types = [t for t in found if t is not None]
         return self._function(node, types) if len(types) == len(found) else None
@@ -315,43 +425,78 @@ class Inference:
         if name in ("abs", "min", "max"):
             if all(t.dimension == first for t in types):
                 return Type(first)
-            notes = [f"{short(a.value)} is {spell(t.dimension)}" for a, t in zip(node.arguments, types, strict=True)]
-            self.report.error("E0302", f"{name}(…) compares different dimensions", node.span, notes=notes)
+            notes = [
+                f"{short(a.value)} is {spell(t.dimension)}"
+                for a, t in zip(node.arguments, types, strict=True)
+            ]
+            self.report.error(
+                "E0302", f"{name}(…) compares different dimensions", node.span, notes=notes
+            )
             return None
         if first == NUMBER:
             return Type()
         help = f"divide by a unit: {name}(x / {proposed(first, '1')})"
-        self.report.error("E0303", f"{name}(…) takes a plain number, this is {spell(first)}", node.arguments[0].span, help=help)
+        self.report.error(
+            "E0303",
+            f"{name}(…) takes a plain number, this is {spell(first)}",
+            node.arguments[0].span,
+            help=help,
+        )
         return None
 
     def _unknown_function(self, node: ast.Call, where: Context) -> None:
         name = node.function.text
         if name in FAMILIES or name in COMBINATORS:
-            help = "distributions stand after `~` and in `dist`; scale(distribution, factor) multiplies one"
-            self.report.error("E0204", f"{name}(…) is a distribution, but {where.what} is a value", node.span, help=help)
+            help = (
+                "distributions stand after `~` and in `dist`; scale(distribution, factor) "
+                "multiplies one"
+            )
+            self.report.error(
+                "E0204",
+                f"{name}(…) is a distribution, but {where.what} is a value",
+                node.span,
+                help=help,
+            )
             return
         near = closest_match(name, [*FUNCTIONS, *MEASURES])
-        help = f"did you mean {near}?" if near else f"functions are {', '.join(FUNCTIONS)}; measures are {', '.join(MEASURES)}"
+        help = (
+            f"did you mean {near}?"
+            if near
+            else f"functions are {', '.join(FUNCTIONS)}; measures are {', '.join(MEASURES)}"
+        )
         if name in self.scope.places or self.scope.values.get(name):
             help = f"{quoted(name)} is no function; multiply with *"
         if name in REDUCTIONS:
             help = f"{name} goes over an index: {name}({EXAMPLES[name]} for i in 1..n)"
-        self.report.error("E0201", f"there is no function {quoted(name)}", node.function.span, help=help)
+        self.report.error(
+            "E0201", f"there is no function {quoted(name)}", node.function.span, help=help
+        )
 
     def _measure_call(self, node: ast.Call, where: Context) -> Type | None:
         name = node.function.text
         if not where.measures:
             help = "results stand in `measure` and `expect` only, and P and E cannot be nested"
-            self.report.error("E0204", f"{name}(…) is a result; {where.what} cannot depend on it", node.span, help=help)
+            self.report.error(
+                "E0204",
+                f"{name}(…) is a result; {where.what} cannot depend on it",
+                node.span,
+                help=help,
+            )
             return None
         if len(node.arguments) != 1 or node.arguments[0].name or node.arguments[0].weight:
             self.report.error("E0207", f"{name}(…) takes one argument: {USAGE[name]}", node.span)
             return None
-        return self._average(node, node.arguments[0]) if name in ("P", "E") else self._of_node(node, node.arguments[0])
+        return (
+            self._average(node, node.arguments[0])
+            if name in ("P", "E")
+            else self._of_node(node, node.arguments[0])
+        )
 
     def _average(self, node: ast.Call, argument: ast.Argument) -> Type | None:
         inside = Context(f"the inside of {node.function.text}(…)", markings=True)
-        known = argument.given is None or self.scope.use(Kind.TRANSITION, argument.given, self.report)
+        known = argument.given is None or self.scope.use(
+            Kind.TRANSITION, argument.given, self.report
+        )
         if node.function.text == "P":
             return Type() if self.condition(argument.value, inside) and known else None
         found = self.infer(argument.value, inside)
@@ -363,7 +508,9 @@ class Inference:
             help = "P(…) and E(…) take expressions"
             if isinstance(target, ast.Marking):
                 help = f"write {name}({target.place.span.text})"
-            self.report.error("E0207", f"{name}(…) takes a name: {USAGE[name]}", argument.span, help=help)
+            self.report.error(
+                "E0207", f"{name}(…) takes a name: {USAGE[name]}", argument.span, help=help
+            )
             return None
         if name == "utilisation" and self.scope.leads_to(Kind.LINK, target):
             self.scope.use(Kind.LINK, target, self.report)
@@ -371,10 +518,20 @@ class Inference:
         kind = Kind.PLACE if name == "sojourn" else Kind.TRANSITION
         if not self.scope.use(kind, target, self.report):
             return None
-        return {"throughput": Type(self.dimension(RATE)), "utilisation": Type(), "sojourn": Type(self.dimension(TIME))}[name]
+        return {
+            "throughput": Type(self.dimension(RATE)),
+            "utilisation": Type(),
+            "sojourn": Type(self.dimension(TIME)),
+        }[name]
 
 
-EXAMPLES = {"sum": "#w[i].idle", "min": "#w[i].idle", "max": "#w[i].idle", "all": "#w[i].idle > 0", "any": "#w[i].idle > 0"}
+EXAMPLES = {
+    "sum": "#w[i].idle",
+    "min": "#w[i].idle",
+    "max": "#w[i].idle",
+    "all": "#w[i].idle > 0",
+    "any": "#w[i].idle > 0",
+}
 USAGE = {
     "P": "P(#queue > 0)",
     "E": "E(#queue)",

@@ -1,7 +1,8 @@
 """Joint distributions in the language: ``dist step = joint("steps.csv")``, then ``~ step.forward``.
 
-A name declared so is a row of its own (see :mod:`spn.core.distributions.joint`), and so is another name for the same table: ``dist other = step``, or the
-parameter of a component, which every instance has its own of. In the checker's table of works, ``"step."`` stands for the columns of a
+A name declared so is a row of its own (see :mod:`spn.core.distributions.joint`), and so is another
+name for the same table: ``dist other = step``, or the parameter of a component, which every
+instance has its own of. In the checker's table of works, ``"step."`` stands for the columns of a
 table that are not listed (None: all are), ``"step.forward"`` for one of them.
 """
 
@@ -32,7 +33,7 @@ def from_file(node: ast.Call) -> bool:
     return not node.arguments or node.arguments[0].name is None
 
 
-# --- checking -------------------------------------------------------------------------------------------------------------------
+# --- checking -------------------------------------------------------------------------------------
 
 
 def declare(inference: Inference, name: str, node: ast.Expr) -> None:
@@ -42,7 +43,9 @@ def declare(inference: Inference, name: str, node: ast.Expr) -> None:
 
 
 def columns(inference: Inference, node: ast.Expr) -> Mapping[str, Dimension | None]:
-    """The dimension of the work of every column of a table; under "" that of those that are not listed, None where all are."""
+    """The dimension of the work of every column of a table; under "" that of those that are not
+    listed, None where all are.
+    """
     if isinstance(node, ast.Name):
         inference.scope.value(node, inference.report)
         return known(inference.works, node.text)
@@ -52,8 +55,19 @@ def columns(inference: Inference, node: ast.Expr) -> Mapping[str, Dimension | No
         return {"": inference.dimension(TIME)}
     found: dict[str, Dimension | None] = {"": None}
     for a in node.arguments:
-        if a.name is None or a.weight is not None or a.given is not None or not isinstance(a.value, ast.ListOf) or a.name.text in found:
-            inference.report.error("E0207", f"{TABLE}(…) takes a file, or columns: {TABLE}(forward = [1 ms, 2 ms], …), each once", a.span)
+        if (
+            a.name is None
+            or a.weight is not None
+            or a.given is not None
+            or not isinstance(a.value, ast.ListOf)
+            or a.name.text in found
+        ):
+            inference.report.error(
+                "E0207",
+                f"{TABLE}(…) takes a file, or columns: {TABLE}(forward = [1 ms, 2 ms], …), each "
+                "once",
+                a.span,
+            )
             continue
         found[a.name.text] = _column_of(inference, a.name.text, a.value)
     return found
@@ -66,11 +80,16 @@ def _column_of(inference: Inference, name: str, values: ast.ListOf) -> Dimension
         if due is not None:
             if not (isinstance(value, ast.Number) and value.value == 0):
                 inference.quantity(value, due, where)
-        elif not (isinstance(value, ast.Number) and value.value == 0) and (found := inference.infer(value, where)) is not None:
+        elif (
+            not (isinstance(value, ast.Number) and value.value == 0)
+            and (found := inference.infer(value, where)) is not None
+        ):
             due = found.dimension
             if due not in (inference.dimension(TIME), inference.dimension(DATA)):
                 message = f"{where.what}: a time or a size is due, found {spell(due)}"
-                inference.report.error("E0303", message, value.span, help="write the unit: 3 ms, or 4 MB")
+                inference.report.error(
+                    "E0303", message, value.span, help="write the unit: 3 ms, or 4 MB"
+                )
     return due
 
 
@@ -79,13 +98,20 @@ def known(works: Mapping[str, Dimension | None], name: str) -> dict[str, Dimensi
     return {k.removeprefix(f"{name}."): v for k, v in works.items() if k.startswith(f"{name}.")}
 
 
-def column(inference: Inference, node: ast.Name, due: Dimension | None, where: Context) -> Dimension | None:
+def column(
+    inference: Inference, node: ast.Name, due: Dimension | None, where: Context
+) -> Dimension | None:
     """The dimension of the work of ``step.forward``."""
     table = ast.Name(node.path[0].text, node.path[0].span)
     if inference.scope.value(table, inference.report) is None:
         return None
     if len(node.path) != 2 or any(step.indices for step in node.path):
-        inference.report.error("E0416", f"{node.text} is no column of {quoted(table.text)}", node.span, help="write TABLE.COLUMN")
+        inference.report.error(
+            "E0416",
+            f"{node.text} is no column of {quoted(table.text)}",
+            node.span,
+            help="write TABLE.COLUMN",
+        )
         return None
     name, listed = node.path[1].text, known(inference.works, table.text)
     if table.text in inference.works:
@@ -101,15 +127,25 @@ def column(inference: Inference, node: ast.Name, due: Dimension | None, where: C
     return agreed(inference, listed.get(name, listed[""]), due, node, where)
 
 
-def given(inference: Inference, node: ast.Expr, needed: Mapping[str, Dimension | None], where: Context) -> None:
+def given(
+    inference: Inference, node: ast.Expr, needed: Mapping[str, Dimension | None], where: Context
+) -> None:
     """Check a table that is given to a component, which draws from the columns ``needed``."""
     if isinstance(node, ast.Name) and _is_given(inference, node):
-        if inference.scope.value(node, inference.report) is not None:  # handed on: what it is given there must have these columns
-            inference.works.update({f"{node.text}.{c}": inference.works.get(f"{node.text}.{c}", d) for c, d in needed.items()})
+        # handed on: what it is given there must have these columns
+        if inference.scope.value(node, inference.report) is not None:
+            inference.works.update(
+                {
+                    f"{node.text}.{c}": inference.works.get(f"{node.text}.{c}", d)
+                    for c, d in needed.items()
+                }
+            )
         return
     if not is_table(inference, node):
         help = f'give {TABLE}("steps.csv"), or the name of one'
-        inference.report.error("E0416", f"{where.what}: a table of recorded steps is due", node.span, help=help)
+        inference.report.error(
+            "E0416", f"{where.what}: a table of recorded steps is due", node.span, help=help
+        )
         return
     found = columns(inference, node)
     for name, due in needed.items():
@@ -120,33 +156,54 @@ def given(inference: Inference, node: ast.Expr, needed: Mapping[str, Dimension |
 
 
 def _is_given(inference: Inference, name: ast.Name) -> bool:
-    """Is a name that of a parameter of the component around, of which nothing is known but what is drawn from it?"""
+    """Is a name that of a parameter of the component around, of which nothing is known but what is
+    drawn from it?
+    """
     symbol = inference.scope.values.get(name.text)
     known_distribution = name.text in inference.works or f"{name.text}." in inference.works
-    return symbol is not None and symbol.kind is Kind.DIST and not name.path and not known_distribution
+    return (
+        symbol is not None and symbol.kind is Kind.DIST and not name.path and not known_distribution
+    )
 
 
 def misplaced(inference: Inference, node: ast.Call) -> None:
     """The error for a table where a distribution is due."""
     columns(inference, node)
     help = f'write dist step = {TABLE}("steps.csv"), then ~ step.forward'
-    inference.report.error("E0416", f"{TABLE}(…) is a table of several distributions, here one is due", node.span, help=help)
+    inference.report.error(
+        "E0416",
+        f"{TABLE}(…) is a table of several distributions, here one is due",
+        node.span,
+        help=help,
+    )
 
 
 def whole(inference: Inference, name: ast.Name) -> None:
     """The error for the name of a table where a distribution is due."""
     found = next((c for c in known(inference.works, name.text) if c), "COLUMN")
     help = f"name the column: {quoted(name.text)}.{quoted(found)}"
-    inference.report.error("E0416", f"{quoted(name.text)} is a table of several distributions, here one is due", name.span, help=help)
+    inference.report.error(
+        "E0416",
+        f"{quoted(name.text)} is a table of several distributions, here one is due",
+        name.span,
+        help=help,
+    )
 
 
 def _no_table(inference: Inference, name: ast.Name) -> None:
     help = f'a table is declared by dist {quoted(name.text)} = {TABLE}("steps.csv")'
-    inference.report.error("E0416", f"{quoted(name.text)} is one distribution, it has no columns", name.span, help=help)
+    inference.report.error(
+        "E0416", f"{quoted(name.text)} is one distribution, it has no columns", name.span, help=help
+    )
 
 
 def _no_column(inference: Inference, name: str, has: list[str], table: str, node: ast.Expr) -> None:
-    inference.report.error("E0416", f"{quoted(table)} has no column {quoted(name)}", node.span, help=column_help(name, has))
+    inference.report.error(
+        "E0416",
+        f"{quoted(table)} has no column {quoted(name)}",
+        node.span,
+        help=column_help(name, has),
+    )
 
 
 def column_help(name: str, has: list[str]) -> str:

@@ -4,7 +4,21 @@ from __future__ import annotations
 
 import re
 
-PLAIN = frozenset({"param", "dist", "link", "place", "timed", "immediate", "measure", "expect", "property", "sweep", "units"})
+PLAIN = frozenset(
+    {
+        "param",
+        "dist",
+        "link",
+        "place",
+        "timed",
+        "immediate",
+        "measure",
+        "expect",
+        "property",
+        "sweep",
+        "units",
+    }
+)
 COMPOSED = frozenset({"component", "use", "import", "for", "if", "join"})
 STATEMENTS = PLAIN | COMPOSED
 CONTINUED = frozenset({"else"})
@@ -15,7 +29,9 @@ RESERVED = STATEMENTS | CONTINUED | CLAUSES | OPERATORS
 
 TIMED_ONLY = frozenset({"servers", "memory", "speed", "scaled"})
 TRANSFER_ONLY = frozenset({"share", "cap", "latency"})
-AFTER_ARCS = TIMED_ONLY | TRANSFER_ONLY | frozenset({"when", "weight", "priority", "resets", "over"})
+AFTER_ARCS = (
+    TIMED_ONLY | TRANSFER_ONLY | frozenset({"when", "weight", "priority", "resets", "over"})
+)
 
 CONTEXTUAL = (
     TIMED_ONLY
@@ -50,7 +66,8 @@ REDUCTIONS = ("sum", "min", "max", "all", "any")  # over an index
 COMBINATORS = ("mix", "shift", "scale", "fit", "joint")  # distributions with a grammar of their own
 
 
-_PATH = re.compile(r"[^\W\d]\w*(?:\[[^\]`\n]*\])?(?:\.[^\W\d]\w*(?:\[[^\]`\n]*\])?)*\Z")  # w[2].idle
+# w[2].idle
+_PATH = re.compile(r"[^\W\d]\w*(?:\[[^\]`\n]*\])?(?:\.[^\W\d]\w*(?:\[[^\]`\n]*\])?)*\Z")
 
 
 def quoted(name: str) -> str:

@@ -1,4 +1,6 @@
-"""Imports: the files that a file takes components from, each read once, and the cycles and clashes there can be."""
+"""Imports: the files that a file takes components from, each read once, and the cycles and clashes
+there can be.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +22,16 @@ class Reader(Protocol):
     """What reads the files of imports."""
 
     def library(self, file: str, importer: Source) -> Source:
-        """The text of a file named as in an import; equal names mean the same file. SpnError where there is none."""
+        """The text of a file named as in an import; equal names mean the same file. SpnError where
+        there is none.
+        """
 
 
 @dataclass(slots=True)
 class Libraries:
-    """The files read so far, by name, those that others import before them; ``way`` leads from the model to the file being read."""
+    """The files read so far, by name, those that others import before them; ``way`` leads from the
+    model to the file being read.
+    """
 
     reader: Reader | None
     report: Report
@@ -55,7 +61,13 @@ class Libraries:
             return True
         notes = [f'{_place(earlier.span)} imports "{earlier.file.value}" under that name']
         name = quoted(statement.name.text)
-        self.report.error("E0234", f"two imports are called {name}", statement.name.span, help="choose another name", notes=notes)
+        self.report.error(
+            "E0234",
+            f"two imports are called {name}",
+            statement.name.span,
+            help="choose another name",
+            notes=notes,
+        )
         return False
 
     def _read(self, statement: ast.Import) -> Home | None:
@@ -77,7 +89,9 @@ class Libraries:
     def _source(self, statement: ast.Import) -> Source | None:
         span = statement.file.span
         if self.reader is None:
-            self.report.error("E0234", "this text has no folder to import from", span, help="load it from a file")
+            self.report.error(
+                "E0234", "this text has no folder to import from", span, help="load it from a file"
+            )
             return None
         if len(self.homes) + len(self.way) > MAX_IMPORTS:
             self.report.error("E0234", f"more than {MAX_IMPORTS} files are imported", span)
@@ -93,15 +107,29 @@ class Libraries:
         start = next(i for i, (name, _) in enumerate(self.way) if name == source.name)
         round_ = [name for name, _ in self.way[start:]] + [source.name]
         spans = [span for _, span in self.way[start + 1 :] if span is not None]
-        notes = [f"{_place(span)} imports {into}" for span, into in zip(spans, round_[1:], strict=False)]
+        notes = [
+            f"{_place(span)} imports {into}" for span, into in zip(spans, round_[1:], strict=False)
+        ]
         message = f"{source.name} imports itself: {' -> '.join(round_)}"
-        self.report.error("E0234", message, statement.span, help="move what both need into a third file", notes=notes)
+        self.report.error(
+            "E0234",
+            message,
+            statement.span,
+            help="move what both need into a third file",
+            notes=notes,
+        )
 
     def _units(self, statement: ast.Import, unitless: bool, library: Home) -> None:
         if library.scope.unitless != unitless:
-            one, other = ("this file", library.file.source.name) if unitless else (library.file.source.name, "this file")
+            one, other = (
+                ("this file", library.file.source.name)
+                if unitless
+                else (library.file.source.name, "this file")
+            )
             message = f"{one} has `units none`, {other} has units"
-            self.report.error("E0234", message, statement.span, help="components and their users agree on units")
+            self.report.error(
+                "E0234", message, statement.span, help="components and their users agree on units"
+            )
 
 
 def _place(span: Span) -> str:

@@ -1,4 +1,6 @@
-"""Checked expressions to trees of numbers and markings, in base units, with the values of parameters put in."""
+"""Checked expressions to trees of numbers and markings, in base units, with the values of
+parameters put in.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +9,31 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 
 from spn.core.expr.evaluate import UndefinedError, arithmetic, fold
-from spn.core.expr.nodes import ONE, Binary, BinaryOp, Call, Conditional, Exact, Function, Node, Number, Tokens, Unary, children
-from spn.core.measure import Average, Delay, Horizon, Passage, Quantile, Sojourn, Throughput, Utilisation, expressions_in
+from spn.core.expr.nodes import (
+    ONE,
+    Binary,
+    BinaryOp,
+    Call,
+    Conditional,
+    Exact,
+    Function,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    children,
+)
+from spn.core.measure import (
+    Average,
+    Delay,
+    Horizon,
+    Passage,
+    Quantile,
+    Sojourn,
+    Throughput,
+    Utilisation,
+    expressions_in,
+)
 from spn.core.source import Span
 from spn.lang import ast
 from spn.lang.scope import Report
@@ -50,13 +75,21 @@ def lower(node: ast.Expr, values: Values) -> Node:
         case ast.Binary(op=op, left=left, right=right, span=span):
             return Binary(op, lower(left, values), lower(right, values), span=span)
         case ast.Conditional(test=test, then=then, otherwise=otherwise, span=span):
-            return Conditional(lower(test, values), lower(then, values), lower(otherwise, values), span=span)
+            return Conditional(
+                lower(test, values), lower(then, values), lower(otherwise, values), span=span
+            )
         case ast.Call():
             return _call(node, values)
         case ast.Timed(measure=measure, start=start, end=end, total=total, span=span):
             asked = _call(measure, values)
             assert isinstance(asked, Average | Throughput)
-            return Horizon(asked, None if start is None else _exactly(start, values), _exactly(end, values), total, span=span)
+            return Horizon(
+                asked,
+                None if start is None else _exactly(start, values),
+                _exactly(end, values),
+                total,
+                span=span,
+            )
     raise Missing
 
 
@@ -79,7 +112,12 @@ def _call(node: ast.Call, values: Values) -> Node:
             level, second = _exactly(first.value, values), node.arguments[1]
             if isinstance(second.value, ast.Until | ast.FromTo):
                 return _waiting(node, second.value, level, values)
-            return Quantile(level, fold(lower(second.value, values)), second.given.text if second.given else None, span=node.span)
+            return Quantile(
+                level,
+                fold(lower(second.value, values)),
+                second.given.text if second.given else None,
+                span=node.span,
+            )
         case "P" | "E":
             given = first.given.text if first.given else None
             return Average(fold(lower(first.value, values)), given, span=node.span)
@@ -90,11 +128,19 @@ def _call(node: ast.Call, values: Values) -> Node:
         case "sojourn":
             return Sojourn(_target(first), span=node.span)
         case name:
-            return Call(Function(name), tuple(lower(a.value, values) for a in node.arguments), span=node.span)
+            return Call(
+                Function(name),
+                tuple(lower(a.value, values) for a in node.arguments),
+                span=node.span,
+            )
 
 
-def _waiting(node: ast.Call, time: ast.Until | ast.FromTo, level: Exact | None, values: Values) -> Node:
-    """The mean, the probability or a quantile of a time until, or from one transition to another."""
+def _waiting(
+    node: ast.Call, time: ast.Until | ast.FromTo, level: Exact | None, values: Values
+) -> Node:
+    """The mean, the probability or a quantile of a time until, or from one transition to
+    another.
+    """
     within = None if time.bound is None else _exactly(time.bound, values)
     if isinstance(time, ast.FromTo):
         asked: Node = Delay(time.first.text, time.second.text, level, within, span=node.span)
@@ -117,7 +163,9 @@ def _target(argument: ast.Argument) -> str:
 
 
 def folded(node: ast.Expr, values: Values, report: Report, what: str) -> Node:
-    """The tree with constants reduced; a constant part that is undefined or out of range is an error, then :class:`Missing`."""
+    """The tree with constants reduced; a constant part that is undefined or out of range is an
+    error, then :class:`Missing`.
+    """
     try:
         tree = fold(lower(node, values))
     except ArithmeticError:
@@ -129,12 +177,20 @@ def folded(node: ast.Expr, values: Values, report: Report, what: str) -> Node:
 
 
 def finite(tree: Node, span: Span, report: Report, what: str) -> bool:
-    """Is every constant part of a folded tree a number that an engine can hold? Reports the first that is not."""
+    """Is every constant part of a folded tree a number that an engine can hold? Reports the first
+    that is not.
+    """
     stack = [tree]
     while stack:
         node = stack.pop()
         below = expressions_in(node) or children(node)
-        problem = _problem(node) if isinstance(node, Number) else _undefined(node) if children(node) else ""
+        problem = (
+            _problem(node)
+            if isinstance(node, Number)
+            else _undefined(node)
+            if children(node)
+            else ""
+        )
         if problem:
             report.error("E0408", f"{what} {problem}", getattr(node, "span", None) or span)
             return False
@@ -158,7 +214,9 @@ def _problem(number: Number) -> str:
     value = number.value
     if isinstance(value, float):
         if not math.isfinite(value):
-            return "is undefined: not a number" if math.isnan(value) else "is out of range: infinite"
+            return (
+                "is undefined: not a number" if math.isnan(value) else "is out of range: infinite"
+            )
     elif abs(value) > LARGEST:
         return "is out of range: above 1e300"
     elif value != 0 and abs(value) < Fraction(1, LARGEST):
@@ -177,5 +235,8 @@ def constant(node: ast.Expr, values: Values, report: Report, what: str) -> Exact
 
 def shortened(value: Exact) -> Exact:
     """The value, as a float where its exact form has grown beyond use."""
-    long = isinstance(value, Fraction) and max(value.numerator.bit_length(), value.denominator.bit_length()) > MAX_BITS
+    long = (
+        isinstance(value, Fraction)
+        and max(value.numerator.bit_length(), value.denominator.bit_length()) > MAX_BITS
+    )
     return float(value) if long else value

@@ -1,11 +1,21 @@
-"""A net as model text, for nets that come from no text: built in Python, or read from another format."""
+"""A net as model text, for nets that come from no text: built in Python, or read from another
+format.
+"""
 
 from __future__ import annotations
 
 from functools import singledispatch
 
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.families import Deterministic, Empirical, Gamma, Lognormal, Mixture, Scaled, Shifted
+from spn.core.distributions.families import (
+    Deterministic,
+    Empirical,
+    Gamma,
+    Lognormal,
+    Mixture,
+    Scaled,
+    Shifted,
+)
 from spn.core.expr import nodes
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import ONE, Exact
@@ -22,8 +32,9 @@ _SPAN = Span(_NOWHERE, 0, 0)
 
 
 def net_text(net: Net) -> str:
-    """The canonical text of a net, in base units under ``units none``. It loads to an equal net, provided that the arcs of every transition
-    list outputs last, as the language does."""
+    """The canonical text of a net, in base units under ``units none``. It loads to an equal net,
+    provided that the arcs of every transition list outputs last, as the language does.
+    """
     statements: list[ast.Statement] = [ast.UnitsNone(span=_SPAN)]
     statements += [_table(row) for row in rows(net)]
     statements += [_link(link) for link in net.links]
@@ -42,8 +53,13 @@ def _value(value: Exact) -> ast.Expr:
 
 def _table(row: JointDraw) -> ast.Dist:
     """The table of a joint distribution, of its columns in use."""
-    listed = (ast.Argument(ast.ListOf(tuple(map(_value, c.values)), _SPAN), _SPAN, name=_name(c.column)) for c in row.columns)
-    return ast.Dist(name=_name(row.name), distribution=ast.Call(_name(TABLE), tuple(listed), _SPAN), span=_SPAN)
+    listed = (
+        ast.Argument(ast.ListOf(tuple(map(_value, c.values)), _SPAN), _SPAN, name=_name(c.column))
+        for c in row.columns
+    )
+    return ast.Dist(
+        name=_name(row.name), distribution=ast.Call(_name(TABLE), tuple(listed), _SPAN), span=_SPAN
+    )
 
 
 def _link(link: Link) -> ast.Link:
@@ -62,15 +78,31 @@ def _place(place: Place) -> ast.Places:
 
 
 def _transition(t: Transition) -> ast.Transition:
-    distribution = parse_constant(Source("distribution", distribution_text(t.distribution))) if isinstance(t, Timed) else None
+    distribution = (
+        parse_constant(Source("distribution", distribution_text(t.distribution)))
+        if isinstance(t, Timed)
+        else None
+    )
     over = tuple(_name(x) for x in t.transfer.links) if isinstance(t, Timed) and t.transfer else ()
     clauses = [*_common(t), *(_of_timed(t) if isinstance(t, Timed) else [])]
     arcs = tuple(_arc(a) for a in t.arcs)
-    return ast.Transition(name=_name(t.name), arcs=arcs, distribution=distribution, over=over, clauses=tuple(clauses), span=_SPAN, doc=t.doc)
+    return ast.Transition(
+        name=_name(t.name),
+        arcs=arcs,
+        distribution=distribution,
+        over=over,
+        clauses=tuple(clauses),
+        span=_SPAN,
+        doc=t.doc,
+    )
 
 
 def _arc(arc: Arc) -> ast.ArcItem:
-    factors = () if arc.multiplicity == ONE or arc.kind is ArcKind.FLUSH else (expression(arc.multiplicity),)
+    factors = (
+        ()
+        if arc.multiplicity == ONE or arc.kind is ArcKind.FLUSH
+        else (expression(arc.multiplicity),)
+    )
     return ast.ArcItem(kind=arc.kind, factors=factors, place=_name(arc.place), span=_SPAN)
 
 
@@ -95,7 +127,11 @@ def _of_timed(t: Timed) -> list[ast.Clause]:
     found = [_servers(t.servers)] if t.transfer is None or t.servers != "inf" else []
     if t.memory is not Memory.RESTART:
         found.append(_clause("memory", names=(t.memory.value,)))
-    found += [_clause(word, expression(x)) for word, x in (("speed", t.speed), ("scaled", t.scale)) if x != ONE]
+    found += [
+        _clause(word, expression(x))
+        for word, x in (("speed", t.speed), ("scaled", t.scale))
+        if x != ONE
+    ]
     if t.transfer is not None:
         if t.transfer.share != ONE:
             found.append(_clause("share", expression(t.transfer.share)))
@@ -108,7 +144,7 @@ def _servers(servers: Servers) -> ast.Clause:
     return _clause("servers", None if servers == "inf" else _value(nodes.exact(servers)))
 
 
-# --- expressions ----------------------------------------------------------------------------------------------------------------
+# --- expressions ----------------------------------------------------------------------------------
 
 
 def expression(node: nodes.Node) -> ast.Expr:
@@ -129,24 +165,32 @@ def expression(node: nodes.Node) -> ast.Expr:
         case nodes.Conditional(test=c, then=a, otherwise=b):
             return ast.Conditional(_condition(c), expression(a), expression(b), _SPAN)
         case nodes.Call(function=f, arguments=arguments):
-            return ast.Call(_name(f.value), tuple(ast.Argument(expression(a), _SPAN) for a in arguments), _SPAN)
+            return ast.Call(
+                _name(f.value), tuple(ast.Argument(expression(a), _SPAN) for a in arguments), _SPAN
+            )
     raise TypeError(f"not a marking expression: {node!r}")
 
 
 def _condition(node: nodes.Node) -> ast.Expr:
-    """A condition; the language takes no number for one, so a constant becomes true or false and other numbers are compared with 0."""
+    """A condition; the language takes no number for one, so a constant becomes true or false and
+    other numbers are compared with 0.
+    """
     if isinstance(node, nodes.Number):
         return ast.Truth(node.value != 0, _SPAN)
     if isinstance(node, nodes.Conditional):
-        return ast.Conditional(_condition(node.test), _condition(node.then), _condition(node.otherwise), _SPAN)
+        return ast.Conditional(
+            _condition(node.test), _condition(node.then), _condition(node.otherwise), _SPAN
+        )
     found = expression(node)
     conditions = nodes.COMPARISONS | nodes.LOGICAL
-    if (isinstance(node, nodes.Binary) and node.op in conditions) or (isinstance(node, nodes.Unary) and node.op is nodes.UnaryOp.NOT):
+    if (isinstance(node, nodes.Binary) and node.op in conditions) or (
+        isinstance(node, nodes.Unary) and node.op is nodes.UnaryOp.NOT
+    ):
         return found
     return ast.Binary(nodes.BinaryOp.NE, found, _value(nodes.exact(0)), _SPAN)
 
 
-# --- distributions -----------------------------------------------------------------------------------------------------------------------
+# --- distributions --------------------------------------------------------------------------------
 
 
 @singledispatch

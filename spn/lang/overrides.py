@@ -1,4 +1,6 @@
-"""What a caller gives for the names of a file: numbers for parameters, distributions for ``dist``s."""
+"""What a caller gives for the names of a file: numbers for parameters, distributions for
+``dist``s.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,9 @@ Setting = Given | Distribution
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """Values for parameters, and distributions for ``dist``s that are given as such; those given as text are put into the file."""
+    """Values for parameters, and distributions for ``dist``s that are given as such; those given as
+    text are put into the file.
+    """
 
     file: ast.File
     numbers: Mapping[str, Given] = field(default_factory=dict)
@@ -31,41 +35,66 @@ def names(file: ast.File) -> tuple[str, ...]:
 
 
 def apply(file: ast.File, given: Mapping[str, Setting]) -> Settings:
-    """The file with the given distributions in it. ModelError names every unknown name and every value that is none."""
+    """The file with the given distributions in it. ModelError names every unknown name and every
+    value that is none.
+    """
     problems = [_unknown(name, file) for name in given if name not in names(file)]
     distributions: dict[str, Distribution] = {}
     statements: list[ast.Statement] = []
     for s in file.statements:
         try:
-            statements.append(_with_distribution(s, given[s.name.text], distributions) if isinstance(s, ast.Dist) and s.name.text in given else s)
+            statements.append(
+                _with_distribution(s, given[s.name.text], distributions)
+                if isinstance(s, ast.Dist) and s.name.text in given
+                else s
+            )
         except ModelError as error:
             problems.extend(error.diagnostics)
     numbers = {}
     for name, value in given.items():
         if isinstance(value, Distribution):
             if name in names(file) and name not in distributions:
-                problems.append(_error(f"{quoted(name)} is a parameter, not a distribution", 'give a number, or text such as "10 Gbit/s"'))
+                problems.append(
+                    _error(
+                        f"{quoted(name)} is a parameter, not a distribution",
+                        'give a number, or text such as "10 Gbit/s"',
+                    )
+                )
         elif not any(isinstance(s, ast.Dist) and s.name.text == name for s in file.statements):
             numbers[name] = value
     if problems:
         raise ModelError(*problems)
-    return Settings(file=replace(file, statements=tuple(statements)), numbers=numbers, distributions=distributions)
+    return Settings(
+        file=replace(file, statements=tuple(statements)),
+        numbers=numbers,
+        distributions=distributions,
+    )
 
 
-def _with_distribution(s: ast.Dist, value: Setting, distributions: dict[str, Distribution]) -> ast.Dist:
+def _with_distribution(
+    s: ast.Dist, value: Setting, distributions: dict[str, Distribution]
+) -> ast.Dist:
     if isinstance(value, Distribution):
         distributions[s.name.text] = value
         return s
     if isinstance(value, str):
         return replace(s, distribution=parse_constant(Source(f"<{s.name.text}>", value)))
-    raise ModelError(_error(f"{quoted(s.name.text)} is a distribution, given {value!r}", 'give a distribution, such as "exp(mean = 3 ms)"'))
+    raise ModelError(
+        _error(
+            f"{quoted(s.name.text)} is a distribution, given {value!r}",
+            'give a distribution, such as "exp(mean = 3 ms)"',
+        )
+    )
 
 
 def _unknown(name: str, file: ast.File) -> Diagnostic:
     known = names(file)
     near = closest_match(name, known)
     listed = f"there are {', '.join(map(quoted, known))}" if known else "the model has none"
-    return _error(f"there is no parameter or distribution {quoted(name)}", f"did you mean {quoted(near)}?" if near else listed)
+    return _error(
+        f"there is no parameter or distribution {quoted(name)}",
+        f"did you mean {quoted(near)}?" if near else listed,
+    )
 
 
 def _error(message: str, help: str) -> Diagnostic:

@@ -1,4 +1,6 @@
-"""Parameters: their values from defaults or from the caller, checked for dimension, kind and range."""
+"""Parameters: their values from defaults or from the caller, checked for dimension, kind and
+range.
+"""
 
 from __future__ import annotations
 
@@ -19,12 +21,15 @@ from spn.lang.lower import Missing, Values, constant
 from spn.lang.parse import parse_constant
 from spn.lang.scope import Report, Scope
 
-Given = int | float | Fraction | str | bool  # what a caller may give: a number in base units, or text as in a model ("10 Gbit/s")
+# what a caller may give: a number in base units, or text as in a model ("10 Gbit/s")
+Given = int | float | Fraction | str | bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Declared:
-    """A parameter as a file declares it: ``default`` and the range in base units, None where there is none."""
+    """A parameter as a file declares it: ``default`` and the range in base units, None where there
+    is none.
+    """
 
     name: str
     kind: str
@@ -38,7 +43,9 @@ class Declared:
 
 
 def declared(p: ast.Param, values: Values, report: Report, dimension: Dimension) -> Declared:
-    """The parameter with its default, which becomes its value; :class:`Missing` where a value is wrong, which is then reported."""
+    """The parameter with its default, which becomes its value; :class:`Missing` where a value is
+    wrong, which is then reported.
+    """
     low, high = _range(p, values, report)
     default = None
     if p.default is not None:
@@ -57,15 +64,24 @@ def declared(p: ast.Param, values: Values, report: Report, dimension: Dimension)
     )
 
 
-def valued(d: Declared, p: ast.Param, given: Given | None, report: Report, unitless: bool) -> Parameter:
-    """The parameter with the value given, or its default; :class:`Missing` where it has neither or it is wrong."""
+def valued(
+    d: Declared, p: ast.Param, given: Given | None, report: Report, unitless: bool
+) -> Parameter:
+    """The parameter with the value given, or its default; :class:`Missing` where it has neither or
+    it is wrong.
+    """
     value, text = d.default, d.text
     if given is not None:
         value, text = _given(given, p, report, unitless), str(given)
         suits(value, p, d.low, d.high, report, None, text)
     if value is None:
         name = quoted(d.name)
-        report.error("E0411", f"parameter {name} has no default, so it must be given", p.name.span, help=f"give it a value: {name} = …")
+        report.error(
+            "E0411",
+            f"parameter {name} has no default, so it must be given",
+            p.name.span,
+            help=f"give it a value: {name} = …",
+        )
         raise Missing
     return Parameter(
         name=d.name,
@@ -92,9 +108,16 @@ def _kind(p: ast.Param) -> str:
 def _range(p: ast.Param, values: Values, report: Report) -> tuple[Exact | None, Exact | None]:
     if p.low is None or p.high is None:
         return None, None
-    low, high = (constant(end, values, report, f"the range of {_what(p)}") for end in (p.low, p.high))
+    low, high = (
+        constant(end, values, report, f"the range of {_what(p)}") for end in (p.low, p.high)
+    )
     if low > high:
-        report.error("E0401", f"the range of {_what(p)} is empty", p.low.span.to(p.high.span), help="the smaller end comes first")
+        report.error(
+            "E0401",
+            f"the range of {_what(p)} is empty",
+            p.low.span.to(p.high.span),
+            help="the smaller end comes first",
+        )
         raise Missing
     return low, high
 
@@ -109,7 +132,12 @@ def _given(given: Given, p: ast.Param, report: Report, unitless: bool) -> Exact:
         return given
     if isinstance(given, Real):
         return exact(float(given))
-    report.error("E0212", f"{_what(p)} is given a {type(given).__name__}", p.name.span, help='give a number, or text such as "10 Gbit/s"')
+    report.error(
+        "E0212",
+        f"{_what(p)} is given a {type(given).__name__}",
+        p.name.span,
+        help='give a number, or text such as "10 Gbit/s"',
+    )
     raise Missing
 
 
@@ -120,18 +148,32 @@ def _from_text(text: str, p: ast.Param, report: Report, unitless: bool) -> Exact
         report.errors.extend(e.diagnostics)
         raise Missing from None
     if any(isinstance(n, ast.Reduction) for n in ast.walk(node)):
-        report.error("E0204", f"{_what(p)} is given a sum over an index", node.span, help="give its value")
+        report.error(
+            "E0204", f"{_what(p)} is given a sum over an index", node.span, help="give its value"
+        )
         raise Missing
     checker = Checker(Scope(unitless=unitless), report)
     kind = kind_of(p.type) or Type()
     where = Context(_what(p))
-    good = checker.condition(node, where) if kind.condition else checker.quantity(node, kind.dimension, where)
+    good = (
+        checker.condition(node, where)
+        if kind.condition
+        else checker.quantity(node, kind.dimension, where)
+    )
     if not good:
         raise Missing
     return constant(node, Values(), report, _what(p))
 
 
-def suits(value: Exact, p: ast.Param, low: Exact | None, high: Exact | None, report: Report, span: Span | None, text: str = "") -> None:
+def suits(
+    value: Exact,
+    p: ast.Param,
+    low: Exact | None,
+    high: Exact | None,
+    report: Report,
+    span: Span | None,
+    text: str = "",
+) -> None:
     """Does the value suit the kind and lie in the range?"""
     shown = text or (span.text if span is not None else "")
     problem = unfit(value, _kind(p))
@@ -139,7 +181,12 @@ def suits(value: Exact, p: ast.Param, low: Exact | None, high: Exact | None, rep
         assert p.low is not None and p.high is not None
         problem = f"outside its range {p.low.span.text}..{p.high.span.text}"
     if problem:
-        report.error("E0401", f"{_what(p)} = {shown} is {problem}", span or p.name.span, label="" if span else "declared here")
+        report.error(
+            "E0401",
+            f"{_what(p)} = {shown} is {problem}",
+            span or p.name.span,
+            label="" if span else "declared here",
+        )
         raise Missing
 
 

@@ -1,7 +1,8 @@
 """Text to syntax tree, by the grammar in grammar/spn.lark.
 
-The tree is built bottom-up while the parser runs, without recursion, so that no nesting of the input can exhaust the stack; trees
-deeper than MAX_DEPTH are refused, so that the passes after this one may recurse.
+The tree is built bottom-up while the parser runs, without recursion, so that no nesting of the
+input can exhaust the stack; trees deeper than MAX_DEPTH are refused, so that the passes after this
+one may recurse.
 """
 
 from __future__ import annotations
@@ -43,7 +44,9 @@ _LOCK = threading.Lock()
 
 @lru_cache(maxsize=KEPT)
 def parse(source: Source) -> ast.File:
-    """The syntax tree of a model text; all syntax errors found are raised together as one ModelError."""
+    """The syntax tree of a model text; all syntax errors found are raised together as one
+    ModelError.
+    """
     statements, problems = _run(source, "start")
     if problems:
         raise ModelError(*problems)
@@ -60,7 +63,9 @@ def parse_constant(source: Source) -> ast.Expr:
 
 
 def _run(source: Source, start: str) -> tuple[Any, list[Diagnostic]]:
-    """What the start rule built, and the problems; after a syntax error parsing resumes at the next statement."""
+    """What the start rule built, and the problems; after a syntax error parsing resumes at the next
+    statement.
+    """
     machine, builder = _machine()
     problems: list[Diagnostic] = []
     tree: Any = ()
@@ -74,7 +79,9 @@ def _run(source: Source, start: str) -> tuple[Any, list[Diagnostic]]:
                 problems.append(e.problem)
                 break
             except lark.UnexpectedInput as e:
-                problem, resume = syntax_errors.explain(source, at, _offset(e, source), _expected(e))
+                problem, resume = syntax_errors.explain(
+                    source, at, _offset(e, source), _expected(e)
+                )
                 problems.append(problem)
                 if resume is None or start != "start":
                     break
@@ -91,13 +98,19 @@ class _Deep(Exception):
 
     def __init__(self, span: Span) -> None:
         super().__init__()
-        help = "name a part of it: a `param` for constants, a `measure` for results, a `component` for statements"
-        self.problem = Diagnostic(code="E0103", message="what is nested here is far too deep", span=span, help=help)
+        help = (
+            "name a part of it: a `param` for constants, a `measure` for results, a `component` "
+            "for statements"
+        )
+        self.problem = Diagnostic(
+            code="E0103", message="what is nested here is far too deep", span=span, help=help
+        )
 
 
 def _tree(machine: lark.Lark, source: Source, at: int, start: str) -> Any:
-    """What the start rule builds of the text from an offset on. The parser's stack is watched, so that a text of nothing but opening
-    brackets ends at once and not after millions of them."""
+    """What the start rule builds of the text from an offset on. The parser's stack is watched, so
+    that a text of nothing but opening brackets ends at once and not after millions of them.
+    """
     steps = machine.parse_interactive(_from(source.text, at), start=start)
     stack = steps.parser_state.state_stack
     last: lark.Token | None = None
@@ -112,7 +125,9 @@ def _tree(machine: lark.Lark, source: Source, at: int, start: str) -> Any:
 
 
 def _from(text: str, at: int) -> str:
-    """The text from an offset on, everything before it blank but the heads of the braces that are open there."""
+    """The text from an offset on, everything before it blank but the heads of the braces that are
+    open there.
+    """
     if not at:
         return text
     blank = [" "] * at
@@ -126,13 +141,25 @@ def _from(text: str, at: int) -> str:
 
 @cache
 def _machine() -> tuple[lark.Lark, _Builder]:
-    """The parser. Its tables take a quarter of a second to make, and are kept between runs; a file of them appears whole or not at all."""
+    """The parser. Its tables take a quarter of a second to make, and are kept between runs; a file
+    of them appears whole or not at all.
+    """
     text, builder = grammar(), _Builder()
-    build = partial(lark.Lark, text, parser="lalr", start=["start", "constant"], maybe_placeholders=False, transformer=builder)
+    build = partial(
+        lark.Lark,
+        text,
+        parser="lalr",
+        start=["start", "constant"],
+        maybe_placeholders=False,
+        transformer=builder,
+    )
     folder = cache_folder("grammar")
     if folder is None:
         return build(), builder
-    tables = folder / f"{sha256(f'{text} {lark.__version__} {sys.version}'.encode()).hexdigest()[:16]}.lark"
+    tables = (
+        folder
+        / f"{sha256(f'{text} {lark.__version__} {sys.version}'.encode()).hexdigest()[:16]}.lark"
+    )
     new = tables if tables.exists() else tables.with_suffix(f".{os.getpid()}")
     machine = build(cache=str(new))
     if new != tables:
@@ -151,7 +178,12 @@ def _offset(error: lark.UnexpectedInput, source: Source) -> int:
 def _expected(error: lark.UnexpectedInput) -> frozenset[str]:
     if isinstance(error, lark.UnexpectedCharacters) and error.interactive_parser is not None:
         return frozenset(str(name) for name in error.interactive_parser.accepts())  # type: ignore[no-untyped-call]  # nor this
-    names = getattr(error, "accepts", None) or getattr(error, "expected", None) or getattr(error, "allowed", None) or ()
+    names = (
+        getattr(error, "accepts", None)
+        or getattr(error, "expected", None)
+        or getattr(error, "allowed", None)
+        or ()
+    )
     return frozenset(names)
 
 
@@ -165,7 +197,14 @@ def _too_deep(roots: Sequence[ast.Statement | ast.Expr]) -> list[Diagnostic]:
             continue
         if depth > MAX_BLOCKS:
             help = "make a component of the inner ones"
-            return [Diagnostic(code="E0103", message=f"blocks are nested more than {MAX_BLOCKS} deep", span=root.span, help=help)]
+            return [
+                Diagnostic(
+                    code="E0103",
+                    message=f"blocks are nested more than {MAX_BLOCKS} deep",
+                    span=root.span,
+                    help=help,
+                )
+            ]
         stack.extend((e, 1) for e in ast.expressions(root))
         pending.extend((inner, depth + 1) for inner in ast.nested(root))
     while stack:
@@ -183,7 +222,7 @@ def _too_deep(roots: Sequence[ast.Statement | ast.Expr]) -> list[Diagnostic]:
     return []
 
 
-# --- documentation comments ---------------------------------------------------------------------------------------------------------
+# --- documentation comments -----------------------------------------------------------------------
 
 
 def _doc_before(text: str, start: int) -> str:
@@ -195,7 +234,9 @@ def _doc_before(text: str, start: int) -> str:
     while end >= 0:
         begin = text.rfind("\n", 0, end) + 1
         line = text[begin:end].strip()
-        if not line.startswith("///") or ("*/" in line and not _is_comment(text, text.index("///", begin))):
+        if not line.startswith("///") or (
+            "*/" in line and not _is_comment(text, text.index("///", begin))
+        ):
             break
         lines.append(line[3:].strip())
         end = begin - 1
@@ -219,7 +260,9 @@ def _documented(source: Source, statements: list[ast.Statement]) -> ast.File:
 
 
 def _file_doc(text: str, statements: Sequence[ast.Statement]) -> tuple[str, int]:
-    """The first ``///`` lines of the file, if they stand above all statements, and where they end."""
+    """The first ``///`` lines of the file, if they stand above all statements, and where they
+    end.
+    """
     head = text[: statements[0].span.start] if statements else text
     lines: list[str] = []
     end = 0
@@ -233,7 +276,7 @@ def _file_doc(text: str, statements: Sequence[ast.Statement]) -> tuple[str, int]
     return "\n".join(lines), end
 
 
-# --- the builder ---------------------------------------------------------------------------------------------------------------------
+# --- the builder ----------------------------------------------------------------------------------
 
 Part = Any  # a token or a node that a rule's part became
 
@@ -286,11 +329,22 @@ class _Builder(lark.Transformer[Token, Any]):
         return "bounds", (parts[1], parts[2])
 
     def dist(self, parts: list[Part]) -> ast.Dist:
-        return ast.Dist(name=self._name(parts[1]), distribution=parts[2], span=self._span(parts), doc=self._doc(parts[0]))
+        return ast.Dist(
+            name=self._name(parts[1]),
+            distribution=parts[2],
+            span=self._span(parts),
+            doc=self._doc(parts[0]),
+        )
 
     def link(self, parts: list[Part]) -> ast.Link:
         name, index = self._declared(parts[1])
-        return ast.Link(name=name, index=index, arguments=parts[2], span=self._ends(parts), doc=self._doc(parts[0]))
+        return ast.Link(
+            name=name,
+            index=index,
+            arguments=parts[2],
+            span=self._ends(parts),
+            doc=self._doc(parts[0]),
+        )
 
     def places(self, parts: list[Part]) -> ast.Places:
         return ast.Places(items=tuple(parts[1:]), span=self._span(parts), doc=self._doc(parts[0]))
@@ -299,7 +353,9 @@ class _Builder(lark.Transformer[Token, Any]):
         given = dict(parts[1:])
         name, index = self._declared(parts[0])
         initial, capacity = given.get("initial"), given.get("capacity")
-        return ast.Place(name=name, index=index, initial=initial, capacity=capacity, span=self._ends(parts))
+        return ast.Place(
+            name=name, index=index, initial=initial, capacity=capacity, span=self._ends(parts)
+        )
 
     def initial(self, parts: list[Part]) -> tuple[str, ast.Expr]:
         return "initial", parts[0]
@@ -309,7 +365,13 @@ class _Builder(lark.Transformer[Token, Any]):
 
     def measure(self, parts: list[Part]) -> ast.Measure:
         unit = parts[2][1] if len(parts) == 4 else None
-        return ast.Measure(name=self._name(parts[1]), unit=unit, body=parts[-1], span=self._span(parts), doc=self._doc(parts[0]))
+        return ast.Measure(
+            name=self._name(parts[1]),
+            unit=unit,
+            body=parts[-1],
+            span=self._span(parts),
+            doc=self._doc(parts[0]),
+        )
 
     def shown(self, parts: list[Part]) -> tuple[str, ast.Expr]:
         unit = parts[1]
@@ -369,7 +431,9 @@ class _Builder(lark.Transformer[Token, Any]):
 
     def axis(self, parts: list[Part]) -> ast.Axis:
         name, _, low, *high = parts
-        return ast.Axis(name=self._name(name), low=low, high=high[0] if high else None, span=self._span(parts))
+        return ast.Axis(
+            name=self._name(name), low=low, high=high[0] if high else None, span=self._span(parts)
+        )
 
     # --- components and replication
 
@@ -415,11 +479,15 @@ class _Builder(lark.Transformer[Token, Any]):
     def imported(self, parts: list[Part]) -> ast.Import:
         keyword, file, _, name = parts
         text = ast.Text(str(file)[1:-1], self._span([file]))
-        return ast.Import(file=text, name=self._name(name), span=self._span(parts), doc=self._doc(keyword))
+        return ast.Import(
+            file=text, name=self._name(name), span=self._span(parts), doc=self._doc(keyword)
+        )
 
     def loop(self, parts: list[Part]) -> ast.For:
         keyword, each, (body, end) = parts
-        return ast.For(range=each, body=body, span=self._between(keyword, end), doc=self._doc(keyword))
+        return ast.For(
+            range=each, body=body, span=self._between(keyword, end), doc=self._doc(keyword)
+        )
 
     def branch(self, parts: list[Part]) -> ast.If:
         keyword, test, (then, end), *rest = parts
@@ -428,7 +496,13 @@ class _Builder(lark.Transformer[Token, Any]):
             otherwise, end = (replace(rest[1], doc=""),), rest[1]
         elif rest:
             otherwise, end = rest[1]
-        return ast.If(test=test, then=then, otherwise=otherwise, span=self._between(keyword, end), doc=self._doc(keyword))
+        return ast.If(
+            test=test,
+            then=then,
+            otherwise=otherwise,
+            span=self._between(keyword, end),
+            doc=self._doc(keyword),
+        )
 
     def declared(self, parts: list[Part]) -> _Declared:
         name, (index, end) = parts
@@ -472,7 +546,9 @@ class _Builder(lark.Transformer[Token, Any]):
         arcs = inputs + outputs
         last = max(self._end(p) for p in (name, *arcs, *clauses))
         span = Span(self.source, self._start(keyword), last)
-        return ast.Join(transition=name, arcs=arcs, clauses=tuple(clauses), span=span, doc=self._doc(keyword))
+        return ast.Join(
+            transition=name, arcs=arcs, clauses=tuple(clauses), span=span, doc=self._doc(keyword)
+        )
 
     def immediate(self, parts: list[Part]) -> ast.Transition:
         keyword, name, inputs, outputs, *clauses = parts
@@ -488,7 +564,13 @@ class _Builder(lark.Transformer[Token, Any]):
         clauses: list[ast.Clause],
     ) -> ast.Transition:
         name, index = self._declared(declared)
-        last = max([self._end(p) for p in (declared, *arcs, distribution, *over, *clauses) if p is not None])
+        last = max(
+            [
+                self._end(p)
+                for p in (declared, *arcs, distribution, *over, *clauses)
+                if p is not None
+            ]
+        )
         assert keyword.start_pos is not None
         return ast.Transition(
             name=name,
@@ -527,7 +609,9 @@ class _Builder(lark.Transformer[Token, Any]):
     def _arc(self, kind: ArcKind, part: tuple[tuple[ast.Expr, ...], ast.Name]) -> ast.ArcItem:
         factors, place = part
         start = self._opening(self._start(factors[0] if factors else place))
-        return ast.ArcItem(kind=kind, factors=factors, place=place, span=Span(self.source, start, self._end(place)))
+        return ast.ArcItem(
+            kind=kind, factors=factors, place=place, span=Span(self.source, start, self._end(place))
+        )
 
     def _opening(self, start: int) -> int:
         """Where the parentheses before an offset open, since they leave no node."""
@@ -584,11 +668,16 @@ class _Builder(lark.Transformer[Token, Any]):
         return node if sign == "+" else ast.Unary(UnaryOp.NEGATE, node, self._span(parts))
 
     def _chain(self, parts: list[Part]) -> ast.Expr:
-        """``a op b op c …``, to the left; long chains of one associative operation balanced, so that they are not deep."""
+        """``a op b op c …``, to the left; long chains of one associative operation balanced, so
+        that they are not deep.
+        """
         if len(parts) > 2 * LONG_CHAIN:
             operators = {str(p) for p in parts[1::2]}
             if operators <= {"+", "-"}:
-                signed = [self._signed(op, p) for op, p in zip(["+", *parts[1::2]], parts[::2], strict=True)]
+                signed = [
+                    self._signed(op, p)
+                    for op, p in zip(["+", *parts[1::2]], parts[::2], strict=True)
+                ]
                 return self._balanced(BinaryOp.ADD, signed)
             if len(operators) == 1 and operators <= {"*", "and", "or"}:
                 return self._balanced(BinaryOp(operators.pop()), parts[::2])
@@ -632,7 +721,10 @@ class _Builder(lark.Transformer[Token, Any]):
     def sequence(self, parts: list[Part]) -> ast.Expr:
         *items, bracket = parts
         first = self._start(items[0]) if items else self._start(bracket)
-        return ast.ListOf(tuple(items), Span(self.source, self.source.text.rindex("[", 0, first), self._end(bracket)))
+        return ast.ListOf(
+            tuple(items),
+            Span(self.source, self.source.text.rindex("[", 0, first), self._end(bracket)),
+        )
 
     def conditional(self, parts: list[Part]) -> ast.Expr:
         word, test, then, otherwise, end = parts
@@ -644,7 +736,9 @@ class _Builder(lark.Transformer[Token, Any]):
 
     def reduction(self, parts: list[Part]) -> ast.Expr:
         function, body, _, *ranges, end = parts
-        return ast.Reduction(self._name(function), body, tuple(ranges), self._between(function, end))
+        return ast.Reduction(
+            self._name(function), body, tuple(ranges), self._between(function, end)
+        )
 
     measured = call
 
@@ -666,14 +760,25 @@ class _Builder(lark.Transformer[Token, Any]):
         if bound:
             return ast.Argument(ast.Until(condition, BinaryOp(bound[0]), bound[1], span), span)
         match condition:  # (#a > 1 and #b > 1) <= 5 s
-            case ast.Binary(op=op, left=left, right=right) if op in COMPARISONS and is_condition(left):
+            case ast.Binary(op=op, left=left, right=right) if op in COMPARISONS and is_condition(
+                left
+            ):
                 return ast.Argument(ast.Until(left, op, right, span), span)
         return ast.Argument(ast.Until(condition, None, None, span), span)
 
     def from_to(self, parts: list[Part]) -> ast.Argument:
         span = self._span(parts)
         first, second, *bound = parts[1], *parts[3:]
-        return ast.Argument(ast.FromTo(first, second, BinaryOp(bound[0]) if bound else None, bound[1] if bound else None, span), span)
+        return ast.Argument(
+            ast.FromTo(
+                first,
+                second,
+                BinaryOp(bound[0]) if bound else None,
+                bound[1] if bound else None,
+                span,
+            ),
+            span,
+        )
 
     def arguments(self, parts: list[Part]) -> tuple[ast.Argument, ...]:
         return tuple(parts)
@@ -698,7 +803,9 @@ class _Builder(lark.Transformer[Token, Any]):
 
     def _value(self, token: Token) -> Fraction:
         mantissa, _, exponent = token.lower().partition("e")
-        if len(mantissa) <= MAX_DIGITS and (not exponent or (len(exponent) <= 5 and abs(int(exponent)) <= MAX_DIGITS)):
+        if len(mantissa) <= MAX_DIGITS and (
+            not exponent or (len(exponent) <= 5 and abs(int(exponent)) <= MAX_DIGITS)
+        ):
             return Fraction(str(token))
         self.problems.append(
             Diagnostic(

@@ -1,4 +1,6 @@
-"""A plain scanner of model texts, for messages about syntax errors and for finding the statement to go on with."""
+"""A plain scanner of model texts, for messages about syntax errors and for finding the statement to
+go on with.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,9 @@ _TOKEN = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Tok:
-    """A token: ``kind`` is name, text, number, word, mark, open (a text, name or comment without its end) or end."""
+    """A token: ``kind`` is name, text, number, word, mark, open (a text, name or comment without
+    its end) or end.
+    """
 
     kind: str
     text: str
@@ -36,7 +40,11 @@ class Tok:
 
 def tokens(text: str, start: int) -> Iterator[Tok]:
     """The tokens from an offset on; a last one of kind ``end`` lies at the end of the text."""
-    fresh = start == 0 or text.rfind("\n", 0, start) + 1 == start or not text[text.rfind("\n", 0, start) + 1 : start].strip()
+    fresh = (
+        start == 0
+        or text.rfind("\n", 0, start) + 1 == start
+        or not text[text.rfind("\n", 0, start) + 1 : start].strip()
+    )
     for match in _TOKEN.finditer(text, start):
         kind = match.lastgroup or "mark"
         if kind == "skip":
@@ -51,7 +59,11 @@ def begins_statement(token: Tok, depth: int) -> bool:
     """Is this the keyword of a statement? Inside brackets only where it comes first on its line."""
     if token.text == "if":  # in an expression too
         return token.first
-    return token.kind == "word" and token.text in STATEMENTS | CONTINUED and (depth == 0 or token.first)
+    return (
+        token.kind == "word"
+        and token.text in STATEMENTS | CONTINUED
+        and (depth == 0 or token.first)
+    )
 
 
 def depth_after(token: Tok, depth: int) -> int:
@@ -62,11 +74,17 @@ def depth_after(token: Tok, depth: int) -> int:
 
 
 def next_statement(text: str, start: int) -> int | None:
-    """Where to go on after an error at ``start``: at the next statement, or at the brace that closes the last block around it.
-    Braces that open on the way are skipped whole."""
+    """Where to go on after an error at ``start``: at the next statement, or at the brace that
+    closes the last block around it. Braces that open on the way are skipped whole.
+    """
     depth, inner, around, closing = 0, 0, len(open_braces(text, start)), None
     for token in tokens(text, start):
-        if not inner and token.start > start and begins_statement(token, depth) and token.text not in CONTINUED:
+        if (
+            not inner
+            and token.start > start
+            and begins_statement(token, depth)
+            and token.text not in CONTINUED
+        ):
             return token.start
         if token.kind == "mark" and token.text == "{":
             depth, inner = 0, inner + 1

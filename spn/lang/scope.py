@@ -1,8 +1,9 @@
 """Names: what a file declares, the name spaces, and looking a name up.
 
-There are four name spaces: parameters, distributions and measures share one (they stand in the same expressions); places, transitions and
-links have one each. So a place and a transition may have the same name, and either may be called as a unit word is; a parameter, distribution or
-measure may not. A link and a transition must differ, since both stand in ``utilisation(…)``.
+There are four name spaces: parameters, distributions and measures share one (they stand in the same
+expressions); places, transitions and links have one each. So a place and a transition may have the
+same name, and either may be called as a unit word is; a parameter, distribution or measure may not.
+A link and a transition must differ, since both stand in ``utilisation(…)``.
 """
 
 from __future__ import annotations
@@ -37,11 +38,14 @@ VALUES = (Kind.PARAM, Kind.DIST, Kind.MEASURE)
 
 @dataclass(slots=True)
 class Report:
-    """The errors found so far; ``patience`` bounds the search for nearest names in a file with very many errors."""
+    """The errors found so far; ``patience`` bounds the search for nearest names in a file with very
+    many errors.
+    """
 
     errors: list[Diagnostic] = field(default_factory=list)
     patience: int = 200_000
-    instance: str = ""  # the note of errors in a replica; of each such error the first replica is reported
+    # the note of errors in a replica; of each such error the first replica is reported
+    instance: str = ""
     _seen: set[tuple[str, Span]] = field(default_factory=set)
 
     def nearest(self, name: str, known: Collection[str]) -> str | None:
@@ -49,18 +53,33 @@ class Report:
         self.patience -= len(known)
         return closest_match(name, known) if self.patience > 0 else None
 
-    def error(self, code: str, message: str, span: Span | None, *, label: str = "", help: str = "", notes: Iterable[str] = ()) -> None:
+    def error(
+        self,
+        code: str,
+        message: str,
+        span: Span | None,
+        *,
+        label: str = "",
+        help: str = "",
+        notes: Iterable[str] = (),
+    ) -> None:
         if self.instance and span is not None:
             notes = [*notes, self.instance]
             if (code, span) in self._seen:
                 return
             self._seen.add((code, span))
-        self.errors.append(Diagnostic(code=code, message=message, span=span, label=label, help=help, notes=tuple(notes)))
+        self.errors.append(
+            Diagnostic(
+                code=code, message=message, span=span, label=label, help=help, notes=tuple(notes)
+            )
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class Symbol:
-    """A declared name; ``position`` is where its declaration begins, since values may use earlier ones only."""
+    """A declared name; ``position`` is where its declaration begins, since values may use earlier
+    ones only.
+    """
 
     kind: Kind
     name: ast.Name
@@ -73,12 +92,15 @@ class Symbol:
 
 @dataclass(slots=True)
 class Component:
-    """A component: its statement, its own names, and the file it stands in. One with an error is ``broken`` and not expanded."""
+    """A component: its statement, its own names, and the file it stands in. One with an error is
+    ``broken`` and not expanded.
+    """
 
     statement: ast.Component
     scope: Scope
     home: Home
-    works: dict[str, Dimension | None] = field(default_factory=dict)  # of the distributions it is given, as far as its body tells
+    # of the distributions it is given, as far as its body tells
+    works: dict[str, Dimension | None] = field(default_factory=dict)
     broken: bool = False
     depth: int = 0  # of the instances nested in it
 
@@ -89,7 +111,9 @@ class Component:
 
 @dataclass(slots=True)
 class Home:
-    """A file: its names, the files it imports, and the values of its parameters; None where one could not be computed."""
+    """A file: its names, the files it imports, and the values of its parameters; None where one
+    could not be computed.
+    """
 
     file: ast.File
     scope: Scope
@@ -112,7 +136,8 @@ class Scope:
     used_components: set[str] = field(default_factory=set)
     libraries: Mapping[str, Home] = field(default_factory=dict)
     within: bool = False  # a component
-    outer: Mapping[str, Symbol] = field(default_factory=dict)  # the values of the file, for a component
+    # the values of the file, for a component
+    outer: Mapping[str, Symbol] = field(default_factory=dict)
     check_index: Callable[[ast.Expr], object] = lambda node: None
     unitless: bool = False
     used: set[tuple[Kind, str]] = field(default_factory=set)
@@ -134,12 +159,17 @@ class Scope:
                 return self.values
 
     def use(self, kind: Kind, name: ast.Name, report: Report, *, stars: bool = False) -> bool:
-        """Mark a place, transition or link as used; False, with an error, where it is not declared."""
+        """Mark a place, transition or link as used; False, with an error, where it is not
+        declared.
+        """
         return self.find(kind, name, report, stars=stars) is not None
 
-    def find(self, kind: Kind, name: ast.Name, report: Report, *, stars: bool = False) -> Symbol | None:
-        """The place, transition or link of that name, marked as used; None, with an error, where there is none.
-        ``stars``: may ``*`` be an index?"""
+    def find(
+        self, kind: Kind, name: ast.Name, report: Report, *, stars: bool = False
+    ) -> Symbol | None:
+        """The place, transition or link of that name, marked as used; None, with an error, where
+        there is none. ``stars``: may ``*`` be an index?
+        """
         if name.path:
             return _find_path(kind, name, self, report, stars)
         symbol = self.space(kind).get(name.text)
@@ -166,29 +196,43 @@ class Scope:
         scope, steps = self, name.path or (ast.Step(name.text, (), name.span),)
         for step in steps[:-1]:
             symbol = scope.instances.get(step.text)
-            inner = scope.component(symbol.use) if symbol is not None and symbol.use is not None else None
+            inner = (
+                scope.component(symbol.use)
+                if symbol is not None and symbol.use is not None
+                else None
+            )
             if inner is None:
                 return False
             scope = inner.scope
         return steps[-1].text in scope.space(kind)
 
     def value(self, name: ast.Name, report: Report) -> Symbol | None:
-        """The parameter, distribution or measure of that name, which must be declared before the place of use."""
+        """The parameter, distribution or measure of that name, which must be declared before the
+        place of use.
+        """
         symbol = self.values.get(name.text)
         if symbol is None:
             _unknown_value(name, self, report)
             return None
         self.used.add((symbol.kind, name.text))
-        # A distribution that the caller gives has a text of its own and stands where its statement stands.
+        # A distribution that the caller gives has a text of its own and stands where its statement
+        # stands.
         inside = self.statement is None or name.span.source is self.statement.source
         at = name.span.start if inside or self.statement is None else self.statement.start
         if symbol.position >= at:
-            report.error("E0205", f"{symbol.kind} {quoted(name.text)} is used before it is declared", name.span, help="declare it above")
+            report.error(
+                "E0205",
+                f"{symbol.kind} {quoted(name.text)} is used before it is declared",
+                name.span,
+                help="declare it above",
+            )
             return None
         return symbol
 
 
-def _find_path(kind: Kind, name: ast.Name, scope: Scope, report: Report, stars: bool) -> Symbol | None:
+def _find_path(
+    kind: Kind, name: ast.Name, scope: Scope, report: Report, stars: bool
+) -> Symbol | None:
     """What a path such as ``w[2].idle`` leads to."""
     inside, within = scope, ""
     for step in name.path[:-1]:
@@ -199,7 +243,10 @@ def _find_path(kind: Kind, name: ast.Name, scope: Scope, report: Report, stars: 
         inside.used.add((Kind.INSTANCE, step.text))
         _check_indices(step, scope)
         component = inside.component(symbol.use)
-        if not _has_rank(symbol, len(step.indices), step.text, step.span, report, stars, step) or component is None:
+        if (
+            not _has_rank(symbol, len(step.indices), step.text, step.span, report, stars, step)
+            or component is None
+        ):
             return None
         inside, within = component.scope, component.name
     last = name.path[-1]
@@ -213,7 +260,11 @@ def _find_path(kind: Kind, name: ast.Name, scope: Scope, report: Report, stars: 
             _no_member(kind, plain, inside, within, report)
         return None
     inside.used.add((kind, last.text))
-    return found if _has_rank(found, len(last.indices), last.text, last.span, report, stars, last) else None
+    return (
+        found
+        if _has_rank(found, len(last.indices), last.text, last.span, report, stars, last)
+        else None
+    )
 
 
 def _check_indices(step: ast.Step, scope: Scope) -> None:
@@ -222,21 +273,43 @@ def _check_indices(step: ast.Step, scope: Scope) -> None:
             scope.check_index(index)
 
 
-def _has_rank(symbol: Symbol, given: int, text: str, span: Span, report: Report, stars: bool = False, step: ast.Step | None = None) -> bool:
+def _has_rank(
+    symbol: Symbol,
+    given: int,
+    text: str,
+    span: Span,
+    report: Report,
+    stars: bool = False,
+    step: ast.Step | None = None,
+) -> bool:
     """Does a name stand with as many indices as it was declared with, ``*`` only where it may?"""
     if given != symbol.rank:
         if not given:
             example = f"{quoted(text)}[{', '.join('1' for _ in range(symbol.rank))}]"
             also = f", or {quoted(text)}[*] for all of them" if stars and symbol.rank == 1 else ""
-            report.error("E0231", f"{quoted(text)} has {_indices(symbol.rank)}", span, help=f"write {example}{also}")
+            report.error(
+                "E0231",
+                f"{quoted(text)} has {_indices(symbol.rank)}",
+                span,
+                help=f"write {example}{also}",
+            )
         else:
             has = f"{_indices(symbol.rank)}, here are {given}" if symbol.rank else "no index"
             report.error("E0231", f"{symbol.kind} {quoted(text)} has {has}", span)
         return False
-    star = next((i for i in step.indices if isinstance(i, ast.Star)), None) if step is not None else None
+    star = (
+        next((i for i in step.indices if isinstance(i, ast.Star)), None)
+        if step is not None
+        else None
+    )
     if star is not None and not stars:
-        help = "it stands in lists of arcs, after `resets` and after `over`; sum(… for i in 1..n) goes over an index elsewhere"
-        report.error("E0231", "`*` as an index means all of them, but one is due here", star.span, help=help)
+        help = (
+            "it stands in lists of arcs, after `resets` and after `over`; sum(… for i in 1..n) "
+            "goes over an index elsewhere"
+        )
+        report.error(
+            "E0231", "`*` as an index means all of them, but one is due here", star.span, help=help
+        )
         return False
     return True
 
@@ -248,7 +321,9 @@ def _indices(rank: int) -> str:
 def _no_instance(step: ast.Step, scope: Scope, within: str, report: Report) -> None:
     near = report.nearest(step.text, scope.instances)
     of = f" in component {quoted(within)}" if within else ""
-    help = f"did you mean {quoted(near)}?" if near else "what stands before a dot is declared by `use`"
+    help = (
+        f"did you mean {quoted(near)}?" if near else "what stands before a dot is declared by `use`"
+    )
     report.error("E0201", f"there is no instance {quoted(step.text)}{of}", step.span, help=help)
 
 
@@ -258,11 +333,22 @@ def _no_member(kind: Kind, name: ast.Name, scope: Scope, within: str, report: Re
     if name.text in scope.space(kind):
         help = f"{quoted(name.text)} is a parameter of it: name what it is given"
     else:
-        help = f"did you mean {quoted(near)}?" if near else f"it has {', '.join(map(quoted, own))}" if own else ""
-    report.error("E0201", f"component {quoted(within)} has no {kind} {quoted(name.text)}", name.span, help=help)
+        help = (
+            f"did you mean {quoted(near)}?"
+            if near
+            else f"it has {', '.join(map(quoted, own))}"
+            if own
+            else ""
+        )
+    report.error(
+        "E0201",
+        f"component {quoted(within)} has no {kind} {quoted(name.text)}",
+        name.span,
+        help=help,
+    )
 
 
-# --- declaring ----------------------------------------------------------------------------------------------------------------------
+# --- declaring ------------------------------------------------------------------------------------
 
 IN_COMPONENT = (ast.Places, ast.Link, ast.Transition, ast.Dist, ast.Use, ast.For, ast.If, ast.Join)
 IN_LOOP = (ast.Places, ast.Link, ast.Transition, ast.Use, ast.For, ast.If, ast.Join, ast.Expect)
@@ -271,16 +357,29 @@ IN_BRANCH = (*IN_COMPONENT, ast.Measure, ast.Expect, ast.Property)
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """Where a statement stands: in the braces of ``outer``, below the indices of the loops around it."""
+    """Where a statement stands: in the braces of ``outer``, below the indices of the loops around
+    it.
+    """
 
     outer: str = ""
     allowed: tuple[type[ast.Statement], ...] = (ast.Statement,)
     indices: tuple[str, ...] = ()
     branches: tuple[tuple[int, int], ...] = ()
 
-    def into(self, outer: str, allowed: tuple[type[ast.Statement], ...], index: str = "", branch: tuple[int, int] | None = None) -> Block:
+    def into(
+        self,
+        outer: str,
+        allowed: tuple[type[ast.Statement], ...],
+        index: str = "",
+        branch: tuple[int, int] | None = None,
+    ) -> Block:
         both = tuple(a for a in allowed if issubclass(a, self.allowed))
-        return Block(outer, both, self.indices + ((index,) if index else ()), self.branches + ((branch,) if branch else ()))
+        return Block(
+            outer,
+            both,
+            self.indices + ((index,) if index else ()),
+            self.branches + ((branch,) if branch else ()),
+        )
 
 
 def declare(file: ast.File, report: Report, libraries: Mapping[str, Home] | None = None) -> Scope:
@@ -298,13 +397,20 @@ def declare(file: ast.File, report: Report, libraries: Mapping[str, Home] | None
 def _declare_component(component: Component, file: Scope, report: Report) -> None:
     inner, statement = component.scope, component.statement
     inner.outer, inner.within = file.values, True
-    inner.unitless, inner.libraries, inner.components = file.unitless, file.libraries, file.components
+    inner.unitless, inner.libraries, inner.components = (
+        file.unitless,
+        file.libraries,
+        file.components,
+    )
     for formal in statement.formals:
         word = formal.type.text if isinstance(formal.type, ast.Name) else ""
         kind = FORMALS.get(word, Kind.PARAM)
-        position = formal.span.end if kind in VALUES else -1  # what is given from outside is no member
+        # what is given from outside is no member
+        position = formal.span.end if kind in VALUES else -1
         _add(inner, Symbol(kind, formal.name, position), report)
-    _declare_all(statement.body, inner, Block().into("a component", IN_COMPONENT), report, component.home)
+    _declare_all(
+        statement.body, inner, Block().into("a component", IN_COMPONENT), report, component.home
+    )
     _apart(inner, report)
     for name, symbol in file.values.items():
         if symbol.kind is Kind.PARAM:
@@ -314,10 +420,14 @@ def _declare_component(component: Component, file: Scope, report: Report) -> Non
 FORMALS = {"dist": Kind.DIST, "place": Kind.PLACE, "link": Kind.LINK, "transition": Kind.TRANSITION}
 
 
-def _declare_all(statements: Iterable[ast.Statement], scope: Scope, block: Block, report: Report, home: Home) -> None:
+def _declare_all(
+    statements: Iterable[ast.Statement], scope: Scope, block: Block, report: Report, home: Home
+) -> None:
     twice = False
     for statement in statements:
-        if not isinstance(statement, block.allowed) or (isinstance(statement, ast.Join) and not block.outer):
+        if not isinstance(statement, block.allowed) or (
+            isinstance(statement, ast.Join) and not block.outer
+        ):
             _misplaced(statement, block, report)
             continue
         match statement:
@@ -328,10 +438,22 @@ def _declare_all(statements: Iterable[ast.Statement], scope: Scope, block: Block
             case ast.Component():
                 _add_component(Component(statement, Scope(), home), scope, report)
             case ast.For(range=each, body=body):
-                _declare_all(body, scope, block.into("`for`", IN_LOOP, index=each.variable.text), report, home)
+                _declare_all(
+                    body,
+                    scope,
+                    block.into("`for`", IN_LOOP, index=each.variable.text),
+                    report,
+                    home,
+                )
             case ast.If(then=then, otherwise=otherwise):
                 for number, body in enumerate((then, otherwise)):
-                    _declare_all(body, scope, block.into("`if`", IN_BRANCH, branch=(id(statement), number)), report, home)
+                    _declare_all(
+                        body,
+                        scope,
+                        block.into("`if`", IN_BRANCH, branch=(id(statement), number)),
+                        report,
+                        home,
+                    )
             case _:
                 _declare_one(statement, scope, block, report)
 
@@ -340,7 +462,11 @@ def _declare_one(statement: ast.Statement, scope: Scope, block: Block, report: R
     immediate = isinstance(statement, ast.Transition) and statement.distribution is None
     used = statement if isinstance(statement, ast.Use) else None
     for kind, name, index in _declared(statement):
-        missing = [i for i in block.indices if not any(isinstance(n, ast.Expr) and _reads(n, i) for n in index)]
+        missing = [
+            i
+            for i in block.indices
+            if not any(isinstance(n, ast.Expr) and _reads(n, i) for n in index)
+        ]
         if missing:
             example = f"{quoted(name.text)}[{', '.join(block.indices)}]"
             message = f"{kind} {quoted(name.text)} would be declared once for every {missing[0]}"
@@ -348,23 +474,42 @@ def _declare_one(statement: ast.Statement, scope: Scope, block: Block, report: R
         if index and not block.indices and not any(isinstance(n, ast.Range) for n in index):
             text = " ".join(name.span.source.text[name.span.end : index[-1].span.end].split()) + "]"
             example = f"{quoted(name.text)}[i in 1..{index[0].span.text}]"
-            report.error("E0235", f"{quoted(name.text)}{text} has no index that runs", name.span, help=f"an array is written {example}")
+            report.error(
+                "E0235",
+                f"{quoted(name.text)}{text} has no index that runs",
+                name.span,
+                help=f"an array is written {example}",
+            )
         symbol = Symbol(kind, name, statement.span.end, immediate, len(index), block.branches, used)
         _add(scope, symbol, report)
 
 
 def _reads(node: ast.Expr, name: str) -> bool:
-    return (isinstance(node, ast.Name) and node.text == name) or any(_reads(c, name) for c in ast.children(node))
+    return (isinstance(node, ast.Name) and node.text == name) or any(
+        _reads(c, name) for c in ast.children(node)
+    )
 
 
 def _misplaced(statement: ast.Statement, block: Block, report: Report) -> None:
     word = statement.span.text.split(maxsplit=1)[0]
     if isinstance(statement, ast.Join):
-        message, help = "`join` adds to a transition that a component is given", "in a file, write the arcs in the transition"
-        report.error("E0236", message, statement.span, help="it stands in a component" if block.outer else help)
+        message, help = (
+            "`join` adds to a transition that a component is given",
+            "in a file, write the arcs in the transition",
+        )
+        report.error(
+            "E0236",
+            message,
+            statement.span,
+            help="it stands in a component" if block.outer else help,
+        )
         return
     results = isinstance(statement, ast.Measure | ast.Expect | ast.Property)
-    help = "ask of its instances, outside: throughput(w[1].t)" if results else "write it outside the braces"
+    help = (
+        "ask of its instances, outside: throughput(w[1].t)"
+        if results
+        else "write it outside the braces"
+    )
     report.error("E0233", f"`{word}` cannot stand in {block.outer}", statement.span, help=help)
 
 
@@ -373,7 +518,9 @@ def _add_component(component: Component, scope: Scope, report: Report) -> None:
     if earlier is not component:
         name = component.statement.name
         notes = [f"first in line {_line(earlier.statement.name)}"]
-        report.error("E0202", f"component {quoted(name.text)} is declared twice", name.span, notes=notes)
+        report.error(
+            "E0202", f"component {quoted(name.text)} is declared twice", name.span, notes=notes
+        )
 
 
 def _apart(scope: Scope, report: Report) -> None:
@@ -381,7 +528,12 @@ def _apart(scope: Scope, report: Report) -> None:
     for shared in sorted(scope.links.keys() & scope.transitions.keys()):
         later = max(scope.links[shared], scope.transitions[shared], key=lambda s: s.name.span.start)
         message = f"a link and a transition are both called {quoted(shared)}"
-        report.error("E0202", message, later.name.span, help=f"utilisation({quoted(shared)}) could mean either: rename one of them")
+        report.error(
+            "E0202",
+            message,
+            later.name.span,
+            help=f"utilisation({quoted(shared)}) could mean either: rename one of them",
+        )
 
 
 def _declared(statement: ast.Statement) -> list[tuple[Kind, ast.Name, ast.Index]]:
@@ -410,7 +562,8 @@ def _add(scope: Scope, symbol: Symbol, report: Report) -> None:
     if symbol.kind in VALUES and is_unit(name.text):
         report.error(
             "E0203",
-            f"a {symbol.kind} cannot be called {quoted(name.text)}: in an expression that is always the unit",
+            f"a {symbol.kind} cannot be called {quoted(name.text)}: in an expression that is "
+            "always the unit",
             name.span,
             help="choose another name; places, transitions and links may be called so",
         )
@@ -419,17 +572,29 @@ def _add(scope: Scope, symbol: Symbol, report: Report) -> None:
     if earlier is not symbol and not _exclusive(earlier, symbol):
         also = "" if earlier.kind is symbol.kind else f", first as a {earlier.kind}"
         notes = [f"first in line {_line(earlier.name)}"]
-        report.error("E0202", f"{symbol.kind} {quoted(name.text)} is declared twice{also}", name.span, notes=notes)
+        report.error(
+            "E0202",
+            f"{symbol.kind} {quoted(name.text)} is declared twice{also}",
+            name.span,
+            notes=notes,
+        )
 
 
 def _exclusive(one: Symbol, other: Symbol) -> bool:
     """Do two declarations of like things stand in the two branches of an ``if``?"""
     apart = any(a == c and b != d for a, b in one.branches for c, d in other.branches)
-    return apart and (one.kind, one.rank, one.immediate) == (other.kind, other.rank, other.immediate) and _same_component(one, other)
+    return (
+        apart
+        and (one.kind, one.rank, one.immediate) == (other.kind, other.rank, other.immediate)
+        and _same_component(one, other)
+    )
 
 
 def _same_component(one: Symbol, other: Symbol) -> bool:
-    names = [(s.use.library and s.use.library.text, s.use.component.text) if s.use else None for s in (one, other)]
+    names = [
+        (s.use.library and s.use.library.text, s.use.component.text) if s.use else None
+        for s in (one, other)
+    ]
     return names[0] == names[1]
 
 
@@ -443,9 +608,20 @@ def undeclared(kind: Kind, name: ast.Name, scope: Scope, report: Report) -> None
     other = _elsewhere(name.text, scope)
     if name.in_quotes and quoted(name.text) == name.text and not name.text.isidentifier():
         message = f"{kind} `{name.text}` is not declared"
-        report.error("E0201", message, name.span, help=f"an element of an array, or of an instance, has no backquotes: {name.text}")
+        report.error(
+            "E0201",
+            message,
+            name.span,
+            help=f"an element of an array, or of an instance, has no backquotes: {name.text}",
+        )
         return
-    help = f"did you mean {quoted(near)}?" if near else f"there is a {other} of that name" if other else _how_to_declare(kind, name.text)
+    help = (
+        f"did you mean {quoted(near)}?"
+        if near
+        else f"there is a {other} of that name"
+        if other
+        else _how_to_declare(kind, name.text)
+    )
     report.error("E0201", f"{kind} {quoted(name.text)} is not declared", name.span, help=help)
 
 
@@ -472,5 +648,11 @@ def _unknown_value(name: ast.Name, scope: Scope, report: Report) -> None:
     else:
         near = report.nearest(text, [*scope.values, *UNITS])
         marking = None if near else report.nearest(text, scope.places)
-        help = f"did you mean {quoted(near)}?" if near else f"did you mean #{quoted(marking)}?" if marking else ""
+        help = (
+            f"did you mean {quoted(near)}?"
+            if near
+            else f"did you mean #{quoted(marking)}?"
+            if marking
+            else ""
+        )
     report.error("E0201", f"{quoted(text)} is not declared", name.span, help=help)

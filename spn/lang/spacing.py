@@ -1,6 +1,8 @@
-"""White space inside a statement: which tokens stand close together, where a line may be broken, which columns line up.
+"""White space inside a statement: which tokens stand close together, where a line may be broken,
+which columns line up.
 
-One pass over the tokens of a statement, by what stands around each, in which part of the statement and in which brackets.
+One pass over the tokens of a statement, by what stands around each, in which part of the statement
+and in which brackets.
 """
 
 from __future__ import annotations
@@ -14,10 +16,20 @@ from spn.lang.units import is_unit
 
 TRANSITIONS = frozenset({"timed", "immediate", "join"})
 CLAUSES = AFTER_ARCS - {"over"}
-COLUMNS = {"param": (":", "="), "dist": ("=",), "measure": ("=",), "place": ("=",), "property": (":",)}  # lined up, by statement
+# lined up, by statement
+COLUMNS = {
+    "param": (":", "="),
+    "dist": ("=",),
+    "measure": ("=",),
+    "place": ("=",),
+    "property": (":",),
+}
 
-# Where a line breaks first: the smaller, the sooner. Inside brackets DEEPER is added for each of them.
-_CLAUSE, _DISTRIBUTION, _OUTPUTS, _COMMA, _OR, _AND, _COMPARE, _SUM, _PRODUCT, _EQUALS = range(10, 110, 10)
+# Where a line breaks first: the smaller, the sooner. Inside brackets DEEPER is added for each of
+# them.
+_CLAUSE, _DISTRIBUTION, _OUTPUTS, _COMMA, _OR, _AND, _COMPARE, _SUM, _PRODUCT, _EQUALS = range(
+    10, 110, 10
+)
 _DEEPER = 1000
 _RANKS = {
     **dict.fromkeys(("within", "where", "in", "for", "at", "over", "total", "as", "|"), _CLAUSE),
@@ -25,14 +37,19 @@ _RANKS = {
     **dict.fromkeys(("*", "/", "mod", "div"), _PRODUCT),
     **{"or": _OR, "and": _AND, "+": _SUM, "-": _SUM},
 }
-_INSIDE_BRACKETS = frozenset({"until", "from", "to", "at", "over", "total"})  # contextual words that are keywords there too
-_AFTER_KEYWORDS = frozenset({("within", "abs"), ("total", "over"), (":", "always"), (":", "invariant")})
+# contextual words that are keywords there too
+_INSIDE_BRACKETS = frozenset({"until", "from", "to", "at", "over", "total"})
+_AFTER_KEYWORDS = frozenset(
+    {("within", "abs"), ("total", "over"), (":", "always"), (":", "invariant")}
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Word:
-    """A token or comment with the white space before it: spaces, or a line break where it must be one (``hard``). ``rank`` says how
-    gladly a line is broken here, None for never; ``column`` begins a cell that is lined up with those of the statements around."""
+    """A token or comment with the white space before it: spaces, or a line break where it must be
+    one (``hard``). ``rank`` says how gladly a line is broken here, None for never; ``column``
+    begins a cell that is lined up with those of the statements around.
+    """
 
     text: str
     space: str = " "
@@ -42,7 +59,9 @@ class Word:
 
 
 def words(pieces: Sequence[Piece], keyword: str) -> list[Word]:
-    """The tokens and comments of a statement, or of the part of it before a block, with the white space before each."""
+    """The tokens and comments of a statement, or of the part of it before a block, with the white
+    space before each.
+    """
     tokens = [p for p in pieces if p.kind != "comment"]
     spaced = _Spacing(tokens, keyword)
     made = [spaced.word(at) for at in range(len(tokens))]
@@ -52,25 +71,33 @@ def words(pieces: Sequence[Piece], keyword: str) -> list[Word]:
 
 
 def _with_comments(pieces: Sequence[Piece], made: Sequence[Word]) -> list[Word]:
-    """The comments in their places: one to the end of the line breaks it, one on lines of its own keeps them."""
+    """The comments in their places: one to the end of the line breaks it, one on lines of its own
+    keeps them.
+    """
     found: list[Word] = []
     tokens, commented, hard = iter(made), False, False
     for at, piece in enumerate(pieces):
         if piece.kind != "comment":
             word = next(tokens)
-            found.append(replace(word, space=" ", rank=None, hard=hard, column=None) if commented else word)
+            found.append(
+                replace(word, space=" ", rank=None, hard=hard, column=None) if commented else word
+            )
             commented = hard = False
             continue
         alone = piece.breaks > 0 and (at + 1 == len(pieces) or pieces[at + 1].breaks > 0)
         rank = None if piece.line_comment or commented else _PRODUCT
-        found.append(Word(piece.text, "  " if piece.line_comment else " ", rank, hard=hard or alone))
+        found.append(
+            Word(piece.text, "  " if piece.line_comment else " ", rank, hard=hard or alone)
+        )
         commented, hard = True, piece.line_comment or alone
     return found
 
 
 @dataclass(slots=True)
 class _Spacing:
-    """What was read so far: ``operand`` says whether the last token ends a value, so that a sign after it is an operator."""
+    """What was read so far: ``operand`` says whether the last token ends a value, so that a sign
+    after it is an operator.
+    """
 
     tokens: Sequence[Piece]
     keyword: str
@@ -102,7 +129,9 @@ class _Spacing:
         if token.kind != "word":
             return False
         if token.text in RESERVED:
-            return token.text not in ("true", "false") and not (token.text == "if" and self._is_call(at))
+            return token.text not in ("true", "false") and not (
+                token.text == "if" and self._is_call(at)
+            )
         if token.text not in CONTEXTUAL or at == 0:
             return False
         if self.operand:
@@ -117,9 +146,15 @@ class _Spacing:
     def _follow(self, token: Piece, keyword: bool) -> None:
         """The part of the statement that the token ends."""
         text = token.text
-        if self.keyword in TRANSITIONS and self.depth == 0 and ((text == "~" and token.kind == "mark") or (keyword and text in CLAUSES)):
+        if (
+            self.keyword in TRANSITIONS
+            and self.depth == 0
+            and ((text == "~" and token.kind == "mark") or (keyword and text in CLAUSES))
+        ):
             self.region = "clauses"
-        elif text in ("=", "in", ",") and self.region == "type" and (token.kind == "mark" or keyword):
+        elif (
+            text in ("=", "in", ",") and self.region == "type" and (token.kind == "mark" or keyword)
+        ):
             self.region = "head" if text == "," else "value"
 
     def _advance(self, token: Piece, keyword: bool) -> None:
@@ -132,7 +167,13 @@ class _Spacing:
         elif mark and text in (")", "]"):
             self.depth -= 1
         elif mark and text == ":" and self.region == "head":
-            self.region = "arcs" if self.keyword in TRANSITIONS else "type" if self.keyword in ("param", "component") else "value"
+            self.region = (
+                "arcs"
+                if self.keyword in TRANSITIONS
+                else "type"
+                if self.keyword in ("param", "component")
+                else "value"
+            )
         elif keyword and text == "in" and self.keyword == "measure" and self.region == "head":
             self.region = "type"
         elif mark and text == "=" and self.keyword == "measure":
@@ -145,7 +186,11 @@ class _Spacing:
         token, last = self.tokens[at], self.tokens[at - 1]
         text = token.text
         if last.kind == "mark":
-            if last.text in ("(", "[", ".", "..", "^", "#", "?", "!") or self.signed or at - 1 in self.tight:
+            if (
+                last.text in ("(", "[", ".", "..", "^", "#", "?", "!")
+                or self.signed
+                or at - 1 in self.tight
+            ):
                 return True
             if last.text == "*" and self._tight_product():
                 return True
@@ -172,7 +217,11 @@ class _Spacing:
         left, right = self.tokens[at - 1], self.tokens[at + 1]
         after = self.tokens[at + 2].text if at + 2 < len(self.tokens) else ""
         number = left.kind == "number" and (at < 2 or self.tokens[at - 2].text != "^")
-        by_unit = right.kind == "word" and is_unit(right.text) and (number or (left.kind == "word" and is_unit(left.text)))
+        by_unit = (
+            right.kind == "word"
+            and is_unit(right.text)
+            and (number or (left.kind == "word" and is_unit(left.text)))
+        )
         by_number = number and right.kind == "number" and not is_unit(after) and after != "^"
         if self.region == "type" or by_unit or by_number:
             self.tight.add(at)
@@ -198,7 +247,9 @@ class _Spacing:
                 rank = {"->": _OUTPUTS, "~": _DISTRIBUTION, ":": None}.get(text, rank)
                 if keyword and text in CLAUSES:
                     rank, space = _CLAUSE, "  "
-        return Word(text, space, None if rank is None else rank + _DEEPER * self.depth, column=column)
+        return Word(
+            text, space, None if rank is None else rank + _DEEPER * self.depth, column=column
+        )
 
     def _column(self, text: str) -> int | None:
         """The column that begins with this mark or keyword, each once in a statement."""

@@ -25,7 +25,10 @@ _BYTES = {
     **{prefix + "B": Fraction(1000**n) for n, prefix in enumerate(("k", "M", "G", "T"), start=1)},
     **{prefix + "iB": Fraction(1024**n) for n, prefix in enumerate(("K", "M", "G", "T"), start=1)},
     **{prefix + "bit": Fraction(1000**n, 8) for n, prefix in enumerate(("", "k", "M", "G", "T"))},
-    **{prefix + "ibit": Fraction(1024**n, 8) for n, prefix in enumerate(("K", "M", "G", "T"), start=1)},
+    **{
+        prefix + "ibit": Fraction(1024**n, 8)
+        for n, prefix in enumerate(("K", "M", "G", "T"), start=1)
+    },
 }
 
 PERCENT = "%"
@@ -45,8 +48,9 @@ def is_unit(word: str) -> bool:
 
 
 def proposed(dimension: Dimension, number: str) -> str:
-    """How a bare number would be written with a unit of this dimension: ``3`` and time give ``3 s``, and a rate ``3/s``; a unit stands
-    right after a literal only, so ``n`` gives ``n * s``."""
+    """How a bare number would be written with a unit of this dimension: ``3`` and time give ``3
+    s``, and a rate ``3/s``; a unit stands right after a literal only, so ``n`` gives ``n * s``.
+    """
     unit = _PROPOSED.get(dimension, str(dimension))
     if unit.startswith("/"):
         return f"{number}{unit}"
@@ -54,7 +58,9 @@ def proposed(dimension: Dimension, number: str) -> str:
 
 
 def unit_of(node: ast.Expr) -> Unit | None:
-    """Dimension and factor to base units of a unit expression: unit words and 1 under ``* / ^``; None for anything else."""
+    """Dimension and factor to base units of a unit expression: unit words and 1 under ``* / ^``;
+    None for anything else.
+    """
     match node:
         case ast.Number(value=value):
             return (NUMBER, Fraction(1)) if value == 1 else None
@@ -67,7 +73,9 @@ def unit_of(node: ast.Expr) -> Unit | None:
         case ast.Binary(op=BinaryOp.POW, left=left, right=ast.Number(value=power)):
             base = unit_of(left)
             small = power.denominator == 1 and abs(power) <= MAX_POWER
-            return (base[0] ** power, Fraction(base[1] ** power.numerator)) if base and small else None
+            return (
+                (base[0] ** power, Fraction(base[1] ** power.numerator)) if base and small else None
+            )
     return None
 
 

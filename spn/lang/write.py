@@ -1,7 +1,9 @@
-"""A syntax tree as text, for trees that no text holds: made in Python, or by unrolling. One rule for each kind of node, in RULES.
+"""A syntax tree as text, for trees that no text holds: made in Python, or by unrolling. One rule
+for each kind of node, in RULES.
 
-The text parses to the very same tree, with two exceptions: values that only expansion puts in are written as what has that value, and
-names that cannot stand bare get backquotes. :mod:`spn.lang.format` makes it readable.
+The text parses to the very same tree, with two exceptions: values that only expansion puts in are
+written as what has that value, and names that cannot stand bare get backquotes.
+:mod:`spn.lang.format` makes it readable.
 """
 
 from __future__ import annotations
@@ -19,7 +21,8 @@ from spn.lang import ast
 from spn.lang.format import format_source
 from spn.lang.keywords import AFTER_ARCS, RESERVED
 
-# How tightly a form binds; one that binds more loosely than its place asks for is put in parentheses.
+# How tightly a form binds; one that binds more loosely than its place asks for is put in
+# parentheses.
 _ANY, _OR, _AND, _NOT, _COMPARE, _SUM, _PRODUCT, _UNARY, _POWER, _ATOM = range(10)
 _BINDS = {
     BinaryOp.OR: _OR,
@@ -63,7 +66,7 @@ def _list(nodes: Iterable[object]) -> str:
     return ", ".join(write(n) for n in nodes)
 
 
-# --- expressions ----------------------------------------------------------------------------------------------------------------
+# --- expressions ----------------------------------------------------------------------------------
 
 
 def _name(n: ast.Name) -> str:
@@ -73,7 +76,9 @@ def _name(n: ast.Name) -> str:
 
 
 def _bare(name: str) -> str:
-    """A name, in backquotes where it could not stand bare: ``w[2].idle`` as the name of one place, say."""
+    """A name, in backquotes where it could not stand bare: ``w[2].idle`` as the name of one place,
+    say.
+    """
     return name if name.isidentifier() and name not in RESERVED else f"`{name}`"
 
 
@@ -158,8 +163,12 @@ def _argument(a: ast.Argument) -> str:
 
 
 def _time(node: ast.Expr) -> str:
-    """A time after `at` and `over`: anything but a number, a quantity or a plain name in parentheses."""
-    plain = isinstance(node, ast.Number | ast.Quantity) or (isinstance(node, ast.Name) and not node.path)
+    """A time after `at` and `over`: anything but a number, a quantity or a plain name in
+    parentheses.
+    """
+    plain = isinstance(node, ast.Number | ast.Quantity) or (
+        isinstance(node, ast.Name) and not node.path
+    )
     if isinstance(node, ast.Quantity) and node.unit.text == "%":
         plain = False
     return write(node) if plain else f"({write(node)})"
@@ -168,7 +177,9 @@ def _time(node: ast.Expr) -> str:
 def _timed(t: ast.Timed) -> str:
     if t.start is None:
         return f"{write(t.measure)} at {_time(t.end)}"
-    return f"{write(t.measure)} {'total over' if t.total else 'over'} {_time(t.start)}..{_time(t.end)}"
+    return (
+        f"{write(t.measure)} {'total over' if t.total else 'over'} {_time(t.start)}..{_time(t.end)}"
+    )
 
 
 def _until(u: ast.Until) -> str:
@@ -185,7 +196,7 @@ def _range(r: ast.Range) -> str:
     return f"{write(r.variable)} in {_at_least(r.low, _SUM)}..{_at_least(r.high, _SUM)}"
 
 
-# --- statements -----------------------------------------------------------------------------------------------------------------
+# --- statements -----------------------------------------------------------------------------------
 
 
 def _documented(s: ast.Statement, text: str) -> str:
@@ -207,11 +218,14 @@ def _block(body: Iterable[ast.Statement]) -> str:
 def _file(f: ast.File) -> str:
     """The statements, with an empty line between those of different kinds."""
     first = f.statements[0].doc if f.statements else ""
-    head = _doc(f.doc) or ("///\n" if first else "")  # the first documentation comment is that of the file
+    # the first documentation comment is that of the file
+    head = _doc(f.doc) or ("///\n" if first else "")
     found = [head]
     last: type | None = ast.File if head else None
     for s in f.statements:
-        found.append(("\n" if last is not None and last is not type(s) else "") + _statement(s) + "\n")
+        found.append(
+            ("\n" if last is not None and last is not type(s) else "") + _statement(s) + "\n"
+        )
         last = type(s)
     return "".join(found)
 
@@ -222,16 +236,31 @@ def _index(index: ast.Index) -> str:
 
 def _param(p: ast.Param) -> str:
     default = "" if p.default is None else f" = {write(p.default)}"
-    bounds = "" if p.low is None or p.high is None else f" in {_at_least(p.low, _SUM)}..{_at_least(p.high, _SUM)}"
+    bounds = (
+        ""
+        if p.low is None or p.high is None
+        else f" in {_at_least(p.low, _SUM)}..{_at_least(p.high, _SUM)}"
+    )
     return f"param {write(p.name)} : {_at_least(p.type, _PRODUCT)}{default}{bounds}"
 
 
 def _place(p: ast.Place) -> str:
     initial = "" if p.initial is None else f" = {write(p.initial)}"
-    return write(p.name) + _index(p.index) + initial + ("" if p.capacity is None else f" capacity {write(p.capacity)}")
+    return (
+        write(p.name)
+        + _index(p.index)
+        + initial
+        + ("" if p.capacity is None else f" capacity {write(p.capacity)}")
+    )
 
 
-_MARKS = {ArcKind.INPUT: "", ArcKind.OUTPUT: "", ArcKind.TEST: "?", ArcKind.INHIBITOR: "!", ArcKind.FLUSH: "flush "}
+_MARKS = {
+    ArcKind.INPUT: "",
+    ArcKind.OUTPUT: "",
+    ArcKind.TEST: "?",
+    ArcKind.INHIBITOR: "!",
+    ArcKind.FLUSH: "flush ",
+}
 
 
 def _arc(a: ast.ArcItem) -> str:
@@ -239,8 +268,13 @@ def _arc(a: ast.ArcItem) -> str:
 
 
 def _factor(node: ast.Expr) -> str:
-    plain = isinstance(node, ast.Number | ast.Marking | ast.Call | ast.Reduction) or (isinstance(node, ast.Name) and not node.path)
-    plain |= isinstance(node, ast.Value) and _value(node.value, node.dimension)[0].replace(".", "").isdigit()
+    plain = isinstance(node, ast.Number | ast.Marking | ast.Call | ast.Reduction) or (
+        isinstance(node, ast.Name) and not node.path
+    )
+    plain |= (
+        isinstance(node, ast.Value)
+        and _value(node.value, node.dimension)[0].replace(".", "").isdigit()
+    )
     return write(node) if plain else f"({write(node)})"
 
 
@@ -267,11 +301,17 @@ def _transition(t: ast.Transition) -> str:
 
 
 def _distribution(distribution: ast.Expr, over: tuple[ast.Name, ...]) -> str:
-    """The distribution with the links it is over; a measure in it would take the `over` for its own."""
+    """The distribution with the links it is over; a measure in it would take the `over` for its
+    own.
+    """
     text = write(distribution)
     if not over:
         return text
-    return f"({text}) over {_list(over)}" if re.search(r"\b(P|E|throughput)\(", text) else f"{text} over {_list(over)}"
+    return (
+        f"({text}) over {_list(over)}"
+        if re.search(r"\b(P|E|throughput)\(", text)
+        else f"{text} over {_list(over)}"
+    )
 
 
 def _measure(m: ast.Measure) -> str:
@@ -280,7 +320,9 @@ def _measure(m: ast.Measure) -> str:
 
 
 def _expect(e: ast.Expect) -> str:
-    tolerance = "" if e.tolerance is None else f" within {'abs ' if e.absolute else ''}{_tolerance(e)}"
+    tolerance = (
+        "" if e.tolerance is None else f" within {'abs ' if e.absolute else ''}{_tolerance(e)}"
+    )
     where = f" where {_list(e.where)}" if e.where else ""
     return f"expect {_at_least(e.left, _SUM)} {e.op} {_at_least(e.right, _SUM)}{tolerance}{where}"
 
@@ -300,16 +342,22 @@ def _property(p: ast.Property) -> str:
 
 
 def _axis(a: ast.Axis) -> str:
-    return f"{write(a.name)} in {_at_least(a.low, _SUM)}" + ("" if a.high is None else f"..{_at_least(a.high, _SUM)}")
+    return f"{write(a.name)} in {_at_least(a.low, _SUM)}" + (
+        "" if a.high is None else f"..{_at_least(a.high, _SUM)}"
+    )
 
 
 def _formal(f: ast.Formal) -> str:
-    return f"{write(f.name)} : {_kind(f.type)}" + ("" if f.default is None else f" = {write(f.default)}")
+    return f"{write(f.name)} : {_kind(f.type)}" + (
+        "" if f.default is None else f" = {write(f.default)}"
+    )
 
 
 def _kind(node: ast.Expr) -> str:
     """The type of a parameter; dist, place and link stand bare here."""
-    keyword = isinstance(node, ast.Name) and node.text in ("dist", "place", "link") and not node.in_quotes
+    keyword = (
+        isinstance(node, ast.Name) and node.text in ("dist", "place", "link") and not node.in_quotes
+    )
     return node.text if keyword and isinstance(node, ast.Name) else _at_least(node, _PRODUCT)
 
 
@@ -319,14 +367,18 @@ def _component(c: ast.Component) -> str:
 
 def _use(u: ast.Use) -> str:
     library = "" if u.library is None else f"{write(u.library)}."
-    return f"use {library}{write(u.component)} {write(u.name)}{_index(u.index)}" + (f"({_list(u.arguments)})" if u.arguments else "")
+    return f"use {library}{write(u.component)} {write(u.name)}{_index(u.index)}" + (
+        f"({_list(u.arguments)})" if u.arguments else ""
+    )
 
 
 def _if(s: ast.If) -> str:
     text = f"if {write(s.test)} {_block(s.then)}"
     if not s.otherwise:
         return text
-    chained = len(s.otherwise) == 1 and isinstance(s.otherwise[0], ast.If) and not s.otherwise[0].doc
+    chained = (
+        len(s.otherwise) == 1 and isinstance(s.otherwise[0], ast.If) and not s.otherwise[0].doc
+    )
     return f"{text} else {write(s.otherwise[0]) if chained else _block(s.otherwise)}"
 
 
@@ -374,6 +426,8 @@ RULES: dict[type, Rule] = {
     ast.Import: lambda s: f"import {write(s.file)} as {write(s.name)}",
     ast.For: lambda s: f"for {write(s.range)} {_block(s.body)}",
     ast.If: _if,
-    ast.Join: lambda s: f"join {write(s.transition)} : {_arcs(s.arcs)}" + "".join(f" {write(c)}" for c in s.clauses),
+    ast.Join: lambda s: (
+        f"join {write(s.transition)} : {_arcs(s.arcs)}" + "".join(f" {write(c)}" for c in s.clauses)
+    ),
     ast.File: _file,
 }

@@ -1,4 +1,6 @@
-"""What joins the workers of a generated model, as text: barriers, credits, races and collectives, from the parts in models/library."""
+"""What joins the workers of a generated model, as text: barriers, credits, races and collectives,
+from the parts in models/library.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,8 @@ from spn.sgd.plan import INSIDE, PER_NODE, distribution
 
 Lines = list[str]
 
-# of a collective: its messages one after another, and the bytes over the busiest link, in the size of what is added up
+# of a collective: its messages one after another, and the bytes over the busiest link, in the size
+# of what is added up
 ROUNDS: Mapping[str, str] = {
     "all-reduce": "2 * (workers - 1)",
     "tree": "2 * ceil(ln(workers) / ln(2) - 0.000001)",
@@ -27,13 +30,28 @@ VOLUME: Mapping[str, str] = {
 
 
 def parameters(mechanism: str, bound: int) -> Lines:
-    """The declarations that a mechanism has of its own; the names and defaults are those of models/sgd."""
+    """The declarations that a mechanism has of its own; the names and defaults are those of
+    models/sgd.
+    """
     own: Mapping[str, Lines] = {
-        "ssp": [f"param bound : count = {bound}  // steps that a worker may be ahead of the slowest"],
-        "backup-workers": ["param backups : count = min(1, workers - 1) in 0..workers - 1  // gradients that are not waited for"],
-        "k-async": ["param needed : count = max(1, workers div 2) in 1..workers  // gradients in an update, K"],
-        "k-batch": ["param needed : count = max(1, workers div 2) in 1..4096  // gradients in an update, K"],
-        "halving-doubling": ["param core : count = 2^floor(ln(workers) / ln(2) + 0.000001)  // the largest power of two in it"],
+        "ssp": [
+            f"param bound : count = {bound}  // steps that a worker may be ahead of the slowest"
+        ],
+        "backup-workers": [
+            "param backups : count = min(1, workers - 1) in 0..workers - 1  // gradients that "
+            "are not waited for"
+        ],
+        "k-async": [
+            "param needed : count = max(1, workers div 2) in 1..workers  // gradients in an "
+            "update, K"
+        ],
+        "k-batch": [
+            "param needed : count = max(1, workers div 2) in 1..4096  // gradients in an update, K"
+        ],
+        "halving-doubling": [
+            "param core : count = 2^floor(ln(workers) / ln(2) + 0.000001)  // the largest power "
+            "of two in it"
+        ],
         "hierarchical": [
             f"param per_node : count = {PER_NODE} in 1..64  // workers of a node",
             f"param inside : bytes/s = {INSIDE} * bandwidth  // of a node's bus, to every worker",
@@ -47,8 +65,14 @@ def parameters(mechanism: str, bound: int) -> Lines:
     }
     lines = list(own.get(mechanism, []))
     if mechanism in ROUNDS:
-        lines.append(f"param rounds : count = {ROUNDS[mechanism]}  // messages of an exchange, one after another")
-        lines.append(f"param volume : number = {VOLUME[mechanism]}  // times its bytes that go over the busiest link")
+        lines.append(
+            f"param rounds : count = {ROUNDS[mechanism]}  // messages of an exchange, one after "
+            "another"
+        )
+        lines.append(
+            f"param volume : number = {VOLUME[mechanism]}  // times its bytes that go over the "
+            "busiest link"
+        )
     return lines
 
 
@@ -69,7 +93,7 @@ def _credits(w: Worker) -> Lines:
     ]
 
 
-# --- updates of several workers together ---------------------------------------------------------------------------------------------
+# --- updates of several workers together ----------------------------------------------------------
 
 
 def _barrier(w: Worker) -> Lines:
@@ -79,9 +103,12 @@ def _barrier(w: Worker) -> Lines:
 
 
 def _updates(w: Worker, times: str = "") -> Lines:
-    """The updates, each in the queue of its server; tensors come one by one, and with ``times`` everybody's, else a gradient as a whole."""
+    """The updates, each in the queue of its server; tensors come one by one, and with ``times``
+    everybody's, else a gradient as a whole.
+    """
     return [
-        f"use O.job update_{n + 1}(free_{s + 1}, {arrived(n)}, applied, {f'{len(job.uploads)}{times}' if times else 1}, "
+        f"use O.job update_{n + 1}(free_{s + 1}, {arrived(n)}, applied, "
+        f"{f'{len(job.uploads)}{times}' if times else 1}, "
         f"{distribution(job.samples, w.plan.distributions)})"
         for n, (s, job) in enumerate(w.jobs)
     ]
@@ -103,7 +130,8 @@ def _both(*sides: str) -> str:
 def _first(w: Worker) -> Lines:
     return [
         "place slot = needed, filled, applying",
-        f"immediate gather : needed*filled -> applying{_begins(w)}  priority 2  // the first to come",
+        f"immediate gather : needed*filled -> applying{_begins(w)}  priority 2  // the first to "
+        "come",
         *_updates(w),
         f"immediate round : {_both('applying', _applied(w))} -> needed*slot",
         "use S.batch part[i in 1..workers](w[i].waiting, w[i].idle, slot, filled, round)",
@@ -113,7 +141,8 @@ def _first(w: Worker) -> Lines:
 def _whoever(w: Worker) -> Lines:
     return [
         "place gathered, applying",
-        "immediate hand_in[i in 1..workers] : w[i].waiting, !applying -> w[i].idle, gathered  // not during an update",
+        "immediate hand_in[i in 1..workers] : w[i].waiting, !applying -> w[i].idle, gathered  "
+        "// not during an update",
         f"immediate gather : needed*gathered -> applying{_begins(w)}  priority 2",
         *_updates(w),
         f"immediate round : {_both('applying', _applied(w))} ->",
@@ -129,19 +158,29 @@ def _race(w: Worker) -> Lines:
 
 
 def race_begins(w: Worker) -> Lines:
-    """What the workers must know of the race that they are in, above them: the first to come end it, and drop the work of all others."""
-    first = f"immediate gather : (workers - backups)*arrived -> applying{_begins(w)}  priority {len(w.graph.uploads) + 2}"
+    """What the workers must know of the race that they are in, above them: the first to come end
+    it, and drop the work of all others.
+    """
+    first = (
+        f"immediate gather : (workers - backups)*arrived -> applying{_begins(w)}  priority "
+        f"{len(w.graph.uploads) + 2}"
+    )
     return ["place arrived, applying", first]
 
 
 def dropped(w: Worker) -> str:
-    """The part of a worker in the end of a race: what it was doing is gone, and its connections are free."""
+    """The part of a worker in the end of a race: what it was doing is gone, and its connections are
+    free.
+    """
     inner = [*w.places, "ended"]
     free = [p for p, tokens in w.places.items() if tokens]
-    return f"join gather : {', '.join(f'flush {p}' for p in inner)} -> {', '.join(free)}  resets {', '.join(w.timed)}"
+    return (
+        f"join gather : {', '.join(f'flush {p}' for p in inner)} -> {', '.join(free)}  resets "
+        f"{', '.join(w.timed)}"
+    )
 
 
-# --- collectives and averages --------------------------------------------------------------------------------------------------------
+# --- collectives and averages ---------------------------------------------------------------------
 
 
 def _collectives(w: Worker) -> Lines:
@@ -150,9 +189,14 @@ def _collectives(w: Worker) -> Lines:
     lines = ["", f"place turn_1 = 1{''.join(f', turn_{k + 1}' for k in range(1, n))}"] if n else []
     for k, ((ready, back), m) in enumerate(zip(w.exchanges, w.graph.uploads, strict=True)):
         outputs = ", ".join(f"w[*].{p}" for p in back)
-        inside = f" + 2 * (1 - 1 / min(per_node, workers)) * {m.size} B / inside" if w.plan.mechanism == "hierarchical" else ""
+        inside = (
+            f" + 2 * (1 - 1 / min(per_node, workers)) * {m.size} B / inside"
+            if w.plan.mechanism == "hierarchical"
+            else ""
+        )
         lines.append(
-            f"timed {quoted(f'all-reduce {k + 1}')} : turn_{k + 1}, w[*].{ready} -> turn_{(k + 1) % n + 1}, {outputs} "
+            f"timed {quoted(f'all-reduce {k + 1}')} : turn_{k + 1}, w[*].{ready} -> "
+            f"turn_{(k + 1) % n + 1}, {outputs} "
             f"~ scale(det({m.size} B), volume) over ring  latency rounds * delay{inside}"
         )
     return lines
@@ -160,10 +204,12 @@ def _collectives(w: Worker) -> Lines:
 
 def _periods(w: Worker) -> Lines:
     return [
-        "place ready[i in 1..workers], done[i in 1..workers], left[i in 1..workers] = period - 1  // the first step has begun",
+        "place ready[i in 1..workers], done[i in 1..workers], left[i in 1..workers] = period - "
+        "1  // the first step has begun",
         "immediate count[i in 1..workers] : w[i].waiting -> done[i], ready[i]",
         "immediate next[i in 1..workers] : ready[i], left[i] -> w[i].idle",
-        f"timed average : -> ~ scale(det({w.plan.moved} B), volume) over ring  latency rounds * delay",
+        f"timed average : -> ~ scale(det({w.plan.moved} B), volume) over ring  latency rounds * "
+        "delay",
         "use S.rounds part[i in 1..workers](done[i], left[i], average, period)",
     ]
 
@@ -193,8 +239,10 @@ def _gossip(w: Worker) -> Lines:
         "}",
         "for i in 1..workers {",
         "  for j in 1..workers {",
-        "    if i mod 2 > j mod 2 and (not ring or i mod workers + 1 == j or j mod workers + 1 == i) {",
-        f"      use S.pair talk[i, j](asking[i], thread[j], averaged[i], pending, met, det({w.plan.moved} B), delay,",
+        "    if i mod 2 > j mod 2 and (not ring or i mod workers + 1 == j or j mod workers + 1 "
+        "== i) {",
+        "      use S.pair talk[i, j](asking[i], thread[j], averaged[i], pending, met, "
+        f"det({w.plan.moved} B), delay,",
         "          card[i].tx, card[i].rx, card[j].tx, card[j].rx)",
         "    }",
         "  }",

@@ -1,5 +1,6 @@
-"""What traces tell of the parts of a step, value by value, each with the step that it belongs to: what distributions and links are fitted to, and
-what a bootstrap draws again."""
+"""What traces tell of the parts of a step, value by value, each with the step that it belongs to:
+what distributions and links are fitted to, and what a bootstrap draws again.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +21,9 @@ NANOSECONDS = 1e9
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Sample:
-    """Durations in seconds and the step of each (an index from 0, or -1 where no step is known), in order. ``label``: what they are."""
+    """Durations in seconds and the step of each (an index from 0, or -1 where no step is known), in
+    order. ``label``: what they are.
+    """
 
     values: Floats
     step: Ints
@@ -32,8 +35,9 @@ class Sample:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Messages:
-    """Transfers for a link: bytes and seconds of each, its step as in :class:`Sample`, what they are, and ``notes`` on what was left
-    out."""
+    """Transfers for a link: bytes and seconds of each, its step as in :class:`Sample`, what they
+    are, and ``notes`` on what was left out.
+    """
 
     bytes: Floats
     seconds: Floats
@@ -47,8 +51,9 @@ class Messages:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Direction:
-    """The bytes that a step sends from one node to another (an unknown one is ""): the median over ``steps`` steps, ``odd`` of
-    which sent something else."""
+    """The bytes that a step sends from one node to another (an unknown one is ""): the median over
+    ``steps`` steps, ``odd`` of which sent something else.
+    """
 
     source: str
     target: str
@@ -57,15 +62,21 @@ class Direction:
     odd: int
 
     def __str__(self) -> str:
-        way = f" from {self.source or '?'} to {self.target or '?'}" if self.source or self.target else ""
+        way = (
+            f" from {self.source or '?'} to {self.target or '?'}"
+            if self.source or self.target
+            else ""
+        )
         odd = f" ({self.odd} of {self.steps} steps differ)" if self.odd else ""
         return f"{self.bytes:,} B a step{way}{odd}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Observed:
-    """What the traces tell: the durations of every distribution by its name, the bytes a step sends in each direction, the messages of links (None
-    where there are none), the number of ``steps`` and how they were told, and what was left out."""
+    """What the traces tell: the durations of every distribution by its name, the bytes a step sends
+    in each direction, the messages of links (None where there are none), the number of ``steps``
+    and how they were told, and what was left out.
+    """
 
     distributions: Mapping[str, Sample]
     directions: tuple[Direction, ...]
@@ -77,14 +88,21 @@ class Observed:
 
 
 def observe(
-    trace: Trace, wanted: Mapping[str, str], *, optional: Sequence[str] = (), mark: str | None = None, warmup: int | None = None
+    trace: Trace,
+    wanted: Mapping[str, str],
+    *,
+    optional: Sequence[str] = (),
+    mark: str | None = None,
+    warmup: int | None = None,
 ) -> Observed:
-    """The durations of ``wanted``, operations or phases of a step (:data:`spn.traces.steps.PHASES`) by the name of the distribution, and
-    the transfers, of the complete steps of a trace; of files without steps (messages only, say) everything.
+    """The durations of ``wanted``, operations or phases of a step (:data:`spn.traces.steps.PHASES`)
+    by the name of the distribution, and the transfers, of the complete steps of a trace; of files
+    without steps (messages only, say) everything.
 
-    An operation comes before a phase of the same name. ``optional`` names distributions that may be missing. ``mark`` and ``warmup`` as in
-    :func:`spn.traces.steps.steps`. DataError E0805 where nothing tells the steps and an operation of a name wanted is not there either,
-    E0804 where there is no such operation or phase.
+    An operation comes before a phase of the same name. ``optional`` names distributions that may be
+    missing. ``mark`` and ``warmup`` as in :func:`spn.traces.steps.steps`. DataError E0805 where
+    nothing tells the steps and an operation of a name wanted is not there either, E0804 where there
+    is no such operation or phase.
     """
     found, why = _steps(trace, mark, warmup)
     step = np.full(len(trace), -1, dtype=np.int64) if found is None else members(trace, found, mark)
@@ -109,10 +127,12 @@ def observe(
     )
 
 
-# --- steps -----------------------------------------------------------------------------------------------------------------------------
+# --- steps ----------------------------------------------------------------------------------------
 
 
-def _steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[Steps | None, SpnError | None]:
+def _steps(
+    trace: Trace, mark: str | None, warmup: int | None
+) -> tuple[Steps | None, SpnError | None]:
     try:
         return steps(trace, mark, warmup), None
     except DataError as error:
@@ -131,7 +151,7 @@ def _with_steps(trace: Trace, found: Steps | None) -> Flags:
     return has
 
 
-# --- durations ---------------------------------------------------------------------------------------------------------------------------
+# --- durations ------------------------------------------------------------------------------------
 
 
 def _sample(trace: Trace, found: Steps | None, step: Ints, used: Flags, name: str) -> Sample | None:
@@ -141,7 +161,11 @@ def _sample(trace: Trace, found: Steps | None, step: Ints, used: Flags, name: st
         kept_ones = np.flatnonzero(chosen & used)
         if not len(kept_ones):
             return None
-        return Sample(values=trace.duration_ns[kept_ones] / NANOSECONDS, step=step[kept_ones], label=f"{name} (operation)")
+        return Sample(
+            values=trace.duration_ns[kept_ones] / NANOSECONDS,
+            step=step[kept_ones],
+            label=f"{name} (operation)",
+        )
     if found is None or name not in PHASES or not found.phase(name).any():
         return None
     where = ", on the device" if found.on_device and name != "step" else ""
@@ -150,18 +174,32 @@ def _sample(trace: Trace, found: Steps | None, step: Ints, used: Flags, name: st
 
 
 def _repeats(sample: Sample, distribution: str) -> list[str]:
-    """A word where an operation occurs several times in a step, of which its distribution then is only a part."""
+    """A word where an operation occurs several times in a step, of which its distribution then is
+    only a part.
+    """
     counts = np.bincount(sample.step[sample.step >= 0])
     usual = int(np.median(counts[counts > 0])) if (counts > 0).any() else 1
-    return [f"{distribution}: {usual} records of {sample.label} in a step; the distribution is that of one of them"] if usual > 1 else []
+    return (
+        [
+            f"{distribution}: {usual} records of {sample.label} in a step; the distribution is "
+            "that of one of them"
+        ]
+        if usual > 1
+        else []
+    )
 
 
 def _missing(trace: Trace, name: str, why: SpnError | None) -> SpnError:
     path = trace.origin.path
     if why is not None:
         message = f"{path} has neither step marks nor an operation called {name}"
-        help = "call profiler.step() once a step when recording, name the operation that begins a step with --mark, or say which one it is "
-        return make_error(DataError, "E0805", message, help=f"{help}with --phase, of: {_listed(trace)}")
+        help = (
+            "call profiler.step() once a step when recording, name the operation that begins a "
+            "step with --mark, or say which one it is "
+        )
+        return make_error(
+            DataError, "E0805", message, help=f"{help}with --phase, of: {_listed(trace)}"
+        )
     if name in PHASES:
         help = f"say which operation it is with --phase, of: {_listed(trace)}"
         return make_error(DataError, "E0804", f"no step of {path} holds any {name}", help=help)
@@ -170,10 +208,14 @@ def _missing(trace: Trace, name: str, why: SpnError | None) -> SpnError:
 
 def _listed(trace: Trace) -> str:
     counts = list(trace.counts().items())
-    return ", ".join(f"{op} ({n})" for op, n in counts[:8]) + (f" and {len(counts) - 8} more" if len(counts) > 8 else "") or "it has none"
+    return (
+        ", ".join(f"{op} ({n})" for op, n in counts[:8])
+        + (f" and {len(counts) - 8} more" if len(counts) > 8 else "")
+        or "it has none"
+    )
 
 
-# --- transfers ---------------------------------------------------------------------------------------------------------------------------
+# --- transfers ------------------------------------------------------------------------------------
 
 
 def _phases(trace: Trace, step: Ints, used: Flags) -> Phases:
@@ -191,11 +233,17 @@ def _messages(trace: Trace, moved: Phases, used: Flags) -> Messages | None:
     notes = []
     if not received.any():
         notes.append(
-            "only senders tell of messages, and a sender's call returns once a buffer has taken them: the capacity is at most this"
+            "only senders tell of messages, and a sender's call returns once a buffer has taken "
+            "them: the capacity is at most this"
         )
     elif others.any():
-        names = ", ".join(sorted({trace.operations[i] for i in np.unique(trace.operation[others]).tolist()})[:4])
-        notes.append(f"{int(others.sum())} records of senders ({names}) left out: they end once a buffer has taken the message")
+        names = ", ".join(
+            sorted({trace.operations[i] for i in np.unique(trace.operation[others]).tolist()})[:4]
+        )
+        notes.append(
+            f"{int(others.sum())} records of senders ({names}) left out: they end once a buffer "
+            "has taken the message"
+        )
     unknown = int((moved.bytes < 0).sum())
     if unknown:
         notes.append(f"{unknown} phases of unknown size left out")
@@ -209,38 +257,54 @@ def _messages(trace: Trace, moved: Phases, used: Flags) -> Messages | None:
 
 
 def rounds_of_rings(trace: Trace, found: Steps | None = None) -> Messages | None:
-    """The rounds of all-reduces that all ranks took part in, as a ring does them: 2 (n - 1) rounds in which each of n ranks sends an n-th.
+    """The rounds of all-reduces that all ranks took part in, as a ring does them: 2 (n - 1) rounds
+    in which each of n ranks sends an n-th.
 
-    Source: Patarasuk and Yuan, J. Parallel and Distributed Computing 69 (2009) 117-124."""
+    Source: Patarasuk and Yuan, J. Parallel and Distributed Computing 69 (2009) 117-124.
+    """
     matched = collectives(trace)
     ranks = len(matched.ranks)
     if not len(matched) or ranks < 2:
         return None
     index = {name: i for i, name in enumerate(trace.operations)}
-    reducing = {index[trace.operations[i]] for i in np.unique(trace.operation[trace.collective == Collective.ALL_REDUCE]).tolist()}
-    chosen = np.isin(matched.operation, list(reducing)) & (matched.bytes > 0) & (matched.service_ns > 0)
+    reducing = {
+        index[trace.operations[i]]
+        for i in np.unique(trace.operation[trace.collective == Collective.ALL_REDUCE]).tolist()
+    }
+    chosen = (
+        np.isin(matched.operation, list(reducing)) & (matched.bytes > 0) & (matched.service_ns > 0)
+    )
     if not chosen.any():
         return None
-    numbers = {} if found is None else {n: i for i, n in reversed(list(enumerate(found.number.tolist())))}
+    numbers = (
+        {} if found is None else {n: i for i, n in reversed(list(enumerate(found.number.tolist())))}
+    )
     rounds = 2 * (ranks - 1)
     return Messages(
         bytes=matched.bytes[chosen] / ranks,
         seconds=matched.service_ns[chosen] / NANOSECONDS / rounds,
         step=np.array([numbers.get(n, -1) for n in matched.step[chosen].tolist()], dtype=np.int64),
         label=f"all-reduces of {ranks} ranks, each taken as {rounds} rounds of a ring",
-        notes=("waiting inside the all-reduces is left out: the least duration over the ranks counts",),
+        notes=(
+            "waiting inside the all-reduces is left out: the least duration over the ranks counts",
+        ),
     )
 
 
 def _directions(trace: Trace, found: Steps | None, moved: Phases) -> tuple[Direction, ...]:
-    """Bytes a step of each direction; without transfers between nodes those of the collectives, and without steps those of a message."""
+    """Bytes a step of each direction; without transfers between nodes those of the collectives, and
+    without steps those of a message.
+    """
     inside = (moved.mark >= 0) & (moved.bytes >= 0)
     if inside.any() and (moved.bytes >= 0).all():
         keys = np.stack([moved.source, moved.target, moved.mark])[:, inside]
         pairs, index = np.unique(keys, axis=1, return_inverse=True)
         sums = np.bincount(index.ravel(), moved.bytes[inside])
         ways = sorted(set(zip(pairs[0].tolist(), pairs[1].tolist(), strict=True)))
-        return tuple(_direction(trace, way, sums[(pairs[0] == way[0]) & (pairs[1] == way[1])]) for way in ways)
+        return tuple(
+            _direction(trace, way, sums[(pairs[0] == way[0]) & (pairs[1] == way[1])])
+            for way in ways
+        )
     if found is not None and (found.bytes >= 0).any():
         return (_median_of(found.bytes[found.bytes >= 0], "", ""),)
     sizes = trace.bytes[(trace.kind == Kind.COMMUNICATION) & (trace.bytes >= 0)]
@@ -254,4 +318,6 @@ def _direction(trace: Trace, way: tuple[int, int], sums: Floats) -> Direction:
 
 def _median_of(sizes: Ints | Floats, source: str, target: str) -> Direction:
     usual = int(np.median(sizes))
-    return Direction(source=source, target=target, bytes=usual, steps=len(sizes), odd=int((sizes != usual).sum()))
+    return Direction(
+        source=source, target=target, bytes=usual, steps=len(sizes), odd=int((sizes != usual).sum())
+    )

@@ -15,7 +15,9 @@ PLACEMENTS = ("round-robin", "balanced")
 
 
 def one_of(what: str, value: str, known: Sequence[str], more: str = "") -> None:
-    """DataError E0842 where a word is none of those known; ``more`` is what else the message offers."""
+    """DataError E0842 where a word is none of those known; ``more`` is what else the message
+    offers.
+    """
     if value not in known:
         near = closest_match(value, known)
         help = f"did you mean {near}?" if near else f"it is one of {', '.join(known)}{more}"
@@ -25,9 +27,11 @@ def one_of(what: str, value: str, known: Sequence[str], more: str = "") -> None:
 def ordered(graph: StepGraph, order: str) -> StepGraph:
     """The graph with its downloads in another order of transmission.
 
-    ``recorded``: as they arrived (in the mean over steps); ``layer``: as they are used, a download of an earlier operation first; ``tic``:
-    by :func:`tic`; ``random`` leaves the order, since the net draws it anew in every step. Uploads go as they are made, in every order.
-    DataError E0842 for another word."""
+    ``recorded``: as they arrived (in the mean over steps); ``layer``: as they are used, a download
+    of an earlier operation first; ``tic``: by :func:`tic`; ``random`` leaves the order, since the
+    net draws it anew in every step. Uploads go as they are made, in every order. DataError E0842
+    for another word.
+    """
     one_of("order of transmission", order, ORDERS)
     if order in ("recorded", "random"):
         return graph
@@ -37,14 +41,19 @@ def ordered(graph: StepGraph, order: str) -> StepGraph:
 
 def _permuted(graph: StepGraph, order: Sequence[int]) -> StepGraph:
     place = {k: i for i, k in enumerate(order)}
-    operations = tuple(replace(o, needs=tuple(sorted(place[k] for k in o.needs))) for o in graph.operations)
+    operations = tuple(
+        replace(o, needs=tuple(sorted(place[k] for k in o.needs))) for o in graph.operations
+    )
     return replace(graph, operations=operations, downloads=tuple(graph.downloads[k] for k in order))
 
 
 def bucketed(graph: StepGraph, size: float) -> StepGraph:
-    """The graph with its uploads joined, in the order in which they are made, until each has at least ``size`` bytes; the rest is the last.
+    """The graph with its uploads joined, in the order in which they are made, until each has at
+    least ``size`` bytes; the rest is the last.
 
-    As buckets are filled by PyTorch (Li et al. 2020, doi:10.14778/3415478.3415530). ValueError for a size that is not positive."""
+    As buckets are filled by PyTorch (Li et al. 2020, doi:10.14778/3415478.3415530). ValueError for
+    a size that is not positive.
+    """
     if not size > 0:
         raise ValueError("a bucket has a positive size")
     groups: list[list[int]] = [[]]
@@ -54,14 +63,20 @@ def bucketed(graph: StepGraph, size: float) -> StepGraph:
         groups[-1].append(k)
     bucket = {k: b for b, group in enumerate(groups) for k in group}
     uploads = tuple(_joined([graph.uploads[k] for k in group]) for group in groups if group)
-    jobs = tuple(replace(j, uploads=tuple(sorted({bucket[k] for k in j.uploads}))) for j in graph.jobs)
+    jobs = tuple(
+        replace(j, uploads=tuple(sorted({bucket[k] for k in j.uploads}))) for j in graph.jobs
+    )
     return replace(graph, uploads=uploads, jobs=jobs)
 
 
 def _joined(messages: Sequence[Message]) -> Message:
     """Some uploads as one, called as the largest."""
     made = {i for m in messages for i in m.made}
-    return replace(max(messages, key=lambda m: m.size), size=sum(m.size for m in messages), made=tuple(sorted(made)))
+    return replace(
+        max(messages, key=lambda m: m.size),
+        size=sum(m.size for m in messages),
+        made=tuple(sorted(made)),
+    )
 
 
 def _uses(graph: StepGraph) -> list[float]:
@@ -74,13 +89,16 @@ def _uses(graph: StepGraph) -> list[float]:
 
 
 def tic(graph: StepGraph) -> list[float]:
-    """Priorities of the downloads, least first, from the structure of the graph alone (every message costs 1, every operation nothing).
+    """Priorities of the downloads, least first, from the structure of the graph alone (every
+    message costs 1, every operation nothing).
 
-    A download's priority is the least number of downloads that any operation needs which needs this and at least one other, the "impending
-    communication load"; one that no operation shares has the number of downloads of the operations that wait for it alone, which is 1. Ties
-    go to the earlier use. Source: Timing-Independent Communication scheduling of Hashemi, Jyothi and Campbell, "TicTac: Accelerating
-    Distributed Deep Learning with Communication Scheduling", MLSys 2019 (arXiv 1803.03288), algorithms 1 and 3; there a download that none
-    shares comes last, though nothing but it holds its operation back.
+    A download's priority is the least number of downloads that any operation needs which needs this
+    and at least one other, the "impending communication load"; one that no operation shares has the
+    number of downloads of the operations that wait for it alone, which is 1. Ties go to the earlier
+    use. Source: Timing-Independent Communication scheduling of Hashemi, Jyothi and Campbell,
+    "TicTac: Accelerating Distributed Deep Learning with Communication Scheduling", MLSys 2019
+    (arXiv 1803.03288), algorithms 1 and 3; there a download that none shares comes last, though
+    nothing but it holds its operation back.
     """
     n, found = len(graph.downloads), received(graph)
     load = [float("inf")] * n
@@ -94,17 +112,24 @@ def tic(graph: StepGraph) -> list[float]:
                 alone[k] = True
     uses = _uses(graph)
     scale = 1.0 + len(graph.operations)
-    return [(1.0 if alone[k] else load[k] if load[k] < float("inf") else n + 1.0) + uses[k] / scale for k in range(n)]
+    return [
+        (1.0 if alone[k] else load[k] if load[k] < float("inf") else n + 1.0) + uses[k] / scale
+        for k in range(n)
+    ]
 
 
-def placed(graph: StepGraph, shards: int, placement: str | Mapping[str, int] = "round-robin") -> dict[str, int]:
+def placed(
+    graph: StepGraph, shards: int, placement: str | Mapping[str, int] = "round-robin"
+) -> dict[str, int]:
     """The server, from 0, of every tensor by name.
 
-    ``round-robin`` deals the tensors out in the order of the graph; ``balanced`` gives the largest first, each to the server of fewest
-    bytes (the greedy rule of longest processing time, at most 4/3 of the best balance: Graham 1969); a mapping tells it. A download and an
-    upload of the same bytes are of one parameter, on one server, where the name of one is in the other's, else the k-th in the order of
-    use with the k-th last one made.
-    DataError E0842 for a placement that is none, and for servers that are not there."""
+    ``round-robin`` deals the tensors out in the order of the graph; ``balanced`` gives the largest
+    first, each to the server of fewest bytes (the greedy rule of longest processing time, at most
+    4/3 of the best balance: Graham 1969); a mapping tells it. A download and an upload of the same
+    bytes are of one parameter, on one server, where the name of one is in the other's, else the
+    k-th in the order of use with the k-th last one made.
+    DataError E0842 for a placement that is none, and for servers that are not there.
+    """
     names = [m.name for m in (*graph.downloads, *graph.uploads)]
     pairs = _pairs(graph)
     if not isinstance(placement, str):
@@ -113,7 +138,11 @@ def placed(graph: StepGraph, shards: int, placement: str | Mapping[str, int] = "
     groups = _groups(graph, pairs)
     found: dict[str, int] = {}
     loads = [0] * shards
-    order = groups if placement == "round-robin" else sorted(groups, key=lambda g: -sum(m.size for m in g))
+    order = (
+        groups
+        if placement == "round-robin"
+        else sorted(groups, key=lambda g: -sum(m.size for m in g))
+    )
     for i, group in enumerate(order):
         server = i % shards if placement == "round-robin" else loads.index(min(loads))
         loads[server] += sum(m.size for m in group)
@@ -122,9 +151,13 @@ def placed(graph: StepGraph, shards: int, placement: str | Mapping[str, int] = "
 
 
 def table(path: str | Path) -> dict[str, int]:
-    """Names and integers from a CSV file of two columns, a first line of words left out. DataError E0801, E0807."""
+    """Names and integers from a CSV file of two columns, a first line of words left out. DataError
+    E0801, E0807.
+    """
     try:
-        rows = [row for row in csv.reader(Path(path).read_text(encoding="utf-8").splitlines()) if row]
+        rows = [
+            row for row in csv.reader(Path(path).read_text(encoding="utf-8").splitlines()) if row
+        ]
     except (OSError, UnicodeDecodeError) as e:
         raise make_error(DataError, "E0801", f"{path} cannot be read: {e}") from None
     found: dict[str, int] = {}
@@ -133,20 +166,35 @@ def table(path: str | Path) -> dict[str, int]:
             found[row[0].strip()] = int(row[1])
         elif i > 0:
             raise make_error(
-                DataError, "E0807", f"{path}: line {i + 1} is no name and integer: {','.join(row)}", help="write: name,number"
+                DataError,
+                "E0807",
+                f"{path}: line {i + 1} is no name and integer: {','.join(row)}",
+                help="write: name,number",
             )
     return found
 
 
-def _given(names: Sequence[str], pairs: Mapping[str, str], shards: int, placement: Mapping[str, int]) -> dict[str, int]:
+def _given(
+    names: Sequence[str], pairs: Mapping[str, str], shards: int, placement: Mapping[str, int]
+) -> dict[str, int]:
     found: dict[str, int] = {}
     partner = {**pairs, **{b: a for a, b in pairs.items()}}
     for name in names:
         server = placement.get(name, placement.get(partner.get(name, "")))
         if server is None:
-            raise make_error(DataError, "E0842", f"the placement does not tell the server of {name!r}", help="name every tensor")
+            raise make_error(
+                DataError,
+                "E0842",
+                f"the placement does not tell the server of {name!r}",
+                help="name every tensor",
+            )
         if not 0 <= server < shards:
-            raise make_error(DataError, "E0842", f"the placement puts {name!r} on server {server + 1} of {shards}", help="servers count from 1")
+            raise make_error(
+                DataError,
+                "E0842",
+                f"the placement puts {name!r} on server {server + 1} of {shards}",
+                help="servers count from 1",
+            )
         found[name] = server
     return found
 

@@ -1,13 +1,16 @@
-"""Input uncertainty: what the uncertainty of fitted parameters makes of the measures, beside the error of sampling and never mixed with it.
+"""Input uncertainty: what the uncertainty of fitted parameters makes of the measures, beside the
+error of sampling and never mixed with it.
 
-Every replicate parameter set of a bootstrap is answered as the fitted one is. For an exact method the spread of the answers is that of the
-input alone. For a simulation each answer has an error of its own, independent of the others, so that the variance over replicates is that
-of the input plus the mean of the squared standard errors; the second part is taken away, and the answers are drawn together by the root of
-what is left, before their quantiles are taken.
+Every replicate parameter set of a bootstrap is answered as the fitted one is. For an exact method
+the spread of the answers is that of the input alone. For a simulation each answer has an error of
+its own, independent of the others, so that the variance over replicates is that of the input plus
+the mean of the squared standard errors; the second part is taken away, and the answers are drawn
+together by the root of what is left, before their quantiles are taken.
 
-Sources: Cheng and Holland, J. Statistical Computation and Simulation 57 (1997) 219-241 (two sources of variance, bootstrap of parameters);
-Barton, Nelson and Xie, INFORMS J. Computing 26 (2014) 74-87 (intervals that hold both); Davison and Hinkley, Bootstrap Methods (1997),
-section 5.3 (percentile intervals).
+Sources: Cheng and Holland, J. Statistical Computation and Simulation 57 (1997) 219-241 (two sources
+of variance, bootstrap of parameters); Barton, Nelson and Xie, INFORMS J. Computing 26 (2014) 74-87
+(intervals that hold both); Davison and Hinkley, Bootstrap Methods (1997), section 5.3 (percentile
+intervals).
 """
 
 from __future__ import annotations
@@ -39,7 +42,9 @@ from spn.solvers import solve
 
 T = TypeVar("T")
 
-LOOSER = 2.0  # how much wider than the answer's the intervals of simulated replicates may be: a quarter of the work each
+# how much wider than the answer's the intervals of simulated replicates may be: a quarter of the
+# work each
+LOOSER = 2.0
 PRECISION = 0.01  # of the answer, where none is asked for
 BUDGET = 600.0  # seconds of computing for all replicates
 FAILED = 0.5  # share of replicates that may have no answer
@@ -47,12 +52,16 @@ FAILED = 0.5  # share of replicates that may have no answer
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Spread:
-    """The parts of what is not known of a measure, in base units, shown as ``x / unit_factor`` in ``unit``.
+    """The parts of what is not known of a measure, in base units, shown as ``x / unit_factor`` in
+    ``unit``.
 
-    ``value`` at the fitted parameters; ``half_width`` of its interval from sampling (None for an exact method); ``low`` and ``high`` of the
-    interval from the uncertainty of the input, and ``deviation``, its standard deviation; ``total_low`` and ``total_high`` hold
-    both (equal to the former for an exact method). ``replicates`` counts those with an answer, ``undefined`` those where the measure has no
-    value. ``noise`` is the standard deviation that the sampling of the replicates themselves adds, taken away from ``deviation``."""
+    ``value`` at the fitted parameters; ``half_width`` of its interval from sampling (None for an
+    exact method); ``low`` and ``high`` of the interval from the uncertainty of the input, and
+    ``deviation``, its standard deviation; ``total_low`` and ``total_high`` hold both (equal to the
+    former for an exact method). ``replicates`` counts those with an answer, ``undefined`` those
+    where the measure has no value. ``noise`` is the standard deviation that the sampling of the
+    replicates themselves adds, taken away from ``deviation``.
+    """
 
     value: float
     half_width: float | None
@@ -70,16 +79,35 @@ class Spread:
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON, in ``unit``."""
         factor = self.unit_factor
-        names = ("value", "half_width", "low", "high", "deviation", "noise", "total_low", "total_high")
-        shown = {n: None if (v := getattr(self, n)) is None else value_to_json(v / factor) for n in names}
-        return {**shown, "replicates": self.replicates, "undefined": self.undefined, "unit": self.unit}
+        names = (
+            "value",
+            "half_width",
+            "low",
+            "high",
+            "deviation",
+            "noise",
+            "total_low",
+            "total_high",
+        )
+        shown = {
+            n: None if (v := getattr(self, n)) is None else value_to_json(v / factor) for n in names
+        }
+        return {
+            **shown,
+            "replicates": self.replicates,
+            "undefined": self.undefined,
+            "unit": self.unit,
+        }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Uncertainty:
-    """The ``model`` and its answer at the fitted parameters, and the :class:`Spread` of each measure at ``confidence``. ``uncertain`` names
-    the parameters that the replicates vary, ``replicates`` counts those answered, ``failures`` gives the reasons of those without an
-    answer and how often. ``complete`` is False where time ran out or an interruption came before the last one."""
+    """The ``model`` and its answer at the fitted parameters, and the :class:`Spread` of each
+    measure at ``confidence``. ``uncertain`` names the parameters that the replicates vary,
+    ``replicates`` counts those answered, ``failures`` gives the reasons of those without an answer
+    and how often. ``complete`` is False where time ran out or an interruption came before the last
+    one.
+    """
 
     result: Result
     model: Model
@@ -130,16 +158,20 @@ def input_uncertainty(
     answer: Answer | None = None,
     **options: Any,
 ) -> Uncertainty:
-    """The measures of a model file at calibrated parameters, with the intervals that the uncertainty of these parameters makes of them.
+    """The measures of a model file at calibrated parameters, with the intervals that the
+    uncertainty of these parameters makes of them.
 
-    ``params`` is a parameter file with its replicates beside it (``spn calibrate --bootstrap``), or the replicates themselves;
-    ``parameters`` are set beside them, and are certain. ``method`` and ``options`` are those of :func:`spn.solve`; simulated replicates are
-    run to twice the half-width that is asked for, each with a stream of its own. ``replicates`` takes only the first so many. Stops after
-    ``budget`` seconds of computing, or an interruption, with what is done. ``prepare`` changes each model before it is answered, and
-    ``answer`` answers it instead of :func:`spn.solve` (given the model and the options).
+    ``params`` is a parameter file with its replicates beside it (``spn calibrate --bootstrap``), or
+    the replicates themselves; ``parameters`` are set beside them, and are certain. ``method`` and
+    ``options`` are those of :func:`spn.solve`; simulated replicates are run to twice the half-width
+    that is asked for, each with a stream of its own. ``replicates`` takes only the first so many.
+    Stops after ``budget`` seconds of computing, or an interruption, with what is done. ``prepare``
+    changes each model before it is answered, and ``answer`` answers it instead of :func:`spn.solve`
+    (given the model and the options).
 
-    DataError where there are no replicates; AnalysisError E0692 where the model has a use for no uncertain parameter, or
-    fewer than :data:`spn.sgd.replicates.LEAST` replicates, or less than half of them, have an answer.
+    DataError where there are no replicates; AnalysisError E0692 where the model has a use for no
+    uncertain parameter, or fewer than :data:`spn.sgd.replicates.LEAST` replicates, or less than
+    half of them, have an answer.
     """
     plan = planned([model], params, dict(parameters or {}), replicates)
     ask = answer or partial(solve, method=method)
@@ -163,7 +195,9 @@ def input_uncertainty(
 
     tried = _each(plan, replicate, lambda r: bool(r.details.get("interrupted")), budget, watch)
     measures = {
-        name: spread_of(value, [a.measures[name] for a in tried.answers if name in a.measures], confidence)
+        name: spread_of(
+            value, [a.measures[name] for a in tried.answers if name in a.measures], confidence
+        )
         for name, value in result.measures.items()
     }
     return Uncertainty(
@@ -181,19 +215,25 @@ def input_uncertainty(
 
 
 def _unconverged(answers: Sequence[Result]) -> tuple[str, ...]:
-    """A word on numeric answers that did not converge; the intervals of simulated ones tell how far these got."""
-    loose = sum(not a.converged and all(v.confidence is None for v in a.measures.values()) for a in answers)
+    """A word on numeric answers that did not converge; the intervals of simulated ones tell how far
+    these got.
+    """
+    loose = sum(
+        not a.converged and all(v.confidence is None for v in a.measures.values()) for a in answers
+    )
     return (f"{loose} of {len(answers)} replicates did not converge",) if loose else ()
 
 
-# --- several models -------------------------------------------------------------------------------------------------------------------
+# --- several models -------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UncertainComparison:
-    """A comparison at the fitted parameters, and the :class:`Spread` of each of its rows, in their order. ``largest`` gives for every row
-    the share of the replicates in which its mechanism has the largest value at that point of the swept parameter: the same
-    replicate for all mechanisms, so that what is uncertain of all alike does not count; nan for those that are not ranked."""
+    """A comparison at the fitted parameters, and the :class:`Spread` of each of its rows, in their
+    order. ``largest`` gives for every row the share of the replicates in which its mechanism has
+    the largest value at that point of the swept parameter: the same replicate for all mechanisms,
+    so that what is uncertain of all alike does not count; nan for those that are not ranked.
+    """
 
     comparison: Comparison
     spreads: tuple[Spread, ...]
@@ -209,7 +249,12 @@ class UncertainComparison:
     def to_dict(self) -> dict[str, Any]:
         """Plain data for JSON, of the uncertainty alone; a row for each of the comparison."""
         rows = [
-            {"mechanism": r.mechanism, "at": value_to_json(r.at / self.comparison.over_factor), **s.to_dict(), "largest": value_to_json(share)}
+            {
+                "mechanism": r.mechanism,
+                "at": value_to_json(r.at / self.comparison.over_factor),
+                **s.to_dict(),
+                "largest": value_to_json(share),
+            }
             for r, s, share in zip(self.comparison.rows, self.spreads, self.largest, strict=True)
         ]
         return {
@@ -238,8 +283,10 @@ def uncertain_comparison(
     watch: Watch | None = None,
     **options: Any,
 ) -> UncertainComparison:
-    """As :func:`spn.compare` (whose ``options`` these are), with what the uncertainty of calibrated parameters makes of every
-    row; the rest as in :func:`input_uncertainty`. A parameter that is swept is certain."""
+    """As :func:`spn.compare` (whose ``options`` these are), with what the uncertainty of calibrated
+    parameters makes of every row; the rest as in :func:`input_uncertainty`. A parameter that is
+    swept is certain.
+    """
     started = time.perf_counter()
     name, values = over[0], list(over[1])
     plan = planned(models, params, dict(parameters or {}), replicates, without=name)
@@ -251,7 +298,9 @@ def uncertain_comparison(
     keys = [(r.mechanism, r.at) for r in comparison.rows]
 
     def replicate(k: int) -> Comparison:
-        found = ask(parameters=plan.sets[k], precision=min(LOOSER * precision, 0.5), seed=_seed(master, k))
+        found = ask(
+            parameters=plan.sets[k], precision=min(LOOSER * precision, 0.5), seed=_seed(master, k)
+        )
         for f in found.failures:
             if (f.mechanism, f.parameters[name]) in keys:
                 raise make_error(AnalysisError, f.code, f.reason, help=f.help)
@@ -260,7 +309,10 @@ def uncertain_comparison(
     tried = _each(plan, replicate, lambda c: not c.complete, budget, watch)
     found = [{(r.mechanism, r.at): _value(r) for r in c.rows} for c in tried.answers]
     ranked = [key for key in keys if key[0] not in comparison.uneven]
-    spreads = [spread_of(_value(r), [f[key] for f in found], confidence) for key, r in zip(keys, comparison.rows, strict=True)]
+    spreads = [
+        spread_of(_value(r), [f[key] for f in found], confidence)
+        for key, r in zip(keys, comparison.rows, strict=True)
+    ]
     return UncertainComparison(
         comparison=comparison,
         spreads=tuple(spreads),
@@ -276,20 +328,32 @@ def uncertain_comparison(
 
 
 def _value(row: Reading) -> Estimate:
-    return Estimate(value=row.value, half_width=row.half_width, confidence=row.confidence, unit=row.unit, unit_factor=row.unit_factor)
+    return Estimate(
+        value=row.value,
+        half_width=row.half_width,
+        confidence=row.confidence,
+        unit=row.unit,
+        unit_factor=row.unit_factor,
+    )
 
 
-def _largest(key: tuple[str, float], keys: Sequence[tuple[str, float]], found: Sequence[Mapping[tuple[str, float], Estimate]]) -> float:
+def _largest(
+    key: tuple[str, float],
+    keys: Sequence[tuple[str, float]],
+    found: Sequence[Mapping[tuple[str, float], Estimate]],
+) -> float:
     rivals = [k for k in keys if k[1] == key[1]]
     return sum(f[key].value >= max(f[k].value for k in rivals) for f in found) / len(found)
 
 
-# --- replicates -----------------------------------------------------------------------------------------------------------------------
+# --- replicates -----------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What to load the models with: the ``fitted`` values, those of each replicate, and which of them are ``uncertain``."""
+    """What to load the models with: the ``fitted`` values, those of each replicate, and which of
+    them are ``uncertain``.
+    """
 
     fitted: Mapping[str, Setting]
     sets: tuple[Mapping[str, Setting], ...]
@@ -298,21 +362,40 @@ class Plan:
 
 
 def planned(
-    models: Sequence[str | Path], params: str | Path | Replicates, parameters: Mapping[str, Setting], most: int | None, without: str = ""
+    models: Sequence[str | Path],
+    params: str | Path | Replicates,
+    parameters: Mapping[str, Setting],
+    most: int | None,
+    without: str = "",
 ) -> Plan:
-    """The values of the parameter file that any of the models has a use for, with ``parameters`` before them, in every replicate."""
+    """The values of the parameter file that any of the models has a use for, with ``parameters``
+    before them, in every replicate.
+    """
     found, notes = (params, ()) if isinstance(params, Replicates) else replicates_of(params)
     rest = {} if isinstance(params, Replicates) else settings(params)
     known = {name for m in models for name in overridable_names(m)} - {without}
-    certain: dict[str, Setting] = {**{k: v for k, v in rest.items() if k in known and k not in found.fitted}, **parameters}
+    certain: dict[str, Setting] = {
+        **{k: v for k, v in rest.items() if k in known and k not in found.fitted},
+        **parameters,
+    }
     uncertain = [n for n in found.fitted if n in known and n not in parameters]
     if not uncertain:
         has = ", ".join(found.fitted)
         help = "leave out --uncertainty, or give no -p for them"
-        raise make_error(AnalysisError, "E0692", f"no parameter of the model is uncertain: the replicates hold {has}", help=help)
+        raise make_error(
+            AnalysisError,
+            "E0692",
+            f"no parameter of the model is uncertain: the replicates hold {has}",
+            help=help,
+        )
     chosen = found.sets if most is None else found.sets[:most]
     if len(chosen) < LEAST:
-        raise make_error(AnalysisError, "E0692", f"{len(chosen)} replicates tell no interval", help=f"take at least {LEAST}, better 200")
+        raise make_error(
+            AnalysisError,
+            "E0692",
+            f"{len(chosen)} replicates tell no interval",
+            help=f"take at least {LEAST}, better 200",
+        )
     return Plan(
         fitted={**{n: found.fitted[n] for n in uncertain}, **certain},
         sets=tuple({**{n: s[n] for n in uncertain}, **certain} for s in chosen),
@@ -329,12 +412,31 @@ class _Tried(Generic[T]):
 
     def notes(self, planned: int) -> tuple[str, ...]:
         """What to know of the replicates without an answer."""
-        failed = [f"{n} of {planned} replicates have no answer, for instance: {why}" for why, n in self.failures.items()]
+        failed = [
+            f"{n} of {planned} replicates have no answer, for instance: {why}"
+            for why, n in self.failures.items()
+        ]
         left = planned - len(self.answers) - sum(self.failures.values())
-        return (*failed, *([f"{left} of {planned} replicates were not tried: time ran out, or it was interrupted"] if left else []))
+        return (
+            *failed,
+            *(
+                [
+                    f"{left} of {planned} replicates were not tried: time ran out, or it was "
+                    "interrupted"
+                ]
+                if left
+                else []
+            ),
+        )
 
 
-def _each(plan: Plan, replicate: Callable[[int], T], broken: Callable[[T], bool], budget: float, watch: Watch | None) -> _Tried[T]:
+def _each(
+    plan: Plan,
+    replicate: Callable[[int], T],
+    broken: Callable[[T], bool],
+    budget: float,
+    watch: Watch | None,
+) -> _Tried[T]:
     """The answers of the replicates, until the time is up or somebody interrupts."""
     started = time.perf_counter()
     answers: list[T] = []
@@ -367,20 +469,37 @@ def _each(plan: Plan, replicate: Callable[[int], T], broken: Callable[[T], bool]
     failures = {f"{examples[code]} [{code}]": n for code, n in failed.most_common()}
     if len(answers) < max(LEAST, FAILED * (len(answers) + failed.total())):
         _uninterrupted(not interrupted)
-        why = "; ".join(f"{n} times, for instance: {m}" for m, n in failures.items()) or "time ran out"
-        raise make_error(AnalysisError, "E0692", f"only {len(answers)} of {len(plan.sets)} replicates have an answer", help=why)
+        why = (
+            "; ".join(f"{n} times, for instance: {m}" for m, n in failures.items())
+            or "time ran out"
+        )
+        raise make_error(
+            AnalysisError,
+            "E0692",
+            f"only {len(answers)} of {len(plan.sets)} replicates have an answer",
+            help=why,
+        )
     return _Tried(answers=answers, failures=failures, complete=complete)
 
 
 def _uninterrupted(done: bool) -> None:
     if not done:
-        raise make_error(AnalysisError, "E0690", "interrupted before there were replicates enough to tell an interval")
+        raise make_error(
+            AnalysisError,
+            "E0690",
+            "interrupted before there were replicates enough to tell an interval",
+        )
 
 
 def _looser(options: Mapping[str, Any], result: Result) -> dict[str, Any]:
-    """The options of the replicates: where the answer is simulated to a precision, twice its half-width."""
+    """The options of the replicates: where the answer is simulated to a precision, twice its
+    half-width.
+    """
     again = dict(options)
-    if not any(v.confidence is not None for v in result.measures.values()) or again.get("replications") is not None:
+    if (
+        not any(v.confidence is not None for v in result.measures.values())
+        or again.get("replications") is not None
+    ):
         return again
     if again.get("absolute") is not None:
         again["absolute"] *= LOOSER
@@ -393,12 +512,14 @@ def _seed(master: int, replicate: int) -> int:
     return int(np.random.SeedSequence([master, 1 + replicate]).generate_state(1, np.uint64)[0] >> 1)
 
 
-# --- intervals ------------------------------------------------------------------------------------------------------------------------
+# --- intervals ------------------------------------------------------------------------------------
 
 
 def spread_of(fitted: Estimate, replicates: Sequence[Estimate], confidence: float) -> Spread:
-    """The parts of the uncertainty of a measure: its value at the fitted parameters, and those of the replicates. An infinite one counts
-    as larger than all others; one that is not a number is left out and counted."""
+    """The parts of the uncertainty of a measure: its value at the fitted parameters, and those of
+    the replicates. An infinite one counts as larger than all others; one that is not a number is
+    left out and counted.
+    """
     values = np.array([v.value for v in replicates if not math.isnan(v.value)])
     errors = np.array([_standard_error(v) for v in replicates if not math.isnan(v.value)])
     finite = np.isfinite(values)
@@ -429,7 +550,9 @@ def spread_of(fitted: Estimate, replicates: Sequence[Estimate], confidence: floa
 
 
 def _standard_error(v: Estimate) -> float:
-    """Of an estimate, by its interval (Student's quantile is taken as the normal one: with few batches a little too much); else 0."""
+    """Of an estimate, by its interval (Student's quantile is taken as the normal one: with few
+    batches a little too much); else 0.
+    """
     if v.half_width is None or v.confidence is None or not math.isfinite(v.half_width):
         return 0.0
     return v.half_width / NormalDist().inv_cdf((1 + v.confidence) / 2)

@@ -1,4 +1,6 @@
-"""Input uncertainty as tables: what sampling and what the input make of each measure, side by side and never added up unsaid."""
+"""Input uncertainty as tables: what sampling and what the input make of each measure, side by side
+and never added up unsaid.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +19,14 @@ if TYPE_CHECKING:
 def uncertainty_grid(found: Uncertainty) -> Table:
     """A row a measure."""
     sampled = any(s.half_width is not None for s in found.measures.values())
-    rows = tuple((name, *_cells(s, sampled), unit_text(s.unit)) for name, s in found.measures.items())
-    return Table((Column("measure"), *_columns(found.confidence, sampled), Column("unit")), rows, _title(found.uncertain))
+    rows = tuple(
+        (name, *_cells(s, sampled), unit_text(s.unit)) for name, s in found.measures.items()
+    )
+    return Table(
+        (Column("measure"), *_columns(found.confidence, sampled), Column("unit")),
+        rows,
+        _title(found.uncertain),
+    )
 
 
 def uncertain_comparison_grid(found: UncertainComparison) -> Table:
@@ -27,38 +35,75 @@ def uncertain_comparison_grid(found: UncertainComparison) -> Table:
     sampled = any(s.half_width is not None for s in found.spreads)
     several = len(over.mechanisms) > 1
     at = f"{over.over} [{over.over_unit}]" if over.over_unit else over.over
-    columns = (Column("mechanism"), Column(at, Align.RIGHT), *_columns(found.confidence, sampled), Column("unit"))
+    columns = (
+        Column("mechanism"),
+        Column(at, Align.RIGHT),
+        *_columns(found.confidence, sampled),
+        Column("unit"),
+    )
     shares = ["" if math.isnan(share) else percent(share) for share in found.largest]
     rows = tuple(
-        (marked(r.mechanism, over.uneven), number(r.at / over.over_factor), *_cells(s, sampled), unit_text(s.unit), *([share] * several))
+        (
+            marked(r.mechanism, over.uneven),
+            number(r.at / over.over_factor),
+            *_cells(s, sampled),
+            unit_text(s.unit),
+            *([share] * several),
+        )
         for r, s, share in zip(over.rows, found.spreads, shares, strict=True)
     )
-    return Table((*columns, *([Column("largest in", Align.RIGHT)] if several else [])), rows, _title(found.uncertain))
+    return Table(
+        (*columns, *([Column("largest in", Align.RIGHT)] if several else [])),
+        rows,
+        _title(found.uncertain),
+    )
 
 
-def uncertainty_lines(found: Uncertainty | UncertainComparison, spreads: Iterable[tuple[str, Spread]]) -> tuple[str, ...]:
-    """How it was found out, and what to know of it; the spreads by the names under which they are shown."""
+def uncertainty_lines(
+    found: Uncertainty | UncertainComparison, spreads: Iterable[tuple[str, Spread]]
+) -> tuple[str, ...]:
+    """How it was found out, and what to know of it; the spreads by the names under which they are
+    shown.
+    """
     named = list(spreads)
     lines = [f"{count(found.replicates, 'replicate')} of the parameters, {duration(found.seconds)}"]
     noisy = [name for name, s in named if s.noise > 0]
     if noisy:
-        lines.append("the sampling error of the replicates themselves is taken away from the intervals of the input")
+        lines.append(
+            "the sampling error of the replicates themselves is taken away from the intervals "
+            "of the input"
+        )
     hidden = [name for name, s in named if s.noise > 0 and s.deviation == 0]
     if hidden:
-        lines.append(f"note: the input's part is below that error for {_few(hidden)}; a smaller --precision would tell it")
-    odd = [f"{name} has no value in {count(s.undefined, 'replicate')}" for name, s in named if s.undefined]
+        lines.append(
+            f"note: the input's part is below that error for {_few(hidden)}; a smaller "
+            "--precision would tell it"
+        )
+    odd = [
+        f"{name} has no value in {count(s.undefined, 'replicate')}"
+        for name, s in named
+        if s.undefined
+    ]
     return (*lines, *(f"note: {n}" for n in (*odd, *found.notes)))
 
 
 def uncertainty_text(found: Uncertainty) -> str:
     """The whole answer as plain text."""
-    return "\n\n".join([format_table(uncertainty_grid(found)), "\n".join(uncertainty_lines(found, found.measures.items()))])
+    return "\n\n".join(
+        [
+            format_table(uncertainty_grid(found)),
+            "\n".join(uncertainty_lines(found, found.measures.items())),
+        ]
+    )
 
 
 def point_names(found: UncertainComparison) -> tuple[str, ...]:
     """What the rows of a comparison are called in a sentence."""
     over = found.comparison
-    return tuple(f"{r.mechanism} at {with_unit(number(r.at / over.over_factor), over.over_unit)}" for r in over.rows)
+    return tuple(
+        f"{r.mechanism} at {with_unit(number(r.at / over.over_factor), over.over_unit)}"
+        for r in over.rows
+    )
 
 
 def _few(names: Sequence[str], most: int = 5) -> str:

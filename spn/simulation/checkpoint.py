@@ -1,8 +1,8 @@
 """Checkpoints: the record of a run in a file, from which the run goes on after it was killed.
 
-A file is a line that names the format, a line with the SHA-256 of the rest, and the rest: arrays in NumPy's ``npz`` form and one JSON text
-among them. Nothing in it can run code. It is written beside its name, brought to disk and renamed, so that at every moment there is one
-whole file.
+A file is a line that names the format, a line with the SHA-256 of the rest, and the rest: arrays in
+NumPy's ``npz`` form and one JSON text among them. Nothing in it can run code. It is written beside
+its name, brought to disk and renamed, so that at every moment there is one whole file.
 """
 
 from __future__ import annotations
@@ -35,7 +35,9 @@ Arrays = Mapping[str, NDArray[Any]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """What a run is: results of another are of no use to it. ``options`` are those that decide what is simulated or when it ends."""
+    """What a run is: results of another are of no use to it. ``options`` are those that decide what
+    is simulated or when it ends.
+    """
 
     version: str
     numpy: str
@@ -58,7 +60,9 @@ def identity(model: Model, seed: int, options: Mapping[str, Any]) -> Identity:
 
 @dataclass(slots=True)
 class Checkpoint:
-    """A file for the record of one run. ``failed`` says why it could last not be written; empty where it could."""
+    """A file for the record of one run. ``failed`` says why it could last not be written; empty
+    where it could.
+    """
 
     path: Path
     of: Identity
@@ -74,16 +78,24 @@ class Checkpoint:
             self.failed = error.strerror or str(error)
 
     def notes(self, *, done: bool) -> list[str]:
-        """What a result should tell: how to go on with a run that is not ``done``, and whether that is lost."""
+        """What a result should tell: how to go on with a run that is not ``done``, and whether that
+        is lost.
+        """
         if self.failed:
-            return [f"the checkpoint {self.path} could not be written ({self.failed}); it is as it was before"]
+            return [
+                f"the checkpoint {self.path} could not be written ({self.failed}); it is as it "
+                "was before"
+            ]
         return [] if done else [f"ask the same again to go on from {self.path}"]
 
 
 def opened(path: str | os.PathLike[str], of: Identity, loaded: frozenset[str]) -> Checkpoint:
-    """The checkpoint at a path: what a file there has of this very run, else a new one, which is written at once.
+    """The checkpoint at a path: what a file there has of this very run, else a new one, which is
+    written at once.
 
-    DataError for a file that is damaged (E0721), of another run (E0720), or cannot be read or written (E0722)."""
+    DataError for a file that is damaged (E0721), of another run (E0720), or cannot be read or
+    written (E0722).
+    """
     made = Checkpoint(Path(path), of)
     content = _read(made.path)
     if content is None:
@@ -104,7 +116,7 @@ def seed_in(path: str | os.PathLike[str]) -> int | None:
     return None if content is None else _parsed(Path(path), content)[0].seed
 
 
-# --- files ------------------------------------------------------------------------------------------------------------------------
+# --- files ----------------------------------------------------------------------------------------
 
 
 def _read(path: Path) -> bytes | None:
@@ -117,7 +129,9 @@ def _read(path: Path) -> bytes | None:
 
 
 def _replace(path: Path, content: bytes) -> None:
-    """Put a file in the place of another such that there is always one of the two, whatever happens."""
+    """Put a file in the place of another such that there is always one of the two, whatever
+    happens.
+    """
     beside = path.with_name(path.name + ".part")
     with open(beside, "wb") as file:
         file.write(content)
@@ -134,7 +148,9 @@ def _replace(path: Path, content: bytes) -> None:
 
 def _unusable(path: Path, done: str, why: str) -> SpnError:
     help = "name a file in a folder where you may write"
-    return make_error(DataError, "E0722", f"the checkpoint {path} cannot be {done}: {why}", help=help)
+    return make_error(
+        DataError, "E0722", f"the checkpoint {path} cannot be {done}: {why}", help=help
+    )
 
 
 def _same(path: Path, there: Identity, here: Identity) -> None:
@@ -143,27 +159,48 @@ def _same(path: Path, there: Identity, here: Identity) -> None:
         ("version of spn", there.version, here.version),
         ("version of NumPy, whose random numbers are used,", there.numpy, here.numpy),
         ("seed", there.seed, here.seed),
-        *((name, there.options.get(name), here.options.get(name)) for name in {**there.options, **here.options}),
+        *(
+            (name, there.options.get(name), here.options.get(name))
+            for name in {**there.options, **here.options}
+        ),
     ]
     different = [f"its {name} is {a}, not {b}" for name, a, b in pairs if a != b]
     if there.digest != here.digest:
         other = there.model if there.model != here.model else f"another {here.model}"
-        different.insert(0, f"its model is {other}: the net, parameters or measures are not those of now")
+        different.insert(
+            0, f"its model is {other}: the net, parameters or measures are not those of now"
+        )
     if different:
         help = "ask as it was asked then, or name another file, or delete this one to begin anew"
-        raise make_error(DataError, "E0720", f"the checkpoint {path} is of another run: {'; '.join(different)}", help=help)
+        raise make_error(
+            DataError,
+            "E0720",
+            f"the checkpoint {path} is of another run: {'; '.join(different)}",
+            help=help,
+        )
 
 
 def _parsed(path: Path, content: bytes) -> tuple[Identity, Record]:
     """What a file says; DataError where it is not as it was written."""
     if not content.startswith(FORMAT):
         other = content.startswith(FORMAT[:-2])
-        message = f"{path} is a checkpoint in the format of another version of spn" if other else f"{path} is no checkpoint"
-        raise make_error(DataError, "E0721", message, help="name another file, or delete this one to begin anew")
+        message = (
+            f"{path} is a checkpoint in the format of another version of spn"
+            if other
+            else f"{path} is no checkpoint"
+        )
+        raise make_error(
+            DataError, "E0721", message, help="name another file, or delete this one to begin anew"
+        )
     sum_, _, rest = content[len(FORMAT) :].partition(b"\n")
     if sha256(rest).hexdigest().encode() != sum_:
         help = "use a copy of it, or delete it to begin anew"
-        raise make_error(DataError, "E0721", f"the checkpoint {path} is damaged: it is not as it was written", help=help)
+        raise make_error(
+            DataError,
+            "E0721",
+            f"the checkpoint {path} is damaged: it is not as it was written",
+            help=help,
+        )
     with np.load(io.BytesIO(rest), allow_pickle=False) as arrays:
         data = {name: arrays[name] for name in arrays.files}
     head = json.loads(data.pop("head").tobytes())
@@ -180,14 +217,21 @@ def _file(of: Identity, record: Record) -> bytes:
     return FORMAT + sha256(rest).hexdigest().encode() + b"\n" + rest
 
 
-# --- a record as JSON and arrays --------------------------------------------------------------------------------------------------
+# --- a record as JSON and arrays ------------------------------------------------------------------
 
 
 def _told(record: Record) -> tuple[dict[str, Any], Arrays]:
     """A record as JSON and arrays."""
     arrays: dict[str, NDArray[Any]] = {}
-    tracks = [_track(f"t{i}", number, t, arrays) for i, (number, t) in enumerate(list(record.tracks.items()))]
-    sections = [_section(f"s{i}", number, dict(done), arrays) for i, (number, done) in enumerate(list(record.sections.items())) if done]
+    tracks = [
+        _track(f"t{i}", number, t, arrays)
+        for i, (number, t) in enumerate(list(record.tracks.items()))
+    ]
+    sections = [
+        _section(f"s{i}", number, dict(done), arrays)
+        for i, (number, done) in enumerate(list(record.sections.items()))
+        if done
+    ]
     return {"loaded": sorted(record.loaded), "tracks": tracks, "sections": sections}, arrays
 
 
@@ -200,7 +244,9 @@ def _record(head: Mapping[str, Any], arrays: Arrays) -> Record:
 
 
 def _track(label: str, number: int, t: Track, arrays: dict[str, NDArray[Any]]) -> dict[str, Any]:
-    """Its points as two arrays, its snapshot's arrays beside them, and the rest for JSON. Another thread may go on with it meanwhile."""
+    """Its points as two arrays, its snapshot's arrays beside them, and the rest for JSON. Another
+    thread may go on with it meanwhile.
+    """
     snapshot, drew, points = t.snapshot, t.drew, dict(t.points)
     found = list(points.values())
     arrays[f"{label}.targets"] = np.array(list(points), dtype=np.int64)
@@ -210,15 +256,26 @@ def _track(label: str, number: int, t: Track, arrays: dict[str, NDArray[Any]]) -
     told: dict[str, Any] = {"label": label, "number": number, "drew": drew, "snapshot": None}
     if snapshot is not None:
         names, rest = list(snapshot.arrays), snapshot.rest
-        told["snapshot"] = {"engine": snapshot.engine, "firings": snapshot.firings, "arrays": names, "rest": rest}
+        told["snapshot"] = {
+            "engine": snapshot.engine,
+            "firings": snapshot.firings,
+            "arrays": names,
+            "rest": rest,
+        }
         arrays.update({f"{label}.state.{name}": a for name, a in snapshot.arrays.items()})
     return told
 
 
 def _track_of(told: Mapping[str, Any], arrays: Arrays) -> tuple[int, Track]:
     label, held = told["label"], told["snapshot"]
-    columns = zip(*(arrays[f"{label}.{name}"] for name in ("targets", "firings", "points", "still")), strict=True)
-    points = {int(target): Reached(int(firings), now, bool(still)) for target, firings, now, still in columns}
+    columns = zip(
+        *(arrays[f"{label}.{name}"] for name in ("targets", "firings", "points", "still")),
+        strict=True,
+    )
+    points = {
+        int(target): Reached(int(firings), now, bool(still))
+        for target, firings, now, still in columns
+    }
     track = Track(points=points, drew=told["drew"])
     if held is not None:
         state = {name: arrays[f"{label}.state.{name}"] for name in held["arrays"]}
@@ -226,10 +283,16 @@ def _track_of(told: Mapping[str, Any], arrays: Arrays) -> tuple[int, Track]:
     return told["number"], track
 
 
-def _section(label: str, number: int, done: Mapping[int, Finished], arrays: dict[str, NDArray[Any]]) -> dict[str, Any]:
-    """Its replications as columns; where they ended by the numbers of a list of the different keys."""
+def _section(
+    label: str, number: int, done: Mapping[int, Finished], arrays: dict[str, NDArray[Any]]
+) -> dict[str, Any]:
+    """Its replications as columns; where they ended by the numbers of a list of the different
+    keys.
+    """
     found = list(done.values())
-    arrays.update({f"{label}.activity.{k}": f.activity for k, f in done.items() if f.activity is not None})
+    arrays.update(
+        {f"{label}.activity.{k}": f.activity for k, f in done.items() if f.activity is not None}
+    )
     keys = list(dict.fromkeys(f.end.key for f in found))
     index = {key: i for i, key in enumerate(keys)}
     columns: dict[str, NDArray[Any]] = {
@@ -247,14 +310,31 @@ def _section(label: str, number: int, done: Mapping[int, Finished], arrays: dict
 
 def _section_of(told: Mapping[str, Any], arrays: Arrays) -> tuple[int, dict[int, Finished]]:
     label, keys = told["label"], [_tuple(key) for key in told["keys"]]
-    columns = [arrays[f"{label}.{name}"] for name in ("rows", "firings", "flags", "keys", "markings", "sizes")]
+    columns = [
+        arrays[f"{label}.{name}"]
+        for name in ("rows", "firings", "flags", "keys", "markings", "sizes")
+    ]
     done = {}
-    for k, row, firings, flags, key, marking, size in zip(arrays[f"{label}.numbers"].tolist(), *columns, strict=True):
-        end = Ended(key=keys[key], marking=tuple(marking.tolist()), still=bool(flags & 2), size=int(size))
-        done[k] = Finished(row=row, end=end, firings=int(firings), drew=bool(flags & 1), activity=arrays.get(f"{label}.activity.{k}"))
+    for k, row, firings, flags, key, marking, size in zip(
+        arrays[f"{label}.numbers"].tolist(), *columns, strict=True
+    ):
+        end = Ended(
+            key=keys[key], marking=tuple(marking.tolist()), still=bool(flags & 2), size=int(size)
+        )
+        done[k] = Finished(
+            row=row,
+            end=end,
+            firings=int(firings),
+            drew=bool(flags & 1),
+            activity=arrays.get(f"{label}.activity.{k}"),
+        )
     return told["number"], done
 
 
 def _tuple(key: object) -> object:
     """A key as it was before JSON made lists of its tuples."""
-    return tuple(_tuple(k) for k in key) if isinstance(key, Sequence) and not isinstance(key, str) else key
+    return (
+        tuple(_tuple(k) for k in key)
+        if isinstance(key, Sequence) and not isinstance(key, str)
+        else key
+    )

@@ -1,10 +1,12 @@
 """Replications that several models, or several runs of one, share their random numbers in.
 
-Every transition has streams of uniform numbers of its own, by its name, and draws each work by inversion: one number a draw, whatever the
-distribution, and the work the larger the larger the number. So the same activities of different models stay in step and go up and down together
-(common random numbers: Distribution, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2).
+Every transition has streams of uniform numbers of its own, by its name, and draws each work by
+inversion: one number a draw, whatever the distribution, and the work the larger the larger the
+number. So the same activities of different models stay in step and go up and down together (common
+random numbers: Distribution, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2).
 
-Plain Python and the kernel (:mod:`spn.simulation.recorded`) make the same runs; short ones do not wait for the kernel to be loaded.
+Plain Python and the kernel (:mod:`spn.simulation.recorded`) make the same runs; short ones do not
+wait for the kernel to be loaded.
 """
 
 from __future__ import annotations
@@ -32,7 +34,8 @@ from spn.simulation.options import check_types
 from spn.simulation.recorded import RanOut, Recorded, Recorder, recordable
 from spn.simulation.streams import KERNELS, Simulator
 
-FIRST_BLOCK, LARGEST_BLOCK = 16, 1024  # numbers that a stream makes at a time: ever more, so that inversion is cheap in long runs
+# numbers that a stream makes at a time: ever more, so that inversion is cheap in long runs
+FIRST_BLOCK, LARGEST_BLOCK = 16, 1024
 LEAST, MOST = 2.0**-54, 1 - 2.0**-53  # 0 and 1 are no numbers to invert at
 LOT = 16  # replications that threads share
 MAX_WORKS = 30_000_000  # recorded for one run: a quarter of a gigabyte
@@ -41,10 +44,14 @@ Key = tuple[int, int]  # seed, replication
 
 
 def uniform_source(key: Key, name: str) -> Callable[[int], Floats]:
-    """A stream of uniform numbers strictly between 0 and 1, of which any number can be asked for at a time."""
+    """A stream of uniform numbers strictly between 0 and 1, of which any number can be asked for at
+    a time.
+    """
     seed, replication = key
     words = np.frombuffer(blake2b(name.encode(), digest_size=16).digest(), dtype=np.uint32)
-    generator = np.random.default_rng(np.random.SeedSequence(seed, spawn_key=(replication, *words.tolist())))
+    generator = np.random.default_rng(
+        np.random.SeedSequence(seed, spawn_key=(replication, *words.tolist()))
+    )
 
     def next_ones(count: int) -> Floats:
         return np.clip(generator.random(count), LEAST, MOST)
@@ -96,7 +103,9 @@ class Synchronised(Trajectory):
         self._parts: dict[int, Random] = {}
         super().__init__(compiled, primitives, np.random.default_rng(0))
         self.random = Random(choice_words(key, ""))
-        self.row_streams = {name: Random(choice_words(key, row_name(name))) for name in compiled.clockwork.joint}
+        self.row_streams = {
+            name: Random(choice_words(key, row_name(name))) for name in compiled.clockwork.joint
+        }
 
     def _draw(self, s: TransitionClocks) -> float:
         rows, name = self.compiled.clockwork.rows[s.index], s.transition.name
@@ -113,7 +122,9 @@ class Synchronised(Trajectory):
         if isinstance(row.leaf.distribution, Column):
             drawn = self._draw_column(row.leaf, row.leaf.distribution)
         else:
-            drawn = float(row.leaf.shift) + float(row.leaf.scale) * self._works[s.index, which].next()
+            drawn = (
+                float(row.leaf.shift) + float(row.leaf.scale) * self._works[s.index, which].next()
+            )
         return self._to_ticks(s, drawn, discrete=row.discrete)
 
     def _choose(self, weighted: Sequence[tuple[int, float]]) -> int:
@@ -126,7 +137,9 @@ class Synchronised(Trajectory):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimeWindow:
-    """What replications average over: ``warmup`` to ``horizon``, in seconds; ``seed`` of all their random numbers."""
+    """What replications average over: ``warmup`` to ``horizon``, in seconds; ``seed`` of all their
+    random numbers.
+    """
 
     horizon: float
     warmup: float
@@ -134,17 +147,30 @@ class TimeWindow:
 
 
 class PairedRuns:
-    """The replications of one model over a span, made as they are asked for: rows of the averages of the primitives behind ``measures``.
+    """The replications of one model over a span, made as they are asked for: rows of the averages
+    of the primitives behind ``measures``.
 
-    ``functions``: the measures as functions of these averages. The work of several models is told by one ``control``, which ends all of it
-    (:class:`spn.simulation.control.SimulationStoppedError`)."""
+    ``functions``: the measures as functions of these averages. The work of several models is told
+    by one ``control``, which ends all of it
+    (:class:`spn.simulation.control.SimulationStoppedError`).
+    """
 
-    def __init__(self, model: Model, measures: Sequence[Measure], wanted: Sequence[Primitive], span: TimeWindow, control: Control) -> None:
+    def __init__(
+        self,
+        model: Model,
+        measures: Sequence[Measure],
+        wanted: Sequence[Primitive],
+        span: TimeWindow,
+        control: Control,
+    ) -> None:
         self.span = span
         self.simulator = Simulator(model.net, wanted, span.seed, control)
-        self.simulator.kernels = KERNELS  # works are recorded for clocks, whatever the distributions
+        # works are recorded for clocks, whatever the distributions
+        self.simulator.kernels = KERNELS
         self.wanted = tuple(wanted)
-        self.functions: tuple[Function, ...] = tuple(measure_function(m.body, model.net, self.wanted) for m in measures)
+        self.functions: tuple[Function, ...] = tuple(
+            measure_function(m.body, model.net, self.wanted) for m in measures
+        )
         self.firings = 0
         self._lock = Lock()
         self._rows: dict[int, Floats] = {}
@@ -167,17 +193,24 @@ class PairedRuns:
 
     @property
     def compiled(self) -> bool:
-        """Whether the kernel makes the runs from now on, so that threads do not hinder each other."""
+        """Whether the kernel makes the runs from now on, so that threads do not hinder each
+        other.
+        """
         return self._recorder is not None
 
     def rows(self, count: int, *, first: int = 0) -> Floats:
-        """Those of ``count`` replications, with a weight of 1 before the averages, as :mod:`spn.simulation.estimators.intervals` takes them."""
+        """Those of ``count`` replications, with a weight of 1 before the averages, as
+        :mod:`spn.simulation.estimators.intervals` takes them.
+        """
         return np.array([[1.0, *self.row(first + k)] for k in range(count)])
 
     def _made(self, key: Key) -> Floats:
         simulator = self.simulator
         long = self._recorder is not None and self._recorder.works() > MAX_WORKS
-        if long or not (recordable(simulator.net, simulator.compiled) and simulator.use_kernel(simulator.control.firings)):
+        if long or not (
+            recordable(simulator.net, simulator.compiled)
+            and simulator.use_kernel(simulator.control.firings)
+        ):
             return self._run(Synchronised(simulator.compiled, self.wanted, key))
         if self._recorder is None:
             self._recorder = Recorder(simulator.compiled, self.wanted)
@@ -223,8 +256,12 @@ def _whole(engine: Synchronised | Recorded) -> None:
         engine.check()
 
 
-def run_replications(runs: Sequence[PairedRuns], count: int, *, offsets: Sequence[int] | None = None) -> int:
-    """Make ``count`` replications of all runs, replication by replication, as far as the limits allow: how many there are of each."""
+def run_replications(
+    runs: Sequence[PairedRuns], count: int, *, offsets: Sequence[int] | None = None
+) -> int:
+    """Make ``count`` replications of all runs, replication by replication, as far as the limits
+    allow: how many there are of each.
+    """
     begins = offsets or [0] * len(runs)
     simulator = runs[0].simulator
 
@@ -243,7 +280,14 @@ def run_replications(runs: Sequence[PairedRuns], count: int, *, offsets: Sequenc
         pass
     except KeyboardInterrupt:
         simulator.control.interrupt()
-    return next((k for k in range(done, count) if not all(r.has(b + k) for r, b in zip(runs, begins, strict=True))), count)
+    return next(
+        (
+            k
+            for k in range(done, count)
+            if not all(r.has(b + k) for r, b in zip(runs, begins, strict=True))
+        ),
+        count,
+    )
 
 
 def find_measure(model: Model, name: str) -> Measure:
@@ -251,16 +295,32 @@ def find_measure(model: Model, name: str) -> Measure:
     found = next((m for m in model.measures if m.name == name), None)
     if found is None:
         known = ", ".join(m.name for m in model.measures) or "none"
-        raise make_error(AnalysisError, "E0201", f"{model.name} has no measure {name}", help=f"it has {known}")
+        raise make_error(
+            AnalysisError, "E0201", f"{model.name} has no measure {name}", help=f"it has {known}"
+        )
     if any(sort != LONG_RUN for sort in sorts_of(found.body)):
-        message = f"measure {name} is no average over time, of which alone differences are estimated"
+        message = (
+            f"measure {name} is no average over time, of which alone differences are estimated"
+        )
         raise make_error(AnalysisError, "E0624", message, span=found.span)
     return found
 
 
-def check_span(horizon: float, warmup: float, replications: int, confidence: float, seed: int, max_seconds: float = math.inf) -> None:
+def check_span(
+    horizon: float,
+    warmup: float,
+    replications: int,
+    confidence: float,
+    seed: int,
+    max_seconds: float = math.inf,
+) -> None:
     """AnalysisError for what is no span of time, no number of replications, no level or no seed."""
-    real = {"horizon": horizon, "warmup": warmup, "confidence": confidence, "max_seconds": max_seconds}
+    real = {
+        "horizon": horizon,
+        "warmup": warmup,
+        "confidence": confidence,
+        "max_seconds": max_seconds,
+    }
     check_types(whole={"seed": seed, "replications": replications}, real=real)
     wrong = [
         (not 0 < horizon < math.inf, f"horizon is {horizon} s; it is a positive time"),

@@ -1,4 +1,6 @@
-"""When to stop: limits on firings and seconds, and interruption; what else has to be done while a run goes on."""
+"""When to stop: limits on firings and seconds, and interruption; what else has to be done while a
+run goes on.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +24,9 @@ class SimulationStoppedError(Exception):
 
 @dataclass(slots=True)
 class Control:
-    """Shared by all threads of a run. ``site`` is where units of work are sent (None: threads of this process), ``record`` keeps what was
-    done (None: nobody will ask)."""
+    """Shared by all threads of a run. ``site`` is where units of work are sent (None: threads of
+    this process), ``record`` keeps what was done (None: nobody will ask).
+    """
 
     n_jobs: int
     max_seconds: float
@@ -58,8 +61,10 @@ class Control:
 
     @contextmanager
     def uncounted(self) -> Iterator[None]:
-        """What is done in here costs the run none of its seconds: compiling a kernel for the first time, say. The clock stands, for
-        all threads, as long as any is in here: a run that ended by its limit while another thread compiles would have next to nothing."""
+        """What is done in here costs the run none of its seconds: compiling a kernel for the first
+        time, say. The clock stands, for all threads, as long as any is in here: a run that ended by
+        its limit while another thread compiles would have next to nothing.
+        """
         with self._lock:
             if not self._pauses:
                 self._paused_at = time.monotonic()

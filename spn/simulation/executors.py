@@ -1,8 +1,8 @@
 """Where units of work are done: by an existing executor, which may be that of other machines.
 
-Anything with the interface of :class:`concurrent.futures.Executor` will do (process pools, mpi4py's ``MPIPoolExecutor``), and a Dask
-``Client``. A unit is a function of this package with plain data; it changes nothing but what it returns, so one that got lost with its
-worker is simply done again.
+Anything with the interface of :class:`concurrent.futures.Executor` will do (process pools, mpi4py's
+``MPIPoolExecutor``), and a Dask ``Client``. A unit is a function of this package with plain data;
+it changes nothing but what it returns, so one that got lost with its worker is simply done again.
 """
 
 from __future__ import annotations
@@ -28,7 +28,9 @@ Function = Callable[..., Any]
 
 
 class Signal(Exception):
-    """What a unit raises to tell those who asked for it something; internal. All other exceptions but errors of users are failures."""
+    """What a unit raises to tell those who asked for it something; internal. All other exceptions
+    but errors of users are failures.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +43,9 @@ class WorkUnit:
 
 @dataclass(slots=True)
 class ExecutionBackend:
-    """An executor. ``workers`` says how many there are at the moment, None if it cannot; ``notes`` what went wrong without harm."""
+    """An executor. ``workers`` says how many there are at the moment, None if it cannot; ``notes``
+    what went wrong without harm.
+    """
 
     executor: Executor
     workers: Callable[[], int | None]
@@ -50,7 +54,9 @@ class ExecutionBackend:
 
     @property
     def size(self) -> int:
-        """About how many units can be done at a time: it decides how work is cut, never what comes out."""
+        """About how many units can be done at a time: it decides how work is cut, never what comes
+        out.
+        """
         return max(1, self.workers() or UNKNOWN_SIZE)
 
 
@@ -78,7 +84,9 @@ def make_backend(given: object) -> ExecutionBackend:
     executor, nthreads = getattr(given, "get_executor", None), getattr(given, "nthreads", None)
     if executor is not None and nthreads is not None:
         return ExecutionBackend(executor(pure=False), _Counted(nthreads))
-    message = f"executor is {type(given).__name__}; it is a concurrent.futures.Executor or a Dask Client"
+    message = (
+        f"executor is {type(given).__name__}; it is a concurrent.futures.Executor or a Dask Client"
+    )
     raise make_error(AnalysisError, "E0705", message)
 
 
@@ -101,22 +109,34 @@ class _Counted:
 
 
 def cluster(address: str) -> Any:
-    """A Dask client for a scheduler's address. AnalysisError where Dask is not installed or nobody answers within ten seconds."""
+    """A Dask client for a scheduler's address. AnalysisError where Dask is not installed or nobody
+    answers within ten seconds.
+    """
     try:
         client_of: Callable[..., Any] = import_module("distributed").Client
     except ImportError:
         message = "units are sent to a cluster by Dask's distributed, which is not installed"
-        raise make_error(AnalysisError, "E0724", message, help="pip install 'spn[cluster]' (or: pip install distributed)") from None
+        raise make_error(
+            AnalysisError,
+            "E0724",
+            message,
+            help="pip install 'spn[cluster]' (or: pip install distributed)",
+        ) from None
     try:
         client = client_of(address, timeout=REACH)
         client.nthreads()
     except (OSError, ValueError, TypeError, TimeoutError) as error:
-        help = "is its scheduler running there, and is it the scheduler's address, such as tcp://10.0.0.1:8786?"
-        raise make_error(AnalysisError, "E0725", f"no cluster answers at {address}: {_text(error)}", help=help) from None
+        help = (
+            "is its scheduler running there, and is it the scheduler's address, such as "
+            "tcp://10.0.0.1:8786?"
+        )
+        raise make_error(
+            AnalysisError, "E0725", f"no cluster answers at {address}: {_text(error)}", help=help
+        ) from None
     return client
 
 
-# --- doing units ------------------------------------------------------------------------------------------------------------------
+# --- doing units ----------------------------------------------------------------------------------
 
 
 @dataclass(slots=True)
@@ -134,11 +154,14 @@ def run_units(
     take: Callable[[int, Any], WorkUnit | None],
     lose: Callable[[int, SpnError], object] | None = None,
 ) -> None:
-    """Have all units done, in any order. ``take`` is given each one's number and result, and returns what is left of it to do.
+    """Have all units done, in any order. ``take`` is given each one's number and result, and
+    returns what is left of it to do.
 
-    Units of lost workers are done again; where the executor itself breaks down the rest is done here. What a unit raises as an
-    :class:`spn.core.errors.SpnError` is raised here; anything else is an AnalysisError. With ``lose`` neither ends the others: it is given the
-    unit's number and the error. ``watch`` may end the wait by raising."""
+    Units of lost workers are done again; where the executor itself breaks down the rest is done
+    here. What a unit raises as an :class:`spn.core.errors.SpnError` is raised here; anything else
+    is an AnalysisError. With ``lose`` neither ends the others: it is given the unit's number and
+    the error. ``watch`` may end the wait by raising.
+    """
     back: SimpleQueue[_Job] = SimpleQueue()
     open_: set[int] = set()
     jobs = [_Job(unit, k) for k, unit in enumerate(units)]
@@ -149,7 +172,9 @@ def run_units(
         else:
             try:
                 job.future = site.executor.submit(job.unit.function, *job.unit.arguments)
-            except Exception as error:  # whatever it is, nothing can be sent any more: each kind of executor has an error of its own
+            # whatever it is, nothing can be sent any more: each kind of executor has an error of
+            # its own
+            except Exception as error:
                 _break(site, error)
                 job.future = _here(job.unit)
         open_.add(job.number)
@@ -183,7 +208,9 @@ def run_units(
                     job.future.cancel()
 
 
-def _result(site: ExecutionBackend, job: _Job, take: Callable[[int, Any], WorkUnit | None]) -> _Job | None:
+def _result(
+    site: ExecutionBackend, job: _Job, take: Callable[[int, Any], WorkUnit | None]
+) -> _Job | None:
     """Take a result; what has to be done next of that unit, or again."""
     assert job.future is not None
     try:
@@ -196,7 +223,12 @@ def _result(site: ExecutionBackend, job: _Job, take: Callable[[int, Any], WorkUn
     except Exception as error:
         if not _lost(error):
             message = f"a unit of work failed on a worker: {type(error).__name__}: {_text(error)}"
-            raise make_error(AnalysisError, "E0727", message, help="is the same spn installed for all workers, with what it needs?") from error
+            raise make_error(
+                AnalysisError,
+                "E0727",
+                message,
+                help="is the same spn installed for all workers, with what it needs?",
+            ) from error
         return _again(job, error)
     except CancelledError as error:  # no Exception in the standard library's sense
         return _again(job, error)
@@ -210,7 +242,12 @@ def _result(site: ExecutionBackend, job: _Job, take: Callable[[int, Any], WorkUn
 def _again(job: _Job, error: BaseException) -> _Job:
     if job.tries == TRIES:
         message = f"a unit of work was lost with its worker {TRIES} times: {_text(error)}"
-        raise make_error(AnalysisError, "E0726", message, help="do the workers run out of memory? their logs may tell") from None
+        raise make_error(
+            AnalysisError,
+            "E0726",
+            message,
+            help="do the workers run out of memory? their logs may tell",
+        ) from None
     job.tries += 1
     return job
 
@@ -218,13 +255,18 @@ def _again(job: _Job, error: BaseException) -> _Job:
 def _lost(error: BaseException) -> bool:
     """Whether an error says that a worker or the way to it was lost, not that the unit failed."""
     lost = ("KilledWorker", "CommClosedError", "FutureCancelledError", "CancelledError")
-    return any(k.__name__ in lost for k in type(error).__mro__) or isinstance(error, ConnectionError)
+    return any(k.__name__ in lost for k in type(error).__mro__) or isinstance(
+        error, ConnectionError
+    )
 
 
 def _break(site: ExecutionBackend, error: BaseException) -> None:
     if not site.broken:
         site.broken = True
-        site.notes.append(f"the executor broke down ({_text(error).rstrip('.')}); what it left was done in this process")
+        site.notes.append(
+            f"the executor broke down ({_text(error).rstrip('.')}); what it left was done in "
+            "this process"
+        )
 
 
 def _here(unit: WorkUnit) -> Future[Any]:
@@ -242,7 +284,12 @@ def _patience(site: ExecutionBackend, since: float) -> float:
     if site.workers() != 0:
         return time.monotonic()
     if time.monotonic() - since > ALONE:
-        raise make_error(AnalysisError, "E0726", f"the cluster has had no worker for {ALONE:g} s", help="start workers and run it again")
+        raise make_error(
+            AnalysisError,
+            "E0726",
+            f"the cluster has had no worker for {ALONE:g} s",
+            help="start workers and run it again",
+        )
     return since
 
 

@@ -1,6 +1,8 @@
-"""Whole trajectories: every firing, with its time and the marking after it, as arrays or row by row into a file.
+"""Whole trajectories: every firing, with its time and the marking after it, as arrays or row by row
+into a file.
 
-The draws are those of the first replication of a simulation with the same seed, so that its path can be looked at.
+The draws are those of the first replication of a simulation with the same seed, so that its path
+can be looked at.
 """
 
 from __future__ import annotations
@@ -31,7 +33,9 @@ from spn.simulation.streams import Choice, Simulator, fresh_seed
 Ints = NDArray[np.int64]
 LOT = 4096  # firings handed on at a time
 ROWS = 65_536  # of a row group of a Parquet file
-LARGE = 100  # transitions from which on calling the kernel for every firing costs less than a firing in plain Python
+# transitions from which on calling the kernel for every firing costs less than a firing in plain
+# Python
+LARGE = 100
 MAX_KNOWN = 100_000  # markings that the plain-Python trajectory remembers things of
 
 
@@ -39,8 +43,10 @@ MAX_KNOWN = 100_000  # markings that the plain-Python trajectory remembers thing
 class History:
     """One trajectory from 0 to ``time``, where it ended because of ``ending``.
 
-    ``times`` (n), ``fired`` (n, indices into ``transitions``) and ``markings`` (n x places, after each firing) tell of the firings in
-    order; ``initial`` is the first tangible marking; ``seed`` is None where it is not known."""
+    ``times`` (n), ``fired`` (n, indices into ``transitions``) and ``markings`` (n x places, after
+    each firing) tell of the firings in order; ``initial`` is the first tangible marking; ``seed``
+    is None where it is not known.
+    """
 
     model: str
     places: tuple[str, ...]
@@ -59,17 +65,23 @@ class History:
         )
 
     def tokens(self, place: str) -> tuple[Floats, Ints]:
-        """The tokens of a place as a step function: instants from 0 to the end, and the tokens from each on, as
-        ``plt.step(*history.tokens("queue"), where="post")`` draws them. KeyError where there is no such place."""
+        """The tokens of a place as a step function: instants from 0 to the end, and the tokens from
+        each on, as ``plt.step(*history.tokens("queue"), where="post")`` draws them. KeyError where
+        there is no such place.
+        """
         if place not in self.places:
             raise KeyError(f"there is no place {place!r}; there are {', '.join(self.places)}")
-        column = np.concatenate([[self.initial[self.places.index(place)]], self.markings[:, self.places.index(place)]])
+        column = np.concatenate(
+            [[self.initial[self.places.index(place)]], self.markings[:, self.places.index(place)]]
+        )
         return np.concatenate([[0.0], self.times, [self.time]]), np.append(column, column[-1])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Written:
-    """What a file holds: firings, the time reached, why it ended there, the seed; ``complete`` unless a limit ended it early."""
+    """What a file holds: firings, the time reached, why it ended there, the seed; ``complete``
+    unless a limit ended it early.
+    """
 
     path: str
     firings: int
@@ -93,10 +105,13 @@ class _Lot:
 class _Follower:
     """Follows one trajectory, a lot of firings at a time.
 
-    In plain Python while the net is small or where there are immediate transitions, which the kernel fires in one go with what comes
-    before them; else by the kernel, one firing at a time."""
+    In plain Python while the net is small or where there are immediate transitions, which the
+    kernel fires in one go with what comes before them; else by the kernel, one firing at a time.
+    """
 
-    def __init__(self, model: Model, horizon: float, seed: int, control: Control, engine: Choice) -> None:
+    def __init__(
+        self, model: Model, horizon: float, seed: int, control: Control, engine: Choice
+    ) -> None:
         self.horizon = horizon
         self.simulator = Simulator(model.net, (), seed, control, engine)
         immediate = any(isinstance(t, Immediate) for t in model.net.transitions)
@@ -108,7 +123,9 @@ class _Follower:
         self.ending = StopReason.FIRINGS
 
     def lots(self, most: float) -> Iterator[_Lot]:
-        """The firings up to the horizon, but no more than ``most``. Raises Stopped at a limit of the control."""
+        """The firings up to the horizon, but no more than ``most``. Raises Stopped at a limit of
+        the control.
+        """
         left = most
         while left > 0 and self.ending is StopReason.FIRINGS:
             lot = _Lot()
@@ -162,11 +179,13 @@ def path(
     max_seconds: float = 60.0,
     engine: Choice = "auto",
 ) -> History:
-    """Follow one trajectory from 0 to ``horizon`` (seconds; what happens at exactly that time included) and keep every firing.
+    """Follow one trajectory from 0 to ``horizon`` (seconds; what happens at exactly that time
+    included) and keep every firing.
 
-    It ends at the horizon, where nothing happens any more (then the state is held to the horizon), or at ``max_firings`` or
-    ``max_seconds`` of computing: ``History.time`` and ``ending`` tell. For what does not fit in memory see ``spn simulate --path``.
-    AnalysisError for a horizon that is no positive time and for a seed that is no integer from 0.
+    It ends at the horizon, where nothing happens any more (then the state is held to the horizon),
+    or at ``max_firings`` or ``max_seconds`` of computing: ``History.time`` and ``ending`` tell. For
+    what does not fit in memory see ``spn simulate --path``. AnalysisError for a horizon that is no
+    positive time and for a seed that is no integer from 0.
     """
     seed = checked_run(validate_model(model), horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
@@ -183,7 +202,9 @@ def path(
         initial=follower.initial,
         times=np.array([x for lot in lots for x in lot.times], dtype=np.float64),
         fired=np.array([t for lot in lots for t in lot.fired], dtype=np.int64),
-        markings=np.array([m for lot in lots for m in lot.markings], dtype=np.int64).reshape(-1, count),
+        markings=np.array([m for lot in lots for m in lot.markings], dtype=np.int64).reshape(
+            -1, count
+        ),
         time=follower.engine.time,
         ending=follower.ending,
         seed=seed,
@@ -192,7 +213,11 @@ def path(
 
 def checked_run(model: Model, horizon: object, seed: object, engine: object) -> int:
     """The seed of a run whose options are right; a fresh one where none is given."""
-    if isinstance(horizon, bool) or not isinstance(horizon, int | float) or not 0 < horizon < math.inf:
+    if (
+        isinstance(horizon, bool)
+        or not isinstance(horizon, int | float)
+        or not 0 < horizon < math.inf
+    ):
         raise make_error(
             AnalysisError,
             "E0705",
@@ -205,7 +230,7 @@ def checked_run(model: Model, horizon: object, seed: object, engine: object) -> 
     return fresh_seed() if seed is None else seed
 
 
-# --- files ------------------------------------------------------------------------------------------------------------------------
+# --- files ----------------------------------------------------------------------------------------
 
 
 class _Sink(Protocol):
@@ -214,7 +239,9 @@ class _Sink(Protocol):
 
 
 class _Csv:
-    """Columns time, transition and the places; the first row is the initial marking, with no transition."""
+    """Columns time, transition and the places; the first row is the initial marking, with no
+    transition.
+    """
 
     def __init__(self, file: Path, net: Net, initial: Marking) -> None:
         self.names = [t.name for t in net.transitions]
@@ -224,7 +251,10 @@ class _Csv:
         self.rows.writerow([0.0, "", *initial])
 
     def put(self, lot: _Lot) -> None:
-        self.rows.writerows([time, self.names[t], *m] for time, t, m in zip(lot.times, lot.fired, lot.markings, strict=True))
+        self.rows.writerows(
+            [time, self.names[t], *m]
+            for time, t, m in zip(lot.times, lot.fired, lot.markings, strict=True)
+        )
 
     def close(self) -> None:
         self.stream.close()
@@ -237,7 +267,9 @@ class _Parquet:
         self.arrow, parquet = pyarrow_of()
         self.names = [t.name for t in net.transitions]
         fields = [("time", self.arrow.float64()), ("transition", self.arrow.string())]
-        self.schema = self.arrow.schema([*fields, *((p.name, self.arrow.int64()) for p in net.places)])
+        self.schema = self.arrow.schema(
+            [*fields, *((p.name, self.arrow.int64()) for p in net.places)]
+        )
         self.writer = parquet.ParquetWriter(str(file), self.schema)
         self.times: list[float] = [0.0]
         self.transitions: list[str | None] = [None]
@@ -253,7 +285,9 @@ class _Parquet:
     def _flush(self) -> None:
         places = np.array(self.markings, dtype=np.int64).reshape(len(self.times), -1)
         columns: list[Any] = [np.array(self.times), self.transitions, *places.T]
-        arrays = [self.arrow.array(c, type=f.type) for c, f in zip(columns, self.schema, strict=True)]
+        arrays = [
+            self.arrow.array(c, type=f.type) for c, f in zip(columns, self.schema, strict=True)
+        ]
         self.writer.write_table(self.arrow.Table.from_arrays(arrays, schema=self.schema))
         self.times, self.transitions, self.markings = [], [], []
 
@@ -270,7 +304,12 @@ def pyarrow_of() -> tuple[Any, Any]:
         import pyarrow.parquet
     except ImportError:
         help = "install it (pip install 'spn[parquet]'), or write .csv"
-        raise make_error(DataError, "E0916", "a Parquet file takes the package pyarrow, which is not installed", help=help) from None
+        raise make_error(
+            DataError,
+            "E0916",
+            "a Parquet file takes the package pyarrow, which is not installed",
+            help=help,
+        ) from None
     return pyarrow, pyarrow.parquet
 
 
@@ -288,15 +327,22 @@ def write_path(
     max_seconds: float = 60.0,
     engine: Choice = "auto",
 ) -> Written:
-    """The same, every firing written as a row of a CSV or Parquet file (by its suffix) as it happens: memory does not grow.
+    """The same, every firing written as a row of a CSV or Parquet file (by its suffix) as it
+    happens: memory does not grow.
 
-    Columns: ``time`` in seconds, ``transition``, and the tokens of every place after it; the first row is the initial marking. At a limit
-    or an interruption (Ctrl-C) the file holds what was done by then. DataError where the file cannot be written so.
+    Columns: ``time`` in seconds, ``transition``, and the tokens of every place after it; the first
+    row is the initial marking. At a limit or an interruption (Ctrl-C) the file holds what was done
+    by then. DataError where the file cannot be written so.
     """
     target = Path(file)
     kind = SINKS.get(target.suffix.lower())
     if kind is None:
-        raise make_error(DataError, "E0916", f"no trajectory is written to {target.name}", help="give it the suffix .csv or .parquet")
+        raise make_error(
+            DataError,
+            "E0916",
+            f"no trajectory is written to {target.name}",
+            help="give it the suffix .csv or .parquet",
+        )
     seed = checked_run(validate_model(model), horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Follower(model, float(horizon), seed, control, engine)
@@ -315,7 +361,12 @@ def write_path(
         finally:
             sink.close()
     except OSError as error:
-        raise make_error(DataError, "E0914", f"cannot write {target}: {error.strerror or error}", help="give another path") from None
+        raise make_error(
+            DataError,
+            "E0914",
+            f"cannot write {target}: {error.strerror or error}",
+            help="give another path",
+        ) from None
     return Written(
         path=str(target),
         firings=firings,

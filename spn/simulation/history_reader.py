@@ -23,10 +23,12 @@ LINE = 2  # of the first row of a CSV file
 
 @strict_keywords
 def read_path(model: Model, file: str | os.PathLike[str], *, most: int | None = None) -> History:
-    """The trajectory of a model in a CSV or Parquet file as ``spn simulate --path`` writes them, or its first ``most`` firings.
+    """The trajectory of a model in a CSV or Parquet file as ``spn simulate --path`` writes them, or
+    its first ``most`` firings.
 
-    The file does not tell the seed, nor what happened after the last firing. DataError E0901 where there is no such file, E0930 where it
-    holds no trajectory of this model."""
+    The file does not tell the seed, nor what happened after the last firing. DataError E0901 where
+    there is no such file, E0930 where it holds no trajectory of this model.
+    """
     path, net = Path(file), validate_model(model).net
     if not path.is_file():
         raise make_error(DataError, "E0901", f"there is no file {path}")
@@ -69,13 +71,21 @@ def _check_header(model: Model, path: Path, header: Sequence[Any]) -> None:
     strange = next((str(name) for name in header if name not in wanted), None)
     if strange is not None:
         near = closest_match(strange, wanted)
-        raise _strange(model, path, f"there is no place {strange[:80]}" + (f", only {near}" if near else ""))
-    raise _strange(model, path, "its columns are not time, transition and the places of the model in their order")
+        raise _strange(
+            model, path, f"there is no place {strange[:80]}" + (f", only {near}" if near else "")
+        )
+    raise _strange(
+        model,
+        path,
+        "its columns are not time, transition and the places of the model in their order",
+    )
 
 
 def _strange(model: Model, path: Path, what: str) -> SpnError:
     help = "write one with `spn simulate MODEL --path run.csv`"
-    return make_error(DataError, "E0930", f"{path} holds no trajectory of {model.name}: {what}", help=help)
+    return make_error(
+        DataError, "E0930", f"{path} holds no trajectory of {model.name}: {what}", help=help
+    )
 
 
 def _csv(path: Path) -> Iterator[Sequence[Any]]:

@@ -1,4 +1,6 @@
-"""Work that is shared out: several long runs side by side, and replications, by threads of this process or by an executor."""
+"""Work that is shared out: several long runs side by side, and replications, by threads of this
+process or by an executor.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,9 @@ def extend(simulator: Simulator, streams: Sequence[Stream], count: int, *, kerne
 
 
 def _take_turns(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
-    """Fewer threads than runs: whichever thread is free goes on with the run that is furthest behind, so that all end together."""
+    """Fewer threads than runs: whichever thread is free goes on with the run that is furthest
+    behind, so that all end together.
+    """
     free, lock = list(streams), Lock()
 
     def work(_: int) -> None:
@@ -75,7 +79,9 @@ def _asked(s: Stream, count: int) -> Stretch:
 
 
 class Runs:
-    """Replications of one kind, by number in ``done``; those that a record has are not run again."""
+    """Replications of one kind, by number in ``done``; those that a record has are not run
+    again.
+    """
 
     def __init__(self, simulator: Simulator, task: Task, repeats: int = 1) -> None:
         self.repeats = repeats
@@ -86,7 +92,9 @@ class Runs:
         self._kept: dict[int, Finished] | None = record.section() if record is not None else None
 
     def run(self, numbers: Sequence[int], *, kernel: bool) -> None:
-        """Run the replications of these numbers that are not done. What is done when Stopped is raised stays."""
+        """Run the replications of these numbers that are not done. What is done when Stopped is
+        raised stays.
+        """
         kept = self._kept or {}
         for k in [k for k in numbers if k in kept and k not in self.done]:
             self._take(k, kept[k])
@@ -96,9 +104,14 @@ class Runs:
             self._elsewhere(missing)
             return
         one = self.task(self.simulator)
-        threaded = kernel and self.repeats == 1  # threads would only compete for the GIL on short trajectories
+        # threads would only compete for the GIL on short trajectories
+        threaded = kernel and self.repeats == 1
         self.simulator.each(
-            lambda k: self._take(k, replication(self.simulator, one, k, kernel=kernel, repeats=self.repeats)), missing, kernel=threaded
+            lambda k: self._take(
+                k, replication(self.simulator, one, k, kernel=kernel, repeats=self.repeats)
+            ),
+            missing,
+            kernel=threaded,
         )
 
     def _take(self, k: int, found: Finished) -> None:
@@ -113,7 +126,10 @@ class Runs:
         lots = [list(numbers[k : k + size]) for k in range(0, len(numbers), size)]
 
         def unit(k: int) -> WorkUnit:
-            return WorkUnit(replications, (recipe(self.simulator), self.task, tuple(lots[k]), limits(control), self.repeats))
+            return WorkUnit(
+                replications,
+                (recipe(self.simulator), self.task, tuple(lots[k]), limits(control), self.repeats),
+            )
 
         def take(k: int, found: dict[int, Finished]) -> WorkUnit | None:
             for number, finished in found.items():

@@ -17,10 +17,13 @@ WINDOW = 5.0  # seconds over which the rate of firing is measured
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """How far a run has come: firings made, seconds spent, the present estimates, and the worst relative half-width beside that wanted
-    (or, unless ``relative``, how many times wider than wanted the widest is, beside 1). ``measure`` is the name of the one it is of.
-    ``rate`` is firings a second of late (0: not known yet), ``share`` the part of the work that is done and ``left`` the seconds to go,
-    as far as can be told from the square of the width (nan: it cannot); ``allowed`` is how many the limit leaves."""
+    """How far a run has come: firings made, seconds spent, the present estimates, and the worst
+    relative half-width beside that wanted (or, unless ``relative``, how many times wider than
+    wanted the widest is, beside 1). ``measure`` is the name of the one it is of. ``rate`` is
+    firings a second of late (0: not known yet), ``share`` the part of the work that is done and
+    ``left`` the seconds to go, as far as can be told from the square of the width (nan: it cannot);
+    ``allowed`` is how many the limit leaves.
+    """
 
     firings: int
     seconds: float
@@ -36,13 +39,19 @@ class Progress:
 
     def __str__(self) -> str:
         """A line for people, the most important first: terminals cut what is too long."""
-        speed = f"{number(self.rate / 1e6, 2)} M/s" if self.rate >= 1e4 else f"{self.firings:.3g} firings"
+        speed = (
+            f"{number(self.rate / 1e6, 2)} M/s"
+            if self.rate >= 1e4
+            else f"{self.firings:.3g} firings"
+        )
         return ", ".join(part for part in (self._estimate(), self._wait(), speed) if part)
 
     def _wait(self) -> str:
         if not 0 < self.left < math.inf:
             return ""
-        return f"{span(self.left)} to go" + (f" but stops in {span(self.allowed)}" if self.allowed < self.left else "")
+        return f"{span(self.left)} to go" + (
+            f" but stops in {span(self.allowed)}" if self.allowed < self.left else ""
+        )
 
     def _estimate(self) -> str:
         """The measure that is known least, beside what is wanted."""
@@ -53,7 +62,10 @@ class Progress:
         if self.relative:
             return f"{value} ±{100 * self.worst:.2g} % (wanted {100 * self.precision:.2g} %)"
         width = (v.half_width or 0.0) / v.unit_factor
-        return f"{value} ±{number(width, 2)} (wanted {number(width / self.worst, 2) if self.worst else 'any'})"
+        return (
+            f"{value} ±{number(width, 2)} (wanted "
+            f"{number(width / self.worst, 2) if self.worst else 'any'})"
+        )
 
 
 def span(seconds: float) -> str:
@@ -69,7 +81,9 @@ def span(seconds: float) -> str:
 
 @dataclass(slots=True)
 class Reporter:
-    """Calls ``show`` with ever newer reports. ``goal`` gives replications done and wanted, where their number is fixed."""
+    """Calls ``show`` with ever newer reports. ``goal`` gives replications done and wanted, where
+    their number is fixed.
+    """
 
     show: Callable[[Progress], None] | None
     limit: float  # seconds after which the run ends anyway
@@ -92,10 +106,22 @@ class Reporter:
     def _report(self, told: Progress, firings: int, seconds: float) -> None:
         self._at = time.monotonic()
         rate = self._rate(firings)
-        share, left = self._fixed(seconds) if self.goal is not None else _wanted(told, firings, rate)
+        share, left = (
+            self._fixed(seconds) if self.goal is not None else _wanted(told, firings, rate)
+        )
         allowed = max(0.0, self.limit - seconds)
         if self.show is not None:
-            self.show(replace(told, firings=firings, seconds=seconds, rate=rate, share=share, left=left, allowed=allowed))
+            self.show(
+                replace(
+                    told,
+                    firings=firings,
+                    seconds=seconds,
+                    rate=rate,
+                    share=share,
+                    left=left,
+                    allowed=allowed,
+                )
+            )
 
     def _fixed(self, seconds: float) -> tuple[float, float]:
         assert self.goal is not None
@@ -112,7 +138,9 @@ class Reporter:
 
 
 def _wanted(told: Progress, firings: int, rate: float) -> tuple[float, float]:
-    """The share of the work that is done and the seconds to go: the width shrinks with the root of the firings."""
+    """The share of the work that is done and the seconds to go: the width shrinks with the root of
+    the firings.
+    """
     if not math.isfinite(told.worst) or not told.firings:
         return math.nan, math.nan
     needed = told.firings * max(1.0, told.worst / told.precision) ** 2

@@ -1,8 +1,10 @@
-"""What a run has done so far, kept so that another can go on from there, and so that others can do a part of it.
+"""What a run has done so far, kept so that another can go on from there, and so that others can do
+a part of it.
 
-Everything that is simulated is a *unit*: a replication, or a stretch of a long run. Units depend on the net, the seed and their numbers
-alone, and what is made of their results (when to stop, what to run next) on the results alone. So a run that finds the results of its
-first units in a record does, from there on, exactly what the run did that wrote it.
+Everything that is simulated is a *unit*: a replication, or a stretch of a long run. Units depend on
+the net, the seed and their numbers alone, and what is made of their results (when to stop, what to
+run next) on the results alone. So a run that finds the results of its first units in a record does,
+from there on, exactly what the run did that wrote it.
 """
 
 from __future__ import annotations
@@ -33,12 +35,15 @@ class Finished:
     end: Ended
     firings: int
     drew: bool
-    activity: Floats | None = None  # final time and flattened counters, for the first replications only
+    # final time and flattened counters, for the first replications only
+    activity: Floats | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Reached:
-    """A point of a long run: its firings, its time and totals (one array), whether nothing happens any more."""
+    """A point of a long run: its firings, its time and totals (one array), whether nothing happens
+    any more.
+    """
 
     firings: int
     now: Floats
@@ -47,8 +52,10 @@ class Reached:
 
 @dataclass(slots=True)
 class Track:
-    """Where a long run has been: ``points`` are what was reached on the way to so many firings at least. ``drew``: the firings of the first
-    of them at which it had drawn anything. ``snapshot`` is of where it was last."""
+    """Where a long run has been: ``points`` are what was reached on the way to so many firings at
+    least. ``drew``: the firings of the first of them at which it had drawn anything. ``snapshot``
+    is of where it was last.
+    """
 
     points: dict[int, Reached] = field(default_factory=dict)
     drew: int | None = None
@@ -69,7 +76,9 @@ class Track:
         return time.monotonic() - self.taken > EVERY / 2
 
     def usable(self, engine: Engine, most: int) -> bool:
-        """Whether the snapshot is further on than a trajectory, of its kind, and not beyond so many firings."""
+        """Whether the snapshot is further on than a trajectory, of its kind, and not beyond so many
+        firings.
+        """
         s = self.snapshot
         return s is not None and engine.firings < s.firings <= most and s.engine == kind(engine)
 
@@ -84,8 +93,10 @@ class Track:
 
 @dataclass(slots=True)
 class Record:
-    """What a run has done: ``tracks`` of long runs and ``sections`` of replications, each numbered in the order in which the run comes to
-    them. ``loaded``: the kernels that were in memory when the run began, which it then uses at once. ``save`` writes it all."""
+    """What a run has done: ``tracks`` of long runs and ``sections`` of replications, each numbered
+    in the order in which the run comes to them. ``loaded``: the kernels that were in memory when
+    the run began, which it then uses at once. ``save`` writes it all.
+    """
 
     tracks: dict[int, Track] = field(default_factory=dict)
     sections: dict[int, dict[int, Finished]] = field(default_factory=dict)
@@ -108,7 +119,9 @@ class Record:
         return self.sections.setdefault(self._sections - 1, {})
 
     def uses(self, kernels: str) -> bool:
-        """Whether a kernel is in memory, as far as this run goes: the same whether it is made in one go or not."""
+        """Whether a kernel is in memory, as far as this run goes: the same whether it is made in
+        one go or not.
+        """
         return kernels in self.loaded or kernels in self._kernels
 
     def use(self, kernels: str) -> None:
@@ -133,4 +146,6 @@ def in_memory(kernels: Iterable[str]) -> frozenset[str]:
 
 def now_of(engine: Engine) -> Floats:
     """Return a trajectory's time, totals, flattened counters and marking as one array."""
-    return np.concatenate([[engine.time], engine.totals(), engine.counters().ravel(), engine.marking])
+    return np.concatenate(
+        [[engine.time], engine.totals(), engine.counters().ravel(), engine.marking]
+    )

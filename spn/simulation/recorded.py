@@ -1,7 +1,9 @@
-"""The kernel's trajectory with works that were drawn before it begins: the runs of :mod:`spn.simulation.common_random_numbers`, compiled.
+"""The kernel's trajectory with works that were drawn before it begins: the runs of
+:mod:`spn.simulation.common_random_numbers`, compiled.
 
-Each transition gets a list of works in place of its distribution, made by inversion in one go. How many it takes is not known before; a run that ran
-out of them is made anew with longer lists, and the next runs get as many as the runs before took, and some more.
+Each transition gets a list of works in place of its distribution, made by inversion in one go. How
+many it takes is not known before; a run that ran out of them is made anew with longer lists, and
+the next runs get as many as the runs before took, and some more.
 """
 
 from __future__ import annotations
@@ -37,7 +39,11 @@ class RanOut(Exception):
 
 def recordable(net: Net, compiled: CompiledNet) -> bool:
     """Whether every distribution is one part, so that a list of works can stand for it."""
-    return all(len(compiled.clockwork.rows[i]) == 1 for i, t in enumerate(net.transitions) if isinstance(t, Timed))
+    return all(
+        len(compiled.clockwork.rows[i]) == 1
+        for i, t in enumerate(net.transitions)
+        if isinstance(t, Timed)
+    )
 
 
 class Recorder:
@@ -49,16 +55,29 @@ class Recorder:
         self.distributions = {
             i: compiled.clockwork.rows[i][0].leaf
             for i, t in enumerate(self.net.transitions)
-            if isinstance(t, Timed) and not isinstance(compiled.clockwork.rows[i][0].leaf.distribution, Deterministic | Column)
+            if isinstance(t, Timed)
+            and not isinstance(
+                compiled.clockwork.rows[i][0].leaf.distribution, Deterministic | Column
+            )
         }
         self.compiled = replace(compiled, image=_patched(compiled, self.distributions))
         self.start: Start = beginning(self.compiled, self.primitives)
         self.counts = dict.fromkeys(self.distributions, FIRST)
 
-    def trajectory(self, uniforms: Callable[[str], Uniforms], choices: Callable[[str], Words], rows: Callable[[str], Words]) -> Recorded:
-        """A run with the streams of these names; choices of name "" are those among clocks, ``rows`` those of joint distributions."""
+    def trajectory(
+        self,
+        uniforms: Callable[[str], Uniforms],
+        choices: Callable[[str], Words],
+        rows: Callable[[str], Words],
+    ) -> Recorded:
+        """A run with the streams of these names; choices of name "" are those among clocks,
+        ``rows`` those of joint distributions.
+        """
         names = [t.name for t in self.net.transitions]
-        works = {i: np.ascontiguousarray(leaf.distribution.quantile(uniforms(names[i])(self.counts[i]))) for i, leaf in self.distributions.items()}
+        works = {
+            i: np.ascontiguousarray(leaf.distribution.quantile(uniforms(names[i])(self.counts[i])))
+            for i, leaf in self.distributions.items()
+        }
         joint = [rows(name) for name in self.compiled.clockwork.joint]
         return Recorded(self, works, [choices(name) for name in names], choices(""), joint)
 
@@ -78,23 +97,39 @@ class Recorder:
 def _patched(compiled: CompiledNet, which: Iterable[int]) -> Integers:
     image = compiled.image.copy()
     for i in which:
-        image[image[image[at.H_RECORDS] + i * at.F_SIZE + at.F_DISTRIBUTION] + at.L_KIND] = kinds.RECORDED
+        image[image[image[at.H_RECORDS] + i * at.F_SIZE + at.F_DISTRIBUTION] + at.L_KIND] = (
+            kinds.RECORDED
+        )
     return image
 
 
 class Recorded(CompiledTrajectory):
-    """One run. A list of works is the stream of its transition: the address of the works, how many are used, how many there are, and
-    whether more were asked for."""
+    """One run. A list of works is the stream of its transition: the address of the works, how many
+    are used, how many there are, and whether more were asked for.
+    """
 
     def __init__(
-        self, recorder: Recorder, works: dict[int, Floats], choices: Sequence[Words], common: Words, rows: Sequence[Words]
+        self,
+        recorder: Recorder,
+        works: dict[int, Floats],
+        choices: Sequence[Words],
+        common: Words,
+        rows: Sequence[Words],
     ) -> None:
-        super().__init__(recorder.compiled, recorder.primitives, np.random.default_rng(0), recorder.start)
+        super().__init__(
+            recorder.compiled, recorder.primitives, np.random.default_rng(0), recorder.start
+        )
         self._works = works
         nothing: Words = (0, 0, 0, 0)
         self._lists = len(self.state)
-        self.separate([_listed(works[i]) if i in works else nothing for i in range(len(choices))], choices, rows)
-        self.state[self._generator : self._generator + 4] = np.array(common, dtype=np.uint64).view(np.int64)
+        self.separate(
+            [_listed(works[i]) if i in works else nothing for i in range(len(choices))],
+            choices,
+            rows,
+        )
+        self.state[self._generator : self._generator + 4] = np.array(common, dtype=np.uint64).view(
+            np.int64
+        )
 
     def used(self) -> dict[int, int]:
         """How many works each transition took, or asked for."""

@@ -1,7 +1,7 @@
 """Units of work that other processes do: stretches of long runs, and lots of replications.
 
-A unit is told all that it needs, and ends after a few seconds of computing, however much is left to do: so a lost worker costs little,
-and an interruption is noticed.
+A unit is told all that it needs, and ends after a few seconds of computing, however much is left to
+do: so a lost worker costs little, and an interruption is noticed.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 OBSERVED = 64  # replications whose activity is kept for the convergence checks
 LONGEST = 2.0  # seconds of a unit, as far as its parts allow
 One = Callable[[Engine], "tuple[Floats, Ended]"]
-Task = Callable[[Simulator], One]  # how replications are run: of a simulator, what makes one of a trajectory. Can be pickled.
+# how replications are run: of a simulator, what makes one of a trajectory. Can be pickled.
+Task = Callable[[Simulator], One]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +43,9 @@ class Limits:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stretch:
-    """A part of a long run that ``maker`` makes: ``missing`` batches after ``firings``, where time and totals were ``last``. ``snapshot``
-    is of it at or after that point, if anything is known."""
+    """A part of a long run that ``maker`` makes: ``missing`` batches after ``firings``, where time
+    and totals were ``last``. ``snapshot`` is of it at or after that point, if anything is known.
+    """
 
     maker: Callable[[Simulator, int, Engine, Track], Stream]
     number: int
@@ -69,7 +71,9 @@ def recipe(simulator: Simulator) -> bytes:
 @lru_cache(maxsize=4)
 def _made(made_of: bytes) -> Simulator:
     net, primitives, seed = pickle.loads(made_of)
-    return Simulator(net, primitives, seed, Control(n_jobs=1, max_seconds=0.0, max_firings=0.0), "compiled")
+    return Simulator(
+        net, primitives, seed, Control(n_jobs=1, max_seconds=0.0, max_firings=0.0), "compiled"
+    )
 
 
 def simulator_of(made_of: bytes, left: Limits) -> Simulator:
@@ -84,10 +88,14 @@ def simulator_of(made_of: bytes, left: Limits) -> Simulator:
 
 
 def stretch(made_of: bytes, asked: Stretch, left: Limits) -> Track:
-    """Go on with a long run, as far as a unit may: the points reached, and where it is at the end."""
+    """Go on with a long run, as far as a unit may: the points reached, and where it is at the
+    end.
+    """
     simulator = simulator_of(made_of, Limits(min(LONGEST, left.seconds), left.firings))
     track = Track(snapshot=asked.snapshot)
-    stream = asked.maker(simulator, asked.number, simulator.trajectory(asked.number, kernel=True), track)
+    stream = asked.maker(
+        simulator, asked.number, simulator.trajectory(asked.number, kernel=True), track
+    )
     stream.batch, stream.firings, stream.last = asked.batch, asked.firings, asked.last
     stream.catch_up()
     simulator.control.started = time.monotonic()  # catching up is not the run's time
@@ -97,7 +105,9 @@ def stretch(made_of: bytes, asked: Stretch, left: Limits) -> Track:
     return track
 
 
-def replications(made_of: bytes, task: Task, numbers: Sequence[int], left: Limits, repeats: int = 1) -> dict[int, Finished]:
+def replications(
+    made_of: bytes, task: Task, numbers: Sequence[int], left: Limits, repeats: int = 1
+) -> dict[int, Finished]:
     """The first of some replications, as many as a unit may do."""
     simulator = simulator_of(made_of, left)
     one = task(simulator)
@@ -110,7 +120,9 @@ def replications(made_of: bytes, task: Task, numbers: Sequence[int], left: Limit
     return done
 
 
-def replication(simulator: Simulator, one: One, number: int, *, kernel: bool, repeats: int = 1) -> Finished:
+def replication(
+    simulator: Simulator, one: One, number: int, *, kernel: bool, repeats: int = 1
+) -> Finished:
     """Run ``repeats`` consecutive trajectories from one random stream and average their rows."""
     engine = simulator.trajectory(number, kernel=kernel)
     restarts = [engine.snapshot()] * (repeats - 1) if repeats > 1 else []
@@ -121,4 +133,10 @@ def replication(simulator: Simulator, one: One, number: int, *, kernel: bool, re
         engine.restore(start, draws=False)
         row = row + one(engine)[0]
         firings += engine.firings
-    return Finished(row=row / repeats, end=end, firings=firings, drew=simulator.drew(engine, number), activity=activity)
+    return Finished(
+        row=row / repeats,
+        end=end,
+        firings=firings,
+        drew=simulator.drew(engine, number),
+        activity=activity,
+    )

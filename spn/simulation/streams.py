@@ -38,11 +38,15 @@ CHUNK = 500_000  # firings between two looks at the clock and for an interruptio
 
 
 class TooLongError(Exception):
-    """A job in plain Python has become so long that the kernel is worth its loading; internal, see :meth:`Simulator.trial`."""
+    """A job in plain Python has become so long that the kernel is worth its loading; internal, see
+    :meth:`Simulator.trial`.
+    """
 
 
 def generator(seed: int, stream: int) -> np.random.Generator:
-    """The generator of a stream: child ``stream`` of ``SeedSequence(seed)``, whoever runs it and in whatever order."""
+    """The generator of a stream: child ``stream`` of ``SeedSequence(seed)``, whoever runs it and in
+    whatever order.
+    """
     return np.random.default_rng(np.random.SeedSequence(seed, spawn_key=(stream,)))
 
 
@@ -54,15 +58,26 @@ def fresh_seed() -> int:
 def _clocks(net: Net) -> int:
     """About how many clocks start with a run; each costs as much as a firing."""
     tokens = sum(p.initial for p in net.places)
-    return sum(tokens if t.servers == INFINITE else min(tokens, t.servers) for t in timed_transitions(net))
+    return sum(
+        tokens if t.servers == INFINITE else min(tokens, t.servers) for t in timed_transitions(net)
+    )
 
 
 class Simulator:
-    """Makes trajectories: by the direct method where the net allows it and it is the quicker, else by clocks; in plain Python while the job
-    is small and by the kernel once it is not. Python and kernel give the same draws and the method depends on the net alone, so that the
-    answer does not depend on who computes it. ``method`` says which it is and why."""
+    """Makes trajectories: by the direct method where the net allows it and it is the quicker, else
+    by clocks; in plain Python while the job is small and by the kernel once it is not. Python and
+    kernel give the same draws and the method depends on the net alone, so that the answer does not
+    depend on who computes it. ``method`` says which it is and why.
+    """
 
-    def __init__(self, net: Net, primitives: Sequence[Primitive], seed: int, control: Control, engine: Choice = "auto") -> None:
+    def __init__(
+        self,
+        net: Net,
+        primitives: Sequence[Primitive],
+        seed: int,
+        control: Control,
+        engine: Choice = "auto",
+    ) -> None:
         self.net = net
         self.compiled = prepare(net, primitives)
         self.primitives = tuple(primitives)
@@ -71,11 +86,17 @@ class Simulator:
         self.engine = engine
         hindered = obstacle(net) or slower(net)
         self.plan = None if hindered else plan(self.compiled)
-        self.method = f"event queue ({hindered})" if hindered else "direct method (all distributions are exponential)"
+        self.method = (
+            f"event queue ({hindered})"
+            if hindered
+            else "direct method (all distributions are exponential)"
+        )
         self.kernels = KERNELS if hindered else DIRECT_KERNELS
         self.clocks = _clocks(net) if hindered else 0
-        transfers = sum(t.transfer is not None for t in timed_transitions(net))  # their rates are found anew at every firing
-        self.dearer = 1 + sum(1 for _ in timed_transitions(net)) // 20 + transfers // 2  # a firing in Python, the more there is to look at
+        # their rates are found anew at every firing
+        transfers = sum(t.transfer is not None for t in timed_transitions(net))
+        # a firing in Python, the more there is to look at
+        self.dearer = 1 + sum(1 for _ in timed_transitions(net)) // 20 + transfers // 2
         self.patience: int | None = None  # firings of a trajectory in plain Python, during a trial
         self._start: Any = None
         self.pickled: bytes | None = None  # see spn.simulation.remote.recipe
@@ -94,13 +115,20 @@ class Simulator:
     def starting_in(self, marking: Marking) -> Simulator:
         """A simulator for the same net with another initial marking."""
         places = tuple(replace(p, initial=k) for p, k in zip(self.net.places, marking, strict=True))
-        return Simulator(replace(self.net, places=places), self.primitives, self.seed, self.control, self.engine)
+        return Simulator(
+            replace(self.net, places=places), self.primitives, self.seed, self.control, self.engine
+        )
 
     def use_kernel(self, firings: int) -> bool:
-        """Whether a job of so many firings in all goes to the kernel: always once it is loaded, for it then costs nothing to use."""
+        """Whether a job of so many firings in all goes to the kernel: always once it is loaded, for
+        it then costs nothing to use.
+        """
         record = self.control.record
         loaded = record.uses(self.kernels) if record is not None else self.kernels in sys.modules
-        wanted = self.engine == "compiled" or (self.engine == "auto" and (loaded or firings * self.dearer + self.clocks > PYTHON_BUDGET))
+        wanted = self.engine == "compiled" or (
+            self.engine == "auto"
+            and (loaded or firings * self.dearer + self.clocks > PYTHON_BUDGET)
+        )
         if wanted:
             self.load()
             if record is not None:
@@ -109,8 +137,10 @@ class Simulator:
 
     @contextmanager
     def trial(self) -> Iterator[None]:
-        """In here a trajectory in plain Python that is worth the kernel ends in a TooLongError, and its firings do not count; for jobs of
-        which nobody knows how long they are. Not where Python was asked for."""
+        """In here a trajectory in plain Python that is worth the kernel ends in a TooLongError, and
+        its firings do not count; for jobs of which nobody knows how long they are. Not where Python
+        was asked for.
+        """
         self.patience = max(1, PYTHON_BUDGET // self.dearer) if self.engine == "auto" else None
         try:
             yield
@@ -118,7 +148,9 @@ class Simulator:
             self.patience = None
 
     def _compiled(self) -> bool:
-        """Whether the kernel was called before in this process; its first call compiles it or loads it from the cache."""
+        """Whether the kernel was called before in this process; its first call compiles it or loads
+        it from the cache.
+        """
         entry = getattr(sys.modules.get(self.kernels), ENTRIES[self.kernels], None)
         return bool(getattr(entry, "signatures", True))
 
@@ -129,7 +161,9 @@ class Simulator:
                 import_module(self.kernels)
 
     def trajectory(self, stream: int, *, kernel: bool) -> Engine:
-        """A new trajectory of that number. The first one by the kernel waits for it, which costs the run none of its seconds."""
+        """A new trajectory of that number. The first one by the kernel waits for it, which costs
+        the run none of its seconds.
+        """
         if kernel and not self._compiled():
             with self.control.uncounted():
                 self._trajectory(stream, kernel=True).run(0, np.inf)
@@ -137,7 +171,11 @@ class Simulator:
 
     def _trajectory(self, stream: int, *, kernel: bool) -> Engine:
         rng = generator(self.seed, stream)
-        return self._by_clocks(rng, kernel=kernel) if self.plan is None else self._direct(self.plan, rng, kernel=kernel)
+        return (
+            self._by_clocks(rng, kernel=kernel)
+            if self.plan is None
+            else self._direct(self.plan, rng, kernel=kernel)
+        )
 
     def _by_clocks(self, rng: np.random.Generator, *, kernel: bool) -> Engine:
         if not kernel:
@@ -158,11 +196,15 @@ class Simulator:
         return CompiledDirect(self.compiled, self.primitives, tables, rng, self._start)
 
     def drew(self, engine: Engine, stream: int) -> bool:
-        """Whether the trajectory of that number drew anything. What does without is the same in every replication."""
+        """Whether the trajectory of that number drew anything. What does without is the same in
+        every replication.
+        """
         return engine.drew
 
     def run(self, engine: Engine, firings: int, horizon: float) -> StopReason:
-        """Run an engine in chunks, so that an interruption is noticed. Raises :class:`spn.simulation.control.SimulationStoppedError`."""
+        """Run an engine in chunks, so that an interruption is noticed. Raises
+        :class:`spn.simulation.control.SimulationStoppedError`.
+        """
         in_python = isinstance(engine, IN_PYTHON)
         most = CHUNK // 100 if in_python else CHUNK
         if in_python and self.patience is not None:
@@ -181,7 +223,9 @@ class Simulator:
         return StopReason.FIRINGS
 
     def each(self, work: Callable[[int], T], items: Sequence[int], *, kernel: bool) -> list[T]:
-        """``work`` of every item, in order; by threads where the kernel runs (it does not hold the interpreter's lock)."""
+        """``work`` of every item, in order; by threads where the kernel runs (it does not hold the
+        interpreter's lock).
+        """
         if not kernel or self.control.n_jobs == 1 or len(items) < 2:
             return [work(i) for i in items]
         size = max(1, min(LOT, len(items) // (4 * self.control.n_jobs)))
@@ -192,11 +236,15 @@ class Simulator:
                 self._wait(tasks)
             except KeyboardInterrupt:
                 self.control.interrupt()
-            self.control.abandoned = any(t.done() and not t.cancelled() and t.exception() is not None for t in tasks)
-            pool.shutdown(wait=True, cancel_futures=True)  # after a failure or an interruption nothing more is begun
+            self.control.abandoned = any(
+                t.done() and not t.cancelled() and t.exception() is not None for t in tasks
+            )
+            # after a failure or an interruption nothing more is begun
+            pool.shutdown(wait=True, cancel_futures=True)
         self.control.abandoned = False
         failed = [e for t in tasks if not t.cancelled() and (e := t.exception()) is not None]
-        for error in sorted(failed, key=lambda e: isinstance(e, SimulationStoppedError)):  # those that were told to stop are not why
+        # those that were told to stop are not why
+        for error in sorted(failed, key=lambda e: isinstance(e, SimulationStoppedError)):
             raise error
         if any(t.cancelled() for t in tasks):
             raise SimulationStoppedError
@@ -212,14 +260,23 @@ class Simulator:
 
 
 class Stream:
-    """One long run cut into batches of equally many firings; ``rows`` are (time, sums) per batch, ``firings`` is how far they reach. It
-    begins anew, or goes on where ``engine``, the simulator's trajectory of that number, has arrived. Points that its ``track`` knows are not
-    simulated again; the engine follows when it is needed. A kind of stream that keeps more than that is not ``TRACED``: it is simulated
-    here, from the beginning."""
+    """One long run cut into batches of equally many firings; ``rows`` are (time, sums) per batch,
+    ``firings`` is how far they reach. It begins anew, or goes on where ``engine``, the simulator's
+    trajectory of that number, has arrived. Points that its ``track`` knows are not simulated again;
+    the engine follows when it is needed. A kind of stream that keeps more than that is not
+    ``TRACED``: it is simulated here, from the beginning.
+    """
 
     TRACED: ClassVar[bool] = True
 
-    def __init__(self, simulator: Simulator, number: int, batch: int, engine: Engine | None = None, track: Track | None = None) -> None:
+    def __init__(
+        self,
+        simulator: Simulator,
+        number: int,
+        batch: int,
+        engine: Engine | None = None,
+        track: Track | None = None,
+    ) -> None:
         self.simulator = simulator
         self.number = number
         self.batch = batch
@@ -235,26 +292,35 @@ class Stream:
 
     @property
     def maker(self) -> Callable[[Simulator, int, Engine, Track], Stream]:
-        """What makes such a stream of its simulator, number, engine and track, elsewhere. Can be pickled."""
+        """What makes such a stream of its simulator, number, engine and track, elsewhere. Can be
+        pickled.
+        """
         return _plain
 
     @property
     def drew(self) -> bool:
         """Whether anything was drawn so far."""
-        known = self.track is not None and self.track.drew is not None and self.track.drew <= self.firings
+        known = (
+            self.track is not None
+            and self.track.drew is not None
+            and self.track.drew <= self.firings
+        )
         self._drew = self._drew or known or self.simulator.drew(self.engine, self.number)
         return self._drew
 
     def switch(self) -> None:
-        """Go on with the kernel: it makes the same draws, so it is brought to the same point and takes over."""
+        """Go on with the kernel: it makes the same draws, so it is brought to the same point and
+        takes over.
+        """
         self._drew, done = self.drew, self.engine.firings
         self.engine, self.kernel = self.simulator.trajectory(self.number, kernel=True), True
         if not self.TRACED and done:
             self.engine.run(done, np.inf)
 
     def extend(self, count: int, *, simulate: bool = True) -> None:
-        """Run until there are ``count`` batches, or nothing happens any more; without ``simulate`` as far as the track knows. A batch in
-        which no time passes goes into the next."""
+        """Run until there are ``count`` batches, or nothing happens any more; without ``simulate``
+        as far as the track knows. A batch in which no time passes goes into the next.
+        """
         while len(self.rows) < count and not self.still:
             now = self.go(self.firings + self.batch, simulate=simulate)
             if now is None:
@@ -265,8 +331,9 @@ class Stream:
                 self.last = now
 
     def go(self, target: int, *, simulate: bool) -> Floats | None:
-        """Time and totals at the end of a batch: after so many firings, or where :meth:`complete` says. None where ``simulate`` does not
-        allow to find out."""
+        """Time and totals at the end of a batch: after so many firings, or where :meth:`complete`
+        says. None where ``simulate`` does not allow to find out.
+        """
         known = self.track.points.get(target) if self.track is not None else None
         if known is not None:
             self.simulator.control.count(known.firings - self.firings)
@@ -278,7 +345,9 @@ class Stream:
         return known.now
 
     def complete(self, engine: Engine) -> bool:
-        """Go on to where a batch may end, after its firings; whether anything happens still. Here a batch may end anywhere."""
+        """Go on to where a batch may end, after its firings; whether anything happens still. Here a
+        batch may end anywhere.
+        """
         return True
 
     def _simulated(self, target: int) -> Reached:
@@ -287,7 +356,10 @@ class Stream:
         still = False
         try:
             while engine.firings < target and not still:
-                still = self.simulator.run(engine, min(CHUNK, target - engine.firings), np.inf) is StopReason.STILL
+                still = (
+                    self.simulator.run(engine, min(CHUNK, target - engine.firings), np.inf)
+                    is StopReason.STILL
+                )
                 self._trace(engine)
         except SimulationStoppedError:
             if self.track is not None:
@@ -296,12 +368,20 @@ class Stream:
         still = still or not self.complete(engine)
         found = Reached(engine.firings, now_of(engine), still)
         if self.track is not None:
-            self.track.add(target, found, drew=self.track.drew is not None or self.simulator.drew(engine, self.number))
+            self.track.add(
+                target,
+                found,
+                drew=self.track.drew is not None or self.simulator.drew(engine, self.number),
+            )
         return found
 
     def _trace(self, engine: Engine) -> None:
         """Keep where it is, now and then."""
-        if self.simulator.control.record is not None and self.track is not None and self.track.old():
+        if (
+            self.simulator.control.record is not None
+            and self.track is not None
+            and self.track.old()
+        ):
             self.track.take(engine)
 
     def catch_up(self) -> None:
@@ -321,7 +401,9 @@ class Stream:
         return self.engine
 
     def merge(self) -> None:
-        """Join neighbouring batches: half as many, twice as long. An odd one at the end is undone by leaving it out."""
+        """Join neighbouring batches: half as many, twice as long. An odd one at the end is undone
+        by leaving it out.
+        """
         pairs = len(self.rows) // 2
         self.rows = [self.rows[2 * i] + self.rows[2 * i + 1] for i in range(pairs)]
         self.log.merge()

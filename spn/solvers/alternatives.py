@@ -1,7 +1,9 @@
-"""What the other methods would cost, in a line and without trying them: rough figures, for a decision whether to ask them.
+"""What the other methods would cost, in a line and without trying them: rough figures, for a
+decision whether to ask them.
 
-The states of a chain of phases are those of the markings, times the phases of every general clock that may be alive, by as many as the
-method takes to settle. A simulation to 1 % takes some 50,000 firings of each timed transition, more where a fraction of time is small.
+The states of a chain of phases are those of the markings, times the phases of every general clock
+that may be alive, by as many as the method takes to settle. A simulation to 1 % takes some 50,000
+firings of each timed transition, more where a fraction of time is small.
 """
 
 from __future__ import annotations
@@ -30,9 +32,15 @@ MAX_SECONDS = 86_400.0
 
 
 def alternatives(model: Model, result: Result) -> str:
-    """``phase-type about 500 states, approximate; simulation about 0.3 s for 1 %``; empty where no other method is worth a word."""
+    """``phase-type about 500 states, approximate; simulation about 0.3 s for 1 %``; empty where no
+    other method is worth a word.
+    """
     found = []
-    if result.method not in (ctmc.NAME, phasetype.NAME, meanfield.NAME) and general_transitions(model.net) and not phasetype.may(model):
+    if (
+        result.method not in (ctmc.NAME, phasetype.NAME, meanfield.NAME)
+        and general_transitions(model.net)
+        and not phasetype.may(model)
+    ):
         found.append(f"{phasetype.NAME}{_states(model, result)}, approximate")
     if result.method != simulation.NAME:
         found.append(f"simulation {simulated(model, result)}")
@@ -40,16 +48,24 @@ def alternatives(model: Model, result: Result) -> str:
 
 
 def _states(model: Model, result: Result) -> str:
-    """How many states the chain has that a value to a few digits needs; at least, where the markings are not known."""
+    """How many states the chain has that a value to a few digits needs; at least, where the
+    markings are not known.
+    """
     markings = result.details.get("states")
-    known = result.method in (mrp.NAME, semi_markov.NAME, stateclasses.NAME) and isinstance(markings, int)
+    known = result.method in (mrp.NAME, semi_markov.NAME, stateclasses.NAME) and isinstance(
+        markings, int
+    )
     states = _phases(model.net) * (float(str(markings)) if known else 1.0)
     return f" {'about' if known else 'more than'} {_shown(states)} states"
 
 
 def chain_of_phases(net: Net) -> str:
     """How many states of phases there are in a marking."""
-    return f"about {_shown(_phases(net))} states for each marking" if general_transitions(net) else "as ctmc: there is nothing to approximate"
+    return (
+        f"about {_shown(_phases(net))} states for each marking"
+        if general_transitions(net)
+        else "as ctmc: there is nothing to approximate"
+    )
 
 
 def _shown(states: float) -> str:
@@ -57,10 +73,16 @@ def _shown(states: float) -> str:
 
 
 def _phases(net: Net) -> float:
-    """In how many states of phases the general clocks are that run at once; those of one transition are exchangeable."""
+    """In how many states of phases the general clocks are that run at once; those of one transition
+    are exchangeable.
+    """
     clocks = max_concurrent_clocks(net, general_transitions(net))
     stages = STAGES[min(max(1, sum(clocks)), len(STAGES)) - 1]
-    return math.exp(math.fsum(math.lgamma(n + stages) - math.lgamma(n + 1) - math.lgamma(stages) for n in clocks if n))
+    return math.exp(
+        math.fsum(
+            math.lgamma(n + stages) - math.lgamma(n + 1) - math.lgamma(stages) for n in clocks if n
+        )
+    )
 
 
 def _rounded(x: float) -> int:

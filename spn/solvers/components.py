@@ -1,8 +1,9 @@
 """Independent parts of a net, each answered by the exact method that suits it best.
 
-What two parts do together is the product of what each does alone, so that the markings of the whole multiply while those of the parts
-add. Every average that a measure is made of must ask about one part. A part that no measure asks about is left out, unless immediates or
-delays of 0 might stop the time for all.
+What two parts do together is the product of what each does alone, so that the markings of the whole
+multiply while those of the parts add. Every average that a measure is made of must ask about one
+part. A part that no measure asks about is left out, unless immediates or delays of 0 might stop the
+time for all.
 """
 
 from __future__ import annotations
@@ -41,8 +42,10 @@ HELP = f"use another method; see `spn check --explain {CODE}`"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Asked:
-    """``models``: the parts with the measures that ask about each. ``spread``: of measures made of averages in several parts, the names
-    under which these are asked for. ``joint``: measures of which one average needs several parts at once."""
+    """``models``: the parts with the measures that ask about each. ``spread``: of measures made of
+    averages in several parts, the names under which these are asked for. ``joint``: measures of
+    which one average needs several parts at once.
+    """
 
     models: tuple[Model, ...]
     spread: Mapping[str, Mapping[Atom, str]]
@@ -50,12 +53,26 @@ class _Asked:
 
 
 def may(model: Model) -> list[Diagnostic]:
-    """Why the parts do not answer the model; empty where an exact method applies to each, as far as can be told before it computes."""
+    """Why the parts do not answer the model; empty where an exact method applies to each, as far as
+    can be told before it computes.
+    """
     found = _asked(model)
     if found is None:
-        return [Diagnostic(code=CODE, message="the net is one piece: it has no independent parts", span=model.net.span, help=HELP)]
+        return [
+            Diagnostic(
+                code=CODE,
+                message="the net is one piece: it has no independent parts",
+                span=model.net.span,
+                help=HELP,
+            )
+        ]
     several = [
-        Diagnostic(code=CODE, message=f"measure {m.name} has an average over several independent parts at once", span=m.span, help=HELP)
+        Diagnostic(
+            code=CODE,
+            message=f"measure {m.name} has an average over several independent parts at once",
+            span=m.span,
+            help=HELP,
+        )
         for m in found.joint
     ]
     return [*several, *(d for part in found.models for d in _unanswered(part))]
@@ -67,13 +84,20 @@ def _unanswered(part: Model) -> Iterator[Diagnostic]:
     if next(exact_candidates(part), None) is None:
         names = ", ".join(m.name for m in part.measures)
         message = f"no exact method answers {names or 'the part'} of {_name(part.net)}"
-        yield Diagnostic(code=CODE, message=message, span=part.measures[0].span if part.measures else part.net.span, help=HELP)
+        yield Diagnostic(
+            code=CODE,
+            message=message,
+            span=part.measures[0].span if part.measures else part.net.span,
+            help=HELP,
+        )
 
 
 def compute(model: Model, options: Mapping[str, Any], *, reason: str = "") -> Result:
     """The values of all measures, part by part. ``options`` are those of the chain.
 
-    AnalysisError E0658 where the net is one piece, a measure asks about several parts, or a part has no exact answer."""
+    AnalysisError E0658 where the net is one piece, a measure asks about several parts, or a part
+    has no exact answer.
+    """
     began = time.perf_counter()
     refused = may(model)
     if refused:
@@ -82,7 +106,9 @@ def compute(model: Model, options: Mapping[str, Any], *, reason: str = "") -> Re
     assert found is not None
     results = [_solved(part, options) for part in found.models]
     values = {name: v for r in results for name, v in r.measures.items()}
-    shown = "; ".join(f"{_name(part.net)} by {r.method}" for part, r in zip(found.models, results, strict=True))
+    shown = "; ".join(
+        f"{_name(part.net)} by {r.method}" for part, r in zip(found.models, results, strict=True)
+    )
     return Result(
         method=NAME,
         reason=reason or f"independent parts, each by itself: {shown}",
@@ -90,23 +116,44 @@ def compute(model: Model, options: Mapping[str, Any], *, reason: str = "") -> Re
         residual=max((r.residual or 0.0 for r in results), default=0.0),
         converged=all(r.converged for r in results),
         details={
-            "parts": [{"of": _name(part.net), "method": r.method, **r.details} for part, r in zip(found.models, results, strict=True)]
+            "parts": [
+                {"of": _name(part.net), "method": r.method, **r.details}
+                for part, r in zip(found.models, results, strict=True)
+            ]
         },
-        notes=tuple(n for part, r in zip(found.models, results, strict=True) for n in _notes(part, r)),
+        notes=tuple(
+            n for part, r in zip(found.models, results, strict=True) for n in _notes(part, r)
+        ),
         seconds=time.perf_counter() - began,
         provenance=provenance(model, {"method": NAME, **options}),
     )
 
 
-def _value(m: Measure, names: Mapping[Atom, str] | None, values: Mapping[str, Estimate]) -> Estimate:
-    """The value of a measure that one part answers, or else by those of its averages, with their errors to first order."""
+def _value(
+    m: Measure, names: Mapping[Atom, str] | None, values: Mapping[str, Estimate]
+) -> Estimate:
+    """The value of a measure that one part answers, or else by those of its averages, with their
+    errors to first order.
+    """
     if names is None:
         return values[m.name]
     known: dict[Node, float] = {atom: values[name].value for atom, name in names.items()}
-    errors = {atom: width for atom, name in names.items() if (width := values[name].half_width) is not None}
+    errors = {
+        atom: width
+        for atom, name in names.items()
+        if (width := values[name].half_width) is not None
+    }
     best = evaluate_measure(m.body, known.__getitem__)
-    off = math.fsum(abs(evaluate_measure(m.body, {**known, atom: known[atom] + width}.__getitem__) - best) for atom, width in errors.items())
-    return Estimate(value=best, half_width=off if errors else None, unit=m.unit, unit_factor=float(m.unit_factor))
+    off = math.fsum(
+        abs(evaluate_measure(m.body, {**known, atom: known[atom] + width}.__getitem__) - best)
+        for atom, width in errors.items()
+    )
+    return Estimate(
+        value=best,
+        half_width=off if errors else None,
+        unit=m.unit,
+        unit_factor=float(m.unit_factor),
+    )
 
 
 def _solved(part: Model, options: Mapping[str, Any]) -> Result:
@@ -123,7 +170,10 @@ def _notes(part: Model, r: Result) -> Iterator[str]:
     """What a part's result says besides its values."""
     if len(r.classes) > 1:
         chances = ", ".join(f"{c.probability:.6g}" for c in r.classes)
-        yield f"the part of {_name(part.net)} ends in one of {len(r.classes)} classes, with probabilities {chances}"
+        yield (
+            f"the part of {_name(part.net)} ends in one of {len(r.classes)} classes, with "
+            f"probabilities {chances}"
+        )
     yield from r.notes
 
 
@@ -138,7 +188,8 @@ def _name(part: Net) -> str:
 def _asked(model: Model) -> _Asked | None:
     """None where the net is one piece."""
     found = independent_components(model.net)
-    if sum(bool(part.transitions) for part in found) < 2:  # a place that nothing touches is no part worth a word
+    # a place that nothing touches is no part worth a word
+    if sum(bool(part.transitions) for part in found) < 2:
         return None
     owner = {name: k for k, part in enumerate(found) for name in _names(part)}
     asking: list[list[Measure]] = [[] for _ in found]
@@ -154,9 +205,13 @@ def _asked(model: Model) -> _Asked | None:
         else:
             spread[m.name] = {atom: f"{m.name}: {n}" for n, atom in enumerate(about)}
             for atom, name in spread[m.name].items():
-                asking[min(about[atom], default=0)].append(Measure(name=name, body=atom, span=m.span))
+                asking[min(about[atom], default=0)].append(
+                    Measure(name=name, body=atom, span=m.span)
+                )
     models = [
-        replace(model, net=part, measures=tuple(measures), properties=(), expectations=(), sweeps=())
+        replace(
+            model, net=part, measures=tuple(measures), properties=(), expectations=(), sweeps=()
+        )
         for part, measures in zip(found, asking, strict=True)
         if measures or _may_stop_time(part)
     ]
@@ -172,7 +227,12 @@ def _read(atom: Atom) -> Iterator[tuple[str, str]]:
     """The places that an average reads, and the transitions and links that it asks about."""
     yield from (("place", p) for e in expressions_in(atom) for p in places_of(e))
     match atom.measure if isinstance(atom, Horizon) else atom:
-        case Average(given=str(t)) | Quantile(given=str(t)) | Throughput(transition=t) | Utilisation(target=t):
+        case (
+            Average(given=str(t))
+            | Quantile(given=str(t))
+            | Throughput(transition=t)
+            | Utilisation(target=t)
+        ):
             yield "", t
         case Sojourn(place=p):
             yield "place", p
@@ -181,5 +241,10 @@ def _read(atom: Atom) -> Iterator[tuple[str, str]]:
 
 
 def _may_stop_time(part: Net) -> bool:
-    """Whether infinitely many firings might take no time: a fault of the whole net, which must not be overlooked."""
-    return not all(isinstance(t, Timed) and t.distribution.mean() > 0 and (constant(t.scale) or 0) > 0 for t in part.transitions)
+    """Whether infinitely many firings might take no time: a fault of the whole net, which must not
+    be overlooked.
+    """
+    return not all(
+        isinstance(t, Timed) and t.distribution.mean() > 0 and (constant(t.scale) or 0) > 0
+        for t in part.transitions
+    )

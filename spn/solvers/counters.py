@@ -14,7 +14,16 @@ from typing import Any
 
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Atom, Node, Number, as_node, conditional, places_of
-from spn.core.measure import Average, Horizon, Measure, Sojourn, Throughput, atoms, evaluate_measure, expressions_in
+from spn.core.measure import (
+    Average,
+    Horizon,
+    Measure,
+    Sojourn,
+    Throughput,
+    atoms,
+    evaluate_measure,
+    expressions_in,
+)
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.components import expressions
@@ -33,12 +42,18 @@ Solver = Callable[[Model, Mapping[str, Any]], Result]
 def find_counters(net: Net) -> set[str]:
     """Return the places that transitions only add to and that have no structural bound."""
     arcs = [arc for t in net.transitions for arc in t.arcs]
-    names = {arc.place for arc in arcs} - {arc.place for arc in arcs if arc.kind is not ArcKind.OUTPUT}
+    names = {arc.place for arc in arcs} - {
+        arc.place for arc in arcs if arc.kind is not ArcKind.OUTPUT
+    }
     if not names:
         return names
-    names -= {place for t in net.transitions for node in expressions(t) for place in places_of(node)}
+    names -= {
+        place for t in net.transitions for node in expressions(t) for place in places_of(node)
+    }
     # An arc whose multiplicity may be invalid has to stay, so that the error is still raised.
-    names -= {arc.place for arc in arcs if arc.place in names and not _is_always_count(arc.multiplicity)}
+    names -= {
+        arc.place for arc in arcs if arc.place in names and not _is_always_count(arc.multiplicity)
+    }
     return names - bounds(net).most.keys() if names else names
 
 
@@ -67,7 +82,8 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: Solver) -> R
         the rate.
     """
     counters = find_counters(model.net)
-    # Averages over a horizon are finite, and the other two options refer to one run with all measures.
+    # Averages over a horizon are finite, and the other two options refer to one run with all
+    # measures.
     if not counters or any(options.get(name) for name in ("horizon", "until", "checkpoint")):
         return solver(model, options)
     names = [m.name for m in model.measures]
@@ -78,19 +94,34 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: Solver) -> R
             absent = set(names) - {m.name for m in measures}
             own["precise_for"] = [name for name in own["precise_for"] if name not in absent] or None
         result = solver(reduced, own)
-        return replace(result, provenance=result.provenance and replace(result.provenance, digest=provenance(model, {}).digest))
+        return replace(
+            result,
+            provenance=result.provenance
+            and replace(result.provenance, digest=provenance(model, {}).digest),
+        )
 
     measures = [replace(m, body=_count_firings(m.body, model, counters)) for m in model.measures]
     independent = [m for m in measures if not _places_read(m.body) & counters]
-    means = [m for m in measures if atoms(m.body) and all(_is_counter_mean(a, counters) for a in atoms(m.body))]
+    means = [
+        m
+        for m in measures
+        if atoms(m.body) and all(_is_counter_mean(a, counters) for a in atoms(m.body))
+    ]
     if len(independent) == len(measures) or not (independent or means):
         return solve_for(measures)
     averaged = counters & {place for m in means for place in _places_read(m.body)}
-    probes = {place: Measure(name=f"growth of #{place}", body=_growth_rate(model.net, place)) for place in sorted(averaged)}
+    probes = {
+        place: Measure(name=f"growth of #{place}", body=_growth_rate(model.net, place))
+        for place in sorted(averaged)
+    }
     result = solve_for([*independent, *probes.values()])
     rates = {place: result.measures[probe.name] for place, probe in probes.items()}
     # A fluid limit only approaches a rate of 0, so it cannot show that a counter keeps growing.
-    growing = {place: rate for place, rate in rates.items() if rate.value > (rate.half_width or 0) and result.method != meanfield.NAME}
+    growing = {
+        place: rate
+        for place, rate in rates.items()
+        if rate.value > (rate.half_width or 0) and result.method != meanfield.NAME
+    }
     values = {m.name: result.measures[m.name] for m in independent}
     for m in means:
         if all(_places_read(atom) & growing.keys() for atom in atoms(m.body)):
@@ -101,8 +132,14 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: Solver) -> R
     result = replace(
         result,
         measures={name: values[name] for name in names if name in values},
-        classes=tuple(replace(c, measures={n: v for n, v in c.measures.items() if n in values}) for c in result.classes),
-        notes=(*result.notes, *(_growth_note(place, rate, model.unitless) for place, rate in growing.items())),
+        classes=tuple(
+            replace(c, measures={n: v for n, v in c.measures.items() if n in values})
+            for c in result.classes
+        ),
+        notes=(
+            *result.notes,
+            *(_growth_note(place, rate, model.unitless) for place, rate in growing.items()),
+        ),
     )
     remaining = [m for m in measures if m.name not in values]
     return _merge(result, solve_for(remaining), names) if remaining else result
@@ -111,11 +148,15 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: Solver) -> R
 def _is_always_count(node: Node) -> bool:
     """Whether an expression is known to be a non-negative integer in every marking."""
     form = linear_form(node)
-    return form is not None and all(c >= 0 and c.denominator == 1 for c in (*form[0].values(), form[1]))
+    return form is not None and all(
+        c >= 0 and c.denominator == 1 for c in (*form[0].values(), form[1])
+    )
 
 
 def _places_read(body: Node) -> set[str]:
-    places = {place for atom in atoms(body) for node in expressions_in(atom) for place in places_of(node)}
+    places = {
+        place for atom in atoms(body) for node in expressions_in(atom) for place in places_of(node)
+    }
     return places | {atom.place for atom in atoms(body) if isinstance(atom, Sojourn)}
 
 
@@ -128,7 +169,9 @@ def _is_counter_mean(atom: Atom, counters: Set[str]) -> bool:
 
 
 def _inflows(net: Net, place: str) -> list[tuple[str, Node]]:
-    return [(t.name, arc.multiplicity) for t in net.transitions for arc in t.arcs if arc.place == place]
+    return [
+        (t.name, arc.multiplicity) for t in net.transitions for arc in t.arcs if arc.place == place
+    ]
 
 
 def _sum(terms: list[Node]) -> Node:
@@ -150,8 +193,15 @@ def _growth_rate(net: Net, place: str) -> Node:
 
 
 def _count_firings(body: Node, model: Model, counters: Set[str]) -> Node:
-    """Rewrite the mean of counters at a time as a number of firings; return other measures as is."""
-    if not (isinstance(body, Horizon) and body.start is None and body.end > 0 and isinstance(body.measure, Average)):
+    """Rewrite the mean of counters at a time as a number of firings; return other measures as
+    is.
+    """
+    if not (
+        isinstance(body, Horizon)
+        and body.start is None
+        and body.end > 0
+        and isinstance(body.measure, Average)
+    ):
         return body
     net, form = model.net, linear_form(body.measure.value)
     if form is None or not form[0] or not form[0].keys() <= counters:
@@ -164,22 +214,36 @@ def _count_firings(body: Node, model: Model, counters: Set[str]) -> Node:
         for name, tokens in _inflows(net, place):
             if not isinstance(tokens, Number):
                 return body
-            terms.append(Horizon(Throughput(name), Fraction(0), body.end, total=True, span=body.span) * (coefficient * tokens.value))
+            terms.append(
+                Horizon(Throughput(name), Fraction(0), body.end, total=True, span=body.span)
+                * (coefficient * tokens.value)
+            )
     return _sum(terms)
 
 
 def _restrict(model: Model, measures: Iterable[Measure], counters: Set[str]) -> Model:
     """Return the model with these measures and without the counters that they do not read."""
     model, net = replace(model, measures=tuple(measures)), model.net
-    dropped = counters and counters - {place for m in model.measures for place in _places_read(m.body)}
+    dropped = counters and counters - {
+        place for m in model.measures for place in _places_read(m.body)
+    }
     if not dropped:
         return model
     net = replace(
         net,
         places=tuple(p for p in net.places if p.name not in dropped),
-        transitions=tuple(replace(t, arcs=tuple(a for a in t.arcs if a.place not in dropped)) for t in net.transitions),
+        transitions=tuple(
+            replace(t, arcs=tuple(a for a in t.arcs if a.place not in dropped))
+            for t in net.transitions
+        ),
         replicas=tuple(
-            replace(r, members=tuple(replace(m, places=tuple(p for p in m.places if p not in dropped)) for m in r.members))
+            replace(
+                r,
+                members=tuple(
+                    replace(m, places=tuple(p for p in m.places if p not in dropped))
+                    for m in r.members
+                ),
+            )
             for r in net.replicas
         ),
     )
@@ -189,7 +253,10 @@ def _restrict(model: Model, measures: Iterable[Measure], counters: Set[str]) -> 
 def _growth_note(place: str, rate: Estimate, unitless: bool) -> str:
     amount = f"{rate.value:.6g}" + (f" ± {rate.half_width:.2g}" if rate.half_width else "")
     unit = "time unit" if unitless else "second"
-    return f"{place} has no steady state: it grows by {amount} tokens per {unit}, so its long-run mean is infinite"
+    return (
+        f"{place} has no steady state: it grows by {amount} tokens per {unit}, so its long-run "
+        "mean is infinite"
+    )
 
 
 def _merge(first: Result, second: Result, names: list[str]) -> Result:
@@ -203,7 +270,9 @@ def _merge(first: Result, second: Result, names: list[str]) -> Result:
     values = {**first.measures, **second.measures}
     return replace(
         first,
-        reason=first.reason if first.method == second.method else f"{first.reason}; {', '.join(second.measures)} by {second.method}",
+        reason=first.reason
+        if first.method == second.method
+        else f"{first.reason}; {', '.join(second.measures)} by {second.method}",
         measures={name: values[name] for name in names},
         residual=max((r.residual for r in (first, second) if r.residual is not None), default=None),
         converged=first.converged and second.converged,

@@ -1,4 +1,6 @@
-"""The table of methods: what each is, whether it may, and how to call it. One line here makes a method known everywhere."""
+"""The table of methods: what each is, whether it may, and how to call it. One line here makes a
+method known everywhere.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +30,12 @@ Options = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Method:
-    """``title`` says in a line what it takes; ``exact`` whether its figures are right but for rounding and a small error that it states;
-    ``options`` are the names that ``compute(model, options, reason)`` takes; ``may`` gives all its refusals that show without the state
-    space. ``look(model, limits)`` explores the markings, says what they cost, and raises AnalysisError with what shows only so."""
+    """``title`` says in a line what it takes; ``exact`` whether its figures are right but for
+    rounding and a small error that it states; ``options`` are the names that ``compute(model,
+    options, reason)`` takes; ``may`` gives all its refusals that show without the state space.
+    ``look(model, limits)`` explores the markings, says what they cost, and raises AnalysisError
+    with what shows only so.
+    """
 
     name: str
     title: str
@@ -64,24 +69,41 @@ def _names(options: type[Any]) -> frozenset[str]:
 
 
 def _optional(
-    solver: _Optional, options: type[Any], title: str, *, exact: bool = True, look: Callable[[Model, Limits], str] | None = None
+    solver: _Optional,
+    options: type[Any],
+    title: str,
+    *,
+    exact: bool = True,
+    look: Callable[[Model, Limits], str] | None = None,
 ) -> Method:
     def compute(model: Model, given: Options, reason: str) -> Result:
         with qualify_growth(model.net):
             return solver.compute(model, options(**given), reason=reason)
 
-    return Method(name=solver.NAME, title=title, exact=exact, options=_names(options), may=solver.may, compute=compute, look=look)
+    return Method(
+        name=solver.NAME,
+        title=title,
+        exact=exact,
+        options=_names(options),
+        may=solver.may,
+        compute=compute,
+        look=look,
+    )
 
 
 def _plain(solver: _Plain, title: str) -> Method:
     def compute(model: Model, given: Options, reason: str) -> Result:
         return solver.compute(model, reason=reason)
 
-    return Method(name=solver.NAME, title=title, exact=True, options=NONE, may=solver.may, compute=compute)
+    return Method(
+        name=solver.NAME, title=title, exact=True, options=NONE, may=solver.may, compute=compute
+    )
 
 
 def _of_independent_works(method: Method) -> Method:
-    """The method, refusing works that depend on one another too: all but the simulator take them for independent."""
+    """The method, refusing works that depend on one another too: all but the simulator take them
+    for independent.
+    """
     return replace(method, may=lambda model: joint.refusals(model) or method.may(model))
 
 
@@ -112,8 +134,16 @@ NONE: Final[frozenset[str]] = frozenset()
 METHODS: Final[Mapping[str, Method]] = {
     m.name: m if m.name == simulation.NAME else _of_independent_works(m)
     for m in (
-        _optional(ctmc, ctmc.Options, "Markov chain of the markings: exponential and phase-type distributions", look=ctmc.look),
-        _plain(productform, "closed networks of delays, shared links and exponential servers, of any size"),
+        _optional(
+            ctmc,
+            ctmc.Options,
+            "Markov chain of the markings: exponential and phase-type distributions",
+            look=ctmc.look,
+        ),
+        _plain(
+            productform,
+            "closed networks of delays, shared links and exponential servers, of any size",
+        ),
         _plain(forkjoin, "rounds with a barrier, any distributions and any number of workers"),
         _plain(max_plus, "throughputs of event graphs with constant delays, in fractions"),
         Method(
@@ -124,23 +154,43 @@ METHODS: Final[Mapping[str, Method]] = {
             may=components.may,
             compute=lambda model, o, reason: components.compute(model, o, reason=reason),
         ),
-        _optional(mrp, ctmc.Options, "one clock at a time that is neither exponential nor phase-type, or repeats its work", look=mrp.look),
-        _optional(semi_markov, ctmc.Options, "any number of general clocks at once, all drawn anew at every firing", look=semi_markov.look),
+        _optional(
+            mrp,
+            ctmc.Options,
+            "one clock at a time that is neither exponential nor phase-type, or repeats its work",
+            look=mrp.look,
+        ),
+        _optional(
+            semi_markov,
+            ctmc.Options,
+            "any number of general clocks at once, all drawn anew at every firing",
+            look=semi_markov.look,
+        ),
         _optional(
             stateclasses,
             stateclasses.Options,
             "general clocks at once, of which at most one age is unknown at a time",
             look=stateclasses.look,
         ),
-        _optional(schedule, schedule.Options, "delays of finitely many values, whose schedule repeats itself, in fractions"),
-        _optional(phasetype, phasetype.Options, "general distributions replaced by phases, with an estimate of the error", exact=False),
+        _optional(
+            schedule,
+            schedule.Options,
+            "delays of finitely many values, whose schedule repeats itself, in fractions",
+        ),
+        _optional(
+            phasetype,
+            phasetype.Options,
+            "general distributions replaced by phases, with an estimate of the error",
+            exact=False,
+        ),
         Method(
             name=meanfield.NAME,
             title="fluid limit of large populations, with its 1/N correction",
             exact=False,
             options=_names(meanfield.Options),
             may=meanfield.may,
-            compute=lambda model, o, reason: meanfield.compute(model, meanfield.Options(**o)),  # its reason is what it found
+            # its reason is what it found
+            compute=lambda model, o, reason: meanfield.compute(model, meanfield.Options(**o)),
         ),
         Method(
             name=simulation.NAME,

@@ -11,8 +11,9 @@ EXACT = "exact"
 
 
 def with_exact(drawn: Result, known: Result, names: Sequence[str]) -> Result:
-    """An estimate that is told the exact values of further measures; ``names`` gives the order of all. ``details["exactly"]`` says by
-    which method which of them were answered."""
+    """An estimate that is told the exact values of further measures; ``names`` gives the order of
+    all. ``details["exactly"]`` says by which method which of them were answered.
+    """
     exact = {n: v if v.note else replace(v, note=EXACT) for n, v in known.measures.items()}
     both = {**drawn.measures, **exact}
     return replace(

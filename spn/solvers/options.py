@@ -12,7 +12,16 @@ from spn.core.result import Result
 from spn.solvers.methods import METHODS
 
 # These prescribe how to compute. The others are targets and limits, which any method can meet.
-_PRESCRIPTIVE = ("solver", "lump", "replications", "warmup", "estimator", "engine", "executor", "checkpoint")
+_PRESCRIPTIVE = (
+    "solver",
+    "lump",
+    "replications",
+    "warmup",
+    "estimator",
+    "engine",
+    "executor",
+    "checkpoint",
+)
 
 
 def check_precise_for(model: Model, options: Mapping[str, Any]) -> None:
@@ -21,25 +30,43 @@ def check_precise_for(model: Model, options: Mapping[str, Any]) -> None:
     if isinstance(names, str):
         raise TypeError(f"precise_for must be a list of measure names, got {names!r}")
     if names is not None and (not names or not set(names) <= set(measures)):
-        message = f"precise_for (--for) must name measures of {model.name}, got {', '.join(names) or 'none'}"
-        raise make_error(AnalysisError, "E0201", message, help=f"its measures are {', '.join(measures)}")
+        message = (
+            f"precise_for (--for) must name measures of {model.name}, got "
+            f"{', '.join(names) or 'none'}"
+        )
+        raise make_error(
+            AnalysisError, "E0201", message, help=f"its measures are {', '.join(measures)}"
+        )
 
 
 def check_targets(options: Mapping[str, Any]) -> None:
     """Reject an invalid confidence or precision, even if an exact method makes it irrelevant."""
-    for name, upper in (("confidence", 1.0), ("precision", float("inf")), ("absolute", float("inf"))):
+    for name, upper in (
+        ("confidence", 1.0),
+        ("precision", float("inf")),
+        ("absolute", float("inf")),
+    ):
         value = options.get(name)
         if isinstance(value, int | float) and not 0 < value < upper:
             raise make_error(
-                AnalysisError, "E0705", f"{name} must be {'between 0 and 1' if upper == 1 else 'positive and finite'}, got {value!r}"
+                AnalysisError,
+                "E0705",
+                f"{name} must be {'between 0 and 1' if upper == 1 else 'positive and finite'}, "
+                f"got {value!r}",
             )
 
 
 def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Result:
     """Add notes on options that the method did not use, and on an extrapolated tail."""
     used = METHODS[result.method].options if result.method in METHODS else _PRESCRIPTIVE
-    unused = [name for name in _PRESCRIPTIVE if options.get(name) not in (None, "auto") and name not in used]
-    notes = [f"the option {name} has no effect on the chosen method, {result.method}" for name in unused]
+    unused = [
+        name
+        for name in _PRESCRIPTIVE
+        if options.get(name) not in (None, "auto") and name not in used
+    ]
+    notes = [
+        f"the option {name} has no effect on the chosen method, {result.method}" for name in unused
+    ]
     if model.extrapolation is not None:
         notes.append(model.extrapolation.message)
     return replace(result, notes=tuple(dict.fromkeys((*result.notes, *notes)))) if notes else result

@@ -42,15 +42,21 @@ SIMULATION_WORK = 500_000  # firings times transitions
 SHORTEST_RUN = 10  # firings per transition
 
 
-def check_properties(net: Net, properties: Sequence[Property], limits: Limits) -> tuple[Verdict, ...]:
+def check_properties(
+    net: Net, properties: Sequence[Property], limits: Limits
+) -> tuple[Verdict, ...]:
     """Return the verdict on every property. Those that run out of time are undecided."""
     with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
         return decide(net, properties, limits, (_check_schedule, _check_runs))
 
 
-def _check_schedule(net: Net, properties: dict[int, Property], limits: Limits, _: GraphChecker | None) -> Iterator[tuple[int, Verdict]]:
+def _check_schedule(
+    net: Net, properties: dict[int, Property], limits: Limits, _: GraphChecker | None
+) -> Iterator[tuple[int, Verdict]]:
     """Decide properties on the graph of markings and remaining delays."""
-    if any(t.distribution.atoms() is None for t in timed_transitions(net)) or any(True for _ in correlated_rows(net)):
+    if any(t.distribution.atoms() is None for t in timed_transitions(net)) or any(
+        True for _ in correlated_rows(net)
+    ):
         return
     steps = Steps(net)
     states, graph, complete = _explore_schedule(steps, limits)
@@ -61,10 +67,17 @@ def _check_schedule(net: Net, properties: dict[int, Property], limits: Limits, _
         if complete:
             yield i, checker.verdict(p)
         elif p.claim == "bounded":
-            path = path_to(max(range(len(states)), key=lambda s: sum(states[s].marking)), graph.parent)
+            path = path_to(
+                max(range(len(states)), key=lambda s: sum(states[s].marking)), graph.parent
+            )
             if (cycle := repeatable_from(steps, [states[s] for s in path])) is not None:
-                firings = [t for t in graph.via[path[cycle[0] + 1 : cycle[1] + 1]].tolist() if t >= 0]
-                reason = f"the timed net can repeat {sequence(steps.rules, firings)} for ever, each time with more tokens"
+                firings = [
+                    t for t in graph.via[path[cycle[0] + 1 : cycle[1] + 1]].tolist() if t >= 0
+                ]
+                reason = (
+                    f"the timed net can repeat {sequence(steps.rules, firings)} for ever, each "
+                    "time with more tokens"
+                )
                 yield i, Verdict(holds=False, reason=reason)
         elif p.claim in SAFETY and (verdict := checker.verdict(p)).holds is False:
             yield i, verdict
@@ -107,23 +120,36 @@ def _explore_schedule(steps: Steps, limits: Limits) -> tuple[list[State], Graph,
 
 def _step_cost(steps: Steps, state: State) -> int:
     """Estimate the work of a step in advance, since simultaneous draws multiply its branches."""
-    size = len(steps.rules.transitions) + sum(len(own.running) + len(own.suspended) for own in state.clocks)
+    size = len(steps.rules.transitions) + sum(
+        len(own.running) + len(own.suspended) for own in state.clocks
+    )
     branches = 1
     if state.kind != TANGIBLE and not semantics.is_vanishing(steps.rules, state.marking):
-        for t, own, needed in zip(steps.timed, state.clocks, steps.needed(state.marking), strict=True):
+        for t, own, needed in zip(
+            steps.timed, state.clocks, steps.needed(state.marking), strict=True
+        ):
             draws = needed if t in state.resets else max(0, needed - len(own.running))
             size += draws**2
             branches *= math.comb(draws + len(steps.atoms[t]) - 1, draws)
     return size * branches
 
 
-def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None) -> Iterator[tuple[int, Verdict]]:
+def _check_runs(
+    net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
+) -> Iterator[tuple[int, Verdict]]:
     """Look for counterexamples in one long run and many short ones, with fixed seeds."""
     rules = semantics.rules(net)
-    monitors = {i: monitor for i, p in properties.items() if (monitor := Monitor(rules, p, checker)).refutable}
+    monitors = {
+        i: monitor
+        for i, p in properties.items()
+        if (monitor := Monitor(rules, p, checker)).refutable
+    }
     if not monitors:
         return
-    extreme = tuple(replace(t, distribution=_favour_extremes(t.distribution)) if isinstance(t, Timed) else t for t in net.transitions)
+    extreme = tuple(
+        replace(t, distribution=_favour_extremes(t.distribution)) if isinstance(t, Timed) else t
+        for t in net.transitions
+    )
     variants = compile_net(replace(net, transitions=extreme)), compile_net(net)
     size = max(1, len(net.transitions))
     short = SHORTEST_RUN * size
@@ -133,7 +159,9 @@ def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, check
         firings: list[str] = []
         waiting = dict.fromkeys(monitors, False)
         with suppress(AnalysisError):  # The run has outgrown the simulator.
-            for t, marking, final in islice(_simulate_run(variants[seed % 2], rules, seed), long if seed == 1 else short):
+            for t, marking, final in islice(
+                _simulate_run(variants[seed % 2], rules, seed), long if seed == 1 else short
+            ):
                 budget.check()
                 if t is not None:
                     firings.append(net.transitions[t].name)
@@ -141,7 +169,15 @@ def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, check
                     waiting[i] = monitor.is_waiting(marking, waiting[i])
                     if reason := monitor.violation(marking, final=final, waiting=waiting[i]):
                         del monitors[i]
-                        yield i, Verdict(holds=False, reason=f"{reason} (in a timed run)", firings=tuple(firings), marking=marking)
+                        yield (
+                            i,
+                            Verdict(
+                                holds=False,
+                                reason=f"{reason} (in a timed run)",
+                                firings=tuple(firings),
+                                marking=marking,
+                            ),
+                        )
                 if not monitors:
                     return
         left -= max(short, len(firings))
@@ -150,19 +186,33 @@ def _check_runs(net: Net, properties: dict[int, Property], limits: Limits, check
 
 
 def _favour_extremes(distribution: Distribution) -> Distribution:
-    """Return a distribution with the same support in which rare branches and extreme values are likely."""
+    """Return a distribution with the same support in which rare branches and extreme values are
+    likely.
+    """
     parts = [distribution]
     for leaf in leaves(distribution):
         if leaf.distribution.atoms() is None:
-            ends = float(leaf.shift) + float(leaf.scale) * leaf.distribution.quantile(np.array([1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9]))
+            ends = float(leaf.shift) + float(leaf.scale) * leaf.distribution.quantile(
+                np.array([1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9])
+            )
             # A narrower range would round to a few values, which could tie.
-            parts += [Uniform(low=low, high=high) for low, high in ends.reshape(2, 2).tolist() if low * (1 + 1e-11) < high < math.inf]
+            parts += [
+                Uniform(low=low, high=high)
+                for low, high in ends.reshape(2, 2).tolist()
+                if low * (1 + 1e-11) < high < math.inf
+            ]
         elif isinstance(leaf.distribution, Deterministic) and leaf.prob < 1:
             parts.append(leaf.distribution)
-    return Mixture(parts=tuple((1 / len(parts), part) for part in parts)) if len(parts) > 1 else distribution
+    return (
+        Mixture(parts=tuple((1 / len(parts), part) for part in parts))
+        if len(parts) > 1
+        else distribution
+    )
 
 
-def _simulate_run(compiled: CompiledNet, rules: semantics.Rules, seed: int) -> Iterator[tuple[int | None, Marking, bool]]:
+def _simulate_run(
+    compiled: CompiledNet, rules: semantics.Rules, seed: int
+) -> Iterator[tuple[int | None, Marking, bool]]:
     """Yield (transition fired or None, marking, whether the run has ended) along a timed run."""
     from spn.simulation.engines.protocol import StopReason
     from spn.simulation.engines.reference import Trajectory
@@ -192,8 +242,19 @@ def findings(model: Model, limits: Limits) -> dict[str, PropertyResult]:
 
 
 def _finding(model: Model, p: Property, v: Verdict) -> PropertyResult:
-    marking = None if v.marking is None else {q.name: k for q, k in zip(model.net.places, v.marking, strict=True) if k}
-    return PropertyResult(holds=v.holds, claim=p.text or p.claim, reason=v.reason, firings=v.firings, marking=marking, untimed=v.untimed)
+    marking = (
+        None
+        if v.marking is None
+        else {q.name: k for q, k in zip(model.net.places, v.marking, strict=True) if k}
+    )
+    return PropertyResult(
+        holds=v.holds,
+        claim=p.text or p.claim,
+        reason=v.reason,
+        firings=v.firings,
+        marking=marking,
+        untimed=v.untimed,
+    )
 
 
 def only(model: Model, limits: Limits) -> Result:

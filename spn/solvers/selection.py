@@ -33,16 +33,21 @@ from spn.solvers.state_limit import state_limit
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.token_delay import expand_mean_delays
 
-AUTO_STATES = 2_000_000  # for properties and second opinions; the limit for measures is `state_limit`
-AUTO_REGENERATIVE = 200_000  # markings up to which `auto` solves a net with one general clock at a time
-AUTO_SEMI_MARKOV = 5_000  # markings up to which `auto` solves a net whose clocks are all drawn anew at every firing
+# for properties and second opinions; the limit for measures is `state_limit`
+AUTO_STATES = 2_000_000
+# markings up to which `auto` solves a net with one general clock at a time
+AUTO_REGENERATIVE = 200_000
+# markings up to which `auto` solves a net whose clocks are all drawn anew at every firing
+AUTO_SEMI_MARKOV = 5_000
 AUTO_CLASSES = 1_000  # markings up to which `auto` looks for classes of clock ages,
 AUTO_POINTS = 1_500  # and points up to which it solves them
 AUTO_SCHEDULE = 5_000  # states of a schedule that `auto` enumerates, fewer where a net is large:
 AUTO_SCHEDULE_WORK = 1_000_000  # times places and transitions
 MANY_STATES = 50_000  # from which `auto` takes a product form rather than the state space
-NO_CHAIN = frozenset({"E0600", "E0602", "E0603", "E0605"})  # unbounded, too large, overflow: found while the state space is built
-NO_SCHEDULE = frozenset({"E0671", "E0672"})  # no repetition soon enough, a question that a schedule does not answer
+# unbounded, too large, overflow: found while the state space is built
+NO_CHAIN = frozenset({"E0600", "E0602", "E0603", "E0605"})
+# no repetition soon enough, a question that a schedule does not answer
+NO_SCHEDULE = frozenset({"E0671", "E0672"})
 GIVES_UP = (
     NO_CHAIN | NO_SCHEDULE | mrp.NOT_ONE | {"E0683", "E0694", components.CODE}
 )  # what shows only while a method computes: then the next is tried
@@ -52,30 +57,41 @@ MEASURES_SHARE = 0.8  # of a time limit, if there are properties to check afterw
 
 
 def may_solve(model: Model) -> list[Diagnostic]:
-    """Why the Markov chain does not apply: all refusals, each with its place in the text; empty where it does."""
+    """Why the Markov chain does not apply: all refusals, each with its place in the text; empty
+    where it does.
+    """
     return ctmc.may(model)
 
 
-def solve(model: Model, method: str = AUTO, *, max_seconds: float | None = None, **options: Any) -> Result:
+def solve(
+    model: Model, method: str = AUTO, *, max_seconds: float | None = None, **options: Any
+) -> Result:
     """The values of the model's measures, and whether its properties hold.
 
-    ``method`` is one of :data:`spn.solvers.methods.METHODS`, which raises AnalysisError with all its refusals where it does not apply:
+    ``method`` is one of :data:`spn.solvers.methods.METHODS`, which raises AnalysisError with all
+    its refusals where it does not apply:
 
-    - ``"ctmc"``: the Markov chain of the markings; ``"parts"``: independent parts, each by itself (:mod:`spn.solvers.components`);
-      ``"product-form"``: closed networks of any size (:mod:`spn.solvers.product_form.solver`);
-      ``"fork-join"``: rounds with a barrier (:mod:`spn.solvers.fork_join.solver`); ``"mrp"``: one clock at a time that is neither exponential nor
-      phase-type, or repeats its work (:mod:`spn.solvers.mrp.solver`); ``"semi-markov"``: any number of them, all drawn anew at every firing
-      (:mod:`spn.solvers.state_classes.semi_markov`); ``"state-classes"``: general clocks at once, of which at most one age is unknown at a time
-      (:mod:`spn.solvers.state_classes.solver`); ``"max-plus"`` and ``"schedule"``: delays that are constant, or have finitely many values, in
+    - ``"ctmc"``: the Markov chain of the markings; ``"parts"``: independent parts, each by itself
+      (:mod:`spn.solvers.components`); ``"product-form"``: closed networks of any size
+      (:mod:`spn.solvers.product_form.solver`); ``"fork-join"``: rounds with a barrier
+      (:mod:`spn.solvers.fork_join.solver`); ``"mrp"``: one clock at a time that is neither
+      exponential nor phase-type, or repeats its work (:mod:`spn.solvers.mrp.solver`);
+      ``"semi-markov"``: any number of them, all drawn anew at every firing
+      (:mod:`spn.solvers.state_classes.semi_markov`); ``"state-classes"``: general clocks at once,
+      of which at most one age is unknown at a time (:mod:`spn.solvers.state_classes.solver`);
+      ``"max-plus"`` and ``"schedule"``: delays that are constant, or have finitely many values, in
       fractions. All exact;
-    - ``"phase-type"``: every general distribution replaced by phases, with an estimate of the error (:mod:`spn.solvers.phase_type.solver`); ``"meanfield"``:
-      the fluid limit of large populations with its 1/N correction (:mod:`spn.solvers.mean_field.solver`);
-      ``"simulate"`` takes every model.
+    - ``"phase-type"``: every general distribution replaced by phases, with an estimate of the error
+      (:mod:`spn.solvers.phase_type.solver`); ``"meanfield"``: the fluid limit of large populations
+      with its 1/N correction (:mod:`spn.solvers.mean_field.solver`); ``"simulate"`` takes every
+      model.
 
-    ``"auto"`` takes the first exact one that applies and is quick, else simulates, and says why in ``Result.reason``, and in ``details``
-    what ``alternatives`` would cost. Options of the chain: ``tolerance``, ``max_states``, ``max_memory``, ``solver``, ``lump`` ("auto"
-    lumps interchangeable replicas, "off" does not); of the mean field ``compare``, the states up to which exact values are given beside; of
-    the simulation those of :func:`spn.simulation.simulate`. ``auto`` takes those of the chain and of the simulation and gives each method its own.
+    ``"auto"`` takes the first exact one that applies and is quick, else simulates, and says why in
+    ``Result.reason``, and in ``details`` what ``alternatives`` would cost. Options of the chain:
+    ``tolerance``, ``max_states``, ``max_memory``, ``solver``, ``lump`` ("auto" lumps
+    interchangeable replicas, "off" does not); of the mean field ``compare``, the states up to which
+    exact values are given beside; of the simulation those of :func:`spn.simulation.simulate`.
+    ``auto`` takes those of the chain and of the simulation and gives each method its own.
     AnalysisError names the measures that no method answers.
 
     ``max_seconds`` limits the whole call, except for the one-time compilation of kernels. Under
@@ -102,7 +118,11 @@ def add_properties(result: Result | None, model: Model, options: Mapping[str, An
     if result is not None and (not model.properties or result.details.get("interrupted")):
         return result
     limits = ctmc.Options(**{"max_states": AUTO_STATES, **_of(options, CHAIN_OPTIONS)}).limits()
-    return only(model, limits) if result is None else replace(result, properties=findings(model, limits))
+    return (
+        only(model, limits)
+        if result is None
+        else replace(result, properties=findings(model, limits))
+    )
 
 
 def _of(options: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]:
@@ -112,7 +132,9 @@ def _of(options: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]:
 def _answered(model: Model, method: str, options: Mapping[str, Any]) -> Result:
     check_precise_for(model, options)
     check_targets(options)
-    return counters.solve_reduced(model, options, lambda reduced, own: _dispatch(reduced, method, own))
+    return counters.solve_reduced(
+        model, options, lambda reduced, own: _dispatch(reduced, method, own)
+    )
 
 
 def _dispatch(model: Model, method: str, options: Mapping[str, Any]) -> Result:
@@ -121,9 +143,14 @@ def _dispatch(model: Model, method: str, options: Mapping[str, Any]) -> Result:
         raise AnalysisError(*dependent)
     if method != AUTO:
         return with_notes(METHODS[method].compute(model, options, "asked for"), model, options)
-    if options.get("horizon") is not None:  # an exact method would return the long-run value instead
+    # an exact method would return the long-run value instead
+    if options.get("horizon") is not None:
         reason = "averages up to a horizon are simulated"
-        return with_notes(simulation.compute(model, reason=reason, **_of(options, SIMULATION_OPTIONS)), model, options)
+        return with_notes(
+            simulation.compute(model, reason=reason, **_of(options, SIMULATION_OPTIONS)),
+            model,
+            options,
+        )
     found = exactly(model, options)
     if not isinstance(found, Result):
         found = _simulated(model, options, _because(found))
@@ -143,24 +170,35 @@ def _simulated(model: Model, options: Mapping[str, Any], why: str) -> Result:
     if known is None:
         return simulation.compute(model, reason=f"{why}: simulated", **sampling)
     rest = replace(model, measures=tuple(m for m in model.measures if m.name not in known.measures))
-    if precise_for := [n for n in sampling.pop("precise_for", None) or () if n not in known.measures]:
+    if precise_for := [
+        n for n in sampling.pop("precise_for", None) or () if n not in known.measures
+    ]:
         sampling["precise_for"] = precise_for
-    drawn = simulation.compute(rest, reason=f"{', '.join(m.name for m in rest.measures)} simulated: {why}", **sampling)
+    drawn = simulation.compute(
+        rest, reason=f"{', '.join(m.name for m in rest.measures)} simulated: {why}", **sampling
+    )
     return with_exact(drawn, known, [m.name for m in model.measures])
 
 
 def _partly(model: Model, options: Mapping[str, Any]) -> Result | None:
-    """The answer of the first exact method that refuses some of the measures alone, to the others."""
+    """The answer of the first exact method that refuses some of the measures alone, to the
+    others.
+    """
     for name, limits, taken in for_some(model):
-        found = _tried(replace(model, measures=taken), METHODS[name], _method_options(model, name, limits, options))
+        found = _tried(
+            replace(model, measures=taken),
+            METHODS[name],
+            _method_options(model, name, limits, options),
+        )
         if isinstance(found, Result):
             return found
     return None
 
 
 def for_some(model: Model) -> Iterator[tuple[str, dict[str, Any], tuple[Measure, ...]]]:
-    """The exact methods that answer some of the measures, but not all, as far as can be told before they compute: each with its limits and
-    what it answers."""
+    """The exact methods that answer some of the measures, but not all, as far as can be told before
+    they compute: each with its limits and what it answers.
+    """
     if len(model.measures) < 2 or joint.refusals(model):
         return
     bare = replace(model, measures=())
@@ -172,10 +210,14 @@ def for_some(model: Model) -> Iterator[tuple[str, dict[str, Any], tuple[Measure,
             yield name, limits, taken
 
 
-def exactly(model: Model, options: Mapping[str, Any] | None = None) -> Result | Sequence[Diagnostic]:
-    """The answer of the first exact method that applies and is quick, as ``auto`` takes it; or why there is none and the simulator answers.
+def exactly(
+    model: Model, options: Mapping[str, Any] | None = None
+) -> Result | Sequence[Diagnostic]:
+    """The answer of the first exact method that applies and is quick, as ``auto`` takes it; or why
+    there is none and the simulator answers.
 
-    AnalysisError where that does not answer either."""
+    AnalysisError where that does not answer either.
+    """
     model = counters.drop_unmeasured(expand_mean_delays(model))
     can_simulate = math.isfinite(budget.remaining()) and not simulation.may(model)
     try:
@@ -184,7 +226,12 @@ def exactly(model: Model, options: Mapping[str, Any] | None = None) -> Result | 
     except budget.TimeLimitError as error:
         if not can_simulate:
             raise
-        return [replace(error.diagnostics[0], message="no exact method finished within its share of the time limit")]
+        return [
+            replace(
+                error.diagnostics[0],
+                message="no exact method finished within its share of the time limit",
+            )
+        ]
 
 
 def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Sequence[Diagnostic]:
@@ -195,7 +242,8 @@ def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Se
         found = _tried(model, METHODS[name], _method_options(model, name, limits, options or {}))
         if isinstance(found, Result):
             return found
-        if name not in (semi_markov.NAME, stateclasses.NAME):  # the last resorts: what the others say tells more
+        # the last resorts: what the others say tells more
+        if name not in (semi_markov.NAME, stateclasses.NAME):
             why = found or why
     if refused:
         _neither(refused, model)
@@ -205,8 +253,9 @@ def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Se
 
 
 def exact_candidates(model: Model) -> Iterator[tuple[str, dict[str, Any]]]:
-    """All exact methods that apply as far as can be told before they compute, each with its limits, in the order in which ``auto`` tries
-    them."""
+    """All exact methods that apply as far as can be told before they compute, each with its limits,
+    in the order in which ``auto`` tries them.
+    """
     if joint.refusals(model):
         return
     chain = not ctmc.may(model)
@@ -217,8 +266,9 @@ def exact_candidates(model: Model) -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def _candidates(model: Model, *, chain: bool) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The exact methods that apply as far as can be told before they compute, the quickest first, each with its limits. ``chain`` says
-    that the Markov chain is one of them."""
+    """The exact methods that apply as far as can be told before they compute, the quickest first,
+    each with its limits. ``chain`` says that the Markov chain is one of them.
+    """
     if not components.may(model):
         yield components.NAME, {}
     if (not chain or productform.markings(model) > MANY_STATES) and not productform.may(model):
@@ -239,7 +289,10 @@ def _candidates(model: Model, *, chain: bool) -> Iterator[tuple[str, dict[str, A
         yield name, {}
     if not schedule.may(model):
         size = max(1, len(model.net.places) + len(model.net.transitions))
-        yield schedule.NAME, {"max_states": max(100, min(AUTO_SCHEDULE, AUTO_SCHEDULE_WORK // size))}
+        yield (
+            schedule.NAME,
+            {"max_states": max(100, min(AUTO_SCHEDULE, AUTO_SCHEDULE_WORK // size))},
+        )
     if not mrp.may(model):
         yield mrp.NAME, {"max_states": AUTO_REGENERATIVE}
     if not semi_markov.may(model):
@@ -257,19 +310,27 @@ def _rounds(model: Model) -> Iterator[tuple[str, dict[str, Any]]]:
 def _with_phases(net: Net) -> float:
     """In how many states of their phases the clocks may be that run at once."""
     chains = [(t, t.distribution.phase_type()) for t in timed_transitions(net)]
-    clocks = [(t, len(chain.alpha)) for t, chain in chains if chain is not None and len(chain.alpha) > 1]
+    clocks = [
+        (t, len(chain.alpha)) for t, chain in chains if chain is not None and len(chain.alpha) > 1
+    ]
     most = max_concurrent_clocks(net, [t for t, _ in clocks]) if clocks else []
-    return math.prod(math.comb(k + phases - 1, k) for k, (_, phases) in zip(most, clocks, strict=True))
+    return math.prod(
+        math.comb(k + phases - 1, k) for k, (_, phases) in zip(most, clocks, strict=True)
+    )
 
 
-def _method_options(model: Model, name: str, limits: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
+def _method_options(
+    model: Model, name: str, limits: Mapping[str, Any], options: Mapping[str, Any]
+) -> dict[str, Any]:
     """Return the options with which ``auto`` tries a method. The caller's override the limits."""
     if name == ctmc.NAME:
         limits = {"max_states": state_limit(model.net, budget.remaining(), _with_phases(model.net))}
     return {**limits, **_of(options, METHODS[name].options)}
 
 
-def _tried(model: Model, method: Method, options: Mapping[str, Any]) -> Result | Sequence[Diagnostic]:
+def _tried(
+    model: Model, method: Method, options: Mapping[str, Any]
+) -> Result | Sequence[Diagnostic]:
     """The answer of a method; or, where the simulator can give one instead, why it gave up."""
     budget.check()
     try:
@@ -284,7 +345,9 @@ def _tried(model: Model, method: Method, options: Mapping[str, Any]) -> Result |
 
 
 def _neither(refused: list[Diagnostic], model: Model) -> None:
-    """Refuse what the simulator does not answer either: what neither method takes, or else why neither takes the whole."""
+    """Refuse what the simulator does not answer either: what neither method takes, or else why
+    neither takes the whole.
+    """
     also = simulation.may(model)
     if also:
         both = [d for d in refused if any((d.code, d.span) == (a.code, a.span) for a in also)]
@@ -297,7 +360,9 @@ def _because(refused: Sequence[Diagnostic]) -> str:
 
 
 def _known(method: str, options: Mapping[str, Any]) -> None:
-    """Unknown methods and options are errors that propose the nearest known one; so are those of the other method."""
+    """Unknown methods and options are errors that propose the nearest known one; so are those of
+    the other method.
+    """
     if method not in (*METHODS, AUTO):
         raise _unknown("method", method, [*METHODS, AUTO])
     allowed = METHODS[method].options if method in METHODS else CHAIN_OPTIONS | SIMULATION_OPTIONS
@@ -306,16 +371,28 @@ def _known(method: str, options: Mapping[str, Any]) -> None:
             owners = [m.name for m in METHODS.values() if name in m.options]
             if owners:
                 message = f"{name} is no option of method {method}, but of {' and '.join(owners)}"
-                raise make_error(AnalysisError, "E0616", message, help=f"leave it out, or choose the method: {owners[0]}")
+                raise make_error(
+                    AnalysisError,
+                    "E0616",
+                    message,
+                    help=f"leave it out, or choose the method: {owners[0]}",
+                )
             check_keywords([name], allowed, f"method {method}")
 
 
 def one_thread(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options of :func:`solve`, for one among many that are answered at a time: by one thread. The answer is the same."""
+    """The options of :func:`solve`, for one among many that are answered at a time: by one thread.
+    The answer is the same.
+    """
     return {**options, "n_jobs": 1} if method in (AUTO, simulation.NAME) else dict(options)
 
 
 def _unknown(what: str, name: str, known: list[str]) -> SpnError:
     near = closest_match(name, known)
     proposal = f"did you mean {near}? " if near else ""
-    return make_error(AnalysisError, "E0616", f"unknown {what}: {name}", help=f"{proposal}known are {', '.join(known)}")
+    return make_error(
+        AnalysisError,
+        "E0616",
+        f"unknown {what}: {name}",
+        help=f"{proposal}known are {', '.join(known)}",
+    )

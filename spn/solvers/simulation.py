@@ -26,7 +26,9 @@ def compute(model: Model, *, reason: str = "", **options: Any) -> Result:
     from spn.simulation import simulate
 
     if math.isfinite(left := budget.remaining()):
-        options["max_seconds"] = min(math.ceil(100 * left) / 100, options.get("max_seconds", math.inf))
+        options["max_seconds"] = min(
+            math.ceil(100 * left) / 100, options.get("max_seconds", math.inf)
+        )
     budget.check()
     try:
         with budget.suspended():

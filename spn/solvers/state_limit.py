@@ -33,7 +33,9 @@ def state_limit(net: Net, seconds: float | None = None, phases: float = 1) -> in
     phases : float
         Estimated number of states per marking.
     """
-    states = STATES_PER_SECOND * (seconds if seconds is not None and math.isfinite(seconds) else DEFAULT_SECONDS)
+    states = STATES_PER_SECOND * (
+        seconds if seconds is not None and math.isfinite(seconds) else DEFAULT_SECONDS
+    )
     if net.links or phases > OVERESTIMATE * states / estimate_markings(net):
         states /= SPECULATIVE_DIVISOR
     return int(max(MIN_STATES, min(states, Limits().memory / BYTES_PER_STATE)))

@@ -1,4 +1,6 @@
-"""All methods for one model: which apply, what refuses the others, what each would cost; and a second method to check a result."""
+"""All methods for one model: which apply, what refuses the others, what each would cost; and a
+second method to check a result.
+"""
 
 from __future__ import annotations
 
@@ -38,15 +40,20 @@ TOO_MANY = frozenset({"E0602", "E0603"})  # markings
 SURE = 0.9999  # confidence of a simulation that checks another method
 ROUNDING = 1e-7  # relative, of exact figures
 # These methods share the state-space exploration, so they cannot check it for each other.
-ALIKE = frozenset({ctmc.NAME, mrp.NAME, semi_markov.NAME, stateclasses.NAME, phasetype.NAME, components.NAME})
-PHASES_SHARE = 0.5  # of the time for a second opinion that phases may take; the rest is left for a simulation
+ALIKE = frozenset(
+    {ctmc.NAME, mrp.NAME, semi_markov.NAME, stateclasses.NAME, phasetype.NAME, components.NAME}
+)
+# of the time for a second opinion that phases may take; the rest is left for a simulation
+PHASES_SHARE = 0.5
 PHASES_STATES = 50_000  # of a chain by phases that is built for a second opinion
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Offer:
-    """A method: whether it applies (``refusals`` is empty), and what it would cost. Some methods tell only from the markings; where these
-    are too many to be explored for that, ``certain`` is False."""
+    """A method: whether it applies (``refusals`` is empty), and what it would cost. Some methods
+    tell only from the markings; where these are too many to be explored for that, ``certain`` is
+    False.
+    """
 
     name: str
     title: str
@@ -62,9 +69,11 @@ class Offer:
 
 @strict_keywords
 def methods(model: Model) -> tuple[Offer, ...]:
-    """What every method says to a model, in the order in which they are listed everywhere; a few thousand markings at most are explored.
+    """What every method says to a model, in the order in which they are listed everywhere; a few
+    thousand markings at most are explored.
 
-    Raises what is wrong with the model itself (SemanticsError, ModelError)."""
+    Raises what is wrong with the model itself (SemanticsError, ModelError).
+    """
     model = drop_unmeasured(validate_model(model))
     return tuple(_offer(m, model) for m in METHODS.values())
 
@@ -83,7 +92,11 @@ def _offer(m: Method, model: Model) -> Offer:
             return replace(offer, refusals=error.diagnostics)
         if m.name == ctmc.NAME:
             return replace(offer, cost=f"more than {most:,} markings")
-        return replace(offer, cost=f"more than {most:,} markings would have to be explored to tell", certain=False)
+        return replace(
+            offer,
+            cost=f"more than {most:,} markings would have to be explored to tell",
+            certain=False,
+        )
 
 
 def _cost(name: str, model: Model) -> str:
@@ -92,7 +105,10 @@ def _cost(name: str, model: Model) -> str:
         case productform.NAME:
             found = stations(model.net)
             assert isinstance(found, Network)
-            return f"{productform.markings(model):.3g} markings, none of them built; {len(found.stations)} stations"
+            return (
+                f"{productform.markings(model):.3g} markings, none of them built; "
+                f"{len(found.stations)} stations"
+            )
         case forkjoin.NAME:
             return "about a second, no markings"
         case max_plus.NAME:
@@ -109,8 +125,10 @@ def _cost(name: str, model: Model) -> str:
 
 
 def taken(model: Model, offers: Sequence[Offer]) -> tuple[str, str]:
-    """What ``--method auto`` takes, and for which measures alone ("" for all): the first exact method that applies, else one that is exact
-    for some measures, else the simulator. Where a method does not tell before it computes, the next one may follow."""
+    """What ``--method auto`` takes, and for which measures alone ("" for all): the first exact
+    method that applies, else one that is exact for some measures, else the simulator. Where a
+    method does not tell before it computes, the next one may follow.
+    """
     model = drop_unmeasured(model)
     applies = {o.name for o in offers if o.applies}
     for name, _ in exact_candidates(model):
@@ -127,9 +145,10 @@ def taken(model: Model, offers: Sequence[Offer]) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Check:
-    """One measure by two methods: the values, and by how much they may differ for all that both say of their errors. ``stated`` is False
-    where the first is an approximation that says nothing of its error: then a difference beyond ``allowed`` is no contradiction, and
-    ``agrees`` is None."""
+    """One measure by two methods: the values, and by how much they may differ for all that both say
+    of their errors. ``stated`` is False where the first is an approximation that says nothing of
+    its error: then a difference beyond ``allowed`` is no contradiction, and ``agrees`` is None.
+    """
 
     first: float
     second: float
@@ -139,7 +158,11 @@ class Check:
     @property
     def agrees(self) -> bool | None:
         same = self.first == self.second or (math.isnan(self.first) and math.isnan(self.second))
-        return same or abs(self.first - self.second) <= self.allowed or (False if self.stated else None)
+        return (
+            same
+            or abs(self.first - self.second) <= self.allowed
+            or (False if self.stated else None)
+        )
 
     @property
     def apart(self) -> float:
@@ -151,9 +174,11 @@ class Check:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verification:
-    """A result beside that of an independent ``method``. ``agrees`` is None where no other method answered, and where an approximation
-    without a stated error differs. ``passed_over``: why phases or another method that began to compute before gave no answer, "" where
-    none did. ``also``: a method that agrees too, but shares a part of the first one's way, "" where none was asked."""
+    """A result beside that of an independent ``method``. ``agrees`` is None where no other method
+    answered, and where an approximation without a stated error differs. ``passed_over``: why phases
+    or another method that began to compute before gave no answer, "" where none did. ``also``: a
+    method that agrees too, but shares a part of the first one's way, "" where none was asked.
+    """
 
     method: str
     reason: str
@@ -175,15 +200,21 @@ class Verification:
 
 
 @strict_keywords
-def verify(model: Model, result: Result, *, seed: int | None = None, max_seconds: float = 60.0) -> Verification:
-    """Ask a second, independent method and compare every measure, each within the errors that both state: rounding of exact figures
-    (1e-7), the error estimated for phases, the half-width of a simulation (at 99.99 %).
+def verify(
+    model: Model, result: Result, *, seed: int | None = None, max_seconds: float = 60.0
+) -> Verification:
+    """Ask a second, independent method and compare every measure, each within the errors that both
+    state: rounding of exact figures (1e-7), the error estimated for phases, the half-width of a
+    simulation (at 99.99 %).
 
-    Another exact method where one applies that shares nothing with the first but the reading of the model, else phases in place of general
-    distributions, else a simulation. Methods that explore the markings alike check each other's figures to the last digits, not the markings: where
-    one of them agrees, the simulation is asked as well. A simulated result is checked by another simulation with other random numbers if
-    there is nothing else. ``max_seconds`` bounds phases (half of it) and simulation; where phases do not settle within it, the simulation
-    checks, and ``passed_over`` says why."""
+    Another exact method where one applies that shares nothing with the first but the reading of the
+    model, else phases in place of general distributions, else a simulation. Methods that explore
+    the markings alike check each other's figures to the last digits, not the markings: where one of
+    them agrees, the simulation is asked as well. A simulated result is checked by another
+    simulation with other random numbers if there is nothing else. ``max_seconds`` bounds phases
+    (half of it) and simulation; where phases do not settle within it, the simulation checks, and
+    ``passed_over`` says why.
+    """
     if not result.measures:
         return Verification(method="", reason="there are no measures to compare", checks={})
     why, passed_over = "no other method applies", ""
@@ -200,10 +231,13 @@ def verify(model: Model, result: Result, *, seed: int | None = None, max_seconds
             why = error.diagnostics[0].message
             passed_over = f"{name}: {why}" if name == phasetype.NAME else passed_over
             continue
-        if second.converged or name == simulation.NAME:  # whose intervals hold, however wide they are still
+        # whose intervals hold, however wide they are still
+        if second.converged or name == simulation.NAME:
             checks = _compared(result, second)
             also = near.method if near is not None else ""
-            found = Verification(method=name, reason=second.reason, checks=checks, passed_over=passed_over, also=also)
+            found = Verification(
+                method=name, reason=second.reason, checks=checks, passed_over=passed_over, also=also
+            )
             if found.agrees is False or not _alike(name, result):
                 return found
             near = found
@@ -218,7 +252,11 @@ def _compute(name: str, model: Model, options: Mapping[str, Any]) -> Result:
 
 def _alike(name: str, result: Result) -> bool:
     """Whether a method shares more with what gave a result than the reading of the model."""
-    used = {p["method"] for p in result.details["parts"]} if result.method == components.NAME else set()
+    used = (
+        {p["method"] for p in result.details["parts"]}
+        if result.method == components.NAME
+        else set()
+    )
     return name in used or any({name, other} <= ALIKE for other in {result.method, *used})
 
 
@@ -228,12 +266,21 @@ def _unsettled(name: str, second: Result) -> str:
     return f"{name} did not converge{f': {stopped}' if stopped else ''}"
 
 
-def _others(model: Model, result: Result, seed: int | None, max_seconds: float) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Methods with their options, those that share least with the first one first, as far as they are exact."""
+def _others(
+    model: Model, result: Result, seed: int | None, max_seconds: float
+) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Methods with their options, those that share least with the first one first, as far as they
+    are exact.
+    """
     exact = [(name, limits) for name, limits in exact_candidates(model) if name != result.method]
     yield from sorted(exact, key=lambda e: _alike(e[0], result))
-    last = bool(simulation.may(model))  # then phases are asked though they explore the markings like the first method
-    if (last or not _alike(phasetype.NAME, result)) and ctmc.may(model) and not phasetype.may(model):
+    # then phases are asked though they explore the markings like the first method
+    last = bool(simulation.may(model))
+    if (
+        (last or not _alike(phasetype.NAME, result))
+        and ctmc.may(model)
+        and not phasetype.may(model)
+    ):
         yield (
             phasetype.NAME,
             {"max_states": PHASES_STATES, "max_seconds": PHASES_SHARE * max_seconds},
@@ -245,13 +292,21 @@ def _others(model: Model, result: Result, seed: int | None, max_seconds: float) 
 
 def _stated(r: Result, name: str) -> bool:
     """Whether a result says how far a value may be off: by an interval, or because it is exact."""
-    return r.measures[name].half_width is not None or r.method == simulation.NAME or METHODS[r.method].exact
+    return (
+        r.measures[name].half_width is not None
+        or r.method == simulation.NAME
+        or METHODS[r.method].exact
+    )
 
 
 def _compared(first: Result, second: Result) -> dict[str, Check]:
     found = {}
     for name, a in first.measures.items():
         b = second.measures[name]
-        widths = [v.half_width if v.half_width is not None else ROUNDING * abs(v.value) for v in (a, b)]
-        found[name] = Check(first=a.value, second=b.value, allowed=math.fsum(widths), stated=_stated(first, name))
+        widths = [
+            v.half_width if v.half_width is not None else ROUNDING * abs(v.value) for v in (a, b)
+        ]
+        found[name] = Check(
+            first=a.value, second=b.value, allowed=math.fsum(widths), stated=_stated(first, name)
+        )
     return found

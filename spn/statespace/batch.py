@@ -1,7 +1,8 @@
 """The semantics applied to many markings at once.
 
-Arcs of constant multiplicity are array arithmetic. Everything that depends on the marking (guards, multiplicities, weights, speeds) is
-asked of :mod:`spn.core.net.semantics`, once for each distinct sub-marking of the places it reads, so that there is no second definition.
+Arcs of constant multiplicity are array arithmetic. Everything that depends on the marking (guards,
+multiplicities, weights, speeds) is asked of :mod:`spn.core.net.semantics`, once for each distinct
+sub-marking of the places it reads, so that there is no second definition.
 """
 
 from __future__ import annotations
@@ -24,8 +25,10 @@ WIDEST_KEY = 2**62
 
 @dataclass(frozen=True, slots=True)
 class Test:
-    """One condition for enabling, in the order in which the semantics reads them. ``rules`` hold this condition alone; it depends on
-    ``places`` only. ``limits`` says that it gives the degree (the input arcs), not just yes or no."""
+    """One condition for enabling, in the order in which the semantics reads them. ``rules`` hold
+    this condition alone; it depends on ``places`` only. ``limits`` says that it gives the degree
+    (the input arcs), not just yes or no.
+    """
 
     rules: Rules
     places: tuple[int, ...]
@@ -35,8 +38,9 @@ class Test:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A transition prepared for arrays: its tests, and what a firing reads and changes. ``delta`` is the change per place where it
-    is the same in every marking, else None."""
+    """A transition prepared for arrays: its tests, and what a firing reads and changes. ``delta``
+    is the change per place where it is the same in every marking, else None.
+    """
 
     tests: tuple[Test, ...]
     reads: tuple[int, ...]
@@ -52,7 +56,9 @@ class Batch:
 
 
 def batch(r: Rules) -> Batch:
-    """Prepare the transitions of a net for :func:`degrees`, :func:`fired`, :func:`weights` and :func:`clock_rates`."""
+    """Prepare the transitions of a net for :func:`degrees`, :func:`fired`, :func:`weights` and
+    :func:`clock_rates`.
+    """
     steps = tuple(_step(r, t) for t in range(len(r.transitions)))
     return Batch(r, steps, tuple(t for t in r.timed if _timed(r, t).transfer is not None))
 
@@ -63,7 +69,7 @@ def _timed(r: Rules, t: int) -> Timed:
     return transition
 
 
-# --- preparation ------------------------------------------------------------------------------------------------------------
+# --- preparation ----------------------------------------------------------------------------------
 
 
 def _step(r: Rules, t: int) -> Step:
@@ -85,9 +91,18 @@ def _delta(r: Rules, tr: TransitionRules) -> Ints | None:
 
 
 def _tests(r: Rules, t: int) -> list[Test]:
-    """Guard, inputs, tests, inhibitors, capacities: each alone, none where there is nothing to test."""
+    """Guard, inputs, tests, inhibitors, capacities: each alone, none where there is nothing to
+    test.
+    """
     tr = r.transitions[t]
-    bare = replace(tr, transition=replace(tr.transition, guard=None), inputs=(), tests=(), inhibitors=(), bounded=False)
+    bare = replace(
+        tr,
+        transition=replace(tr.transition, guard=None),
+        inputs=(),
+        tests=(),
+        inhibitors=(),
+        bounded=False,
+    )
     full = tuple(g for g in tr.outputs if r.capacities[g.place] is not None)
     into = {g.place for g in full}
     alone = [
@@ -95,7 +110,11 @@ def _tests(r: Rules, t: int) -> list[Test]:
         replace(bare, inputs=tr.inputs) if tr.inputs else None,
         *(replace(bare, tests=(g,)) for g in tr.tests),
         *(replace(bare, inhibitors=(g,)) for g in tr.inhibitors),
-        replace(bare, inputs=tuple(g for g in tr.inputs if g.place in into), outputs=full, bounded=True) if tr.bounded else None,
+        replace(
+            bare, inputs=tuple(g for g in tr.inputs if g.place in into), outputs=full, bounded=True
+        )
+        if tr.bounded
+        else None,
     ]
     return [_test(r, t, part) for part in alone if part is not None]
 
@@ -103,7 +122,11 @@ def _tests(r: Rules, t: int) -> list[Test]:
 def _test(r: Rules, t: int, part: TransitionRules) -> Test:
     groups = (*part.inputs, *part.tests, *part.inhibitors, *(part.outputs if part.bounded else ()))
     guard = part.transition.guard
-    places = {g.place for g in groups} | _read_by(r, groups) | (_indices(r, guard) if guard is not None else set())
+    places = (
+        {g.place for g in groups}
+        | _read_by(r, groups)
+        | (_indices(r, guard) if guard is not None else set())
+    )
     constant = guard is None and not part.bounded and all(g.constant is not None for g in groups)
     rules = replace(r, transitions=(*r.transitions[:t], part, *r.transitions[t + 1 :]))
     return Test(rules, tuple(sorted(places)), bool(part.inputs) and not part.bounded, constant)
@@ -118,7 +141,7 @@ def _read_by(r: Rules, groups: Sequence[PlaceArcs]) -> set[int]:
     return set().union(*(_indices(r, a.multiplicity) for a in arcs)) if arcs else set()
 
 
-# --- distinct sub-markings --------------------------------------------------------------------------------------------------
+# --- distinct sub-markings ------------------------------------------------------------------------
 
 
 def distinct(rows: Ints) -> tuple[Ints, Ints]:
@@ -141,22 +164,30 @@ def distinct(rows: Ints) -> tuple[Ints, Ints]:
     return first, inverse
 
 
-def tabulate(markings: Ints | Markings, places: Sequence[int], f: Callable[[Marking], float]) -> Floats:
-    """f of every marking, where f depends on the given places only: asked once for each distinct sub-marking."""
+def tabulate(
+    markings: Ints | Markings, places: Sequence[int], f: Callable[[Marking], float]
+) -> Floats:
+    """f of every marking, where f depends on the given places only: asked once for each distinct
+    sub-marking.
+    """
     if len(markings) == 0:
         return np.zeros(0)
     if not places:
         return np.full(len(markings), f(tuple(markings[0].tolist())))
-    first, inverse = distinct(markings.columns(places) if isinstance(markings, Markings) else markings[:, list(places)])
+    first, inverse = distinct(
+        markings.columns(places) if isinstance(markings, Markings) else markings[:, list(places)]
+    )
     known = np.array([f(tuple(row)) for row in markings[first].tolist()], dtype=np.float64)
     return known[inverse]
 
 
-# --- the semantics ----------------------------------------------------------------------------------------------------------
+# --- the semantics --------------------------------------------------------------------------------
 
 
 def degrees(b: Batch, t: int, markings: Ints) -> Ints:
-    """Enabling degree of a transition in each marking, as :func:`spn.core.net.semantics.enabling_degree`."""
+    """Enabling degree of a transition in each marking, as
+    :func:`spn.core.net.semantics.enabling_degree`.
+    """
     budget.check()
     degree = np.ones(len(markings), dtype=np.int64)
     alive = np.arange(len(markings))
@@ -174,7 +205,9 @@ def degrees(b: Batch, t: int, markings: Ints) -> Ints:
 def _degree(test: Test, t: int, markings: Ints) -> Ints:
     if test.constant:
         return _constant_degree(test.rules.transitions[t], markings)
-    return tabulate(markings, test.places, lambda m: semantics.enabling_degree(test.rules, t, m)).astype(np.int64)
+    return tabulate(
+        markings, test.places, lambda m: semantics.enabling_degree(test.rules, t, m)
+    ).astype(np.int64)
 
 
 def _constant_degree(part: TransitionRules, markings: Ints) -> Ints:
@@ -205,7 +238,10 @@ def fired(b: Batch, t: int, markings: Ints) -> Ints:
     if len(markings) and step.changes:
         changes = list(step.changes)
         first, inverse = distinct(markings[:, list(step.reads)])
-        after = np.array([semantics.fire(b.rules, t, tuple(row)) for row in markings[first].tolist()], dtype=np.int64)
+        after = np.array(
+            [semantics.fire(b.rules, t, tuple(row)) for row in markings[first].tolist()],
+            dtype=np.int64,
+        )
         new[:, changes] = after[:, changes][inverse]
     return new
 
@@ -224,8 +260,10 @@ def speeds(b: Batch, t: int, markings: Ints) -> Floats:
 
 @dataclass(frozen=True, slots=True)
 class Clocks:
-    """For each timed transition in each marking (columns in the order of ``Rules.timed``): how many clocks ``run``, the ``rate`` at which
-    each works, and the ``share`` of its links that each gets (0 for one that moves nothing)."""
+    """For each timed transition in each marking (columns in the order of ``Rules.timed``): how many
+    clocks ``run``, the ``rate`` at which each works, and the ``share`` of its links that each gets
+    (0 for one that moves nothing).
+    """
 
     run: Ints
     rate: Floats
@@ -252,7 +290,15 @@ def clocks(b: Batch, markings: Ints) -> Clocks:
 def _shares(b: Batch, markings: Ints, moving: Ints) -> Floats:
     """Link rate of one transfer of each transition, given how many of each move."""
     r = b.rules
-    read = sorted(set().union(*(_indices(r, transfer.share) for t in b.transfers if (transfer := _timed(r, t).transfer) is not None)))
+    read = sorted(
+        set().union(
+            *(
+                _indices(r, transfer.share)
+                for t in b.transfers
+                if (transfer := _timed(r, t).transfer) is not None
+            )
+        )
+    )
     first, inverse = distinct(np.hstack([moving, markings[:, read]]))
     table = np.zeros((len(first), len(b.transfers)))
     for row, i in enumerate(first.tolist()):
@@ -262,11 +308,19 @@ def _shares(b: Batch, markings: Ints, moving: Ints) -> Floats:
     return table[inverse]
 
 
-def choices(b: Batch, markings: Ints) -> tuple[Ints, Ints, Floats, np.ndarray[tuple[int], np.dtype[np.bool_]]]:
-    """The immediates that may fire: row, transition, weight (> 0), sorted; and which rows are vanishing."""
+def choices(
+    b: Batch, markings: Ints
+) -> tuple[Ints, Ints, Floats, np.ndarray[tuple[int], np.dtype[np.bool_]]]:
+    """The immediates that may fire: row, transition, weight (> 0), sorted; and which rows are
+    vanishing.
+    """
     r = b.rules
     vanishing = np.zeros(len(markings), dtype=bool)
-    rows, names, values = [np.zeros(0, dtype=np.int64)], [np.zeros(0, dtype=np.int64)], [np.zeros(0)]
+    rows, names, values = (
+        [np.zeros(0, dtype=np.int64)],
+        [np.zeros(0, dtype=np.int64)],
+        [np.zeros(0)],
+    )
     for priority in sorted({_priority(r, t) for t in r.immediates}, reverse=True):
         open_rows = np.flatnonzero(~vanishing)
         for t in (t for t in sorted(r.immediates) if _priority(r, t) == priority):
@@ -288,7 +342,9 @@ def _priority(r: Rules, t: int) -> int:
     return transition.priority
 
 
-def _weighted(r: Rules, markings: Ints, vanishing: np.ndarray[tuple[int], np.dtype[np.bool_]], rows: Ints) -> None:
+def _weighted(
+    r: Rules, markings: Ints, vanishing: np.ndarray[tuple[int], np.dtype[np.bool_]], rows: Ints
+) -> None:
     """Where a vanishing marking has no immediate of positive weight, let the semantics say so."""
     lost = vanishing.copy()
     lost[rows] = False

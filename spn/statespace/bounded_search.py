@@ -1,4 +1,6 @@
-"""The markings that are met first: what shows in a few of them need not wait for the whole state space."""
+"""The markings that are met first: what shows in a few of them need not wait for the whole state
+space.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +15,14 @@ from spn.core.net.semantics import Rules
 MOST = 150
 FIRED = 100  # immediates, one after another
 
-Met = tuple[Marking, bool, list[tuple[int, Marking]]]  # whether it is vanishing; the transitions that may fire, and the markings after
+# whether it is vanishing; the transitions that may fire, and the markings after
+Met = tuple[Marking, bool, list[tuple[int, Marking]]]
 
 
 def early(net: Net) -> Iterator[Met]:
-    """Markings from the initial one on, breadth first, up to some :data:`MOST` of them; then as many on one way from there, beyond the many
-    orders in which immediates may fire."""
+    """Markings from the initial one on, breadth first, up to some :data:`MOST` of them; then as
+    many on one way from there, beyond the many orders in which immediates may fire.
+    """
     r = semantics.rules(net)
     start = initial_marking(net)
     queue, seen, told = deque([start]), {start}, set[Marking]()
@@ -45,12 +49,18 @@ def _met(r: Rules, m: Marking) -> Met:
     ways = [t for t, _ in semantics.enabled_immediates(r, m)]
     vanishing = bool(ways)
     if not vanishing:
-        ways = [t for t in r.timed if semantics.enabling_degree(r, t, m) > 0 and semantics.speed(r, t, m) > 0]
+        ways = [
+            t
+            for t in r.timed
+            if semantics.enabling_degree(r, t, m) > 0 and semantics.speed(r, t, m) > 0
+        ]
     return m, vanishing, [(t, semantics.fire(r, t, m)) for t in ways]
 
 
 def max_concurrent_clocks(net: Net, chosen: Sequence[Timed]) -> tuple[int, ...]:
-    """Of each transition chosen how many clocks run, in the one of the first markings in which most of them do."""
+    """Of each transition chosen how many clocks run, in the one of the first markings in which most
+    of them do.
+    """
     r, index = semantics.rules(net), transition_index(net)
     places = [index[t.name] for t in chosen]
     tangible = (m for m, vanishing, _ in early(net) if not vanishing)

@@ -1,7 +1,8 @@
 """Exploration of a large state space by the kernel, on packed markings.
 
-Places get fields as wide as the bounds known say, or as narrow as can be where there are none. A firing that puts more tokens into a place
-than its field holds stops the kernel: all markings are packed anew with a wider field, so that nothing is ever cut off.
+Places get fields as wide as the bounds known say, or as narrow as can be where there are none. A
+firing that puts more tokens into a place than its field holds stops the kernel: all markings are
+packed anew with a wider field, so that nothing is ever cut off.
 """
 
 from __future__ import annotations
@@ -35,9 +36,11 @@ SLOT, PARENT, LENGTH, WORD, ARC, LABEL = 8, 4, 4, 8, 12, 4  # bytes
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Explored:
-    """What the kernel found. Row i of the arcs, ``indptr[i]`` to ``indptr[i + 1]``, belongs to state i. Of a chain the markings are the
-    tangible ones, rows are sorted and merged, and ``starts`` and ``chances`` are the initial distribution; of a graph they are all
-    markings, and ``via`` and ``transition`` name the transitions by which states were found and of arcs."""
+    """What the kernel found. Row i of the arcs, ``indptr[i]`` to ``indptr[i + 1]``, belongs to
+    state i. Of a chain the markings are the tangible ones, rows are sorted and merged, and
+    ``starts`` and ``chances`` are the initial distribution; of a graph they are all markings, and
+    ``via`` and ``transition`` name the transitions by which states were found and of arcs.
+    """
 
     markings: Markings
     indptr: Whole
@@ -52,9 +55,13 @@ class Explored:
 
 
 class Bench:
-    """The registers of the kernels with the arrays they point to: what any kernel of this package works on."""
+    """The registers of the kernels with the arrays they point to: what any kernel of this package
+    works on.
+    """
 
-    def __init__(self, rules: Rules, net: CompiledNet, distribution: Floats, found: Fields, *, chain: bool) -> None:
+    def __init__(
+        self, rules: Rules, net: CompiledNet, distribution: Floats, found: Fields, *, chain: bool
+    ) -> None:
         self.rules, self.net, self.distribution = rules, net, distribution
         self.registers: Ints = np.zeros(at.R_SIZE, dtype=np.int64)
         self.registers[at.R_CHAIN] = int(chain)
@@ -98,17 +105,29 @@ class Bench:
 
     def lay_out(self, found: Fields) -> None:
         self.fields = found
-        self.hold(at.R_FIELDS, np.ascontiguousarray(found.table.reshape(-1) if found.table.size else np.zeros(3, dtype=np.int64)))
+        self.hold(
+            at.R_FIELDS,
+            np.ascontiguousarray(
+                found.table.reshape(-1) if found.table.size else np.zeros(3, dtype=np.int64)
+            ),
+        )
         self.set(at.R_WIDTH, found.width)
         self.hold(at.R_DELTAS, self._deltas())
         if found.guarded:
             self.hold(at.R_GUARDS, guards(found))
-            self.hold(at.R_PLAIN, plain_records(self.rules, self.net, self.distribution, found, chain=self.get(at.R_CHAIN) != 0))
+            self.hold(
+                at.R_PLAIN,
+                plain_records(
+                    self.rules, self.net, self.distribution, found, chain=self.get(at.R_CHAIN) != 0
+                ),
+            )
         else:
             self.set(at.R_GUARDS, 0)
 
     def _deltas(self) -> Ints:
-        """What each firing adds to the words of a marking; carries between fields cancel out, since no field runs over."""
+        """What each firing adds to the words of a marking; carries between fields cancel out, since
+        no field runs over.
+        """
         deltas = np.zeros((max(1, len(self.rules.transitions)), self.fields.width), dtype=np.uint64)
         for t, tr in enumerate(self.rules.transitions):
             if tr.flushes or any(g.constant is None for g in (*tr.inputs, *tr.outputs)):
@@ -122,13 +141,26 @@ class Bench:
 
 
 class Search:
-    """One exploration. ``distribution``: rate of each transition's exponential distribution per unit of its clock's rate; ``most``: the bounds known of
-    places, a guess where they are not. Work that goes over links is not for the kernel."""
+    """One exploration. ``distribution``: rate of each transition's exponential distribution per
+    unit of its clock's rate; ``most``: the bounds known of places, a guess where they are not. Work
+    that goes over links is not for the kernel.
+    """
 
-    def __init__(self, rules: Rules, net: CompiledNet, distribution: Floats, watch: Watch, most: Sequence[int], *, chain: bool) -> None:
+    def __init__(
+        self,
+        rules: Rules,
+        net: CompiledNet,
+        distribution: Floats,
+        watch: Watch,
+        most: Sequence[int],
+        *,
+        chain: bool,
+    ) -> None:
         self.rules, self.watch, self.chain = rules, watch, chain
         self.places = len(rules.net.places)
-        self.bench = Bench(rules, net, distribution, fields([min(k, 2**WIDEST - 1) for k in most]), chain=chain)
+        self.bench = Bench(
+            rules, net, distribution, fields([min(k, 2**WIDEST - 1) for k in most]), chain=chain
+        )
         self.bench.set(at.R_HEAD, -1)
         self.starts, self.chances = np.zeros(0, dtype=np.int64), np.zeros(0)
         self._reserve_entries(at.BLOCK * (len(rules.transitions) + 2))
@@ -150,18 +182,26 @@ class Search:
 
     def ends(self) -> list[int]:
         found = self._markings()
-        return list(dict.fromkeys([self.count - 1, *(int(found.column(p).argmax()) for p in fullest(found.most()))]))
+        return list(
+            dict.fromkeys(
+                [self.count - 1, *(int(found.column(p).argmax()) for p in fullest(found.most()))]
+            )
+        )
 
     def way(self, state: int, longest: int) -> list[Marking]:
         states = path_to(state, self._halves(at.R_PARENT))[-longest:]
         way = [tuple(m) for m in self._markings()[states].tolist()]
         first: Marking = tuple(self.bench.net.initial.tolist())
-        return way if way[0] == first or self._halves(at.R_PARENT)[states[0]] >= 0 else [first, *way]
+        return (
+            way if way[0] == first or self._halves(at.R_PARENT)[states[0]] >= 0 else [first, *way]
+        )
 
     # --- the search
 
     def run(self) -> Explored | None:
-        """All states; None where immediates lead round in circles or through very many markings, which a chain is not built over."""
+        """All states; None where immediates lead round in circles or through very many markings,
+        which a chain is not built over.
+        """
         while True:
             budget.check()
             begun = self.bench.get(at.R_HEAD) >= 0
@@ -186,7 +226,9 @@ class Search:
         elif status == at.ROOM:
             self._make_room()
         elif status == at.ARCS:
-            self._reserve_arcs(self._roomier(self.arcs, self.per_arc(), self.count * self.per_state()))
+            self._reserve_arcs(
+                self._roomier(self.arcs, self.per_arc(), self.count * self.per_state())
+            )
         elif status == at.ENTRIES:
             self._reserve_entries(2 * self.bench.get(at.R_ENTRY_ROOM))
         elif status == at.WIDEN:
@@ -209,7 +251,13 @@ class Search:
     # --- room
 
     def per_state(self) -> float:
-        return WORD * self.bench.fields.width + SLOT / FULLEST + PARENT + LENGTH + (0 if self.chain else LABEL)
+        return (
+            WORD * self.bench.fields.width
+            + SLOT / FULLEST
+            + PARENT
+            + LENGTH
+            + (0 if self.chain else LABEL)
+        )
 
     def per_arc(self) -> float:
         return ARC + (0 if self.chain else LABEL)
@@ -226,7 +274,9 @@ class Search:
             raise self.watch.too_large(self, self.arcs)
         return min(left, max(GROWTH * used, need))
 
-    def _enlarged(self, register: int, shape: tuple[int, ...], kind: type[np.generic], used: int) -> None:
+    def _enlarged(
+        self, register: int, shape: tuple[int, ...], kind: type[np.generic], used: int
+    ) -> None:
         grown = np.empty(shape, dtype=kind)
         if used:
             grown[:used] = self.bench.held[register][:used]
@@ -251,9 +301,13 @@ class Search:
         self._table()
 
     def _table(self) -> None:
-        """A table with room for half as many states again as there are, the old one let go before; filled when it is too full."""
+        """A table with room for half as many states again as there are, the old one let go before;
+        filled when it is too full.
+        """
         n = self.count
-        slots = 1 << max(12, int((n * 1.4 + self.bench.get(at.R_ENTRY_ROOM)) / FULLEST).bit_length())
+        slots = 1 << max(
+            12, int((n * 1.4 + self.bench.get(at.R_ENTRY_ROOM)) / FULLEST).bit_length()
+        )
         self.bench.held.pop(at.R_SLOTS, None)
         self.bench.hold(at.R_SLOTS, np.zeros(slots, dtype=np.int64))
         self.bench.set(at.R_MASK, slots - 1)
@@ -270,7 +324,9 @@ class Search:
         self.bench.set(at.R_ARC_ROOM, arcs)
 
     def _reserve_entries(self, entries: int) -> None:
-        self.bench.hold(at.R_ENTRIES, np.empty(entries * (at.E_SIZE + self.bench.fields.width), dtype=np.int64))
+        self.bench.hold(
+            at.R_ENTRIES, np.empty(entries * (at.E_SIZE + self.bench.fields.width), dtype=np.int64)
+        )
         self.bench.set(at.R_ENTRY_ROOM, entries)
 
     def _widen(self, place: int, tokens: int) -> None:
@@ -282,7 +338,12 @@ class Search:
         flat = [np.ascontiguousarray(f.table.reshape(-1)) for f in (old, new)]
         scratch = np.zeros(self.places, dtype=np.int64)
         before = self.bench.held[at.R_WORDS].view(np.int64)
-        assert kernels.repack(before, flat[0], old.width, self.count, words, flat[1], new.width, scratch) < 0
+        assert (
+            kernels.repack(
+                before, flat[0], old.width, self.count, words, flat[1], new.width, scratch
+            )
+            < 0
+        )
         self.bench.lay_out(new)
         self.bench.hold(at.R_WORDS, words)
         self._reserve_entries(self.bench.get(at.R_ENTRY_ROOM))
@@ -299,7 +360,11 @@ class Search:
     def _explored(self) -> Explored:
         n, arcs = self.count, self.arcs
         self.bench.held.pop(at.R_SLOTS)
-        indptr: Whole = np.zeros(n + 1, dtype=np.int32) if arcs <= MAX_STATES else np.zeros(n + 1, dtype=np.int64)
+        indptr: Whole = (
+            np.zeros(n + 1, dtype=np.int32)
+            if arcs <= MAX_STATES
+            else np.zeros(n + 1, dtype=np.int64)
+        )
         np.cumsum(self._halves(at.R_LENGTHS)[:n], out=indptr[1:])
         nothing = np.zeros(0, dtype=np.int32)
         return Explored(
@@ -328,6 +393,7 @@ class Search:
         return make_error(
             AnalysisError,
             "E0603",
-            f"a rate or a number of tokens is too large to compute with in marking {semantics.marking_text(self.rules.net, m)}",
+            "a rate or a number of tokens is too large to compute with in marking "
+            f"{semantics.marking_text(self.rules.net, m)}",
             help="scale the model's units, or bound its places",
         )

@@ -1,4 +1,6 @@
-"""From a net with exponential distributions to the Markov chain on its tangible markings, with reward rates."""
+"""From a net with exponential distributions to the Markov chain on its tangible markings, with
+reward rates.
+"""
 
 from __future__ import annotations
 
@@ -29,13 +31,16 @@ def explore(
     compiled: int | None = None,
     canonical: Canonical | None = None,
 ) -> StateSpace:
-    """The state space of a net all of whose distributions are exponential, vanishing markings eliminated exactly.
+    """The state space of a net all of whose distributions are exponential, vanishing markings
+    eliminated exactly.
 
-    ``rewards`` are the primitives whose mean per second in each state is wanted. ``narrow`` (states) is the width of a search level up to
-    which markings are expanded one by one, ``compiled`` the number of states from which a kernel passes over vanishing markings as it meets
-    them; they change the order of the states, not the chain. ``canonical`` is that of :func:`spn.statespace.graph.explore_graph`. Raises
-    SemanticsError for a timeless trap and for markings in which the net means nothing, AnalysisError for an unbounded net and for one
-    beyond the limits.
+    ``rewards`` are the primitives whose mean per second in each state is wanted. ``narrow``
+    (states) is the width of a search level up to which markings are expanded one by one,
+    ``compiled`` the number of states from which a kernel passes over vanishing markings as it meets
+    them; they change the order of the states, not the chain. ``canonical`` is that of
+    :func:`spn.statespace.graph.explore_graph`. Raises SemanticsError for a timeless trap and for
+    markings in which the net means nothing, AnalysisError for an unbounded net and for one beyond
+    the limits.
     """
     limits = limits or Limits()
     graph = small_graph(net, limits, narrow=narrow, compiled=compiled, canonical=canonical)
@@ -43,10 +48,14 @@ def explore(
         return state_space_of(net, graph, rewards, limits)
     from spn.statespace.large import chain
 
-    return chain(semantics.rules(net), rewards, limits) or state_space_of(net, large_graph(net, limits), rewards, limits)
+    return chain(semantics.rules(net), rewards, limits) or state_space_of(
+        net, large_graph(net, limits), rewards, limits
+    )
 
 
-def state_space_of(net: Net, graph: Graph, rewards: Sequence[Primitive], limits: Limits) -> StateSpace:
+def state_space_of(
+    net: Net, graph: Graph, rewards: Sequence[Primitive], limits: Limits
+) -> StateSpace:
     """The chain on the tangible markings of a reachability graph."""
     r = semantics.rules(net)
     firing = [p for p in dict.fromkeys(rewards) if isinstance(p, FiringRate)]
@@ -56,9 +65,19 @@ def state_space_of(net: Net, graph: Graph, rewards: Sequence[Primitive], limits:
     tangible = np.flatnonzero(~graph.vanishing)
     markings = graph.markings.rows(tangible)
     timed = np.flatnonzero(~graph.vanishing[graph.source])
-    dead, stuck = absorbing(r, markings, np.bincount(number[graph.source[timed]], minlength=len(tangible)))
-    known: dict[Primitive, Floats] = dict(zip(firing, _firing_rates(graph, timed, number, values, passing, len(tangible)).T, strict=True))
-    known.update(state_rewards(net, markings, [p for p in rewards if not isinstance(p, FiringRate)]))
+    dead, stuck = absorbing(
+        r, markings, np.bincount(number[graph.source[timed]], minlength=len(tangible))
+    )
+    known: dict[Primitive, Floats] = dict(
+        zip(
+            firing,
+            _firing_rates(graph, timed, number, values, passing, len(tangible)).T,
+            strict=True,
+        )
+    )
+    known.update(
+        state_rewards(net, markings, [p for p in rewards if not isinstance(p, FiringRate)])
+    )
     return StateSpace(
         net=net,
         markings=markings,
@@ -73,7 +92,9 @@ def state_space_of(net: Net, graph: Graph, rewards: Sequence[Primitive], limits:
 
 
 def _rates(graph: Graph, timed: Ints, passing: Passages, number: Ints, n: int) -> Rates:
-    """Rates between tangible states: direct firings, and firings into a vanishing state times its passages."""
+    """Rates between tangible states: direct firings, and firings into a vanishing state times its
+    passages.
+    """
     source, target, weight = graph.source[timed], graph.target[timed], graph.weight[timed]
     into = np.flatnonzero(graph.vanishing[target])
     straight = np.flatnonzero(~graph.vanishing[target])
@@ -94,11 +115,13 @@ def initial_distribution(graph: Graph, passing: Passages, number: Ints, n: int) 
     return initial
 
 
-# --- rewards ----------------------------------------------------------------------------------------------------------------
+# --- rewards --------------------------------------------------------------------------------------
 
 
 def firing_values(r: Rules, graph: Graph, firing: Sequence[FiringRate]) -> Floats:
-    """What each arc's firing counts for each firing rate: the value in the marking just before, 0 for other transitions."""
+    """What each arc's firing counts for each firing rate: the value in the marking just before, 0
+    for other transitions.
+    """
     index = transition_index(r.net)
     values = np.zeros((len(graph.source), len(firing)))
     for column, primitive in enumerate(firing):
@@ -107,8 +130,12 @@ def firing_values(r: Rules, graph: Graph, firing: Sequence[FiringRate]) -> Float
     return values
 
 
-def _firing_rates(graph: Graph, timed: Ints, number: Ints, values: Floats, passing: Passages, n: int) -> Floats:
-    """Mean reward per second in each tangible state (states, rewards): its own firings, and those of immediates that follow at once."""
+def _firing_rates(
+    graph: Graph, timed: Ints, number: Ints, values: Floats, passing: Passages, n: int
+) -> Floats:
+    """Mean reward per second in each tangible state (states, rewards): its own firings, and those
+    of immediates that follow at once.
+    """
     per_firing = values[timed] + passing.rewards[graph.target[timed]]
     source, weight = number[graph.source[timed]], graph.weight[timed]
     columns = [np.bincount(source, weight * per_firing[:, k], n) for k in range(values.shape[1])]
@@ -116,7 +143,9 @@ def _firing_rates(graph: Graph, timed: Ints, number: Ints, values: Floats, passi
 
 
 def expression_values(r: Rules, node: Node, markings: Ints | Markings) -> Floats:
-    """A marking expression in each marking; an undefined one (0/0 in a marking where it does not matter) is nan."""
+    """A marking expression in each marking; an undefined one (0/0 in a marking where it does not
+    matter) is nan.
+    """
 
     def f(m: Marking) -> float:
         try:
@@ -127,9 +156,12 @@ def expression_values(r: Rules, node: Node, markings: Ints | Markings) -> Floats
     return many.tabulate(markings, sorted(r.places[p] for p in places_of(node)), f)
 
 
-def state_rewards(net: Net, markings: Ints | Markings, wanted: Sequence[Primitive]) -> Mapping[Primitive, Floats]:
-    """Time averages, running clocks and link rates in each tangible marking (rows); of many packed markings found when they are read.
-    Firing rates are none of these: TypeError."""
+def state_rewards(
+    net: Net, markings: Ints | Markings, wanted: Sequence[Primitive]
+) -> Mapping[Primitive, Floats]:
+    """Time averages, running clocks and link rates in each tangible marking (rows); of many packed
+    markings found when they are read. Firing rates are none of these: TypeError.
+    """
     r = semantics.rules(net)
     if isinstance(markings, Markings):
         if len(markings) > LARGE and not any(isinstance(p, LinkRate) for p in wanted):
@@ -164,7 +196,11 @@ def _link_rate(r: Rules, link: str, clocks: many.Clocks) -> Floats:
 
 
 def absorbing(r: Rules, markings: Markings, firings: Ints) -> tuple[Ints, Ints]:
-    """The states without a firing: dead where nothing is enabled, stuck where something is, at speed 0."""
+    """The states without a firing: dead where nothing is enabled, stuck where something is, at
+    speed 0.
+    """
     still = np.flatnonzero(firings == 0)
-    dead = np.array([semantics.is_dead(r, tuple(markings[i].tolist())) for i in still.tolist()], dtype=bool)
+    dead = np.array(
+        [semantics.is_dead(r, tuple(markings[i].tolist())) for i in still.tolist()], dtype=bool
+    )
     return still[dead], still[~dead]

@@ -1,8 +1,9 @@
 """Breadth-first exploration of the reachability graph, vanishing markings included.
 
-Each level of the search is expanded as a whole: wide levels by array arithmetic (:mod:`spn.statespace.batch`), narrow ones marking by marking
-straight from the semantics. A large state space is searched by a kernel on the compiled net (:mod:`spn.statespace.compiled`). All give the
-same states and arcs in the same order.
+Each level of the search is expanded as a whole: wide levels by array arithmetic
+(:mod:`spn.statespace.batch`), narrow ones marking by marking straight from the semantics. A large
+state space is searched by a kernel on the compiled net (:mod:`spn.statespace.compiled`). All give
+the same states and arcs in the same order.
 """
 
 from __future__ import annotations
@@ -29,16 +30,21 @@ from spn.statespace.unboundedness import Unconnected, fullest, path_to
 
 NARROW = 12  # states of a level up to which the plain semantics is faster than array arithmetic
 BLOCK = 50_000  # states expanded at a time
-BLOCK_CELLS = 500_000_000  # bounds states x transitions x places of a block, so that limits are checked in time
-WARM, LOADED, UNCOMPILED = 300, 3_000, 30_000  # states from which the kernel is worth its use, its loading, its compilation
-BYTES_PER_STATE = 400  # at the peak of a search without the kernel, beside the marking itself, as measured
+# bounds states x transitions x places of a block, so that limits are checked in time
+BLOCK_CELLS = 500_000_000
+# states from which the kernel is worth its use, its loading, its compilation
+WARM, LOADED, UNCOMPILED = 300, 3_000, 30_000
+# at the peak of a search without the kernel, beside the marking itself, as measured
+BYTES_PER_STATE = 400
 BYTES_PER_ARC = 190
 MASK = 2**64 - 1
 MAX_TOKENS = 2**63 - 1
 
 
 class Expansion(NamedTuple):
-    """The arcs out of a level, sorted by source and transition, with the markings they lead to; and which sources vanish."""
+    """The arcs out of a level, sorted by source and transition, with the markings they lead to; and
+    which sources vanish.
+    """
 
     source: Ints
     transition: Ints
@@ -48,9 +54,12 @@ class Expansion(NamedTuple):
 
 
 def distribution_rates(net: Net) -> dict[int, float]:
-    """Rate of the exponential distribution of each timed transition per unit of its clock's rate, constant scale included.
+    """Rate of the exponential distribution of each timed transition per unit of its clock's rate,
+    constant scale included.
 
-    Raises ValueError for a distribution that is not exponential: :mod:`spn.core.net.phase_expansion` comes first."""
+    Raises ValueError for a distribution that is not exponential:
+    :mod:`spn.core.net.phase_expansion` comes first.
+    """
     rates = {}
     for i, t in enumerate(net.transitions):
         if isinstance(t, Timed):
@@ -66,27 +75,44 @@ Canonical = Callable[[Ints], Ints]
 
 
 class Covered(Exception):
-    """A net is unbounded, but its markings were replaced by canonical ones, so that the firings found are none of the net."""
+    """A net is unbounded, but its markings were replaced by canonical ones, so that the firings
+    found are none of the net.
+    """
 
 
 def explore_graph(
-    net: Net, limits: Limits, *, narrow: int = NARROW, compiled: int | None = None, canonical: Canonical | None = None
+    net: Net,
+    limits: Limits,
+    *,
+    narrow: int = NARROW,
+    compiled: int | None = None,
+    canonical: Canonical | None = None,
 ) -> Graph:
-    """The reachability graph of a net with exponential distributions. With ``canonical`` every marking reached (a row) is replaced by one that
-    stands for it and its like, and an unbounded net raises :class:`Covered`.
+    """The reachability graph of a net with exponential distributions. With ``canonical`` every
+    marking reached (a row) is replaced by one that stands for it and its like, and an unbounded net
+    raises :class:`Covered`.
 
-    Levels of at most ``narrow`` states are expanded marking by marking; a net with more than ``compiled`` states is left to a kernel (not
-    where work goes over links, or with ``canonical``). Errors: an unbounded net (shown, with the places and the sequence), the limits
-    reached, and whatever a marking makes meaningless."""
+    Levels of at most ``narrow`` states are expanded marking by marking; a net with more than
+    ``compiled`` states is left to a kernel (not where work goes over links, or with ``canonical``).
+    Errors: an unbounded net (shown, with the places and the sequence), the limits reached, and
+    whatever a marking makes meaningless.
+    """
     found = small_graph(net, limits, narrow=narrow, compiled=compiled, canonical=canonical)
     return large_graph(net, limits) if found is None else found
 
 
 def small_graph(
-    net: Net, limits: Limits, *, narrow: int = NARROW, compiled: int | None = None, canonical: Canonical | None = None
+    net: Net,
+    limits: Limits,
+    *,
+    narrow: int = NARROW,
+    compiled: int | None = None,
+    canonical: Canonical | None = None,
 ) -> Graph | None:
     """The same without the kernel; None for a net that is better left to it."""
-    return _Search(net, limits, narrow, kernel_from() if compiled is None else compiled, canonical).run()
+    return _Search(
+        net, limits, narrow, kernel_from() if compiled is None else compiled, canonical
+    ).run()
 
 
 def kernel_from() -> int:
@@ -129,7 +155,9 @@ def distribution_array(net: Net) -> Floats:
 
 
 class _Table:
-    """Markings numbered in the order of their discovery: rows in an array, found by a 64-bit hash whose hits are always compared."""
+    """Markings numbered in the order of their discovery: rows in an array, found by a 64-bit hash
+    whose hits are always compared.
+    """
 
     def __init__(self, first: Marking) -> None:
         self.places = len(first)
@@ -142,9 +170,9 @@ class _Table:
     def _rehash(self) -> None:
         rng = np.random.default_rng(self.seed)
         self.seed += 1
-        self.multipliers: NDArray[np.uint64] = rng.integers(1, MASK, size=max(1, self.places), dtype=np.uint64, endpoint=True) | np.uint64(
-            1
-        )
+        self.multipliers: NDArray[np.uint64] = rng.integers(
+            1, MASK, size=max(1, self.places), dtype=np.uint64, endpoint=True
+        ) | np.uint64(1)
         self.plain = self.multipliers.tolist()
         self.index: dict[int, int] = {}
         for i, key in enumerate(self._keys(self.rows[: self.count]).tolist()):
@@ -198,8 +226,16 @@ class _Table:
 
 
 class _Search:
-    def __init__(self, net: Net, limits: Limits, narrow: int, compiled: int, canonical: Canonical | None) -> None:
-        self.net, self.limits, self.narrow, self.compiled, self.canonical = net, limits, narrow, compiled, canonical
+    def __init__(
+        self, net: Net, limits: Limits, narrow: int, compiled: int, canonical: Canonical | None
+    ) -> None:
+        self.net, self.limits, self.narrow, self.compiled, self.canonical = (
+            net,
+            limits,
+            narrow,
+            compiled,
+            canonical,
+        )
         self.rules: Rules = semantics.rules(net)
         self.batch = many.batch(self.rules)
         self.distribution = distribution_rates(net)
@@ -207,7 +243,9 @@ class _Search:
         self.table = _Table(initial_marking(net))
         self.parent, self.via = [np.array([-1])], [np.array([-1])]
         nothing = np.zeros(0, dtype=np.int64)
-        self.levels: list[tuple[Ints, Ints, Ints, Floats]] = [(nothing, nothing, nothing, np.zeros(0))]
+        self.levels: list[tuple[Ints, Ints, Ints, Floats]] = [
+            (nothing, nothing, nothing, np.zeros(0))
+        ]
         self.vanishing: list[Bools] = [np.zeros(0, dtype=bool)]
         self.arcs = 0
         self.watch = Watch(self.rules, limits)
@@ -243,7 +281,10 @@ class _Search:
             raise
 
     def _bytes(self) -> float:
-        return self.table.count * (8.0 * self.table.places + BYTES_PER_STATE) + self.arcs * BYTES_PER_ARC
+        return (
+            self.table.count * (8.0 * self.table.places + BYTES_PER_STATE)
+            + self.arcs * BYTES_PER_ARC
+        )
 
     # --- what a watch and a search for growth ask
 
@@ -260,14 +301,23 @@ class _Search:
 
     def ends(self) -> list[int]:
         rows = self._rows()
-        return list(dict.fromkeys([len(rows) - 1, *(rows[:, fullest(self.most())].argmax(axis=0).tolist() if rows.size else [])]))
+        return list(
+            dict.fromkeys(
+                [
+                    len(rows) - 1,
+                    *(rows[:, fullest(self.most())].argmax(axis=0).tolist() if rows.size else []),
+                ]
+            )
+        )
 
     def way(self, state: int, longest: int) -> list[Marking]:
         self.parent = [np.concatenate(self.parent)]
         return [tuple(m) for m in self._rows()[path_to(state, self.parent[0])[-longest:]].tolist()]
 
     def _graph(self) -> Graph:
-        source, target, transition, weight = (np.concatenate(x) for x in zip(*self.levels, strict=True))
+        source, target, transition, weight = (
+            np.concatenate(x) for x in zip(*self.levels, strict=True)
+        )
         return Graph(
             markings=pack_markings(self._rows()),
             vanishing=np.concatenate(self.vanishing),
@@ -288,7 +338,9 @@ class _Search:
         if wide and self.table.places:
             target = self.table.add(after)
         else:
-            target = np.array([self.table.add_one(tuple(m)) for m in after.tolist()], dtype=np.int64)
+            target = np.array(
+                [self.table.add_one(tuple(m)) for m in after.tolist()], dtype=np.int64
+            )
         new = np.flatnonzero(target >= before)
         _, first = np.unique(target[new], return_index=True)
         self.parent.append(found.source[new[first]] + start)
@@ -309,11 +361,21 @@ class _Search:
                 arcs.append((i, t, w))
                 after.append(semantics.fire(self.rules, t, m))
         source, transition, weight = zip(*arcs, strict=True) if arcs else ((), (), ())
-        return Expansion(_ints(source), _ints(transition), np.array(weight, dtype=np.float64), self._array(after), vanishing)
+        return Expansion(
+            _ints(source),
+            _ints(transition),
+            np.array(weight, dtype=np.float64),
+            self._array(after),
+            vanishing,
+        )
 
     def _timed(self, m: Marking) -> list[tuple[int, float]]:
         rates = semantics.clock_rates(self.rules, m)
-        total = [(t, self.distribution[t] * x * semantics.running_clocks(self.rules, t, m)) for t, x in rates.items() if x > 0]
+        total = [
+            (t, self.distribution[t] * x * semantics.running_clocks(self.rules, t, m))
+            for t, x in rates.items()
+            if x > 0
+        ]
         return [(t, _finite(self.net, t, w)) for t, w in total]
 
     def _array(self, markings: list[Marking]) -> Ints:
@@ -338,7 +400,9 @@ class _Search:
             _finite(self.net, int(transition[k]), float(weight[k]))
         order = np.lexsort((transition, source))
         source, transition, weight = source[order], transition[order], weight[order]
-        return Expansion(source, transition, weight, self._fire(rows, source, transition), vanishing)
+        return Expansion(
+            source, transition, weight, self._fire(rows, source, transition), vanishing
+        )
 
     def _fire(self, rows: Ints, source: Ints, transition: Ints) -> Ints:
         after = np.empty((len(source), rows.shape[1]), dtype=np.int64)
@@ -347,9 +411,13 @@ class _Search:
             before = rows[source[at]]
             try:
                 after[at] = many.fired(self.batch, t, before)
-            except OverflowError:  # a multiplicity that depends on the marking, in Python's integers
-                return self._array([semantics.fire(self.rules, t, tuple(m)) for m in before.tolist()])
-        if len(after) and after.min() < 0:  # an enabled transition leaves no debt: the sum went past the largest int64
+            # a multiplicity that depends on the marking, in Python's integers
+            except OverflowError:
+                return self._array(
+                    [semantics.fire(self.rules, t, tuple(m)) for m in before.tolist()]
+                )
+        # an enabled transition leaves no debt: the sum went past the largest int64
+        if len(after) and after.min() < 0:
             raise _overflow(self.net, int(np.argmin(after.min(axis=0))))
         return after
 
@@ -369,7 +437,11 @@ def _finite(net: Net, t: int, weight: float) -> float:
     if not math.isfinite(weight):
         transition = net.transitions[t]
         raise make_error(
-            AnalysisError, "E0603", f"the rate of {transition.name} overflows", span=transition.span, help="scale the model's units"
+            AnalysisError,
+            "E0603",
+            f"the rate of {transition.name} overflows",
+            span=transition.span,
+            help="scale the model's units",
         )
     return weight
 

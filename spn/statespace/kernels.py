@@ -1,8 +1,9 @@
 """The kernels of exploration: breadth-first, on the compiled net and packed markings.
 
-The registers and entries they work on are laid out in :mod:`spn.statespace.layout`. Every step that runs out of room or meets trouble leaves all
-as it was, so that it can be done again. Memory is waited for once a block: the slots of all firings of a block are asked for when the
-markings are made, the states in them when the slots are there.
+The registers and entries they work on are laid out in :mod:`spn.statespace.layout`. Every step that
+runs out of room or meets trouble leaves all as it was, so that it can be done again. Memory is
+waited for once a block: the slots of all firings of a block are asked for when the markings are
+made, the states in them when the slots are there.
 """
 
 from __future__ import annotations
@@ -102,7 +103,7 @@ LARGEST = 1e308
 SHORT = 40  # entries of a row up to which it is kept in order while it grows
 
 
-# --- packed markings --------------------------------------------------------------------------------------------------------
+# --- packed markings ------------------------------------------------------------------------------
 
 
 @helper
@@ -161,7 +162,12 @@ def slot_of(slots: int, mask: int, words: int, width: int, marking: int, h: int)
 def enter(registers: Ints) -> None:
     """Enter all states into an empty table."""
     r = registers.ctypes.data
-    words, width, slots, mask = geti(r, R_WORDS), geti(r, R_WIDTH), geti(r, R_SLOTS), geti(r, R_MASK)
+    words, width, slots, mask = (
+        geti(r, R_WORDS),
+        geti(r, R_WIDTH),
+        geti(r, R_SLOTS),
+        geti(r, R_MASK),
+    )
     count = geti(r, R_COUNT)
     for begin in range(0, count, BLOCK):
         end = min(count, begin + BLOCK)
@@ -176,7 +182,16 @@ def enter(registers: Ints) -> None:
 
 
 @kernel
-def repack(old: Ints, old_fields: Ints, old_width: int, count: int, new: Ints, fields: Ints, width: int, marking: Ints) -> int:
+def repack(
+    old: Ints,
+    old_fields: Ints,
+    old_width: int,
+    count: int,
+    new: Ints,
+    fields: Ints,
+    width: int,
+    marking: Ints,
+) -> int:
     """Copy packed markings into other fields; -1, or the first place that does not fit."""
     m = marking.ctypes.data
     for i in range(count):
@@ -187,7 +202,7 @@ def repack(old: Ints, old_fields: Ints, old_width: int, count: int, new: Ints, f
     return -1
 
 
-# --- entries ----------------------------------------------------------------------------------------------------------------
+# --- entries --------------------------------------------------------------------------------------
 
 
 @helper
@@ -236,7 +251,9 @@ def put(r: int, marking: int, t: int, weight: float, used: int) -> int:
 
 @helper
 def put_fired(r: int, source: int, t: int, weight: float, delta: int, used: int) -> int:
-    """The entry of the marking after a firing that adds the same in every marking; ``source``: the packed words before."""
+    """The entry of the marking after a firing that adds the same in every marking; ``source``: the
+    packed words before.
+    """
     if used >= geti(r, R_ENTRY_ROOM):
         return ENTRIES
     net, width, m, fields = geti(r, R_NET), geti(r, R_WIDTH), geti(r, R_MARKING), geti(r, R_FIELDS)
@@ -255,12 +272,14 @@ def put_fired(r: int, source: int, t: int, weight: float, delta: int, used: int)
     return used + 1
 
 
-# --- vanishing markings passed on the way -----------------------------------------------------------------------------------
+# --- vanishing markings passed on the way ---------------------------------------------------------
 
 
 @helper
 def passed(r: int, marking: int, known: int) -> int:
-    """The number of a vanishing marking among the ``known`` ones of this firing; ``known`` where it is new, which it is entered as."""
+    """The number of a vanishing marking among the ``known`` ones of this firing; ``known`` where it
+    is new, which it is entered as.
+    """
     places, table, stamp = geti(r, R_PLACES), geti(r, R_LOOKUP), geti(r, R_STAMP)
     h = hashed(marking, places)
     at = h & (LOOKUP - 1)
@@ -277,9 +296,11 @@ def passed(r: int, marking: int, known: int) -> int:
 
 @helper
 def close(r: int, first: int, t: int, used: int, emit: int) -> int:
-    """All that follows a vanishing marking in no time: its closure under immediate firings, then the mean visits to each marking of it,
-    each after all that lead to it. With ``emit`` the tangible ends become entries whose weights are their probabilities. Returns the
-    entries used, or a status; the closure stays in the registers."""
+    """All that follows a vanishing marking in no time: its closure under immediate firings, then
+    the mean visits to each marking of it, each after all that lead to it. With ``emit`` the
+    tangible ends become entries whose weights are their probabilities. Returns the entries used, or
+    a status; the closure stays in the registers.
+    """
     seti(r, R_STAMP, geti(r, R_STAMP) + 1)
     seti(r, R_KNOWN, passed(r, first, 0) + 1)
     seti(r, R_PASSING, 0)
@@ -297,7 +318,12 @@ def close(r: int, first: int, t: int, used: int, emit: int) -> int:
 @helper
 def pass_on(r: int, at: int, t: int, used: int, emit: int) -> int:
     """The arcs out of one vanishing marking of a closure: the entries used, or a status."""
-    net, places, stack, chosen = geti(r, R_NET), geti(r, R_PLACES), geti(r, R_STACK), geti(r, R_CHOSEN)
+    net, places, stack, chosen = (
+        geti(r, R_NET),
+        geti(r, R_PLACES),
+        geti(r, R_STACK),
+        geti(r, R_CHOSEN),
+    )
     here = geti(r, R_PASSED) + 8 * places * at
     arcs = geti(r, R_PASSING)
     found = choices(net, here, stack, chosen)
@@ -325,8 +351,15 @@ def pass_on(r: int, at: int, t: int, used: int, emit: int) -> int:
 
 @helper
 def lead(r: int, here: int, arc: int, t: int, used: int, emit: int) -> int:
-    """Where one immediate firing leads: to an entry, or to a vanishing marking of the closure. The entries used, or a status."""
-    net, places, stack, after = geti(r, R_NET), geti(r, R_PLACES), geti(r, R_STACK), geti(r, R_AFTER)
+    """Where one immediate firing leads: to an entry, or to a vanishing marking of the closure. The
+    entries used, or a status.
+    """
+    net, places, stack, after = (
+        geti(r, R_NET),
+        geti(r, R_PLACES),
+        geti(r, R_STACK),
+        geti(r, R_AFTER),
+    )
     copy(here, after, places)
     if fire(net, geti(geti(r, R_BY), arc), after, stack) < 0:
         return trouble(r, here)
@@ -382,28 +415,37 @@ def settle(r: int, known: int, emit: int) -> bool:
     return done == known
 
 
-# --- expansion --------------------------------------------------------------------------------------------------------------
+# --- expansion ------------------------------------------------------------------------------------
 
 
 @helper
 def rate_of(r: int, t: int, marking: int) -> float:
-    """The total rate of a timed transition in a tangible marking: 0 where it does not fire, negative where it means nothing."""
+    """The total rate of a timed transition in a tangible marking: 0 where it does not fire,
+    negative where it means nothing.
+    """
     net, stack = geti(r, R_NET), geti(r, R_STACK)
     n = clocks(net, t, marking, stack)
     if n <= 0:
         return float(n)
-    rate = getf(geti(r, R_DISTRIBUTION), t) * quantity(net, record(net, t) + F_SPEED, marking, stack) * n
+    rate = (
+        getf(geti(r, R_DISTRIBUTION), t)
+        * quantity(net, record(net, t) + F_SPEED, marking, stack)
+        * n
+    )
     return rate if 0.0 <= rate < LARGEST else -1.0
 
 
 @helper
 def fired_into(r: int, marking: int, source: int, t: int, weight: float, used: int) -> int:
-    """The entries that one firing leads to, of tangible markings alone where a chain is built: the entries used, or a status."""
+    """The entries that one firing leads to, of tangible markings alone where a chain is built: the
+    entries used, or a status.
+    """
     net = geti(r, R_NET)
     rec = record(net, t)
     delta = geti(net, rec + F_DELTA)
     chain = geti(r, R_CHAIN)
-    still = chain == 0 or geti(net, geti(net, rec + F_AFFECTED_IMMEDIATES)) == 0  # it makes no vanishing marking, or they are kept
+    # it makes no vanishing marking, or they are kept
+    still = chain == 0 or geti(net, geti(net, rec + F_AFFECTED_IMMEDIATES)) == 0
     if delta != 0 and still:
         return put_fired(r, source, t, weight, delta, used)
     after = geti(r, R_AFTER)
@@ -431,7 +473,9 @@ def fired_into(r: int, marking: int, source: int, t: int, weight: float, used: i
 
 @helper
 def held_back(record: int, words: int, guards: int, width: int) -> bool:
-    """Whether some place has too few tokens, or too many, all places of a word at once: a guard bit is lost where a field goes below 0."""
+    """Whether some place has too few tokens, or too many, all places of a word at once: a guard bit
+    is lost where a field goes below 0.
+    """
     for w in range(width):
         g = geti(guards, w)
         if ((geti(words, w) | g) - geti(record, P_NEEDS + w)) & g != g:
@@ -445,8 +489,12 @@ def held_back(record: int, words: int, guards: int, width: int) -> bool:
 
 
 @helper
-def put_plain(r: int, source: int, t: int, weight: float, guards: int, width: int, used: int) -> int:
-    """As :func:`put_fired` without a look at places; WIDEN, without saying more, where a field runs over into its guard bit."""
+def put_plain(
+    r: int, source: int, t: int, weight: float, guards: int, width: int, used: int
+) -> int:
+    """As :func:`put_fired` without a look at places; WIDEN, without saying more, where a field runs
+    over into its guard bit.
+    """
     if used >= geti(r, R_ENTRY_ROOM):
         return ENTRIES
     entry = geti(r, R_ENTRIES) + 8 * (E_SIZE + width) * used
@@ -501,7 +549,9 @@ def successors(r: int, source: int, used: int) -> int:
 
 @helper
 def timed_successors(r: int, words: int, packed: bool, used: int) -> int:
-    """The same of the timed transitions in a tangible marking, which is unpacked for those that need it, and only once."""
+    """The same of the timed transitions in a tangible marking, which is unpacked for those that
+    need it, and only once.
+    """
     net, m, width, guards = geti(r, R_NET), geti(r, R_MARKING), geti(r, R_WIDTH), geti(r, R_GUARDS)
     timed = geti(net, H_TIMED)
     for i in range(timed + 1, timed + 1 + geti(net, timed)):
@@ -549,7 +599,12 @@ def beginning(r: int) -> int:
 @helper
 def ask(r: int, used: int) -> None:
     """Ask for the states that the slots of the entries name."""
-    words, width, slots, mask = geti(r, R_WORDS), geti(r, R_WIDTH), geti(r, R_SLOTS), geti(r, R_MASK)
+    words, width, slots, mask = (
+        geti(r, R_WORDS),
+        geti(r, R_WIDTH),
+        geti(r, R_SLOTS),
+        geti(r, R_MASK),
+    )
     entry = geti(r, R_ENTRIES)
     for _ in range(used):
         h = geti(entry, E_HASH)
@@ -663,7 +718,9 @@ def row(r: int, source: int, first: int, last: int) -> None:
 
 @kernel
 def expand(registers: Ints) -> int:
-    """Expand states from ``R_HEAD`` on until all are (DONE) or a status says why not; the registers hold how far it came."""
+    """Expand states from ``R_HEAD`` on until all are (DONE) or a status says why not; the registers
+    hold how far it came.
+    """
     r = registers.ctypes.data
     ends = geti(r, R_ENDS)
     while geti(r, R_HEAD) < geti(r, R_COUNT):
@@ -702,7 +759,7 @@ def expand(registers: Ints) -> int:
     return DONE
 
 
-# --- rewards ----------------------------------------------------------------------------------------------------------------
+# --- rewards --------------------------------------------------------------------------------------
 
 
 @helper
@@ -712,7 +769,9 @@ def program_value(r: int, program: int, marking: int) -> float:
 
 @kernel
 def expression_rewards(registers: Ints, program: int, begin: int, end: int, out: Floats) -> None:
-    """The value of an expression in each of the states ``begin`` to ``end``; nan where it is undefined."""
+    """The value of an expression in each of the states ``begin`` to ``end``; nan where it is
+    undefined.
+    """
     r = registers.ctypes.data
     words, width, m = geti(r, R_WORDS), geti(r, R_WIDTH), geti(r, R_MARKING)
     for s in range(begin, end):
@@ -721,8 +780,12 @@ def expression_rewards(registers: Ints, program: int, begin: int, end: int, out:
 
 
 @kernel
-def timed_rewards(registers: Ints, t: int, program: int, running: int, begin: int, end: int, out: Floats) -> None:
-    """Of a timed transition in each state: its running clocks, or (``running`` 0) its rate times the value of an expression (0: 1)."""
+def timed_rewards(
+    registers: Ints, t: int, program: int, running: int, begin: int, end: int, out: Floats
+) -> None:
+    """Of a timed transition in each state: its running clocks, or (``running`` 0) its rate times
+    the value of an expression (0: 1).
+    """
     r = registers.ctypes.data
     words, width, m = geti(r, R_WORDS), geti(r, R_WIDTH), geti(r, R_MARKING)
     for s in range(begin, end):
@@ -736,7 +799,9 @@ def timed_rewards(registers: Ints, t: int, program: int, running: int, begin: in
 
 @helper
 def collect(r: int, rate: float, wanted: int, count: int, out: int) -> None:
-    """Add what the immediate firings of a closure are worth: each wanted is a transition and a program."""
+    """Add what the immediate firings of a closure are worth: each wanted is a transition and a
+    program.
+    """
     known = geti(r, R_KNOWN)
     places = geti(r, R_PLACES)
     for i in range(known):
@@ -744,14 +809,17 @@ def collect(r: int, rate: float, wanted: int, count: int, out: int) -> None:
         for a in range(geti(geti(r, R_BEGIN), i), geti(geti(r, R_BEGIN), i + 1)):
             for k in range(count):
                 if geti(wanted, 2 * k) == geti(geti(r, R_BY), a):
-                    v = program_value(r, geti(wanted, 2 * k + 1), geti(r, R_PASSED) + 8 * places * i)
+                    v = program_value(
+                        r, geti(wanted, 2 * k + 1), geti(r, R_PASSED) + 8 * places * i
+                    )
                     setf(out, k, getf(out, k) + p * getf(geti(r, R_SHARE), a) * v)
 
 
 @kernel
 def immediate_rewards(registers: Ints, wanted: Ints, out: Floats) -> int:
-    """Mean firings per second, times values, of immediate transitions in each state. ``wanted`` (k, 2): transition and program; ``out``
-    (states, k), zero before. A status."""
+    """Mean firings per second, times values, of immediate transitions in each state. ``wanted`` (k,
+    2): transition and program; ``out`` (states, k), zero before. A status.
+    """
     r = registers.ctypes.data
     net, words, width, m = geti(r, R_NET), geti(r, R_WORDS), geti(r, R_WIDTH), geti(r, R_MARKING)
     places, stack, after = geti(r, R_PLACES), geti(r, R_STACK), geti(r, R_AFTER)
@@ -777,7 +845,7 @@ def immediate_rewards(registers: Ints, wanted: Ints, out: Floats) -> int:
     return DONE
 
 
-# --- components -------------------------------------------------------------------------------------------------------------
+# --- components -----------------------------------------------------------------------------------
 
 
 SWEEPS = 30
@@ -785,9 +853,11 @@ SWEEPS = 30
 
 @kernel
 def is_one_component(indptr: Halves, columns: Halves, seen: NDArray[np.uint8]) -> bool:
-    """Whether all vertices are reached from vertex 0, and reach it, as far as a few sweeps over all arcs show; ``seen`` is zero before.
+    """Whether all vertices are reached from vertex 0, and reach it, as far as a few sweeps over all
+    arcs show; ``seen`` is zero before.
 
-    One sweep finds what is reached where vertices are numbered breadth-first. False says nothing."""
+    One sweep finds what is reached where vertices are numbered breadth-first. False says nothing.
+    """
     n = len(indptr) - 1
     for v in range(n):
         if v == 0 or seen[v] != 0:
@@ -819,9 +889,11 @@ def is_one_component(indptr: Halves, columns: Halves, seen: NDArray[np.uint8]) -
 
 @kernel
 def components(indptr: Halves, columns: Halves, label: Ints) -> int:
-    """Strongly connected components: their number; ``label`` (-1 before) says which each vertex is in, those it leads to numbered first.
+    """Strongly connected components: their number; ``label`` (-1 before) says which each vertex is
+    in, those it leads to numbered first.
 
-    Tarjan's algorithm without recursion (SIAM J. Comput. 1 (1972) 146)."""
+    Tarjan's algorithm without recursion (SIAM J. Comput. 1 (1972) 146).
+    """
     n = len(indptr) - 1
     index = np.zeros(n, dtype=np.int32)
     low = np.zeros(n, dtype=np.int32)
@@ -880,8 +952,12 @@ def components(indptr: Halves, columns: Halves, label: Ints) -> int:
 
 
 @kernel
-def backwards(source: Halves, target: Halves, through: NDArray[np.bool_], reached: NDArray[np.bool_]) -> None:
-    """Mark all vertices from which a marked one can be reached by vertices in ``through`` (where it starts is free)."""
+def backwards(
+    source: Halves, target: Halves, through: NDArray[np.bool_], reached: NDArray[np.bool_]
+) -> None:
+    """Mark all vertices from which a marked one can be reached by vertices in ``through`` (where it
+    starts is free).
+    """
     n = len(reached)
     begin = np.zeros(n + 1, dtype=np.int64)
     for e in range(len(target)):

@@ -1,4 +1,6 @@
-"""Large state spaces: what the kernels are given, and the chain on tangible markings without a graph in between."""
+"""Large state spaces: what the kernels are given, and the chain on tangible markings without a
+graph in between.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +21,12 @@ from spn.statespace.space import Floats, Ints, Limits, Rates, StateSpace
 from spn.structural.bounds import bounds
 
 
-def search(r: Rules, distribution: Floats, limits: Limits, *, chain: bool, expressions: Sequence[Node] = ()) -> Search:
-    """An exploration of a net with exponential distributions, prepared: places packed by the bounds that the net's structure gives."""
+def search(
+    r: Rules, distribution: Floats, limits: Limits, *, chain: bool, expressions: Sequence[Node] = ()
+) -> Search:
+    """An exploration of a net with exponential distributions, prepared: places packed by the bounds
+    that the net's structure gives.
+    """
     known = bounds(r.net).most
     most = [known.get(p.name, max(1, p.initial)) for p in r.net.places]
     watch = Watch(r, limits, known)
@@ -30,7 +36,9 @@ def search(r: Rules, distribution: Floats, limits: Limits, *, chain: bool, expre
 def chain(r: Rules, rewards: Sequence[Primitive], limits: Limits) -> StateSpace | None:
     """The state space with vanishing markings passed over as they are met: they are not stored.
 
-    None where that is not possible: immediates lead round in circles, or one firing leads through very many vanishing markings."""
+    None where that is not possible: immediates lead round in circles, or one firing leads through
+    very many vanishing markings.
+    """
     distribution = distribution_array(r.net)
     found = search(r, distribution, limits, chain=True).run()
     if found is None:

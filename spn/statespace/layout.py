@@ -1,8 +1,11 @@
-"""What the kernels of exploration are given: one block of 64-bit registers, addresses and numbers side by side.
+"""What the kernels of exploration are given: one block of 64-bit registers, addresses and numbers
+side by side.
 
-``R_`` are words of that block. An *entry* is a marking found and not yet looked up: its hash, its weight (a double), the transition that
-fired, then its packed words. A place's *field* is three words: the number of its word, the shift, and the mask, which is also the most
-tokens it holds. A slot of the table is a tag (the upper half of the hash) and, in the lower half, the number of a state plus one.
+``R_`` are words of that block. An *entry* is a marking found and not yet looked up: its hash, its
+weight (a double), the transition that fired, then its packed words. A place's *field* is three
+words: the number of its word, the shift, and the mask, which is also the most tokens it holds. A
+slot of the table is a tag (the upper half of the hash) and, in the lower half, the number of a
+state plus one.
 """
 
 from __future__ import annotations
@@ -15,16 +18,19 @@ ARCS = -3  # no room for the arcs
 ENTRIES = -4  # no room for the firings of one marking
 WIDEN = -5  # R_PLACE gets R_TOKENS tokens, more than its field holds
 WRONG = -6  # the marking at R_TROUBLE means nothing; the semantics has the words
-LOOP = -7  # immediates lead round in a circle, or through more markings than are kept: not for this kernel
+# immediates lead round in a circle, or through more markings than are kept: not for this kernel
+LOOP = -7
 
 R_NET = 0  # address of the compiled net's image
 R_STACK = 1  # address of its scratch space
 R_CHOSEN = 2  # address of pairs of words, one for each immediate
-R_DISTRIBUTION = 3  # address of doubles: rate of each transition's distribution per unit of its clock's rate
+# address of doubles: rate of each transition's distribution per unit of its clock's rate
+R_DISTRIBUTION = 3
 R_PLACES = 4
 R_WIDTH = 5  # words a marking
 R_FIELDS = 6  # address of the places' fields
-R_DELTAS = 7  # address: what a firing of each transition adds to each word, where it is the same in every marking
+# address: what a firing of each transition adds to each word, where it is the same in every marking
+R_DELTAS = 7
 R_WORDS = 8  # address of the packed markings
 R_SLOTS = 9  # address of the table
 R_MASK = 10  # slots less one
@@ -74,13 +80,16 @@ MAX_PASSED = 1024  # vanishing markings that one firing may pass through
 PASSED_ARCS = 8 * MAX_PASSED
 LOOKUP = 4 * MAX_PASSED  # slots of their table
 
-P_KIND = 0  # 0: it has to be unpacked for; 1: its rate is constant where it is enabled; 2: its rate is that of tokens in one place
+# 0: it has to be unpacked for; 1: its rate is constant where it is enabled; 2: its rate is that of
+# tokens in one place
+P_KIND = 0
 P_RATE = 1  # double: the rate of one clock
 P_WORD = 2  # where the tokens of that place are
 P_SHIFT = 3
 P_MASK = 4
 P_SERVERS = 5
-P_FIRES = 6  # the firing adds the same to the words in every marking, and leads to a marking that is kept
+# the firing adds the same to the words in every marking, and leads to a marking that is kept
+P_FIRES = 6
 P_LIMITED = 7  # it has inhibitors or capacities: the second row of words counts
 P_NEEDS = 8  # two rows of words: the least tokens with which it is enabled, then the most
 P_SIZE = 8  # beside the words

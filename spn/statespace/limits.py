@@ -1,4 +1,6 @@
-"""Keeping an exploration within its limits, and looking from time to time whether it can end at all."""
+"""Keeping an exploration within its limits, and looking from time to time whether it can end at
+all.
+"""
 
 from __future__ import annotations
 
@@ -10,14 +12,19 @@ from spn.statespace.space import Limits
 from spn.statespace.unboundedness import History, find_growth
 from spn.structural.bounds import bounds
 
-FIRST_CHECK = 200  # states before the first search for unbounded growth; the next one at twice as many
+# states before the first search for unbounded growth; the next one at twice as many
+FIRST_CHECK = 200
 
 
 class Watch:
-    """Limits of an exploration. :meth:`due` is cheap and asked often, :meth:`look` may raise. ``known``: the most tokens of places that the
-    structure of the net shows, found at the first look if not given; where it bounds all, growth need not be sought."""
+    """Limits of an exploration. :meth:`due` is cheap and asked often, :meth:`look` may raise.
+    ``known``: the most tokens of places that the structure of the net shows, found at the first
+    look if not given; where it bounds all, growth need not be sought.
+    """
 
-    def __init__(self, rules: Rules, limits: Limits, known: Mapping[str, int] | None = None) -> None:
+    def __init__(
+        self, rules: Rules, limits: Limits, known: Mapping[str, int] | None = None
+    ) -> None:
         self.rules, self.limits, self._known = rules, limits, known
         self.next_check = FIRST_CHECK
 
@@ -51,16 +58,26 @@ class Watch:
         place = self.rules.net.places[int(most.argmax())]
         size, count = int(most.max()), history.count
         reason = (
-            f"the limit of {self.limits.states:,} states" if count > self.limits.states else f"{self.limits.memory / 1e9:.2g} GB of memory"
+            f"the limit of {self.limits.states:,} states"
+            if count > self.limits.states
+            else f"{self.limits.memory / 1e9:.2g} GB of memory"
         )
         bound = self.bounds.get(place.name)
-        why = f"the net's structure lets it have {bound:,}" if bound is not None else "if it has no bound the net is unbounded"
+        why = (
+            f"the net's structure lets it have {bound:,}"
+            if bound is not None
+            else "if it has no bound the net is unbounded"
+        )
         return make_error(
             AnalysisError,
             "E0602",
-            f"the state space is larger than {reason}: {count:,} markings and {arcs:,} firings found so far",
+            f"the state space is larger than {reason}: {count:,} markings and {arcs:,} firings "
+            "found so far",
             span=place.span,
             label=f"grown to {size} tokens so far",
             help="raise the limit, make the model smaller, or simulate it",
-            notes=(f"{place.name} has grown to {size} tokens; {why}", "a cut-off state space is never analysed"),
+            notes=(
+                f"{place.name} has grown to {size} tokens; {why}",
+                "a cut-off state space is never analysed",
+            ),
         )

@@ -1,8 +1,8 @@
 """Transitions that a kernel decides and fires on packed words, all places at once.
 
-The tokens needed are taken from a word whose guard bits are set: a field with too few borrows its guard bit, which is then missing.
-Inhibitors and capacities are the same the other way round. (L. Lamport, Commun. ACM 18 (1975) 471: multiple byte processing with full-word
-instructions.)
+The tokens needed are taken from a word whose guard bits are set: a field with too few borrows its
+guard bit, which is then missing. Inhibitors and capacities are the same the other way round. (L.
+Lamport, Commun. ACM 18 (1975) 471: multiple byte processing with full-word instructions.)
 """
 
 from __future__ import annotations
@@ -25,9 +25,13 @@ from spn.statespace.space import Floats
 LARGEST = 1e300  # of a rate, so that it stays finite when counted
 
 
-def plain_records(r: Rules, net: CompiledNet, distribution: Floats, found: Fields, *, chain: bool) -> Ints:
-    """The records (:mod:`spn.statespace.layout`) of all transitions, flat. Plain are timed transitions of constant speed without guard, flush or
-    multiplicities that depend on the marking, with one server, or clocks as many as the tokens of their one input place."""
+def plain_records(
+    r: Rules, net: CompiledNet, distribution: Floats, found: Fields, *, chain: bool
+) -> Ints:
+    """The records (:mod:`spn.statespace.layout`) of all transitions, flat. Plain are timed
+    transitions of constant speed without guard, flush or multiplicities that depend on the marking,
+    with one server, or clocks as many as the tokens of their one input place.
+    """
     size = at.P_SIZE + 2 * found.width
     records = np.zeros((max(1, len(r.transitions)), size), dtype=np.int64)
     for t in r.timed:
@@ -40,8 +44,9 @@ def plain_records(r: Rules, net: CompiledNet, distribution: Floats, found: Field
 
 
 def _may_enable(r: Rules, fired: int, t: int) -> bool:
-    """Whether a firing of constant effect may enable an immediate that was not: what it adds meets an arc that asks for tokens, what it
-    takes one that asks for few, or either an expression."""
+    """Whether a firing of constant effect may enable an immediate that was not: what it adds meets
+    an arc that asks for tokens, what it takes one that asks for few, or either an expression.
+    """
     tr, by = r.transitions[t], r.transitions[fired]
     change: dict[int, int] = {}
     for sign, groups in ((-1, by.inputs), (1, by.outputs)):
@@ -49,11 +54,16 @@ def _may_enable(r: Rules, fired: int, t: int) -> bool:
             change[g.place] = change.get(g.place, 0) + sign * (g.constant or 0)
     moved = {r.net.places[p].name for p, k in change.items() if k}
     arcs = tr.transition.arcs
-    read = [a.multiplicity for a in arcs] + ([] if tr.transition.guard is None else [tr.transition.guard])
+    read = [a.multiplicity for a in arcs] + (
+        [] if tr.transition.guard is None else [tr.transition.guard]
+    )
     if any(places_of(e) & moved for e in read):
         return True
     asking = {g.place for g in (*tr.inputs, *tr.tests)}
-    limiting = {g.place for g in (*tr.inhibitors, *(g for g in tr.outputs if r.capacities[g.place] is not None))}
+    limiting = {
+        g.place
+        for g in (*tr.inhibitors, *(g for g in tr.outputs if r.capacities[g.place] is not None))
+    }
     return any((k > 0 and p in asking) or (k < 0 and p in limiting) for p, k in change.items())
 
 
@@ -76,7 +86,13 @@ def _record(r: Rules, tr: TransitionRules, distribution: float, found: Fields) -
     assert isinstance(t, Timed)
     groups = (*tr.inputs, *tr.tests, *tr.inhibitors, *tr.outputs)
     speed = constant(fold(t.speed))
-    if t.guard is not None or tr.flushes or t.transfer is not None or speed is None or any(g.constant is None for g in groups):
+    if (
+        t.guard is not None
+        or tr.flushes
+        or t.transfer is not None
+        or speed is None
+        or any(g.constant is None for g in groups)
+    ):
         return None
     rate = distribution * float(speed)
     present = [g for g in tr.inputs if g.constant]
@@ -94,11 +110,21 @@ def _record(r: Rules, tr: TransitionRules, distribution: float, found: Fields) -
     servers = -1 if t.servers == INFINITE else int(t.servers)
     upper = {p: min(k, limits.get(p, k)) for p, k in enumerate(most)}
     kind = 2 if counted else 1
-    return [kind, word(rate), *place, servers, int(bool(limits)), *_words(needs, found), *_words(upper, found)]
+    return [
+        kind,
+        word(rate),
+        *place,
+        servers,
+        int(bool(limits)),
+        *_words(needs, found),
+        *_words(upper, found),
+    ]
 
 
 def _is_seen(tr: TransitionRules, found: Fields) -> bool:
-    """Whether a field that a firing makes run over sets its guard bit, and does not run over that too."""
+    """Whether a field that a firing makes run over sets its guard bit, and does not run over that
+    too.
+    """
     return all((g.constant or 0) <= found.table[g.place, 2] for g in tr.outputs)
 
 

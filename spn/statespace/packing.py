@@ -20,9 +20,11 @@ ROWS = 100_000  # unpacked at a time
 
 @dataclass(frozen=True, slots=True)
 class Fields:
-    """Where each place lies: ``table`` (places, 3) holds the number of its word, the shift, and the mask, which is also the most
-    tokens that fit; ``width`` is the number of words a marking. ``guarded``: above each field is a bit that no marking sets, so that all
-    fields of a word can be compared, or added to, at once."""
+    """Where each place lies: ``table`` (places, 3) holds the number of its word, the shift, and the
+    mask, which is also the most tokens that fit; ``width`` is the number of words a marking.
+    ``guarded``: above each field is a bit that no marking sets, so that all fields of a word can be
+    compared, or added to, at once.
+    """
 
     table: Ints
     width: int
@@ -36,7 +38,9 @@ class Fields:
 
 
 def fields(most: Sequence[int]) -> Fields:
-    """Fields for places that hold up to ``most`` tokens (each below 2^63), guarded where that takes no more words."""
+    """Fields for places that hold up to ``most`` tokens (each below 2^63), guarded where that takes
+    no more words.
+    """
     bits = [min(WIDEST, max(1, int(k).bit_length())) for k in most]
     plain, guarded = _laid(bits, 0), _laid(bits, 1)
     return guarded if guarded.width <= plain.width else plain
@@ -58,8 +62,10 @@ def _laid(bits: Sequence[int], guard: int) -> Fields:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Markings:
-    """Markings of ``places`` places, packed: ``words`` (markings, width). Reading gives plain int64 arrays, ``m[i]`` one marking (places),
-    ``m[rows]`` several (rows, places); only what is asked for is unpacked."""
+    """Markings of ``places`` places, packed: ``words`` (markings, width). Reading gives plain int64
+    arrays, ``m[i]`` one marking (places), ``m[rows]`` several (rows, places); only what is asked
+    for is unpacked.
+    """
 
     words: Ints
     fields: Fields
@@ -98,7 +104,9 @@ class Markings:
 
     def first(self, places: int) -> Markings:
         """The same markings over the first places alone."""
-        return Markings(self.words, Fields(self.fields.table[:places], self.fields.width, self.fields.guarded))
+        return Markings(
+            self.words, Fields(self.fields.table[:places], self.fields.width, self.fields.guarded)
+        )
 
     def blocks(self) -> Iterator[tuple[int, Ints]]:
         """All markings, some at a time, with the number of the first of them."""
@@ -127,7 +135,9 @@ class Markings:
 
 
 def pack_markings(rows: Ints) -> Markings:
-    """The rows (markings, places) of an array, each number from 0 to 2^63 - 1, packed as tightly as they allow."""
+    """The rows (markings, places) of an array, each number from 0 to 2^63 - 1, packed as tightly as
+    they allow.
+    """
     found = fields(rows.max(axis=0).tolist() if len(rows) else [1] * rows.shape[1])
     words = np.zeros((len(rows), found.width), dtype=np.int64)
     for p, (word, shift, _) in enumerate(found.table.tolist()):

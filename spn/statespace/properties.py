@@ -27,7 +27,15 @@ from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node, constant
 from spn.core.model import Property
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Memory, Net, Timed, Transition, initial_marking, timed_transitions
+from spn.core.net.model import (
+    Marking,
+    Memory,
+    Net,
+    Timed,
+    Transition,
+    initial_marking,
+    timed_transitions,
+)
 from spn.core.net.semantics import Rules
 from spn.statespace import batch as many
 from spn.statespace.components import closed, strong_components
@@ -48,10 +56,24 @@ SUMS = "the sums of tokens that are kept leave no {} marking"
 SAFETY = ("always", "invariant", "bounded", "deadlock_free")
 UNBOUNDED = ("E0600", "E0601")
 LARGE = 200_000  # arcs from which a kernel is worth its loading
-MARKS = 200_000_000  # states times transitions up to which the nearest marking that shows a net not to be live is sought
+# states times transitions up to which the nearest marking that shows a net not to be live is sought
+MARKS = 200_000_000
 SEARCHED = 5_000  # markings looked at for a counterexample where the graph cannot be built
 SEARCH = SearchLimits(most=200, seconds=1.0)  # for siphons
-ENDLESS = frozenset({"exp", "erlang", "gamma", "hyperexp", "hypoexp", "coxian", "ph", "weibull", "lognormal", "normal"})
+ENDLESS = frozenset(
+    {
+        "exp",
+        "erlang",
+        "gamma",
+        "hyperexp",
+        "hypoexp",
+        "coxian",
+        "ph",
+        "weibull",
+        "lognormal",
+        "normal",
+    }
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,17 +92,26 @@ class Verdict:
 
 
 # Yields (position, verdict) for those properties that it decides, given the untimed graph if any.
-TimedCheck = Callable[[Net, dict[int, Property], Limits, "GraphChecker | None"], Iterator[tuple[int, Verdict]]]
+TimedCheck = Callable[
+    [Net, dict[int, Property], Limits, "GraphChecker | None"], Iterator[tuple[int, Verdict]]
+]
 
 
-def decide(net: Net, properties: Sequence[Property], limits: Limits, timed_checks: Sequence[TimedCheck] = ()) -> tuple[Verdict, ...]:
+def decide(
+    net: Net,
+    properties: Sequence[Property],
+    limits: Limits,
+    timed_checks: Sequence[TimedCheck] = (),
+) -> tuple[Verdict, ...]:
     """Return the verdict on every property, in order.
 
     Structural proofs come first, then the untimed graph, a partial search and ``timed_checks``.
     Each stage but the last gets half of the remaining time (:mod:`spn.core.budget`). An error in a
     marking of the untimed graph is raised if it leaves a property undecided.
     """
-    verdicts = [Verdict(holds=None, reason="the time limit was reached; raise --max-seconds")] * len(properties)
+    verdicts = [
+        Verdict(holds=None, reason="the time limit was reached; raise --max-seconds")
+    ] * len(properties)
 
     def undecided() -> dict[int, Property]:
         return {i: p for i, p in enumerate(properties) if verdicts[i].holds is None}
@@ -100,7 +131,9 @@ def decide(net: Net, properties: Sequence[Property], limits: Limits, timed_check
             checker = GraphChecker(rules, explore_graph(rules.net, limits))
             restricting = time_limited(net, rules, checker.graph)
             for i, p in undecided().items():
-                verdicts[i] = _carry_over(p, checker.verdict(p), restricting or _heavy_tailed(net, p))
+                verdicts[i] = _carry_over(
+                    p, checker.verdict(p), restricting or _heavy_tailed(net, p)
+                )
     except SpnError as error:
         failure = error
         for i, p in undecided().items():
@@ -121,27 +154,41 @@ def _carry_over(p: Property, verdict: Verdict, restricting: str) -> Verdict:
     """Turn a verdict on the untimed graph into one on the timed net."""
     if not restricting or verdict.holds is None or (verdict.holds and p.claim in SAFETY):
         return replace(verdict, untimed=verdict.holds)
-    reason = f"{'holds' if verdict.holds else 'fails'} in the untimed net, but the delays of {restricting} may exclude some of its runs"
+    reason = (
+        f"{'holds' if verdict.holds else 'fails'} in the untimed net, but the delays of "
+        f"{restricting} may exclude some of its runs"
+    )
     return Verdict(holds=None, reason=reason, untimed=verdict.holds)
 
 
 def untimed_net(net: Net) -> Net:
-    """The same net with exponential clocks: every enabled transition whose clocks run may fire next. Links are left out where every
-    transfer gets some of them in every marking."""
+    """The same net with exponential clocks: every enabled transition whose clocks run may fire
+    next. Links are left out where every transfer gets some of them in every marking.
+    """
 
     def exponential(t: Transition) -> Transition:
         if not isinstance(t, Timed):
             return t
         share = None if t.transfer is None else constant(fold(t.transfer.share))
         transfer = None if share is not None and 0 < share < math.inf else t.transfer
-        return replace(t, distribution=Exponential(rate=1.0), scale=as_node(1), memory=Memory.RESTART, resets=(), transfer=transfer)
+        return replace(
+            t,
+            distribution=Exponential(rate=1.0),
+            scale=as_node(1),
+            memory=Memory.RESTART,
+            resets=(),
+            transfer=transfer,
+        )
 
     return replace(net, transitions=tuple(exponential(t) for t in net.transitions))
 
 
 def takes_any_time(distribution: Distribution) -> bool:
     """Whether the distribution may be as short and as long as you like."""
-    return any(x.distribution.family in ENDLESS and x.shift == 0 and x.scale > 0 for x in leaves(distribution))
+    return any(
+        x.distribution.family in ENDLESS and x.shift == 0 and x.scale > 0
+        for x in leaves(distribution)
+    )
 
 
 def time_limited(net: Net, r: Rules, graph: Graph) -> str:
@@ -151,7 +198,9 @@ def time_limited(net: Net, r: Rules, graph: Graph) -> str:
     cannot have zero delay while another clock runs. The others can then expire before or after it,
     so every firing order has positive probability.
     """
-    bounded = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed) and is_bounded(t)}
+    bounded = {
+        i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed) and is_bounded(t)
+    }
     if not bounded:
         return ""
     b = many.batch(r)
@@ -163,7 +212,9 @@ def time_limited(net: Net, r: Rules, graph: Graph) -> str:
         for i, t in bounded.items():
             if _may_be_instant(t):
                 active = rows[many.running(b, i, rows) > 0]
-                zero = t.distribution.cdf(0.0) > 0 or not np.all(expression_values(r, t.scale, active) > 0)
+                zero = t.distribution.cdf(0.0) > 0 or not np.all(
+                    expression_values(r, t.scale, active) > 0
+                )
                 if zero and _has_competitor(b, i, graph):
                     return t.name
     return ""
@@ -177,7 +228,12 @@ def _heavy_tailed(net: Net, p: Property) -> str:
     """
     if p.claim != "leads":
         return ""
-    heavy = [t for t in timed_transitions(net) if math.isinf(t.distribution.mean()) or (t.memory is Memory.REPEAT and np.isinf(t.distribution.quantile(1.0)))]
+    heavy = [
+        t
+        for t in timed_transitions(net)
+        if math.isinf(t.distribution.mean())
+        or (t.memory is Memory.REPEAT and np.isinf(t.distribution.quantile(1.0)))
+    ]
     return _list_names(heavy) if sum(1 if t.servers == 1 else 2 for t in heavy) > 1 else ""
 
 
@@ -193,10 +249,14 @@ def _list_names(transitions: Sequence[Transition]) -> str:
 
 
 def _may_be_instant(t: Timed) -> bool:
-    return not isinstance(t.scale, Number) or not t.scale.value > 0 or bool(t.distribution.cdf(0.0) > 0)
+    return (
+        not isinstance(t.scale, Number)
+        or not t.scale.value > 0
+        or bool(t.distribution.cdf(0.0) > 0)
+    )
 
 
-# --- without the graph ------------------------------------------------------------------------------------------------------------
+# --- without the graph ----------------------------------------------------------------------------
 
 
 def _growth_in_timed_net(net: Net, growth: Diagnostic, limits: Limits) -> Diagnostic | None:
@@ -207,10 +267,16 @@ def _growth_in_timed_net(net: Net, growth: Diagnostic, limits: Limits) -> Diagno
     if len(bounded) <= 1 and all(t.servers == 1 for t in bounded.values()):
         return growth
     # Any number of unrestricted clocks can expire before the first restricted one does.
-    transitions = tuple(replace(t, guard=as_node(0)) if t.name in bounded else t for t in untimed_net(net).transitions)
+    transitions = tuple(
+        replace(t, guard=as_node(0)) if t.name in bounded else t
+        for t in untimed_net(net).transitions
+    )
     try:
         with budget.share(0.5):
-            explore_graph(replace(net, transitions=transitions), replace(limits, states=min(limits.states, SEARCHED)))
+            explore_graph(
+                replace(net, transitions=transitions),
+                replace(limits, states=min(limits.states, SEARCHED)),
+            )
     except SpnError as error:
         if error.diagnostics[0].code in UNBOUNDED:
             return error.diagnostics[0]
@@ -219,7 +285,10 @@ def _growth_in_timed_net(net: Net, growth: Diagnostic, limits: Limits) -> Diagno
 
 def _untimed_growth(net: Net, growth: Diagnostic) -> Diagnostic:
     names = _list_names([t for t in timed_transitions(net) if is_bounded(t)])
-    return replace(growth, message=f"the untimed net is unbounded, but the delays of {names} may bound the timed net")
+    return replace(
+        growth,
+        message=f"the untimed net is unbounded, but the delays of {names} may bound the timed net",
+    )
 
 
 @contextmanager
@@ -240,9 +309,15 @@ def _without_graph(net: Net, p: Property, error: SpnError, limits: Limits) -> Ve
         return Verdict(holds=None, reason=first.message)
     growth = _growth_in_timed_net(net, first, limits)
     if growth is None:
-        return Verdict(holds=None, reason=_untimed_growth(net, first).message, untimed=False if p.claim == "bounded" else None)
+        return Verdict(
+            holds=None,
+            reason=_untimed_growth(net, first).message,
+            untimed=False if p.claim == "bounded" else None,
+        )
     if p.claim == "bounded":
-        return Verdict(holds=False, reason="; ".join((growth.message, *growth.notes)), untimed=False)
+        return Verdict(
+            holds=False, reason="; ".join((growth.message, *growth.notes)), untimed=False
+        )
     return Verdict(holds=None, reason=growth.message)
 
 
@@ -256,7 +331,9 @@ class Monitor:
     def __init__(self, rules: Rules, p: Property, checker: GraphChecker | None) -> None:
         self.rules, self.property = rules, p
         self.traps: set[bytes] = set()
-        self.refutable = p.claim != "bounded" and (checker is None or checker.verdict(p).holds is False)
+        self.refutable = p.claim != "bounded" and (
+            checker is None or checker.verdict(p).holds is False
+        )
         if checker is not None and self.refutable and p.claim not in SAFETY:
             rows = checker.graph.markings[np.flatnonzero(checker.traps(p))]
             self.traps = {row.tobytes() for row in rows.astype(np.int64, copy=False)}
@@ -268,7 +345,9 @@ class Monitor:
             return None
 
     def is_waiting(self, m: Marking, before: bool) -> bool:
-        """For ``leads(A, B)``: whether A has held without B since, given that for the last marking."""
+        """For ``leads(A, B)``: whether A has held without B since, given that for the last
+        marking.
+        """
         if self.property.claim != "leads":
             return False
         first, then = self.property.conditions
@@ -285,7 +364,11 @@ class Monitor:
             case "deadlock_free" if semantics.is_dead(self.rules, m):
                 return "no transition is enabled"
             case "live" if self.rules.transitions:
-                return "no transition can fire again" if final else "some transition can never fire again"
+                return (
+                    "no transition can fire again"
+                    if final
+                    else "some transition can never fire again"
+                )
             case "reversible" if m != initial_marking(self.rules.net):
                 return "there is no way back to the initial marking"
             case "home" if self._truth(p.conditions[0], m) is False:
@@ -303,15 +386,23 @@ def _search_feasible(
     This finds short counterexamples that are too improbable for simulation.
     """
     r = semantics.rules(net)
-    monitors = {i: monitor for i, p in properties.items() if (monitor := Monitor(r, p, checker)).refutable}
-    instant = {i: _may_be_instant(t) for i, t in enumerate(net.transitions) if isinstance(t, Timed) and is_bounded(t)}
+    monitors = {
+        i: monitor for i, p in properties.items() if (monitor := Monitor(r, p, checker)).refutable
+    }
+    instant = {
+        i: _may_be_instant(t)
+        for i, t in enumerate(net.transitions)
+        if isinstance(t, Timed) and is_bounded(t)
+    }
     first = initial_marking(net)
     parents: dict[Marking, tuple[Marking, int] | None] = {first: None}
     queue = deque([(first, frozenset[int]())])
     while queue and monitors and len(parents) < SEARCHED:
         budget.check()
         m, before = queue.popleft()
-        waiting = frozenset(i for i, monitor in monitors.items() if monitor.is_waiting(m, i in before))
+        waiting = frozenset(
+            i for i, monitor in monitors.items() if monitor.is_waiting(m, i in before)
+        )
         try:
             enabled = semantics.may_fire(r, m)
             successors = [(t, semantics.fire(r, t, m)) for t in enabled]
@@ -321,7 +412,10 @@ def _search_feasible(
         for i, monitor in list(monitors.items()):
             if reason := monitor.violation(m, final=final, waiting=i in waiting):
                 del monitors[i]
-                yield i, Verdict(holds=False, reason=reason, firings=_way(net, parents, m), marking=m)
+                yield (
+                    i,
+                    Verdict(holds=False, reason=reason, firings=_way(net, parents, m), marking=m),
+                )
         clocks = {t: semantics.running_clocks(r, t, m) for t, _ in successors if t in instant}
         if len(successors) > 1 and any(instant[t] for t in clocks):
             continue
@@ -343,11 +437,13 @@ def _condition(p: Property) -> Node:
     return Binary(BinaryOp.EQ, *p.conditions) if p.claim == "invariant" else p.conditions[0]
 
 
-# --- by the structure -------------------------------------------------------------------------------------------------------------
+# --- by the structure -----------------------------------------------------------------------------
 
 
 def _by_structure(net: Net, p: Property) -> Verdict | None:
-    """What the structure proves, so that no state space is needed (nor finite); None where it proves nothing."""
+    """What the structure proves, so that no state space is needed (nor finite); None where it
+    proves nothing.
+    """
     match p.claim:
         case "invariant":
             return _kept(net, p) or _always_by_structure(net, _condition(p))
@@ -374,7 +470,11 @@ def _kept(net: Net, p: Property) -> Verdict | None:
     initial = {q.name: q.initial for q in net.places}
     if sum((w * initial[place] for place, w in gap[0].items()), gap[1]) == 0:
         return None
-    return Verdict(holds=False, reason="no firing changes it, and it is wrong from the start", marking=initial_marking(net))
+    return Verdict(
+        holds=False,
+        reason="no firing changes it, and it is wrong from the start",
+        marking=initial_marking(net),
+    )
 
 
 def _bounded_by_structure(net: Net) -> Verdict | None:
@@ -388,17 +488,23 @@ def _bounded_by_structure(net: Net) -> Verdict | None:
 
 
 def _by_siphons(net: Net, claim: str) -> Verdict | None:
-    """Freedom from deadlock, by sums of tokens or by Commoner's condition, and by the latter liveness for nets with a free choice."""
+    """Freedom from deadlock, by sums of tokens or by Commoner's condition, and by the latter
+    liveness for nets with a free choice.
+    """
     if claim == "deadlock_free" and no_dead_marking(net):
         return Verdict(holds=True, reason=f"by the structure: {SUMS.format('dead')}")
     if inapplicable(net):
         return None
     found = commoner(net, minimal_siphons(net, SEARCH))
     holds = found.live if claim == "live" else found.deadlock_free
-    return Verdict(holds=True, reason="by the structure: every siphon holds a marked trap") if holds else None
+    return (
+        Verdict(holds=True, reason="by the structure: every siphon holds a marked trap")
+        if holds
+        else None
+    )
 
 
-# --- on the graph -----------------------------------------------------------------------------------------------------------------
+# --- on the graph ---------------------------------------------------------------------------------
 
 
 class GraphChecker:
@@ -411,7 +517,9 @@ class GraphChecker:
     def __init__(self, rules: Rules, graph: Graph, noun: str = "markings") -> None:
         self.net, self.rules, self.graph, self.noun = rules.net, rules, graph, noun
         self.n = len(self.graph.markings)
-        self.indptr = np.concatenate([[0], np.cumsum(np.bincount(self.graph.source, minlength=self.n))])
+        self.indptr = np.concatenate(
+            [[0], np.cumsum(np.bincount(self.graph.source, minlength=self.n))]
+        )
         self._parts: tuple[int, Ints, list[bool]] | None = None
 
     def verdict(self, p: Property) -> Verdict:
@@ -432,17 +540,25 @@ class GraphChecker:
                 found = self._leads(*p.conditions)
         if found.holds or p.claim not in SAFETY:
             for condition in p.conditions:
-                undefined = np.flatnonzero(np.isnan(expression_values(self.rules, condition, self.graph.markings)))
+                undefined = np.flatnonzero(
+                    np.isnan(expression_values(self.rules, condition, self.graph.markings))
+                )
                 if len(undefined):
-                    where = semantics.marking_text(self.net, tuple(self.graph.markings[int(undefined[0])].tolist()))
-                    return Verdict(holds=None, reason=f"the condition is undefined in marking {where}")
+                    where = semantics.marking_text(
+                        self.net, tuple(self.graph.markings[int(undefined[0])].tolist())
+                    )
+                    return Verdict(
+                        holds=None, reason=f"the condition is undefined in marking {where}"
+                    )
         return found
 
     def traps(self, p: Property) -> Bools:
         """Return the states from which the goal of a liveness property cannot be reached."""
         if p.claim == "live":
             _, label, never_left = self._components()
-            fired = firing_in(np.flatnonzero(never_left), label, self.graph, len(self.net.transitions))
+            fired = firing_in(
+                np.flatnonzero(never_left), label, self.graph, len(self.net.transitions)
+            )
             trapped = np.zeros(self.n, dtype=bool)
             for t in np.flatnonzero(~fired.all(axis=0)):
                 trapped |= self._never(self.graph.transition == t)
@@ -451,13 +567,22 @@ class GraphChecker:
         return ~self._reaching(goal, np.ones(self.n, dtype=bool))
 
     def _initial(self) -> Bools:
-        return np.concatenate([(rows == self.graph.markings[0]).all(axis=1) for _, rows in self.graph.markings.blocks()])
+        return np.concatenate(
+            [
+                (rows == self.graph.markings[0]).all(axis=1)
+                for _, rows in self.graph.markings.blocks()
+            ]
+        )
 
     # --- paths
 
     def _to(self, state: int) -> tuple[str, ...]:
         path = path_to(state, self.graph.parent)
-        return tuple(self.net.transitions[int(self.graph.via[s])].name for s in path[1:] if self.graph.via[s] >= 0)
+        return tuple(
+            self.net.transitions[int(self.graph.via[s])].name
+            for s in path[1:]
+            if self.graph.via[s] >= 0
+        )
 
     def _fails(self, state: int, reason: str) -> Verdict:
         marking: Marking = tuple(self.graph.markings[state].tolist())
@@ -482,7 +607,11 @@ class GraphChecker:
         return Verdict(holds=True, reason=f"in all {self.n:,} {self.noun}")
 
     def _bounded(self) -> Verdict:
-        most = self.graph.markings.most() if self.graph.markings.places else np.zeros(1, dtype=np.int64)
+        most = (
+            self.graph.markings.most()
+            if self.graph.markings.places
+            else np.zeros(1, dtype=np.int64)
+        )
         where = self.net.places[int(most.argmax())].name if self.net.places else ""
         shown = f"; at most {int(most.max())} tokens in a place, {where}" if where else ""
         return Verdict(holds=True, reason=f"{self.n:,} {self.noun}{shown}")
@@ -490,16 +619,22 @@ class GraphChecker:
     def _deadlock_free(self) -> Verdict:
         ends = np.flatnonzero(np.diff(self.indptr) == 0).tolist()
         markings = self.graph.markings
-        dead = next((s for s in ends if semantics.is_dead(self.rules, tuple(markings[s].tolist()))), None)
+        dead = next(
+            (s for s in ends if semantics.is_dead(self.rules, tuple(markings[s].tolist()))), None
+        )
         if dead is not None:
             return self._fails(dead, "no transition is enabled")
         stuck = f"; {len(ends)} of them stuck, where every speed is 0" if ends else ""
-        return Verdict(holds=True, reason=f"in all {self.n:,} {self.noun} a transition is enabled{stuck}")
+        return Verdict(
+            holds=True, reason=f"in all {self.n:,} {self.noun} a transition is enabled{stuck}"
+        )
 
     def _reversible(self) -> Verdict:
         lost = np.flatnonzero(~self._reaching(self._initial(), np.ones(self.n, dtype=bool)))
         if not len(lost):
-            return Verdict(holds=True, reason=f"from all {self.n:,} {self.noun} there is a way back")
+            return Verdict(
+                holds=True, reason=f"from all {self.n:,} {self.noun} there is a way back"
+            )
         return self._fails(int(lost[0]), "somewhere there is no way back to the initial marking")
 
     def _live(self) -> Verdict:
@@ -509,7 +644,9 @@ class GraphChecker:
         missing = ~firing_in(final, label, self.graph, transitions)
         lost = np.flatnonzero(missing.any(axis=0))
         if not len(lost):
-            return Verdict(holds=True, reason=f"all {transitions} transitions can always fire again")
+            return Verdict(
+                holds=True, reason=f"all {transitions} transitions can always fire again"
+            )
         if self.n * len(lost) <= MARKS:
             never = {int(t): self._never(self.graph.transition == t) for t in lost}
             state = min(int(np.argmax(states)) for states in never.values())
@@ -517,9 +654,13 @@ class GraphChecker:
         else:
             row = np.full(len(never_left), -1)
             row[final] = np.arange(len(final))
-            failing = np.append(missing.any(axis=1), False)  # the last for components that are left again
+            # the last for components that are left again
+            failing = np.append(missing.any(axis=1), False)
             state = int(np.flatnonzero(failing[row[label]])[0])
-            names = [self.net.transitions[int(t)].name for t in np.flatnonzero(missing[row[label[state]]])]
+            names = [
+                self.net.transitions[int(t)].name
+                for t in np.flatnonzero(missing[row[label[state]]])
+            ]
         shown = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
         return self._fails(state, f"from some marking on {shown} can never fire again")
 
@@ -547,9 +688,17 @@ class GraphChecker:
         first_of_all = int(states[0])
         way = self._forwards(first_of_all, hopeless, ~target)
         if not way:
-            return self._fails(first_of_all, "the first may hold, and the second never hold from then on")
-        shown = f"{', '.join(way[:SHOWN])}{f' and {len(way) - SHOWN} more firings' if len(way) > SHOWN else ''}"
-        return self._fails(first_of_all, f"the first may hold, and the second need never hold from then on: not after {shown}")
+            return self._fails(
+                first_of_all, "the first may hold, and the second never hold from then on"
+            )
+        shown = (
+            f"{', '.join(way[:SHOWN])}"
+            f"{f' and {len(way) - SHOWN} more firings' if len(way) > SHOWN else ''}"
+        )
+        return self._fails(
+            first_of_all,
+            f"the first may hold, and the second need never hold from then on: not after {shown}",
+        )
 
     def _forwards(self, state: int, goal: Bools, through: Bools) -> list[str]:
         """The firings of a shortest way from a state to a goal by states in ``through``."""
@@ -571,13 +720,18 @@ class GraphChecker:
         return names[::-1]
 
     def _reaching(self, goal: Bools, through: Bools) -> Bools:
-        """The states from which ``goal`` can be reached by states in ``through`` (the goal included)."""
+        """The states from which ``goal`` can be reached by states in ``through`` (the goal
+        included).
+        """
         budget.check()
         if len(self.graph.target) > LARGE:
             from spn.statespace import kernels
 
             marked = goal.copy()
-            source, target = self.graph.source.astype(np.int32, copy=False), self.graph.target.astype(np.int32, copy=False)
+            source, target = (
+                self.graph.source.astype(np.int32, copy=False),
+                self.graph.target.astype(np.int32, copy=False),
+            )
             kernels.backwards(source, target, through, marked)
             return marked
         order = np.argsort(self.graph.target, kind="stable")
@@ -594,7 +748,9 @@ class GraphChecker:
 
 
 def firing_in(final: Ints, label: Ints, graph: Graph, transitions: int) -> Bools:
-    """Which transitions fire in each of some components that are never left (components, transitions); ``label``: that of each state."""
+    """Which transitions fire in each of some components that are never left (components,
+    transitions); ``label``: that of each state.
+    """
     row = np.full(int(label.max(initial=0)) + 1, -1)
     row[final] = np.arange(len(final))
     fired = np.zeros((len(final), transitions), dtype=bool)

@@ -1,4 +1,6 @@
-"""Rewards of the states of a large space, computed from the packed markings when they are read, and not kept."""
+"""Rewards of the states of a large space, computed from the packed markings when they are read, and
+not kept.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +18,26 @@ from spn.statespace.space import Floats
 
 
 class Rewards(Mapping[Primitive, Floats]):
-    """The mean per second of each primitive in each state (n). ``distribution``: rate of each transition's exponential distribution per unit of its clock's
-    rate, which firing rates need. Those of immediates are found together, and kept: every firing has to be followed for them. A link's rate
-    is none of these: TypeError."""
+    """The mean per second of each primitive in each state (n). ``distribution``: rate of each
+    transition's exponential distribution per unit of its clock's rate, which firing rates need.
+    Those of immediates are found together, and kept: every firing has to be followed for them. A
+    link's rate is none of these: TypeError.
+    """
 
-    def __init__(self, r: Rules, markings: Markings, wanted: Sequence[Primitive], distribution: Floats | None = None) -> None:
+    def __init__(
+        self,
+        r: Rules,
+        markings: Markings,
+        wanted: Sequence[Primitive],
+        distribution: Floats | None = None,
+    ) -> None:
         self.rules, self.markings, self.distribution = r, markings, distribution
         self.wanted = tuple(dict.fromkeys(wanted))
         self.index = transition_index(r.net)
-        if any(isinstance(p, LinkRate) or (isinstance(p, FiringRate) and distribution is None) for p in self.wanted):
+        if any(
+            isinstance(p, LinkRate) or (isinstance(p, FiringRate) and distribution is None)
+            for p in self.wanted
+        ):
             raise TypeError("not a state reward")
         self._immediate: dict[FiringRate, Floats] = {}
         nodes = list(dict.fromkeys(v for p in self.wanted if (v := _expression(p)) is not None))
@@ -45,7 +58,9 @@ class Rewards(Mapping[Primitive, Floats]):
                 return self.markings.column(self.rules.places[name]).astype(np.float64)
             case TimeAverage(value=v) if (c := constant(v)) is not None:
                 return np.full(len(self.markings), float(c))
-            case FiringRate(transition=t) if isinstance(self.rules.net.transitions[self.index[t]], Immediate):
+            case FiringRate(transition=t) if isinstance(
+                self.rules.net.transitions[self.index[t]], Immediate
+            ):
                 if p not in self._immediate:
                     self._follow()
                 return self._immediate[p]
@@ -75,18 +90,32 @@ class Rewards(Mapping[Primitive, Floats]):
         from spn.statespace import layout as at
         from spn.statespace.compiled import Bench
 
-        distribution = self.distribution if self.distribution is not None else np.zeros(max(1, len(self.rules.transitions)))
-        self._held = Bench(self.rules, self._compiled, distribution, self.markings.fields, chain=True)
+        distribution = (
+            self.distribution
+            if self.distribution is not None
+            else np.zeros(max(1, len(self.rules.transitions)))
+        )
+        self._held = Bench(
+            self.rules, self._compiled, distribution, self.markings.fields, chain=True
+        )
         self._held.hold(at.R_WORDS, self.markings.words)
         self._held.set(at.R_COUNT, len(self.markings))
         return self._held.registers
 
     def _follow(self) -> None:
-        """The firing rates of all immediates asked for, by following every timed firing through the vanishing markings."""
+        """The firing rates of all immediates asked for, by following every timed firing through the
+        vanishing markings.
+        """
         from spn.statespace import kernels
 
-        asked = [p for p in self.wanted if isinstance(p, FiringRate) and self.index[p.transition] in self.rules.immediates]
-        wanted = np.array([[self.index[p.transition], self._code(p)] for p in asked], dtype=np.int64)
+        asked = [
+            p
+            for p in self.wanted
+            if isinstance(p, FiringRate) and self.index[p.transition] in self.rules.immediates
+        ]
+        wanted = np.array(
+            [[self.index[p.transition], self._code(p)] for p in asked], dtype=np.int64
+        )
         out = np.zeros((len(self.markings), len(asked)))
         status = kernels.immediate_rewards(self._bench(), wanted, out)
         assert status == 0, "a state was expanded before, so that it can be expanded again"
@@ -96,7 +125,9 @@ class Rewards(Mapping[Primitive, Floats]):
 class Sums(Mapping[Primitive, Floats]):
     """Each primitive as the sum of others, found where they are found."""
 
-    def __init__(self, parts: Mapping[Primitive, tuple[Mapping[Primitive, Floats], Sequence[Primitive]]]) -> None:
+    def __init__(
+        self, parts: Mapping[Primitive, tuple[Mapping[Primitive, Floats], Sequence[Primitive]]]
+    ) -> None:
         self.parts = parts
 
     def __len__(self) -> int:

@@ -1,4 +1,6 @@
-"""The data that state-space exploration produces: reachability graph, and the Markov chain on its tangible markings."""
+"""The data that state-space exploration produces: reachability graph, and the Markov chain on its
+tangible markings.
+"""
 
 from __future__ import annotations
 
@@ -18,20 +20,38 @@ from spn.statespace.packing import Halves, Ints, Markings, Whole
 
 Floats = NDArray[np.float64]
 Bools = NDArray[np.bool_]
-__all__ = ["Bools", "Floats", "Graph", "Halves", "Ints", "Limits", "Rates", "StateSpace", "Whole", "available_memory", "compressed"]
+__all__ = [
+    "Bools",
+    "Floats",
+    "Graph",
+    "Halves",
+    "Ints",
+    "Limits",
+    "Rates",
+    "StateSpace",
+    "Whole",
+    "available_memory",
+    "compressed",
+]
 
 LARGE = 100_000  # entries from which scipy builds compressed rows
 SHARE_OF_MEMORY = 0.7
 UNKNOWN_MEMORY = 4e9
 # By controller ("" is v2): the file with the limit, and the usage that cannot be reclaimed.
-CGROUP_FILES = {"": ("memory.max", ("anon", "shmem")), "memory": ("memory.limit_in_bytes", ("total_rss", "total_shmem"))}
+CGROUP_FILES = {
+    "": ("memory.max", ("anon", "shmem")),
+    "memory": ("memory.limit_in_bytes", ("total_rss", "total_shmem")),
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """When exploration stops: ``states`` counts the markings stored, vanishing ones included where they are; ``memory`` is in bytes, by
-    default most of what is available. ``bounded`` says that the net is known to have finitely many markings, as the expansion of a net that
-    was explored has: then growth without bound, whose search takes most of the time of small spaces, is not sought."""
+    """When exploration stops: ``states`` counts the markings stored, vanishing ones included where
+    they are; ``memory`` is in bytes, by default most of what is available. ``bounded`` says that
+    the net is known to have finitely many markings, as the expansion of a net that was explored
+    has: then growth without bound, whose search takes most of the time of small spaces, is not
+    sought.
+    """
 
     states: int = 20_000_000
     memory: float = field(default_factory=lambda: SHARE_OF_MEMORY * available_memory())
@@ -40,9 +60,11 @@ class Limits:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rates:
-    """Rates q(i, j) > 0 between distinct states in compressed rows (row i = from i): targets ``columns[indptr[i]:indptr[i + 1]]``,
-    ascending, without duplicates. The diagonal is implied, so that no method ever needs a subtraction to find it. Large chains come with
-    ``indptr`` and ``columns`` of 32 bits: 12 bytes a rate."""
+    """Rates q(i, j) > 0 between distinct states in compressed rows (row i = from i): targets
+    ``columns[indptr[i]:indptr[i + 1]]``, ascending, without duplicates. The diagonal is implied, so
+    that no method ever needs a subtraction to find it. Large chains come with ``indptr`` and
+    ``columns`` of 32 bits: 12 bytes a rate.
+    """
 
     indptr: Whole
     columns: Whole
@@ -54,7 +76,9 @@ class Rates:
 
     @property
     def starts(self) -> Ints:
-        """``indptr`` as 64-bit numbers, the only ones that the solvers' kernels are compiled for."""
+        """``indptr`` as 64-bit numbers, the only ones that the solvers' kernels are compiled
+        for.
+        """
         return self.indptr.astype(np.int64, copy=False)
 
     def sources(self) -> Ints:
@@ -68,11 +92,13 @@ class Rates:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Graph:
-    """The reachability graph over tangible and vanishing markings, in breadth-first order; state 0 is the initial marking.
+    """The reachability graph over tangible and vanishing markings, in breadth-first order; state 0
+    is the initial marking.
 
-    Arc k is the firing of ``transition[k]`` in state ``source[k]`` leading to ``target[k]``, with ``weight[k]`` > 0: the total rate
-    of a timed, the weight of an immediate transition. Sorted by source, then transition. ``parent`` and ``via`` are the state and
-    transition that found a state first (-1 for the initial one).
+    Arc k is the firing of ``transition[k]`` in state ``source[k]`` leading to ``target[k]``, with
+    ``weight[k]`` > 0: the total rate of a timed, the weight of an immediate transition. Sorted by
+    source, then transition. ``parent`` and ``via`` are the state and transition that found a state
+    first (-1 for the initial one).
     """
 
     markings: Markings
@@ -89,11 +115,13 @@ class Graph:
 class StateSpace:
     """The Markov chain on the tangible markings of a net with exponential distributions.
 
-    ``markings`` (n, places), packed, in breadth-first order; ``initial`` (n) the distribution over them at time 0; ``rates`` the generator
-    without self-loops; ``rewards`` maps each primitive asked for to its mean per second in each state (n), in a large space found anew
-    whenever it is read: for a firing rate the firings of immediates that a timed firing starts are counted with it. ``dead`` and ``stuck``
-    are the absorbing markings: no transition enabled, or enabled but every speed 0. ``arcs`` counts the timed firings; ``vanishing`` the
-    vanishing markings, None where they were passed over and not counted.
+    ``markings`` (n, places), packed, in breadth-first order; ``initial`` (n) the distribution over
+    them at time 0; ``rates`` the generator without self-loops; ``rewards`` maps each primitive
+    asked for to its mean per second in each state (n), in a large space found anew whenever it is
+    read: for a firing rate the firings of immediates that a timed firing starts are counted with
+    it. ``dead`` and ``stuck`` are the absorbing markings: no transition enabled, or enabled but
+    every speed 0. ``arcs`` counts the timed firings; ``vanishing`` the vanishing markings, None
+    where they were passed over and not counted.
     """
 
     net: Net
@@ -117,7 +145,9 @@ def compressed(n: int, rows: Whole, columns: Whole, values: Floats) -> Rates:
     keep = (rows != columns) & (values > 0)
     if len(rows) > LARGE:
         return _compressed_large(n, rows[keep], columns[keep], values[keep])
-    unique, inverse = np.unique(rows[keep].astype(np.int64) * n + columns[keep], return_inverse=True)
+    unique, inverse = np.unique(
+        rows[keep].astype(np.int64) * n + columns[keep], return_inverse=True
+    )
     total = np.bincount(inverse, values[keep], len(unique)).astype(np.float64)
     source, target = (unique // n, unique % n) if n else (unique, unique)
     indptr = np.concatenate([[0], np.cumsum(np.bincount(source, minlength=n))])
@@ -130,7 +160,11 @@ def _compressed_large(n: int, rows: Whole, columns: Whole, values: Floats) -> Ra
 
     matrix = coo_array((values, (rows, columns)), shape=(n, n)).tocsr()
     matrix.sum_duplicates()
-    return Rates(indptr=matrix.indptr.astype(np.int64), columns=matrix.indices.astype(np.int64), values=matrix.data)
+    return Rates(
+        indptr=matrix.indptr.astype(np.int64),
+        columns=matrix.indices.astype(np.int64),
+        values=matrix.data,
+    )
 
 
 def available_memory() -> float:
@@ -138,10 +172,14 @@ def available_memory() -> float:
     return min(_machine_memory(), cgroup_memory())
 
 
-def cgroup_memory(root: Path = Path("/sys/fs/cgroup"), membership: Path = Path("/proc/self/cgroup")) -> float:
+def cgroup_memory(
+    root: Path = Path("/sys/fs/cgroup"), membership: Path = Path("/proc/self/cgroup")
+) -> float:
     """Return the bytes left under the tightest cgroup limit (v1 or v2); infinite without one."""
     try:
-        groups = [line.split(":", 2) for line in membership.read_text(encoding="utf-8").splitlines()]
+        groups = [
+            line.split(":", 2) for line in membership.read_text(encoding="utf-8").splitlines()
+        ]
     except OSError:
         return math.inf
     remaining = math.inf
@@ -154,16 +192,25 @@ def cgroup_memory(root: Path = Path("/sys/fs/cgroup"), membership: Path = Path("
             with suppress(OSError, ValueError):  # not mounted here, or the limit is "max"
                 limit = int((folder / limit_file).read_bytes())
                 remaining = min(remaining, limit)
-                usage = dict(line.split() for line in (folder / "memory.stat").read_text(encoding="ascii").splitlines())
-                remaining = min(remaining, limit - sum(int(usage.get(key, 0)) for key in usage_keys))
+                usage = dict(
+                    line.split()
+                    for line in (folder / "memory.stat").read_text(encoding="ascii").splitlines()
+                )
+                remaining = min(
+                    remaining, limit - sum(int(usage.get(key, 0)) for key in usage_keys)
+                )
     return max(0, remaining)
 
 
 def _machine_memory() -> float:
-    """Bytes of memory that can be had without swapping, or half of what the machine has where that is not known."""
+    """Bytes of memory that can be had without swapping, or half of what the machine has where that
+    is not known.
+    """
     try:
         with open("/proc/meminfo", encoding="ascii") as lines:
-            return next(float(line.split()[1]) * 1024 for line in lines if line.startswith("MemAvailable"))
+            return next(
+                float(line.split()[1]) * 1024 for line in lines if line.startswith("MemAvailable")
+            )
     except (OSError, StopIteration, ValueError):
         pass
     try:

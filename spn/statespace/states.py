@@ -1,4 +1,6 @@
-"""The state space as a user asks about it: how many markings and firings, which are dead, where the net ends up, how full places get."""
+"""The state space as a user asks about it: how many markings and firings, which are dead, where the
+net ends up, how full places get.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +30,11 @@ ROWS = 50_000  # states without firings looked at together
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recurrent:
-    """A set of markings that, once entered, is never left, and within which there is a way from each to each. ``kind`` is "recurrent",
-    "dead" (one marking where no transition is enabled) or "stuck" (enabled, but every speed is 0); ``marking`` is the first of it that the
-    search meets, ``firings`` the shortest sequence to it, and ``lost`` the transitions that never fire again."""
+    """A set of markings that, once entered, is never left, and within which there is a way from
+    each to each. ``kind`` is "recurrent", "dead" (one marking where no transition is enabled) or
+    "stuck" (enabled, but every speed is 0); ``marking`` is the first of it that the search meets,
+    ``firings`` the shortest sequence to it, and ``lost`` the transitions that never fire again.
+    """
 
     kind: str
     size: int
@@ -43,14 +47,17 @@ class Recurrent:
 class States(NotebookDisplay):
     """All reachable markings of a net, counted.
 
-    ``tangible`` and ``vanishing`` count markings, ``timed_firings`` and ``immediate_firings`` the firings out of each. ``dead`` and
-    ``stuck`` count the markings where no transition is enabled, and where some are but every speed is 0. ``recurrent`` counts the sets of
-    markings that are never left, the first ``classes`` of which are described, dead and stuck markings included. ``home`` counts the
-    markings that can be reached from every marking, ``reversible`` says whether the initial one is among them, ``live`` whether every
-    transition can always fire again; ``never`` are transitions that fire in no marking. ``bounds`` maps each place to the least and the
-    most tokens it holds; ``most_tokens`` is the most in all places together. ``components`` counts the strongly connected components of the
-    graph. ``approximate`` names transitions because of whose times some of the markings may never be met; it is empty where
-    all are. If it is not empty, all fields describe the untimed net.
+    ``tangible`` and ``vanishing`` count markings, ``timed_firings`` and ``immediate_firings`` the
+    firings out of each. ``dead`` and ``stuck`` count the markings where no transition is enabled,
+    and where some are but every speed is 0. ``recurrent`` counts the sets of markings that are
+    never left, the first ``classes`` of which are described, dead and stuck markings included.
+    ``home`` counts the markings that can be reached from every marking, ``reversible`` says whether
+    the initial one is among them, ``live`` whether every transition can always fire again;
+    ``never`` are transitions that fire in no marking. ``bounds`` maps each place to the least and
+    the most tokens it holds; ``most_tokens`` is the most in all places together. ``components``
+    counts the strongly connected components of the graph. ``approximate`` names transitions because
+    of whose times some of the markings may never be met; it is empty where all are. If it is not
+    empty, all fields describe the untimed net.
     """
 
     name: str
@@ -98,15 +105,27 @@ class States(NotebookDisplay):
             "stuck": self.stuck,
             "recurrent": self.recurrent,
             "classes": [
-                {"kind": c.kind, "size": c.size, "marking": dict(c.marking), "firings": list(c.firings), "lost": list(c.lost)}
+                {
+                    "kind": c.kind,
+                    "size": c.size,
+                    "marking": dict(c.marking),
+                    "firings": list(c.firings),
+                    "lost": list(c.lost),
+                }
                 for c in self.classes
             ],
             "home": self.home,
             "reversible": None if self.approximate else self.reversible,
             "live": None if self.approximate else self.live,
-            **({"untimed": {"reversible": self.reversible, "live": self.live}} if self.approximate else {}),
+            **(
+                {"untimed": {"reversible": self.reversible, "live": self.live}}
+                if self.approximate
+                else {}
+            ),
             "never": list(self.never),
-            "bounds": {name: {"least": low, "most": high} for name, (low, high) in self.bounds.items()},
+            "bounds": {
+                name: {"least": low, "most": high} for name, (low, high) in self.bounds.items()
+            },
             "most_tokens": self.most_tokens,
             "components": self.components,
             "approximate": self.approximate,
@@ -114,15 +133,22 @@ class States(NotebookDisplay):
 
 
 @strict_keywords
-def states(model: Model | Net, *, max_states: int | None = None, max_memory: float | None = None) -> States:
-    """All reachable markings of a model or a net, whatever the distributions of its clocks: every clock that runs may expire next.
+def states(
+    model: Model | Net, *, max_states: int | None = None, max_memory: float | None = None
+) -> States:
+    """All reachable markings of a model or a net, whatever the distributions of its clocks: every
+    clock that runs may expire next.
 
-    At most ``max_states`` markings (20 million) in ``max_memory`` bytes (most of what is free). Raises AnalysisError where there are more,
-    with what was found, or where the net is unbounded, with firings that can be repeated for ever; SemanticsError for a marking that means
-    nothing."""
+    At most ``max_states`` markings (20 million) in ``max_memory`` bytes (most of what is free).
+    Raises AnalysisError where there are more, with what was found, or where the net is unbounded,
+    with firings that can be repeated for ever; SemanticsError for a marking that means nothing.
+    """
     net, name = (model.net, model.name) if isinstance(model, Model) else (model, model.name)
     usual = Limits()
-    limits = Limits(states=usual.states if max_states is None else max_states, memory=usual.memory if max_memory is None else max_memory)
+    limits = Limits(
+        states=usual.states if max_states is None else max_states,
+        memory=usual.memory if max_memory is None else max_memory,
+    )
     r = semantics.rules(untimed_net(net))
     with qualify_growth(net):
         graph = explore_graph(r.net, limits)
@@ -152,9 +178,13 @@ def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
         home=int(sizes[final[0]]) if len(final) == 1 else 0,
         reversible=count == 1,
         live=bool(fired.all()),
-        never=tuple(t.name for t, some in zip(net.transitions, once.tolist(), strict=True) if not some),
+        never=tuple(
+            t.name for t, some in zip(net.transitions, once.tolist(), strict=True) if not some
+        ),
         bounds=_bounds(net, graph),
-        most_tokens=max((int(rows.sum(axis=1).max()) for _, rows in graph.markings.blocks()), default=0),
+        most_tokens=max(
+            (int(rows.sum(axis=1).max()) for _, rows in graph.markings.blocks()), default=0
+        ),
         components=count,
         approximate=time_limited(net, r, graph),
         net=net,
@@ -179,7 +209,16 @@ def _ends(r: Rules, graph: Graph, firings: Ints) -> tuple[Bools, Bools]:
     return dead, stuck
 
 
-def _classes(net: Net, graph: Graph, label: Ints, final: Ints, sizes: Ints, fired: Bools, dead: Bools, stuck: Bools) -> Iterator[Recurrent]:
+def _classes(
+    net: Net,
+    graph: Graph,
+    label: Ints,
+    final: Ints,
+    sizes: Ints,
+    fired: Bools,
+    dead: Bools,
+    stuck: Bools,
+) -> Iterator[Recurrent]:
     """The first few, in the order in which the search meets them."""
     number = np.full(len(sizes), -1)
     number[final] = np.arange(len(final))
@@ -192,7 +231,9 @@ def _classes(net: Net, graph: Graph, label: Ints, final: Ints, sizes: Ints, fire
         yield Recurrent(
             kind=kind,
             size=int(sizes[label[s]]),
-            marking={p.name: k for p, k in zip(net.places, graph.markings[s].tolist(), strict=True) if k},
+            marking={
+                p.name: k for p, k in zip(net.places, graph.markings[s].tolist(), strict=True) if k
+            },
             firings=tuple(net.transitions[int(graph.via[v])].name for v in path),
             lost=tuple(net.transitions[t].name for t in lost),
         )

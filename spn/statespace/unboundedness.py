@@ -1,10 +1,13 @@
-"""Showing that a net is unbounded: a marking that covers an earlier one on its own path, by firings that can be repeated for ever.
+"""Showing that a net is unbounded: a marking that covers an earlier one on its own path, by firings
+that can be repeated for ever.
 
-The argument of Karp and Miller (J. Comput. Syst. Sci. 3 (1969) 147) needs firings that stay possible, with the same effect, when the
-places that grew hold yet more tokens. With priorities, guards, inhibitors, flushes and marking-dependent quantities that is no matter of
-course, so it is checked for every firing of the sequence: nothing that decides it may read a place that grew other than by an ordinary
-input or test arc, and the same transitions must be enabled with those places as they are and with very many tokens in them. A pair that
-does not pass shows nothing, and the search goes on.
+The argument of Karp and Miller (J. Comput. Syst. Sci. 3 (1969) 147) needs firings that stay
+possible, with the same effect, when the places that grew hold yet more tokens. With priorities,
+guards, inhibitors, flushes and marking-dependent quantities that is no matter of course, so it is
+checked for every firing of the sequence: nothing that decides it may read a place that grew other
+than by an ordinary input or test arc, and the same transitions must be enabled with those places as
+they are and with very many tokens in them. A pair that does not pass shows nothing, and the search
+goes on.
 """
 
 from __future__ import annotations
@@ -44,18 +47,23 @@ class History(Protocol):
         """The newest state, and the richest of every :func:`fullest` place."""
 
     def way(self, state: int, longest: int) -> list[Marking]:
-        """The markings on the shortest path from the initial one to a state, both included; the last ``longest`` of them. Between two of
-        them vanishing markings may have been passed."""
+        """The markings on the shortest path from the initial one to a state, both included; the
+        last ``longest`` of them. Between two of them vanishing markings may have been passed.
+        """
 
 
 def fullest(most: Ints) -> list[int]:
-    """The places, by the most tokens seen in each, of which growth is sought: one that grows for ever is among them in the end."""
+    """The places, by the most tokens seen in each, of which growth is sought: one that grows for
+    ever is among them in the end.
+    """
     places: list[int] = np.argsort(-most, kind="stable")[:FULLEST].tolist()
     return places
 
 
 class Unconnected(Exception):
-    """No firing leads from a marking of a way to the next: they were replaced by others that stand for them."""
+    """No firing leads from a marking of a way to the next: they were replaced by others that stand
+    for them.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +79,9 @@ class Path:
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """Repeating ``cycle`` from the marking at ``start`` of a path adds tokens to ``places`` for ever; ``timeless``: in no time."""
+    """Repeating ``cycle`` from the marking at ``start`` of a path adds tokens to ``places`` for
+    ever; ``timeless``: in no time.
+    """
 
     start: int
     cycle: tuple[int, ...]
@@ -80,10 +90,12 @@ class Growth:
 
 
 def find_growth(r: Rules, history: History) -> None:
-    """Raise an error if the states found so far show that the net is unbounded; return if they do not.
+    """Raise an error if the states found so far show that the net is unbounded; return if they do
+    not.
 
-    Looked at: the paths to the newest state and to the richest state of every place (of long ones the end), each marking against all
-    before it on its path."""
+    Looked at: the paths to the newest state and to the richest state of every place (of long ones
+    the end), each marking against all before it on its path.
+    """
     for end in history.ends():
         way = history.way(end, LONGEST)
         if not _covered(way):
@@ -117,7 +129,9 @@ def path_to(state: int, parent: Whole) -> list[int]:
 
 
 def detailed(r: Rules, way: Sequence[Marking]) -> Path:
-    """The path with all firings, and the vanishing markings passed, between the markings of a way."""
+    """The path with all firings, and the vanishing markings passed, between the markings of a
+    way.
+    """
     markings, firings = [way[0]], list[int]()
     for before, after in pairwise(way):
         for t, m in _between(r, before, after):
@@ -127,13 +141,17 @@ def detailed(r: Rules, way: Sequence[Marking]) -> Path:
 
 
 def _between(r: Rules, before: Marking, after: Marking) -> list[tuple[int, Marking]]:
-    """The shortest way from a marking to one that a firing leads to, at once or by immediate firings that follow."""
+    """The shortest way from a marking to one that a firing leads to, at once or by immediate
+    firings that follow.
+    """
     found: dict[Marking, tuple[Marking, int]] = {}
     waiting = deque([before])
     while waiting:
         m = waiting.popleft()
         chosen = [t for t, _ in semantics.enabled_immediates(r, m)]
-        able = chosen or ([t for t, x in semantics.clock_rates(r, m).items() if x > 0] if m == before else [])
+        able = chosen or (
+            [t for t, x in semantics.clock_rates(r, m).items() if x > 0] if m == before else []
+        )
         for t in able:
             new = semantics.fire(r, t, m)
             if new not in found:
@@ -144,7 +162,9 @@ def _between(r: Rules, before: Marking, after: Marking) -> list[tuple[int, Marki
     raise Unconnected
 
 
-def _backwards(found: dict[Marking, tuple[Marking, int]], before: Marking, after: Marking) -> list[tuple[int, Marking]]:
+def _backwards(
+    found: dict[Marking, tuple[Marking, int]], before: Marking, after: Marking
+) -> list[tuple[int, Marking]]:
     steps: list[tuple[int, Marking]] = []
     at = after
     while not steps or at != before:
@@ -164,7 +184,9 @@ def _covered(way: Sequence[Marking]) -> list[int]:
 def _repeatable(r: Rules, path: Path, at: int) -> Growth | None:
     cycle, firings = path.markings[at:], path.firings[at:]
     grown = frozenset(p for p, (a, b) in enumerate(zip(cycle[0], cycle[-1], strict=True)) if b > a)
-    if not grown or not all(_indifferent(r, t, m, grown) for m, t in zip(cycle, firings, strict=False)):
+    if not grown or not all(
+        _indifferent(r, t, m, grown) for m, t in zip(cycle, firings, strict=False)
+    ):
         return None
     timeless = all(isinstance(_transition(r, t), Immediate) for t in firings)
     return Growth(at, firings, tuple(sorted(grown)), timeless)
@@ -175,16 +197,23 @@ def _transition(r: Rules, t: int) -> Transition:
 
 
 def _indifferent(r: Rules, t: int, now: Marking, grown: frozenset[int]) -> bool:
-    """Whether t fires from a marking in the same way however many tokens the grown places hold beyond those they have."""
+    """Whether t fires from a marking in the same way however many tokens the grown places hold
+    beyond those they have.
+    """
     deciding = [t, *r.immediates]
     if any(_reads(r, u, grown) for u in deciding) or _changes_oddly(r, t, grown):
         return False
     then = tuple(max(k, PLENTY) if p in grown else k for p, k in enumerate(now))
-    return all((semantics.enabling_degree(r, u, now) > 0) == (semantics.enabling_degree(r, u, then) > 0) for u in deciding)
+    return all(
+        (semantics.enabling_degree(r, u, now) > 0) == (semantics.enabling_degree(r, u, then) > 0)
+        for u in deciding
+    )
 
 
 def _reads(r: Rules, t: int, grown: frozenset[int]) -> bool:
-    """Whether a transition depends on a grown place in any way but by input and test arcs of constant multiplicity."""
+    """Whether a transition depends on a grown place in any way but by input and test arcs of
+    constant multiplicity.
+    """
     tr = r.transitions[t]
     names = {r.net.places[p].name for p in grown}
     if any(g.place in grown for g in tr.inhibitors):
@@ -213,23 +242,30 @@ def _unbounded(r: Rules, growth: Growth, path: Path, before: Sequence[int]) -> S
     """The error; ``before`` are the firings that lead to the path's first marking."""
     places = [r.net.places[p] for p in growth.places]
     named = ", ".join(p.name for p in places)
-    source = next(t for t in growth.cycle if any(g.place in growth.places for g in r.transitions[t].outputs))
+    source = next(
+        t for t in growth.cycle if any(g.place in growth.places for g in r.transitions[t].outputs)
+    )
     transition = _transition(r, source)
     start = path.markings[growth.start]
     firings = (*before, *path.firings[: growth.start])
     notes = (
-        f"from marking {semantics.marking_text(r.net, start)} the firings {sequence(r, growth.cycle)} can be repeated for ever,"
+        f"from marking {semantics.marking_text(r.net, start)} the firings "
+        f"{sequence(r, growth.cycle)} can be repeated for ever,"
         f" each time with more tokens in {named}",
-        f"that marking is reached by {sequence(r, firings)}" if firings else "that marking is the initial one",
+        f"that marking is reached by {sequence(r, firings)}"
+        if firings
+        else "that marking is the initial one",
     )
     if growth.timeless:
         loop = ", ".join(dict.fromkeys(_transition(r, t).name for t in growth.cycle))
         return make_error(
             SemanticsError,
             "E0601",
-            f"zero-time loop without exit: {loop} can fire for ever in no time, and {named} grows without bound",
+            f"zero-time loop without exit: {loop} can fire for ever in no time, and {named} "
+            "grows without bound",
             span=transition.span,
-            help="let time pass in the loop, or give its immediate transitions an input that runs out",
+            help="let time pass in the loop, or give its immediate transitions an input that "
+            "runs out",
             notes=notes,
         )
     return make_error(
@@ -237,7 +273,8 @@ def _unbounded(r: Rules, growth: Growth, path: Path, before: Sequence[int]) -> S
         "E0600",
         f"the net is unbounded: {transition.name} puts ever more tokens into {named}",
         span=transition.span or places[0].span,
-        help=f"bound it (a capacity for {named}, or a guard on {transition.name}), or simulate the net",
+        help=f"bound it (a capacity for {named}, or a guard on {transition.name}), or simulate "
+        "the net",
         notes=notes,
     )
 

@@ -1,1 +1,3 @@
-"""What a net's arcs alone say about it: flows, bounds, siphons and traps, conflicts, classes, and bounds on throughput."""
+"""What a net's arcs alone say about it: flows, bounds, siphons and traps, conflicts, classes, and
+bounds on throughput.
+"""

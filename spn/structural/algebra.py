@@ -1,5 +1,7 @@
-"""Exact sparse linear algebra over the integers: rank and kernel by fraction-free elimination (Bareiss 1968, here with the common
-divisor of a row taken out instead of the previous pivot, which keeps sparse rows small)."""
+"""Exact sparse linear algebra over the integers: rank and kernel by fraction-free elimination
+(Bareiss 1968, here with the common divisor of a row taken out instead of the previous pivot, which
+keeps sparse rows small).
+"""
 
 from __future__ import annotations
 
@@ -18,8 +20,10 @@ class TooLong(Exception):
 
 
 class Clock:
-    """A limit on computing, in seconds of a processor that takes SPEED steps in each. Steps are counted, not timed, so that what is found
-    depends on the net alone, not on the machine nor on what else it does."""
+    """A limit on computing, in seconds of a processor that takes SPEED steps in each. Steps are
+    counted, not timed, so that what is found depends on the net alone, not on the machine nor on
+    what else it does.
+    """
 
     def __init__(self, seconds: float) -> None:
         self.left = seconds * SPEED
@@ -47,7 +51,9 @@ def combined(x: Vector, a: int, y: Vector, b: int) -> Row:
 
 
 def reduced(rows: Iterable[Vector], clock: Clock) -> dict[int, Row]:
-    """Rows that span the same space, each by its pivot; no other row has an entry in a pivot's column. Raises TooLong."""
+    """Rows that span the same space, each by its pivot; no other row has an entry in a pivot's
+    column. Raises TooLong.
+    """
     found: dict[int, Row] = {}
     users: dict[int, set[int]] = {}  # column -> pivots of the rows with an entry there
     for given in sorted(rows, key=len):
@@ -89,8 +95,9 @@ def _moved(users: dict[int, set[int]], pivot: int, old: Row, new: Row) -> None:
 
 
 def kernel(rows: Iterable[Vector], variables: Iterable[int], clock: Clock) -> list[Row]:
-    """A basis of the vectors orthogonal to all rows, primitive and whole, the first entry positive: one a variable that is no pivot, so
-    that it is a basis over the rationals. Raises TooLong."""
+    """A basis of the vectors orthogonal to all rows, primitive and whole, the first entry positive:
+    one a variable that is no pivot, so that it is a basis over the rationals. Raises TooLong.
+    """
     found = reduced(rows, clock)
     at: dict[int, list[int]] = {}
     for pivot, row in found.items():

@@ -33,8 +33,10 @@ class HasNet(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flows:
-    """Weightings by name. ``minimal``: the minimal semiflows, all of them where ``stopped`` is empty, else none. ``basis``: of the vector
-    space of all flows, with signs; empty where it was too large. ``dimension`` None: not found in time."""
+    """Weightings by name. ``minimal``: the minimal semiflows, all of them where ``stopped`` is
+    empty, else none. ``basis``: of the vector space of all flows, with signs; empty where it was
+    too large. ``dimension`` None: not found in time.
+    """
 
     minimal: tuple[Mapping[str, int], ...]
     stopped: str
@@ -52,13 +54,15 @@ class Invariant:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Structure:
-    """What the structure of a net says, whatever its rates. True and False are proved (with a certificate that was verified in whole
-    numbers), None is not known.
+    """What the structure of a net says, whatever its rates. True and False are proved (with a
+    certificate that was verified in whole numbers), None is not known.
 
-    ``invariants``: one for each minimal P-semiflow, or for each basis vector where those are too many. ``bounds``: by place, None where
-    the structure gives none. ``bounded``: every initial marking leaves every place bounded. ``conservative``: some weighting of all places
-    is constant. ``consistent``, ``repetitive``: some firing count with every transition gives back the marking, or at least as much; both
-    are None where multiplicities vary. ``remarks``: what of this holds with which features of the net.
+    ``invariants``: one for each minimal P-semiflow, or for each basis vector where those are too
+    many. ``bounds``: by place, None where the structure gives none. ``bounded``: every initial
+    marking leaves every place bounded. ``conservative``: some weighting of all places is constant.
+    ``consistent``, ``repetitive``: some firing count with every transition gives back the marking,
+    or at least as much; both are None where multiplicities vary. ``remarks``: what of this holds
+    with which features of the net.
     """
 
     net: Net
@@ -84,11 +88,16 @@ class Structure:
         """Classes, invariants and bounds in a few lines; `spn structure` prints all."""
         lines = [f"structure of {self.net.name}: {', '.join(self.classes) or 'not ordinary'}"]
         for i in self.invariants[:SHOWN]:
-            lines.append(f"  {weighted_sum(list(i.weights), dict(enumerate(i.weights.values())), SHOWN)} = {i.total}")
+            lines.append(
+                f"  {weighted_sum(list(i.weights), dict(enumerate(i.weights.values())), SHOWN)} "
+                f"= {i.total}"
+            )
         left = len(self.invariants) - SHOWN
         unbounded = [p for p, b in self.bounds.items() if b is None]
         lines += [f"  … {left} more invariants"] * (left > 0)
-        lines += [f"no bound: {', '.join(unbounded[:SHOWN])}{', …' if len(unbounded) > SHOWN else ''}"] * bool(unbounded)
+        lines += [
+            f"no bound: {', '.join(unbounded[:SHOWN])}{', …' if len(unbounded) > SHOWN else ''}"
+        ] * bool(unbounded)
         return "\n".join(lines)
 
     def names(self, places: Places) -> tuple[str, ...]:
@@ -105,7 +114,10 @@ class Structure:
             "p_flows": _flows_dict(self.p_flows),
             "t_flows": _flows_dict(self.t_flows),
             "bounds": dict(self.bounds),
-            **{key: getattr(self, key) for key in ("bounded", "conservative", "consistent", "repetitive")},
+            **{
+                key: getattr(self, key)
+                for key in ("bounded", "conservative", "consistent", "repetitive")
+            },
             "classes": list(self.classes),
             "siphons": self._sets(self.siphons),
             "traps": self._sets(self.traps),
@@ -116,7 +128,10 @@ class Structure:
                 "live": self.commoner.live,
                 "why": self.commoner.why,
             },
-            "conflicts": [{"transitions": list(c.transitions), "equal": c.equal, "immediate": c.immediate} for c in self.conflicts],
+            "conflicts": [
+                {"transitions": list(c.transitions), "equal": c.equal, "immediate": c.immediate}
+                for c in self.conflicts
+            ],
             "confusions": [{"first": u, "other": v, "decided": w} for u, v, w in self.confusions],
             "product_form": {
                 "found": self.product_form.found,
@@ -141,12 +156,19 @@ def _flows_dict(flows: Flows) -> dict[str, Any]:
 
 @strict_keywords
 def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -> Structure:
-    """What the structure of a model or net says: invariants, bounds, siphons and traps, conflicts, classes.
+    """What the structure of a model or net says: invariants, bounds, siphons and traps, conflicts,
+    classes.
 
-    ``most`` and ``seconds`` limit each search for minimal semiflows, siphons and traps, which can be exponentially many: where one stops,
-    the record says so, and a basis of the flows stands in for the minimal ones. AnalysisError E0682 for limits that are not positive."""
+    ``most`` and ``seconds`` limit each search for minimal semiflows, siphons and traps, which can
+    be exponentially many: where one stops, the record says so, and a basis of the flows stands in
+    for the minimal ones. AnalysisError E0682 for limits that are not positive.
+    """
     if isinstance(most, bool) or not isinstance(most, int) or most < 1 or not seconds > 0:
-        raise make_error(AnalysisError, "E0682", f"the limits are most = {most!r}, seconds = {seconds!r}; they are positive numbers")
+        raise make_error(
+            AnalysisError,
+            "E0682",
+            f"the limits are most = {most!r}, seconds = {seconds!r}; they are positive numbers",
+        )
     net = net_of(model)
     matrix, limits = incidence(net), search.Limits(most=most, seconds=seconds)
     p_flows = _place_flows(matrix, limits)
@@ -174,10 +196,16 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
 
 @strict_keywords
 def bounds(model: Net | HasNet, *transitions: str) -> tuple[ThroughputBound, ...]:
-    """Lower and upper bounds on the throughput of transitions (all of them, or those named), in firings per second, from mean times
-    and the structure alone: no state space is built. See :mod:`spn.structural.throughput`."""
+    """Lower and upper bounds on the throughput of transitions (all of them, or those named), in
+    firings per second, from mean times and the structure alone: no state space is built. See
+    :mod:`spn.structural.throughput`.
+    """
     net = net_of(model)
-    known = not inapplicable(net) and commoner(net, minimal_siphons(net, search.Limits(most=500, seconds=1.0))).deadlock_free is True
+    known = (
+        not inapplicable(net)
+        and commoner(net, minimal_siphons(net, search.Limits(most=500, seconds=1.0))).deadlock_free
+        is True
+    )
     return throughput_bounds(net, transitions or None, deadlock_free=known)
 
 
@@ -188,7 +216,7 @@ def net_of(model: Net | HasNet) -> Net:
     return net
 
 
-# --- parts ------------------------------------------------------------------------------------------------------------------------
+# --- parts ----------------------------------------------------------------------------------------
 
 
 def _rank(matrix: Incidence, seconds: float) -> int | None:
@@ -200,20 +228,41 @@ def _rank(matrix: Incidence, seconds: float) -> int | None:
 
 def _place_flows(matrix: Incidence, limits: search.Limits) -> Flows:
     found = search.place_semiflows(matrix, limits)
-    return _flows(found, [c.changes for c in matrix.columns], range(len(matrix.places)), matrix.places, limits)
+    return _flows(
+        found, [c.changes for c in matrix.columns], range(len(matrix.places)), matrix.places, limits
+    )
 
 
 def _transition_flows(matrix: Incidence, limits: search.Limits) -> Flows:
     found = search.transition_semiflows(matrix, limits)
-    return _flows(found, search.transition_rows(matrix), search.constant_transitions(matrix), matrix.transitions, limits)
+    return _flows(
+        found,
+        search.transition_rows(matrix),
+        search.constant_transitions(matrix),
+        matrix.transitions,
+        limits,
+    )
 
 
-def _flows(found: search.Rays, rows: Sequence[Vector], variables: Sequence[int], names: Sequence[str], limits: search.Limits) -> Flows:
+def _flows(
+    found: search.Rays,
+    rows: Sequence[Vector],
+    variables: Sequence[int],
+    names: Sequence[str],
+    limits: search.Limits,
+) -> Flows:
     try:
         basis = kernel(rows, variables, Clock(limits.seconds))
     except TooLong:
-        return Flows(minimal=_named(found.vectors, names), stopped=found.stopped, basis=(), dimension=None)
-    return Flows(minimal=_named(found.vectors, names), stopped=found.stopped, basis=_named(basis, names), dimension=len(basis))
+        return Flows(
+            minimal=_named(found.vectors, names), stopped=found.stopped, basis=(), dimension=None
+        )
+    return Flows(
+        minimal=_named(found.vectors, names),
+        stopped=found.stopped,
+        basis=_named(basis, names),
+        dimension=len(basis),
+    )
 
 
 def _named(vectors: Sequence[Vector], names: Sequence[str]) -> tuple[dict[str, int], ...]:
@@ -223,7 +272,9 @@ def _named(vectors: Sequence[Vector], names: Sequence[str]) -> tuple[dict[str, i
 def _invariants(net: Net, flows: Flows) -> tuple[Invariant, ...]:
     initial = {p.name: p.initial for p in net.places}
     chosen = flows.basis if flows.stopped else flows.minimal
-    return tuple(Invariant(weights=y, total=sum(w * initial[p] for p, w in y.items())) for y in chosen)
+    return tuple(
+        Invariant(weights=y, total=sum(w * initial[p] for p, w in y.items())) for y in chosen
+    )
 
 
 def _behaviour(matrix: Incidence) -> dict[str, bool | None]:
@@ -237,12 +288,24 @@ def _behaviour(matrix: Incidence) -> dict[str, bool | None]:
         return True if yes is not None else False if no is not None and not varies else None
 
     return {
-        "bounded": decided(positive_certificate(columns, n, rising=-1), moving_certificate(rows, m, rising=1, signed=False)),
-        "conservative": decided(positive_certificate(columns, n), moving_certificate(rows, m, rising=1, signed=True)),
-        "consistent": None if varies else decided(positive_certificate(rows, m), moving_certificate(columns, n, rising=-1, signed=True)),
+        "bounded": decided(
+            positive_certificate(columns, n, rising=-1),
+            moving_certificate(rows, m, rising=1, signed=False),
+        ),
+        "conservative": decided(
+            positive_certificate(columns, n), moving_certificate(rows, m, rising=1, signed=True)
+        ),
+        "consistent": None
+        if varies
+        else decided(
+            positive_certificate(rows, m), moving_certificate(columns, n, rising=-1, signed=True)
+        ),
         "repetitive": None
         if varies
-        else decided(positive_certificate(rows, m, rising=1), moving_certificate(columns, n, rising=-1, signed=False)),
+        else decided(
+            positive_certificate(rows, m, rising=1),
+            moving_certificate(columns, n, rising=-1, signed=False),
+        ),
     }
 
 
@@ -252,18 +315,28 @@ def _remarks(net: Net, matrix: Incidence) -> tuple[str, ...]:
     special = obstacles(net)
     if special:
         found.append(
-            f"with {', '.join(special)} the place invariants and bounds hold (such features disable firings, or are counted in), siphons "
-            "stay empty and traps marked; the classes speak of input and output arcs alone, and theorems on liveness are not used"
+            f"with {', '.join(special)} the place invariants and bounds hold (such features "
+            "disable firings, or are counted in), siphons "
+            "stay empty and traps marked; the classes speak of input and output arcs alone, and "
+            "theorems on liveness are not used"
         )
     if "inhibitor arcs" in special or "guards" in special or "capacities" in special:
-        found.append("transition invariants say what gives back a marking, not that it can fire; a place may be bounded in other ways")
-    if matrix.varying:
-        names = ", ".join(matrix.transitions[t] for t in sorted(matrix.varying)[:5]) + (", …" if len(matrix.varying) > 5 else "")
         found.append(
-            f"{names}: no constant change (flush arcs or marking-dependent multiplicities); the place invariants listed hold whatever the "
+            "transition invariants say what gives back a marking, not that it can fire; a place "
+            "may be bounded in other ways"
+        )
+    if matrix.varying:
+        names = ", ".join(matrix.transitions[t] for t in sorted(matrix.varying)[:5]) + (
+            ", …" if len(matrix.varying) > 5 else ""
+        )
+        found.append(
+            f"{names}: no constant change (flush arcs or marking-dependent multiplicities); the "
+            "place invariants listed hold whatever the "
             "amounts are, and the transition invariants are those without these transitions"
         )
     limits = restrictions(net)
     if limits:
-        found.append(f"the net has {', '.join(limits)}: liveness is not concluded from siphons and traps")
+        found.append(
+            f"the net has {', '.join(limits)}: liveness is not concluded from siphons and traps"
+        )
     return tuple(found)

@@ -1,14 +1,19 @@
-"""Asymptotic bounds: where the flows of a net have fixed ratios, who is busy longest, and what the tokens allow.
+"""Asymptotic bounds: where the flows of a net have fixed ratios, who is busy longest, and what the
+tokens allow.
 
-Flow balance and the weights of immediates (and the rates of clocks) in equal conflict may leave one solution v up to a factor: the
-*visits*, here relative to one transition. Then the *demand* of a timed transition is its visits times its mean time, and for the throughput
-X of the reference (Denning and Buzen 1978, ACM Comput. Surv. 10, 225; Campos and Silva 1992, IEEE Trans. Softw. Eng. 18, 743)
+Flow balance and the weights of immediates (and the rates of clocks) in equal conflict may leave one
+solution v up to a factor: the *visits*, here relative to one transition. Then the *demand* of a
+timed transition is its visits times its mean time, and for the throughput X of the reference
+(Denning and Buzen 1978, ACM Comput. Surv. 10, 225; Campos and Silva 1992, IEEE Trans. Softw. Eng.
+18, 743)
 
 - X <= servers / demand of every transition; the least of these is the *bottleneck*;
-- X <= y . m0 / sum over places of y_p * (the most that a transition taking from p holds there, a_p * demand) for every place invariant y.
+- X <= y . m0 / sum over places of y_p * (the most that a transition taking from p holds there, a_p
+  * demand) for every place invariant y.
 
-Both follow from the linear program of :mod:`spn.structural.throughput`, which is as sharp or sharper; these are the ones to read.
-Transitions whose running clocks have no fixed relation to their throughput (see there) have no demand.
+Both follow from the linear program of :mod:`spn.structural.throughput`, which is as sharp or
+sharper; these are the ones to read. Transitions whose running clocks have no fixed relation to
+their throughput (see there) have no demand.
 """
 
 from __future__ import annotations
@@ -32,7 +37,9 @@ LIMITS = Limits(most=500, seconds=1.0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Population:
-    """A place invariant, by weights and total, and the throughput of the reference that its tokens allow."""
+    """A place invariant, by weights and total, and the throughput of the reference that its tokens
+    allow.
+    """
 
     weights: Mapping[str, int]
     total: int
@@ -41,9 +48,11 @@ class Population:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Asymptotic:
-    """``visits`` of all transitions for one firing of ``reference``, ``demands`` in seconds of those that have one, ``saturation`` the
-    throughput of the reference at which ``bottleneck`` is always busy (infinite and empty where none can be), ``populations`` sharpest
-    first, ``upper`` the least of all."""
+    """``visits`` of all transitions for one firing of ``reference``, ``demands`` in seconds of
+    those that have one, ``saturation`` the throughput of the reference at which ``bottleneck`` is
+    always busy (infinite and empty where none can be), ``populations`` sharpest first, ``upper``
+    the least of all.
+    """
 
     reference: str
     visits: Mapping[str, float]
@@ -55,15 +64,28 @@ class Asymptotic:
 
 
 def asymptotic(net: Net, reference: str | None = None) -> Asymptotic | None:
-    """The asymptotic bounds relative to a transition (the first timed one that fires at all); None where the ratios of flows are not fixed,
-    multiplicities vary, or a place is not known to be bounded."""
+    """The asymptotic bounds relative to a transition (the first timed one that fires at all); None
+    where the ratios of flows are not fixed, multiplicities vary, or a place is not known to be
+    bounded.
+    """
     visits = _visits(net)
-    chosen = reference or next((t.name for t in net.transitions if isinstance(t, Timed) and visits and visits[t.name]), None)
+    chosen = reference or next(
+        (t.name for t in net.transitions if isinstance(t, Timed) and visits and visits[t.name]),
+        None,
+    )
     if visits is None or chosen is None or not visits.get(chosen):
         return None
     relative = {t: float(v / visits[chosen]) for t, v in visits.items()}
-    demands = {t.name: relative[t.name] * s for t in net.transitions if (s := _demanded(net, t)) is not None}
-    busy = [(t.servers / d, t.name) for t in timed_transitions(net) if t.servers != INFINITE and (d := demands.get(t.name, 0.0)) > 0]
+    demands = {
+        t.name: relative[t.name] * s
+        for t in net.transitions
+        if (s := _demanded(net, t)) is not None
+    }
+    busy = [
+        (t.servers / d, t.name)
+        for t in timed_transitions(net)
+        if t.servers != INFINITE and (d := demands.get(t.name, 0.0)) > 0
+    ]
     saturation, bottleneck = min(busy, default=(math.inf, ""))
     populations = _populations(net, demands)
     upper = min([saturation, *(p.upper for p in populations)])
@@ -79,7 +101,9 @@ def asymptotic(net: Net, reference: str | None = None) -> Asymptotic | None:
 
 
 def _demanded(net: Net, t: Timed | Immediate) -> float | None:
-    """The mean time of a transition whose running clocks number throughput times mean time; None for any other."""
+    """The mean time of a transition whose running clocks number throughput times mean time; None
+    for any other.
+    """
     if isinstance(t, Immediate):
         return None
     mean = mean_time(t)
@@ -88,7 +112,11 @@ def _demanded(net: Net, t: Timed | Immediate) -> float | None:
 
 def _visits(net: Net) -> dict[str, Fraction] | None:
     matrix = incidence(net)
-    if matrix.varying or not net.transitions or any(b is None for b in place_bounds(net, best=False)):
+    if (
+        matrix.varying
+        or not net.transitions
+        or any(b is None for b in place_bounds(net, best=False))
+    ):
         return None
     try:
         basis = kernel([*matrix.by_place(), *_ratios(net)], range(len(net.transitions)), Clock(1.0))
@@ -116,7 +144,9 @@ def _ratios(net: Net) -> list[dict[int, int]]:
 
 
 def _rate(net: Net, t: Timed | Immediate) -> Fraction | None:
-    """The weight of an immediate, the rate of a clock whose work is never lost; None where it is not fixed."""
+    """The weight of an immediate, the rate of a clock whose work is never lost; None where it is
+    not fixed.
+    """
     if isinstance(t, Immediate):
         return Fraction(t.weight.value) if isinstance(t.weight, Number) else None
     mean = _demanded(net, t)
@@ -125,7 +155,8 @@ def _rate(net: Net, t: Timed | Immediate) -> Fraction | None:
 
 def _populations(net: Net, demands: Mapping[str, float]) -> tuple[Population, ...]:
     index = place_index(net)
-    held = [0.0] * len(net.places)  # tokens of each place that are in service, for one firing of the reference a second
+    # tokens of each place that are in service, for one firing of the reference a second
+    held = [0.0] * len(net.places)
     for t in net.transitions:
         for p, a in inputs(t, index).items():
             if t.name in demands and a is not None:
@@ -135,5 +166,11 @@ def _populations(net: Net, demands: Mapping[str, float]) -> tuple[Population, ..
         total = sum(w * net.places[p].initial for p, w in y.items())
         need = sum(w * held[p] for p, w in y.items())
         if need > 0:
-            found.append(Population(weights={net.places[p].name: w for p, w in y.items()}, total=total, upper=total / need))
+            found.append(
+                Population(
+                    weights={net.places[p].name: w for p, w in y.items()},
+                    total=total,
+                    upper=total / need,
+                )
+            )
     return tuple(sorted(found, key=lambda q: q.upper))

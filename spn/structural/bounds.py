@@ -1,13 +1,15 @@
 """Upper bounds on the tokens of places, from the structure alone: right whatever the rates.
 
-A weighting of places, none negative, whose weighted sum of tokens no firing raises bounds every place it weighs. The cheap ones are found
-as extreme rays (:mod:`spn.structural.semiflows`); the best one for a place is the dual of the linear program "most tokens in p among the
-solutions of the state equation" (Colom and Silva 1990, LNCS 483, 79; Silva, Teruel and Colom 1998, LNCS 1491, 309), accepted once it
-verifies in integers. Inhibitors, guards of the form ``#p < k`` and capacities bound a place too, and an
-immediate transition that goes first and needs nothing but k tokens of it.
+A weighting of places, none negative, whose weighted sum of tokens no firing raises bounds every
+place it weighs. The cheap ones are found as extreme rays (:mod:`spn.structural.semiflows`); the
+best one for a place is the dual of the linear program "most tokens in p among the solutions of the
+state equation" (Colom and Silva 1990, LNCS 483, 79; Silva, Teruel and Colom 1998, LNCS 1491, 309),
+accepted once it verifies in integers. Inhibitors, guards of the form ``#p < k`` and capacities
+bound a place too, and an immediate transition that goes first and needs nothing but k tokens of it.
 
-All of it holds with inhibitors, tests, guards, capacities, priorities, flush arcs and marking-dependent multiplicities: see
-:mod:`spn.structural.incidence`. That a place has no structural bound does not mean that it is unbounded from this initial marking.
+All of it holds with inhibitors, tests, guards, capacities, priorities, flush arcs and
+marking-dependent multiplicities: see :mod:`spn.structural.incidence`. That a place has no
+structural bound does not mean that it is unbounded from this initial marking.
 """
 
 from __future__ import annotations
@@ -38,8 +40,9 @@ class Flow:
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """``most`` maps places to the most tokens they can hold; a place that is not in it has no known bound. ``complete`` is False where
-    the search for flows was given up."""
+    """``most`` maps places to the most tokens they can hold; a place that is not in it has no known
+    bound. ``complete`` is False where the search for flows was given up.
+    """
 
     most: Mapping[str, int]
     flows: tuple[Flow, ...]
@@ -47,7 +50,9 @@ class Bounds:
 
 
 def bounds(net: Net) -> Bounds:
-    """Upper bounds from flows, inhibitors, guards and capacities, in a fraction of a second and without a linear program."""
+    """Upper bounds from flows, inhibitors, guards and capacities, in a fraction of a second and
+    without a linear program.
+    """
     found = flows(net)
     most = {p.name: p.capacity for p in net.places if p.capacity is not None}
     for flow in found or ():
@@ -59,10 +64,13 @@ def bounds(net: Net) -> Bounds:
 
 
 def place_bounds(net: Net, *, best: bool = True) -> tuple[int | None, ...]:
-    """The most tokens that each place can hold, in the order of the net, None where the structure gives no bound.
+    """The most tokens that each place can hold, in the order of the net, None where the structure
+    gives no bound.
 
-    The best of :func:`bounds` and of the state equation, or, with ``best`` False, that of the state equation only where :func:`bounds`
-    gives none (a linear program a place is saved). Reachable markings never exceed it; not every bound is reached."""
+    The best of :func:`bounds` and of the state equation, or, with ``best`` False, that of the state
+    equation only where :func:`bounds` gives none (a linear program a place is saved). Reachable
+    markings never exceed it; not every bound is reached.
+    """
     known = bounds(net).most
     wanted = [i for i, p in enumerate(net.places) if best or p.name not in known]
     found = {}
@@ -77,13 +85,21 @@ def _least(*values: int | None) -> int | None:
 
 
 def best_bound(matrix: Incidence, place: int) -> int | None:
-    """The bound that the state equation gives for one place, with a verified weighting; None where there is none."""
+    """The bound that the state equation gives for one place, with a verified weighting; None where
+    there is none.
+    """
     weights = falling_weights(matrix, place)
-    return None if weights is None else product(weights, dict(enumerate(matrix.initial))) // weights[place]
+    return (
+        None
+        if weights is None
+        else product(weights, dict(enumerate(matrix.initial))) // weights[place]
+    )
 
 
 def falling_weights(matrix: Incidence, place: int) -> dict[int, int] | None:
-    """Weights y >= 0 with y(place) > 0 that no firing raises, with the least y . m0 / y(place); verified, or None."""
+    """Weights y >= 0 with y(place) > 0 that no firing raises, with the least y . m0 / y(place);
+    verified, or None.
+    """
     n = len(matrix.places)
     changes = _distinct(matrix)
     low, high = [0.0] * n, [math.inf] * n
@@ -98,17 +114,24 @@ def falling_weights(matrix: Incidence, place: int) -> dict[int, int] | None:
 
 
 def _distinct(matrix: Incidence) -> list[dict[int, int]]:
-    return [dict(c) for c in dict.fromkeys(tuple(sorted(c.changes.items())) for c in matrix.columns if c.changes)]
+    return [
+        dict(c)
+        for c in dict.fromkeys(
+            tuple(sorted(c.changes.items())) for c in matrix.columns if c.changes
+        )
+    ]
 
 
-# --- flows ------------------------------------------------------------------------------------------------------------------------
+# --- flows ----------------------------------------------------------------------------------------
 
 
 def flows(net: Net) -> tuple[Flow, ...] | None:
-    """Minimal weightings of places whose sum no firing raises; None where they are too many to be worth it.
+    """Minimal weightings of places whose sum no firing raises; None where they are too many to be
+    worth it.
 
-    Columns that only take are left out, since a sum they lower is bounded as well; where an amount that varies moves tokens from place to
-    place, the sum may fall too."""
+    Columns that only take are left out, since a sum they lower is bounded as well; where an amount
+    that varies moves tokens from place to place, the sum may fall too.
+    """
     matrix = incidence(net)
     n = len(matrix.places)
     found = extreme_rays(_equations(matrix, n), range(n + len(matrix.columns)), QUICK)
@@ -134,57 +157,86 @@ def _minimal(vectors: Iterable[dict[int, int]]) -> list[dict[int, int]]:
 
 
 def _flow(matrix: Incidence, y: Mapping[int, int]) -> Flow:
-    return Flow({matrix.places[p]: w for p, w in y.items()}, sum(w * matrix.initial[p] for p, w in y.items()))
+    return Flow(
+        {matrix.places[p]: w for p, w in y.items()},
+        sum(w * matrix.initial[p] for p, w in y.items()),
+    )
 
 
-# --- places that limit themselves -------------------------------------------------------------------------------------------------
+# --- places that limit themselves -----------------------------------------------------------------
 
 
 def _self_limited(net: Net) -> Iterator[tuple[str, int]]:
-    """Places that nothing fills beyond a limit: every transition that adds tokens is disabled from some number on."""
+    """Places that nothing fills beyond a limit: every transition that adds tokens is disabled from
+    some number on.
+    """
     first = _going_first(net)
     producers: dict[str, list[tuple[Transition, int | None]]] = {}
     for t in net.transitions:
         changes = _changes(t)
         for place in {a.place for a in t.arcs if a.kind is ArcKind.OUTPUT}:
-            varies = any(constant(a) is None for a in t.arcs if a.place == place and a.kind in (ArcKind.OUTPUT, ArcKind.INPUT))
+            varies = any(
+                constant(a) is None
+                for a in t.arcs
+                if a.place == place and a.kind in (ArcKind.OUTPUT, ArcKind.INPUT)
+            )
             gain = None if varies else changes.get(place, 0)
             if gain is None or gain > 0:
                 producers.setdefault(place, []).append((t, gain))
     for p in net.places:
-        limits = [_filled(t, p.name, gain, first.get(p.name, ())) for t, gain in producers.get(p.name, ())]
+        limits = [
+            _filled(t, p.name, gain, first.get(p.name, ())) for t, gain in producers.get(p.name, ())
+        ]
         if all(limit is not None for limit in limits):
             yield p.name, max([p.initial, *(limit for limit in limits if limit is not None)])
 
 
 def _going_first(net: Net) -> dict[str, list[tuple[int, int]]]:
-    """For each place the tokens with which some immediate transition is enabled, whatever else there is, and its priority."""
+    """For each place the tokens with which some immediate transition is enabled, whatever else
+    there is, and its priority.
+    """
     full = {p.name for p in net.places if p.capacity is not None}
     found: dict[str, list[tuple[int, int]]] = {}
     for t in net.transitions:
         needs = [a for a in t.arcs if a.kind not in (ArcKind.OUTPUT, ArcKind.FLUSH)]
         alone = len(needs) == 1 and needs[0].kind is not ArcKind.INHIBITOR
-        free = t.guard is None and not any(a.kind is ArcKind.OUTPUT and a.place in full for a in t.arcs)
+        free = t.guard is None and not any(
+            a.kind is ArcKind.OUTPUT and a.place in full for a in t.arcs
+        )
         if isinstance(t, Immediate) and alone and free and (k := constant(needs[0])):
             found.setdefault(needs[0].place, []).append((k, t.priority))
     return found
 
 
-def _filled(t: Transition, place: str, gain: int | None, first: Iterable[tuple[int, int]]) -> int | None:
-    """The most tokens that a place holds after a firing of a transition that adds ``gain``, where those that go ``first`` have not fired
-    before it."""
+def _filled(
+    t: Transition, place: str, gain: int | None, first: Iterable[tuple[int, int]]
+) -> int | None:
+    """The most tokens that a place holds after a firing of a transition that adds ``gain``, where
+    those that go ``first`` have not fired before it.
+    """
     if gain is None:
         return None
     if any(a.kind is ArcKind.FLUSH and a.place == place for a in t.arcs):
-        return gain + sum(constant(a) or 0 for a in t.arcs if a.place == place and a.kind is ArcKind.INPUT)
+        return gain + sum(
+            constant(a) or 0 for a in t.arcs if a.place == place and a.kind is ArcKind.INPUT
+        )
     rank = t.priority if isinstance(t, Immediate) else -math.inf
     before = _least(allowed(t, place), *(k - 1 for k, priority in first if priority > rank))
     return None if before is None else before + gain
 
 
 def allowed(t: Transition, place: str) -> int | None:
-    """The most tokens of a place with which a transition is enabled, by its inhibitors and its guard; None where there is no limit."""
-    limits = [k - 1 for a in t.arcs if a.kind is ArcKind.INHIBITOR and a.place == place and (k := constant(a)) is not None and k > 0]
+    """The most tokens of a place with which a transition is enabled, by its inhibitors and its
+    guard; None where there is no limit.
+    """
+    limits = [
+        k - 1
+        for a in t.arcs
+        if a.kind is ArcKind.INHIBITOR
+        and a.place == place
+        and (k := constant(a)) is not None
+        and k > 0
+    ]
     limits += [limit for name, limit in _guarded(t.guard) if name == place]
     return min(limits, default=None)
 
@@ -195,9 +247,17 @@ def _guarded(guard: Node | None) -> Iterator[tuple[str, int]]:
         case Binary(op=BinaryOp.AND, left=left, right=right):
             yield from _guarded(left)
             yield from _guarded(right)
-        case Binary(op=op, left=Tokens(place=p), right=Number(value=v)) if op in (BinaryOp.LT, BinaryOp.LE, BinaryOp.EQ):
+        case Binary(op=op, left=Tokens(place=p), right=Number(value=v)) if op in (
+            BinaryOp.LT,
+            BinaryOp.LE,
+            BinaryOp.EQ,
+        ):
             yield p, _below(v, strict=op is BinaryOp.LT)
-        case Binary(op=op, left=Number(value=v), right=Tokens(place=p)) if op in (BinaryOp.GT, BinaryOp.GE, BinaryOp.EQ):
+        case Binary(op=op, left=Number(value=v), right=Tokens(place=p)) if op in (
+            BinaryOp.GT,
+            BinaryOp.GE,
+            BinaryOp.EQ,
+        ):
             yield p, _below(v, strict=op is BinaryOp.GT)
 
 

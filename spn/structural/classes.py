@@ -1,9 +1,12 @@
-"""Classes of nets, by input and output arcs alone, and what takes a net out of reach of their theorems.
+"""Classes of nets, by input and output arcs alone, and what takes a net out of reach of their
+theorems.
 
-The definitions are those of Murata 1989 (Proc. IEEE 77, 541, section VII) and of Desel and Esparza 1995 (Free Choice Petri Nets); a net
-with weights other than 1 is in none of them. Inhibitors, test arcs, flush arcs, guards, capacities, priorities, immediate transitions and
-marking-dependent multiplicities are no part of the definitions: :func:`obstacles` and :func:`restrictions` name those that a net has, and
-a theorem that is stated for plain nets is used only where there are none that matter to it.
+The definitions are those of Murata 1989 (Proc. IEEE 77, 541, section VII) and of Desel and Esparza
+1995 (Free Choice Petri Nets); a net with weights other than 1 is in none of them. Inhibitors, test
+arcs, flush arcs, guards, capacities, priorities, immediate transitions and marking-dependent
+multiplicities are no part of the definitions: :func:`obstacles` and :func:`restrictions` name those
+that a net has, and a theorem that is stated for plain nets is used only where there are none that
+matter to it.
 """
 
 from __future__ import annotations
@@ -19,7 +22,9 @@ from spn.structural.incidence import constant
 
 @dataclass(frozen=True, slots=True)
 class Arcs:
-    """Inputs and outputs by index: of every transition its places, of every place the transitions that take from it or put into it."""
+    """Inputs and outputs by index: of every transition its places, of every place the transitions
+    that take from it or put into it.
+    """
 
     inputs: tuple[frozenset[int], ...]
     outputs: tuple[frozenset[int], ...]
@@ -29,8 +34,14 @@ class Arcs:
 
 def arcs(net: Net) -> Arcs:
     index = place_index(net)
-    inputs = tuple(frozenset(index[a.place] for a in t.arcs if a.kind is ArcKind.INPUT) for t in net.transitions)
-    outputs = tuple(frozenset(index[a.place] for a in t.arcs if a.kind is ArcKind.OUTPUT) for t in net.transitions)
+    inputs = tuple(
+        frozenset(index[a.place] for a in t.arcs if a.kind is ArcKind.INPUT)
+        for t in net.transitions
+    )
+    outputs = tuple(
+        frozenset(index[a.place] for a in t.arcs if a.kind is ArcKind.OUTPUT)
+        for t in net.transitions
+    )
     takers: list[set[int]] = [set() for _ in net.places]
     givers: list[set[int]] = [set() for _ in net.places]
     for k in range(len(net.transitions)):
@@ -42,8 +53,10 @@ def arcs(net: Net) -> Arcs:
 
 
 def classes(net: Net) -> tuple[str, ...]:
-    """The classes that a net belongs to, the narrowest last: ordinary, asymmetric choice, extended free choice, free choice, marked graph,
-    state machine. Empty for a net that is not ordinary or has no transition."""
+    """The classes that a net belongs to, the narrowest last: ordinary, asymmetric choice, extended
+    free choice, free choice, marked graph, state machine. Empty for a net that is not ordinary or
+    has no transition.
+    """
     if not net.transitions or not is_ordinary(net):
         return ()
     a = arcs(net)
@@ -65,7 +78,9 @@ def is_ordinary(net: Net) -> bool:
     """Every input and output arc has weight 1, and no two of one kind join the same nodes."""
     for t in net.transitions:
         moved = [(a.kind, a.place) for a in t.arcs if a.kind in (ArcKind.INPUT, ArcKind.OUTPUT)]
-        if len(set(moved)) < len(moved) or any(constant(a) != 1 for a in t.arcs if a.kind in (ArcKind.INPUT, ArcKind.OUTPUT)):
+        if len(set(moved)) < len(moved) or any(
+            constant(a) != 1 for a in t.arcs if a.kind in (ArcKind.INPUT, ArcKind.OUTPUT)
+        ):
             return False
     return True
 
@@ -82,7 +97,11 @@ def _asymmetric(a: Arcs) -> bool:
 def obstacles(net: Net) -> tuple[str, ...]:
     """What a net has that plain place/transition nets do not."""
     kinds = {a.kind for t in net.transitions for a in t.arcs}
-    words = ((ArcKind.INHIBITOR, "inhibitor arcs"), (ArcKind.TEST, "test arcs"), (ArcKind.FLUSH, "flush arcs"))
+    words = (
+        (ArcKind.INHIBITOR, "inhibitor arcs"),
+        (ArcKind.TEST, "test arcs"),
+        (ArcKind.FLUSH, "flush arcs"),
+    )
     found = [word for kind, word in words if kind in kinds]
     if any(constant(a) is None for t in net.transitions for a in t.arcs):
         found.append("marking-dependent multiplicities")
@@ -94,7 +113,9 @@ def obstacles(net: Net) -> tuple[str, ...]:
 
 
 def restrictions(net: Net) -> tuple[str, ...]:
-    """What keeps a net, with its times and priorities, from firing every sequence that its arcs allow."""
+    """What keeps a net, with its times and priorities, from firing every sequence that its arcs
+    allow.
+    """
     return tuple(_restrictions(net))
 
 

@@ -1,14 +1,18 @@
-"""The incidence of a net, exact and sparse, with multiplicities that depend on the marking told apart.
+"""The incidence of a net, exact and sparse, with multiplicities that depend on the marking told
+apart.
 
-A transition whose multiplicities are constant has one column: what a firing adds to each place. One with marking-dependent multiplicities
-has no constant column. Its change is written as a sum over *amounts*: the constant 1, numbers of tokens and other expressions of the
-marking before the firing, each with a column of its own. A flush arc on p takes the amount #p (what input arcs take there is part of it).
-Every amount is an integer or the marking of a place, and never negative (a negative multiplicity is an error where it is met), so that
+A transition whose multiplicities are constant has one column: what a firing adds to each place. One
+with marking-dependent multiplicities has no constant column. Its change is written as a sum over
+*amounts*: the constant 1, numbers of tokens and other expressions of the marking before the firing,
+each with a column of its own. A flush arc on p takes the amount #p (what input arcs take there is
+part of it). Every amount is an integer or the marking of a place, and never negative (a negative
+multiplicity is an error where it is met), so that
 
     m = m0 + sum over columns c of z_c * c,  z_c >= 0
 
-holds for every reachable marking, and a weighting of places that is orthogonal to all columns is constant, whatever the amounts are.
-Inhibitors, test arcs, guards, capacities and priorities disable firings and change none: all that follows from the columns holds with them.
+holds for every reachable marking, and a weighting of places that is orthogonal to all columns is
+constant, whatever the amounts are. Inhibitors, test arcs, guards, capacities and priorities disable
+firings and change none: all that follows from the columns holds with them.
 """
 
 from __future__ import annotations
@@ -28,8 +32,9 @@ Vector = Mapping[int, int]  # index to entry, no zeros
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """What one unit of an amount changes, times ``scale``, by index of place; ``amount`` is None for the constant part of a transition's
-    change. ``scale`` is 1 but where a multiplicity divides."""
+    """What one unit of an amount changes, times ``scale``, by index of place; ``amount`` is None
+    for the constant part of a transition's change. ``scale`` is 1 but where a multiplicity divides.
+    """
 
     transition: int
     amount: Node | None
@@ -39,7 +44,9 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Incidence:
-    """All columns of a net: first the constant one of every transition, in their order (it may be empty), then those of amounts."""
+    """All columns of a net: first the constant one of every transition, in their order (it may be
+    empty), then those of amounts.
+    """
 
     places: tuple[str, ...]
     transitions: tuple[str, ...]
@@ -75,7 +82,12 @@ def incidence(net: Net) -> Incidence:
     index = place_index(net)
     parts = [_parts(t, index) for t in net.transitions]
     first = [_column(k, None, part.get(None, {})) for k, part in enumerate(parts)]
-    varying = ((k, amount, raw) for k, part in enumerate(parts) for amount, raw in part.items() if amount is not None)
+    varying = (
+        (k, amount, raw)
+        for k, part in enumerate(parts)
+        for amount, raw in part.items()
+        if amount is not None
+    )
     rest = [_column(k, amount, raw) for k, amount, raw in varying if any(raw.values())]
     return Incidence(
         places=tuple(p.name for p in net.places),

@@ -1,4 +1,6 @@
-"""Linear inequalities over integers from 0, some of them alternatives: whether they exclude each other."""
+"""Linear inequalities over integers from 0, some of them alternatives: whether they exclude each
+other.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,9 @@ from dataclasses import dataclass
 
 from spn.structural.algebra import ENTRY, Clock
 
-PATIENCE = 20  # times that what follows from one variable is followed at a time: two without limit may push each other up for ever
+# times that what follows from one variable is followed at a time: two without limit may push each
+# other up for ever
+PATIENCE = 20
 STEP = 20  # what the clock counts for taking up an inequality or a choice, besides its entries
 
 
@@ -31,19 +35,30 @@ def exactly(weights: Mapping[int, int], total: int) -> System:
     return AtLeast(weights, total), AtLeast({p: -w for p, w in weights.items()}, -total)
 
 
-def impossible(holding: System, choices: Sequence[Ways], most: Sequence[float], clock: Clock) -> bool:
-    """Whether nothing fits, with at most so much of each variable; False where something may. TooLong where the clock runs out."""
-    limits = {frozenset((p, -w) for p, w in a.weights.items()): -a.total for a in holding}  # the most of sums that are bounded as a whole
+def impossible(
+    holding: System, choices: Sequence[Ways], most: Sequence[float], clock: Clock
+) -> bool:
+    """Whether nothing fits, with at most so much of each variable; False where something may.
+    TooLong where the clock runs out.
+    """
+    # the most of sums that are bounded as a whole
+    limits = {frozenset((p, -w) for p, w in a.weights.items()): -a.total for a in holding}
     open_ = [
-        tuple(way for way in ways if all(a.total <= limits.get(frozenset(a.weights.items()), a.total) for a in way)) for ways in choices
+        tuple(
+            way
+            for way in ways
+            if all(a.total <= limits.get(frozenset(a.weights.items()), a.total) for a in way)
+        )
+        for ways in choices
     ]
     return _Search(holding, open_, clock).impossible(most)
 
 
 @dataclass(slots=True)
 class _Case:
-    """What is known: the least and most of every variable, by number the inequalities that hold, and the ways left of each choice that is
-    open."""
+    """What is known: the least and most of every variable, by number the inequalities that hold,
+    and the ways left of each choice that is open.
+    """
 
     low: list[int]
     high: list[float]
@@ -106,7 +121,9 @@ class _Search:
         return True
 
     def _settled(self, case: _Case, new: Iterable[int], choices: Iterable[int] = ()) -> bool:
-        """Take in new inequalities, and all that follows by bounds of single variables; False where something cannot hold."""
+        """Take in new inequalities, and all that follows by bounds of single variables; False where
+        something cannot hold.
+        """
         waiting, chosen = dict.fromkeys(new), dict.fromkeys(choices)
         times: Counter[int] = Counter()
         case.holding.update(waiting)
@@ -132,13 +149,19 @@ class _Search:
         return True
 
     def _chosen(self, case: _Case, c: int) -> Way | None:
-        """What a choice says by now: None where no way is left, the inequalities of the only one, else nothing."""
+        """What a choice says by now: None where no way is left, the inequalities of the only one,
+        else nothing.
+        """
         if c not in case.open:
             return ()
         self.clock.spend(STEP * (1 + len(case.open[c])))
-        left = tuple(way for way in case.open[c] if all(_best(a, case) >= a.total for a in self._of(way)))
+        left = tuple(
+            way for way in case.open[c] if all(_best(a, case) >= a.total for a in self._of(way))
+        )
         case.open[c] = left
-        if len(left) == 1 or any(all(_worst(a, case) >= a.total for a in self._of(way)) for way in left):
+        if len(left) == 1 or any(
+            all(_worst(a, case) >= a.total for a in self._of(way)) for way in left
+        ):
             del case.open[c]
         return None if not left else left[0] if len(left) == 1 else ()
 
@@ -147,7 +170,9 @@ class _Search:
 
 
 def _narrowed(a: AtLeast, best: float, case: _Case) -> list[int]:
-    """The variables whose bounds an inequality narrows: each has to make up for what the others lack at best."""
+    """The variables whose bounds an inequality narrows: each has to make up for what the others
+    lack at best.
+    """
     if best == math.inf:
         return []
     spare, found = int(best) - a.total, []

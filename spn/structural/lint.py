@@ -1,4 +1,6 @@
-"""What is likely not meant: warnings about a net that is well formed. All of it is read from the structure, before any state space."""
+"""What is likely not meant: warnings about a net that is well formed. All of it is read from the
+structure, before any state space.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,16 @@ from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.expr.nodes import ONE, Number, places_of
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import ArcKind, Immediate, Net, Timed, Transition, immediate_transitions, initial_marking, timed_transitions
+from spn.core.net.model import (
+    ArcKind,
+    Immediate,
+    Net,
+    Timed,
+    Transition,
+    immediate_transitions,
+    initial_marking,
+    timed_transitions,
+)
 from spn.core.source import Span
 from spn.structural.bounds import Bounds, allowed, bounds
 from spn.structural.incidence import constant
@@ -22,8 +33,10 @@ LOOKS = 20_000  # of transitions, in the searches that could take long in a larg
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Said:
-    """What the net does not show of its text: the timed transitions that say how many ``servers`` they have, and the places whose initial
-    tokens come from a parameter, so that they may be empty for this value only."""
+    """What the net does not show of its text: the timed transitions that say how many ``servers``
+    they have, and the places whose initial tokens come from a parameter, so that they may be empty
+    for this value only.
+    """
 
     servers: Set[str] = frozenset()
     varying: Set[str] = frozenset()
@@ -42,10 +55,12 @@ def lint_net(net: Net, said: Said) -> Iterator[Diagnostic]:
 
 
 def _warning(code: str, message: str, span: Span | None, help: str, *notes: str) -> Diagnostic:
-    return Diagnostic(code=code, message=message, span=span, help=help, notes=notes, severity=Severity.WARNING)
+    return Diagnostic(
+        code=code, message=message, span=span, help=help, notes=notes, severity=Severity.WARNING
+    )
 
 
-# --- what never happens -----------------------------------------------------------------------------------------------------------
+# --- what never happens ---------------------------------------------------------------------------
 
 
 def _never(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
@@ -58,20 +73,31 @@ def _never(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
         if p.name in touched and p.name not in marked and p.name not in filled:
             yield _warning(
                 "W0301",
-                f"place {p.name} can never hold a token: it begins empty and nothing puts one there",
+                f"place {p.name} can never hold a token: it begins empty and nothing puts one "
+                "there",
                 p.span,
                 f"give it tokens, place {p.name} = 1, or an output arc to it",
             )
     for t in net.transitions:
-        why = _why_not(t, marked) if t.name not in alive else "" if said.varying else _short(t, known)
+        why = (
+            _why_not(t, marked) if t.name not in alive else "" if said.varying else _short(t, known)
+        )
         if why:
-            yield _warning("W0302", f"{t.name} can never fire: {why}", t.span, "check its arcs, its guard and the initial tokens")
+            yield _warning(
+                "W0302",
+                f"{t.name} can never fire: {why}",
+                t.span,
+                "check its arcs, its guard and the initial tokens",
+            )
 
 
 def _alive(net: Net, marked: set[str]) -> set[str]:
     """The transitions that tokens can get to; adds to ``marked`` the places that they can."""
     waiting = {t.name: t for t in net.transitions if not _is_false(t)}
-    lacks = {t.name: {a.place for a in t.arcs if a.kind in NEEDS and _positive(a.multiplicity)} - marked for t in waiting.values()}
+    lacks = {
+        t.name: {a.place for a in t.arcs if a.kind in NEEDS and _positive(a.multiplicity)} - marked
+        for t in waiting.values()
+    }
     users: dict[str, list[str]] = {}
     for name, places in lacks.items():
         for place in places:
@@ -102,7 +128,14 @@ def _is_false(t: Transition) -> bool:
 def _why_not(t: Transition, marked: Set[str]) -> str:
     if _is_false(t):
         return "its guard is false"
-    empty = next((a.place for a in t.arcs if a.kind in NEEDS and _positive(a.multiplicity) and a.place not in marked), None)
+    empty = next(
+        (
+            a.place
+            for a in t.arcs
+            if a.kind in NEEDS and _positive(a.multiplicity) and a.place not in marked
+        ),
+        None,
+    )
     return f"no token ever gets to {empty}" if empty is not None else ""
 
 
@@ -125,14 +158,22 @@ def _inputs(t: Transition) -> dict[str, int]:
     return taken
 
 
-# --- servers ----------------------------------------------------------------------------------------------------------------------
+# --- servers --------------------------------------------------------------------------------------
 
 
 def _servers(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
     """Transitions that are single-server without saying so, where more tokens can wait."""
-    silent = [t for t in timed_transitions(net) if t.name not in said.servers and t.transfer is None and t.servers == 1]
+    silent = [
+        t
+        for t in timed_transitions(net)
+        if t.name not in said.servers and t.transfer is None and t.servers == 1
+    ]
     crowded = _crowded(net)
-    degrees = {t.name: _degree(t, crowded, known) for t in silent if not places_of(t.speed) & _inputs(t).keys()}
+    degrees = {
+        t.name: _degree(t, crowded, known)
+        for t in silent
+        if not places_of(t.speed) & _inputs(t).keys()
+    }
     doubtful = {name for name, degree in degrees.items() if degree != 1}
     shown_once = once_at_most(net, doubtful) if doubtful else frozenset()
     for t in silent:
@@ -141,31 +182,46 @@ def _servers(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
             most = "more than once" if degree is None else f"up to {degree} times"
             yield _warning(
                 "W0303",
-                f"{t.name} can be enabled {most} at once, and does not say how many `servers` it has",
+                f"{t.name} can be enabled {most} at once, and does not say how many `servers` it "
+                "has",
                 t.span,
                 "write `servers 1` if one token is served at a time, `servers inf` if all are",
             )
 
 
 def _mixed_rows(net: Net, known: Bounds) -> Iterator[Diagnostic]:
-    """Transitions of several clocks that draw from a row: parts of one recorded step go to different tokens."""
-    drawing = {t.name: (t, row.name) for row in correlated_rows(net) for t in row.transitions if t.servers != 1}
+    """Transitions of several clocks that draw from a row: parts of one recorded step go to
+    different tokens.
+    """
+    drawing = {
+        t.name: (t, row.name)
+        for row in correlated_rows(net)
+        for t in row.transitions
+        if t.servers != 1
+    }
     crowded = _crowded(net) if drawing else frozenset()
     doubtful = {name for name, (t, _) in drawing.items() if _degree(t, crowded, known) != 1}
-    for name in sorted(doubtful - (once_at_most(net, doubtful) if doubtful else frozenset()), key=list(drawing).index):
+    for name in sorted(
+        doubtful - (once_at_most(net, doubtful) if doubtful else frozenset()),
+        key=list(drawing).index,
+    ):
         t, row = drawing[name]
         yield _warning(
             "W0308",
-            f"several clocks of {name} may run at once, and all draw from row {row}: parts of one recorded step go to different tokens",
+            f"several clocks of {name} may run at once, and all draw from row {row}: parts of "
+            "one recorded step go to different tokens",
             t.span,
-            "let every worker be an instance of a component, with a row of its own, or write `servers 1`",
+            "let every worker be an instance of a component, with a row of its own, or write "
+            "`servers 1`",
         )
 
 
 def once_at_most(net: Net, names: Set[str]) -> frozenset[str]:
-    """Those of some timed transitions that are never enabled more than once, where so few markings can be reached that all are seen.
+    """Those of some timed transitions that are never enabled more than once, where so few markings
+    can be reached that all are seen.
 
-    Times are left out of account, so that no marking is missed."""
+    Times are left out of account, so that no marking is missed.
+    """
     r = semantics.rules(net)
     open_ = {t for t in r.timed if net.transitions[t].name in names}
     waiting = deque([initial_marking(net)])
@@ -191,10 +247,14 @@ def once_at_most(net: Net, names: Set[str]) -> frozenset[str]:
 
 
 def _degree(t: Timed, crowded: Set[str], known: Bounds) -> int | None:
-    """The most that a transition can be enabled at once; None where no bound is known and several tokens may be there."""
+    """The most that a transition can be enabled at once; None where no bound is known and several
+    tokens may be there.
+    """
     limits = []
     for place, k in _inputs(t).items():
-        most = min((b for b in (known.most.get(place), allowed(t, place)) if b is not None), default=None)
+        most = min(
+            (b for b in (known.most.get(place), allowed(t, place)) if b is not None), default=None
+        )
         if most is not None and k > 0:
             limits.append(most // k)
     if limits:
@@ -205,16 +265,23 @@ def _degree(t: Timed, crowded: Set[str], known: Bounds) -> int | None:
 def _crowded(net: Net) -> Set[str]:
     """The places with several tokens in plain sight."""
     outputs = (a for t in net.transitions for a in t.arcs if a.kind is ArcKind.OUTPUT)
-    return {p.name for p in net.places if p.initial > 1} | {a.place for a in outputs if constant(a) != 1}
+    return {p.name for p in net.places if p.initial > 1} | {
+        a.place for a in outputs if constant(a) != 1
+    }
 
 
 def _sources(net: Net, said: Said) -> Iterator[Diagnostic]:
     """A transition without inputs has one clock, whatever its servers."""
     for t in timed_transitions(net):
-        if t.name in said.servers and t.servers != 1 and not any(a.kind is ArcKind.INPUT for a in t.arcs):
+        if (
+            t.name in said.servers
+            and t.servers != 1
+            and not any(a.kind is ArcKind.INPUT for a in t.arcs)
+        ):
             yield _warning(
                 "W0307",
-                f"{t.name} has no input arc, so that it has one clock and not {'ever more' if t.servers == 'inf' else t.servers}",
+                f"{t.name} has no input arc, so that it has one clock and not "
+                f"{'ever more' if t.servers == 'inf' else t.servers}",
                 t.span,
                 "leave `servers` out, and give the rate of all arrivals together",
             )
@@ -233,35 +300,47 @@ def _twins(net: Net, said: Said) -> Iterator[Diagnostic]:
         if t.name in said.servers or t.transfer is not None or not _inputs(t):
             continue
         arcs = frozenset((a.kind, a.place, a.multiplicity) for a in t.arcs)
-        first = seen.setdefault((arcs, t.guard, t.distribution, t.speed, t.scale, t.servers, t.resets), t)
+        first = seen.setdefault(
+            (arcs, t.guard, t.distribution, t.speed, t.scale, t.servers, t.resets), t
+        )
         if first is not t:
             returned = all(_returns(t, place) for place in _inputs(t))
-            effect = "each returns it, so both keep running and both fire" if returned else "the first to end takes it"
+            effect = (
+                "each returns it, so both keep running and both fire"
+                if returned
+                else "the first to end takes it"
+            )
             yield _warning(
                 "W0304",
                 f"{first.name} and {t.name} are alike: both start on one token, and {effect}",
                 t.span,
-                f"for two servers write one transition with `servers 2`; if this is meant, write `servers 1` for {t.name}",
+                "for two servers write one transition with `servers 2`; if this is meant, write "
+                f"`servers 1` for {t.name}",
             )
 
 
-# --- choices that depend on the order ---------------------------------------------------------------------------------------------
+# --- choices that depend on the order -------------------------------------------------------------
 
 
 def _confusion(net: Net, known: Bounds) -> Iterator[Diagnostic]:
-    """Immediates that are in no conflict, and yet the order of their firing decides between what."""
+    """Immediates that are in no conflict, and yet the order of their firing decides between
+    what.
+    """
     spans = {t.name: t.span for t in immediate_transitions(net)}
     for u, v, w in _confused(net, known):
         yield _warning(
             "W0305",
-            f"{u} and {v} are in no conflict, but if {u} fires first, {w} competes with {v}: confusion",
+            f"{u} and {v} are in no conflict, but if {u} fires first, {w} competes with {v}: "
+            "confusion",
             spans[v],
             "give one of them a higher `priority`, so that the order is no matter of their weights",
         )
 
 
 def confusions(net: Net) -> Iterator[tuple[str, str, str]]:
-    """Immediates u, v, w by name: u and v are in no conflict and may be enabled at once, but if u fires first, w competes with v."""
+    """Immediates u, v, w by name: u and v are in no conflict and may be enabled at once, but if u
+    fires first, w competes with v.
+    """
     return _confused(net, bounds(net)) if len(immediate_transitions(net)) > 2 else iter(())
 
 
@@ -279,7 +358,12 @@ def _confused(net: Net, known: Bounds) -> Iterator[tuple[str, str, str]]:
                 if looks > LOOKS:
                     return
                 pair = frozenset((u.name, v.name))
-                if u.name in (v.name, w.name) or u.priority != v.priority or w.priority < v.priority or pair in told:
+                if (
+                    u.name in (v.name, w.name)
+                    or u.priority != v.priority
+                    or w.priority < v.priority
+                    or pair in told
+                ):
                     continue
                 if _in_conflict(u, v) or _in_conflict(u, w) or _exclusive(u, v, known):
                     continue
@@ -287,7 +371,9 @@ def _confused(net: Net, known: Bounds) -> Iterator[tuple[str, str, str]]:
                 yield u.name, v.name, w.name
 
 
-def _by_place(all_: Mapping[str, Immediate], kinds: tuple[ArcKind, ...]) -> dict[str, list[Immediate]]:
+def _by_place(
+    all_: Mapping[str, Immediate], kinds: tuple[ArcKind, ...]
+) -> dict[str, list[Immediate]]:
     found: dict[str, list[Immediate]] = {}
     for t in all_.values():
         for place in dict.fromkeys(a.place for a in t.arcs if a.kind in kinds):
@@ -296,16 +382,23 @@ def _by_place(all_: Mapping[str, Immediate], kinds: tuple[ArcKind, ...]) -> dict
 
 
 def _rivals(
-    v: Immediate, all_: Mapping[str, Immediate], takes: Mapping[str, list[Immediate]], reads: Mapping[str, list[Immediate]]
+    v: Immediate,
+    all_: Mapping[str, Immediate],
+    takes: Mapping[str, list[Immediate]],
+    reads: Mapping[str, list[Immediate]],
 ) -> list[Immediate]:
     """The immediates that can take from v what it needs, or lose to it what they need."""
     needed = [a.place for a in v.arcs if a.kind in NEEDS]
     taken = [a.place for a in v.arcs if a.kind is ArcKind.INPUT]
-    names = [w.name for p in needed for w in takes.get(p, ())] + [w.name for p in taken for w in reads.get(p, ())]
+    names = [w.name for p in needed for w in takes.get(p, ())] + [
+        w.name for p in taken for w in reads.get(p, ())
+    ]
     return [all_[name] for name in dict.fromkeys(names) if name != v.name]
 
 
-def _feeders(w: Immediate, all_: Mapping[str, Immediate], gives: Mapping[str, list[Immediate]]) -> list[Immediate]:
+def _feeders(
+    w: Immediate, all_: Mapping[str, Immediate], gives: Mapping[str, list[Immediate]]
+) -> list[Immediate]:
     """The immediates that put tokens where w needs them."""
     names = dict.fromkeys(u.name for a in w.arcs if a.kind in NEEDS for u in gives.get(a.place, ()))
     return [all_[name] for name in names]
@@ -313,7 +406,10 @@ def _feeders(w: Immediate, all_: Mapping[str, Immediate], gives: Mapping[str, li
 
 def _in_conflict(u: Transition, v: Transition) -> bool:
     """Whether one takes what the other needs."""
-    return bool(_places(u, (ArcKind.INPUT,)) & _places(v, NEEDS) or _places(v, (ArcKind.INPUT,)) & _places(u, NEEDS))
+    return bool(
+        _places(u, (ArcKind.INPUT,)) & _places(v, NEEDS)
+        or _places(v, (ArcKind.INPUT,)) & _places(u, NEEDS)
+    )
 
 
 def _places(t: Transition, kinds: tuple[ArcKind, ...]) -> set[str]:
@@ -321,13 +417,20 @@ def _places(t: Transition, kinds: tuple[ArcKind, ...]) -> set[str]:
 
 
 def _exclusive(u: Transition, v: Transition, known: Bounds) -> bool:
-    """Whether both can be shown not to be enabled at once: an inhibitor, or a flow with too few tokens for both."""
+    """Whether both can be shown not to be enabled at once: an inhibitor, or a flow with too few
+    tokens for both.
+    """
     needs = [_needed(u), _needed(v)]
     for t, other in ((u, needs[1]), (v, needs[0])):
-        if any((limit := allowed(t, place)) is not None and k > limit for place, k in other.items()):
+        if any(
+            (limit := allowed(t, place)) is not None and k > limit for place, k in other.items()
+        ):
             return True
     both = {p: max(needs[0].get(p, 0), needs[1].get(p, 0)) for p in {*needs[0], *needs[1]}}
-    return any(sum(flow.weights.get(p, 0) * k for p, k in both.items()) > flow.total for flow in known.flows)
+    return any(
+        sum(flow.weights.get(p, 0) * k for p, k in both.items()) > flow.total
+        for flow in known.flows
+    )
 
 
 def _needed(t: Transition) -> dict[str, int]:
@@ -340,10 +443,17 @@ def _needed(t: Transition) -> dict[str, int]:
 
 
 def _ties(net: Net) -> Iterator[Diagnostic]:
-    """Constants of equal length that race for one token: every time a tie, settled by weights that nobody gave."""
+    """Constants of equal length that race for one token: every time a tie, settled by weights that
+    nobody gave.
+    """
     racing: dict[str, list[Timed]] = {}
     for t in timed_transitions(net):
-        if isinstance(t.distribution, Deterministic) and t.transfer is None and t.speed == ONE and t.scale == ONE:
+        if (
+            isinstance(t.distribution, Deterministic)
+            and t.transfer is None
+            and t.speed == ONE
+            and t.scale == ONE
+        ):
             for place in sorted(_places(t, (ArcKind.INPUT,))):
                 racing.setdefault(place, []).append(t)
     told: set[frozenset[str]] = set()
@@ -352,11 +462,17 @@ def _ties(net: Net) -> Iterator[Diagnostic]:
         for t in rivals:
             other = first.setdefault((t.distribution, t.priority, t.weight), t)
             pair = frozenset((other.name, t.name))
-            if other is not t and t.weight == ONE and pair not in told and not (_returns(t, place) and _returns(other, place)):
+            if (
+                other is not t
+                and t.weight == ONE
+                and pair not in told
+                and not (_returns(t, place) and _returns(other, place))
+            ):
                 told.add(pair)
                 yield _warning(
                     "W0306",
-                    f"{other.name} and {t.name} race for {place} and end at the same instant: chance decides, 1 : 1",
+                    f"{other.name} and {t.name} race for {place} and end at the same instant: "
+                    "chance decides, 1 : 1",
                     t.span,
                     "say how ties end: a `priority`, or a `weight` for each",
                 )

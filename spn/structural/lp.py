@@ -1,6 +1,8 @@
-"""Linear programs (scipy's HiGHS) whose answers are made exact: a floating-point solution is turned into fractions and then verified.
+"""Linear programs (scipy's HiGHS) whose answers are made exact: a floating-point solution is turned
+into fractions and then verified.
 
-What a program finds is only a proposal; a certificate that verifies in integers is a proof, and where none does, nothing is claimed.
+What a program finds is only a proposal; a certificate that verifies in integers is a proof, and
+where none does, nothing is claimed.
 """
 
 from __future__ import annotations
@@ -21,8 +23,9 @@ SECONDS = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Solution:
-    """``x`` is None where there is none; ``status`` is optimal, infeasible, unbounded or failed; ``duals`` of the rows of
-    ``at_most``, ``prices`` of those of ``equal``."""
+    """``x`` is None where there is none; ``status`` is optimal, infeasible, unbounded or failed;
+    ``duals`` of the rows of ``at_most``, ``prices`` of those of ``equal``.
+    """
 
     status: str
     x: tuple[float, ...] | None = None
@@ -45,7 +48,9 @@ def minimum(
     low: float | Sequence[float] = 0.0,
     high: float | Sequence[float] = math.inf,
 ) -> Solution:
-    """Minimise cost . x over ``at_most`` x <= limits, ``equal`` x = values, low <= x <= high; rows map variables to coefficients."""
+    """Minimise cost . x over ``at_most`` x <= limits, ``equal`` x = values, low <= x <= high; rows
+    map variables to coefficients.
+    """
     import numpy as np
     from scipy.optimize import linprog
 
@@ -57,7 +62,9 @@ def minimum(
     objective = np.zeros(n)
     for k, v in cost.items():
         objective[k] = v
-    bounds = list(zip(np.broadcast_to(low, n).tolist(), np.broadcast_to(high, n).tolist(), strict=True))
+    bounds = list(
+        zip(np.broadcast_to(low, n).tolist(), np.broadcast_to(high, n).tolist(), strict=True)
+    )
     for presolve in (True, False):  # which calls some unbounded programs infeasible
         found: Any = linprog(
             objective,
@@ -92,25 +99,43 @@ def _sparse(rows: Rows, n: int) -> Any:
 
 
 def whole(x: Iterable[float]) -> Iterable[dict[int, int]]:
-    """Whole vectors in the direction of a floating-point one, simplest first; which is right is for the caller to verify."""
+    """Whole vectors in the direction of a floating-point one, simplest first; which is right is for
+    the caller to verify.
+    """
     given = list(x)
     for denominator in DENOMINATORS:
-        fractions = {k: f for k, v in enumerate(given) if (f := Fraction(v).limit_denominator(denominator))}
+        fractions = {
+            k: f for k, v in enumerate(given) if (f := Fraction(v).limit_denominator(denominator))
+        }
         scale = math.lcm(*(f.denominator for f in fractions.values()))
         divisor = math.gcd(*(int(f * scale) for f in fractions.values())) or 1
         yield {k: int(f * scale) // divisor for k, f in fractions.items()}
 
 
-def positive_certificate(equations: Sequence[Vector], n: int, *, rising: int = 0) -> dict[int, int] | None:
-    """A whole vector v >= 1 with every equation . v = 0 (``rising`` 0), >= 0 (1) or <= 0 (-1), verified; None where none was found."""
+def positive_certificate(
+    equations: Sequence[Vector], n: int, *, rising: int = 0
+) -> dict[int, int] | None:
+    """A whole vector v >= 1 with every equation . v = 0 (``rising`` 0), >= 0 (1) or <= 0 (-1),
+    verified; None where none was found.
+    """
     if n == 0:
         return {}
     if rising:
         found = minimum(
-            dict.fromkeys(range(n), 1.0), n, at_most=[_times(e, -rising) for e in equations], limits=[0.0] * len(equations), low=1.0
+            dict.fromkeys(range(n), 1.0),
+            n,
+            at_most=[_times(e, -rising) for e in equations],
+            limits=[0.0] * len(equations),
+            low=1.0,
         )
     else:
-        found = minimum(dict.fromkeys(range(n), 1.0), n, equal=[dict(e) for e in equations], values=[0.0] * len(equations), low=1.0)
+        found = minimum(
+            dict.fromkeys(range(n), 1.0),
+            n,
+            equal=[dict(e) for e in equations],
+            values=[0.0] * len(equations),
+            low=1.0,
+        )
     for v in whole(found.x) if found.x is not None else ():
         values = [product(e, v) for e in equations]
         right = all(x == 0 for x in values) if rising == 0 else all(rising * x >= 0 for x in values)
@@ -119,19 +144,32 @@ def positive_certificate(equations: Sequence[Vector], n: int, *, rising: int = 0
     return None
 
 
-def moving_certificate(equations: Sequence[Vector], n: int, *, rising: int, signed: bool) -> dict[int, int] | None:
-    """A whole vector v (``signed``, or >= 0) with ``rising`` * equation . v >= 0 for all and not 0 for all, verified; None where none was
-    found. It is what excludes a :func:`positive_certificate` of the transposed system (theorems of the alternative of Stiemke and Gale)."""
+def moving_certificate(
+    equations: Sequence[Vector], n: int, *, rising: int, signed: bool
+) -> dict[int, int] | None:
+    """A whole vector v (``signed``, or >= 0) with ``rising`` * equation . v >= 0 for all and not 0
+    for all, verified; None where none was found. It is what excludes a :func:`positive_certificate`
+    of the transposed system (theorems of the alternative of Stiemke and Gale).
+    """
     total: dict[int, float] = {}
     for e in equations:
         for k, x in e.items():
             total[k] = total.get(k, 0.0) - rising * x
     found = minimum(
-        total, n, at_most=[_times(e, -rising) for e in equations], limits=[0.0] * len(equations), low=-1.0 if signed else 0.0, high=1.0
+        total,
+        n,
+        at_most=[_times(e, -rising) for e in equations],
+        limits=[0.0] * len(equations),
+        low=-1.0 if signed else 0.0,
+        high=1.0,
     )
     for v in whole(found.x) if found.x is not None and found.value < -1e-9 else ():
         values = [rising * product(e, v) for e in equations]
-        if all(x >= 0 for x in values) and any(values) and (signed or all(x > 0 for x in v.values())):
+        if (
+            all(x >= 0 for x in values)
+            and any(values)
+            and (signed or all(x > 0 for x in v.values()))
+        ):
             return v
     return None
 

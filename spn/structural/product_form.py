@@ -1,19 +1,24 @@
-"""Nets whose steady state is a product over places, recognised where it can be proved from the arcs and the rates.
+"""Nets whose steady state is a product over places, recognised where it can be proved from the arcs
+and the rates.
 
-A *bag* is what a transition takes, or puts. Where every bag that is put is also taken, and each connected part of the graph "transition:
-bag taken -> bag put" is strongly connected, the routing of bags has a solution v > 0. The steady state is
+A *bag* is what a transition takes, or puts. Where every bag that is put is also taken, and each
+connected part of the graph "transition: bag taken -> bag put" is strongly connected, the routing of
+bags has a solution v > 0. The steady state is
 
     pi(m) = 1/G * product over places of y_p^m_p / (theta_p(1) ... theta_p(m_p))
 
-where y solves  product of y_p^(O_p(t) - I_p(t)) = v(O(t)) / v(I(t))  for every transition (Henderson, Lucic and Taylor 1989, J. Austral.
-Math. Soc. B 31, 180; Coleman, Henderson and Taylor 1996, Perform. Eval. 26, 159). The logarithms are linear equations: they always have a
-solution where the rank of the incidence equals bags less parts (whatever the rates: Haddad, Moreaux, Sereno and Silva 2005, Perform. Eval.
-59, 313), else exactly where for every flow x of transitions the product of (v(O)/v(I))^x is 1, which is checked in exact fractions.
+where y solves  product of y_p^(O_p(t) - I_p(t)) = v(O(t)) / v(I(t))  for every transition
+(Henderson, Lucic and Taylor 1989, J. Austral. Math. Soc. B 31, 180; Coleman, Henderson and Taylor
+1996, Perform. Eval. 26, 159). The logarithms are linear equations: they always have a solution
+where the rank of the incidence equals bags less parts (whatever the rates: Haddad, Moreaux, Sereno
+and Silva 2005, Perform. Eval. 59, 313), else exactly where for every flow x of transitions the
+product of (v(O)/v(I))^x is 1, which is checked in exact fractions.
 
-Asked for are exponential times at constant speed, no immediates, plain arcs, and a rate that is a product over places: single servers, or
-on transitions with one input of weight 1 also k or infinite servers, the same for all that take from the place (theta_p(n) = min(k, n)).
-State machines of this kind are the closed networks of Gordon and Newell 1967 (Oper. Res. 15, 254). Networks that have a product form for
-other reasons (BCMP with general service times, say) are not recognised.
+Asked for are exponential times at constant speed, no immediates, plain arcs, and a rate that is a
+product over places: single servers, or on transitions with one input of weight 1 also k or infinite
+servers, the same for all that take from the place (theta_p(n) = min(k, n)). State machines of this
+kind are the closed networks of Gordon and Newell 1967 (Oper. Res. 15, 254). Networks that have a
+product form for other reasons (BCMP with general service times, say) are not recognised.
 """
 
 from __future__ import annotations
@@ -38,7 +43,9 @@ Bag = frozenset[tuple[int, int]]  # place and number of tokens
 
 @dataclass(frozen=True, slots=True)
 class ProductForm:
-    """``found`` is None where it could not be decided; ``reason`` says why. ``any_rates``: it holds whatever the rates are."""
+    """``found`` is None where it could not be decided; ``reason`` says why. ``any_rates``: it holds
+    whatever the rates are.
+    """
 
     found: bool | None
     reason: str
@@ -46,25 +53,37 @@ class ProductForm:
 
 
 def product_form(net: Net, bounds: Sequence[int | None]) -> ProductForm:
-    """Whether the steady state of a net is of this product form; ``bounds`` are upper bounds on the tokens of its places, where known."""
+    """Whether the steady state of a net is of this product form; ``bounds`` are upper bounds on the
+    tokens of its places, where known.
+    """
     why = _refusal(net, bounds)
     if why:
         return ProductForm(False, why)
     found = _recognised(net)
     if found.found and any(b is None for b in bounds):
-        return replace(found, reason=f"{found.reason}; if there is a steady state, since not every place has a bound")
+        return replace(
+            found,
+            reason=f"{found.reason}; if there is a steady state, since not every place has a bound",
+        )
     return found
 
 
 def _recognised(net: Net) -> ProductForm:
     index = place_index(net)
-    moves = [(i, o, _rate(t)) for t in net.transitions if (i := _bag(t, ArcKind.INPUT, index)) != (o := _bag(t, ArcKind.OUTPUT, index))]
+    moves = [
+        (i, o, _rate(t))
+        for t in net.transitions
+        if (i := _bag(t, ArcKind.INPUT, index)) != (o := _bag(t, ArcKind.OUTPUT, index))
+    ]
     bags = list(dict.fromkeys(b for i, o, _ in moves for b in (i, o)))
     if len(bags) > MAX_BAGS:
         return ProductForm(None, f"more than {MAX_BAGS} bags: not looked at")
     parts = _parts(bags, moves)
     if parts is None:
-        return ProductForm(False, "some tokens put together are not taken together, so that their routing does not close")
+        return ProductForm(
+            False,
+            "some tokens put together are not taken together, so that their routing does not close",
+        )
     return _solved(net, moves, bags, parts)
 
 
@@ -76,7 +95,11 @@ def _solved(net: Net, moves: list[Move], bags: list[Bag], parts: list[list[Bag]]
     try:
         rank = len(reduced([_change(i, o) for i, o, _ in moves], clock))
         if len(bags) - len(parts) == rank:
-            kind = "a closed queueing network (Gordon and Newell)" if "state machine" in classes(net) else "bags of deficiency 0"
+            kind = (
+                "a closed queueing network (Gordon and Newell)"
+                if "state machine" in classes(net)
+                else "bags of deficiency 0"
+            )
             return ProductForm(True, f"{kind}: for any rates", any_rates=True)
         visits = _visits(moves, parts, clock)
         rows: list[dict[int, int]] = [{} for _ in net.places]
@@ -89,21 +112,37 @@ def _solved(net: Net, moves: list[Move], bags: list[Bag], parts: list[list[Bag]]
     return _balanced(moves, visits, flows)
 
 
-def _balanced(moves: list[Move], visits: Mapping[Bag, Fraction], flows: list[dict[int, int]]) -> ProductForm:
-    """Whether the logarithms have a solution: every flow gives the product 1 (to the rounding of rates that are no decimals)."""
+def _balanced(
+    moves: list[Move], visits: Mapping[Bag, Fraction], flows: list[dict[int, int]]
+) -> ProductForm:
+    """Whether the logarithms have a solution: every flow gives the product 1 (to the rounding of
+    rates that are no decimals).
+    """
     exact = True
     for x in flows:
         ratios = {k: visits[moves[k][1]] / visits[moves[k][0]] for k in x}
-        if sum(abs(x[k]) * (r.numerator.bit_length() + r.denominator.bit_length()) for k, r in ratios.items()) > MAX_BITS:
+        if (
+            sum(
+                abs(x[k]) * (r.numerator.bit_length() + r.denominator.bit_length())
+                for k, r in ratios.items()
+            )
+            > MAX_BITS
+        ):
             return ProductForm(None, "the numbers are too large to be checked exactly")
         gap = abs(math.prod((r ** x[k] for k, r in ratios.items()), start=Fraction(1)) - 1)
         if gap > ROUNDING:
-            return ProductForm(False, "the routing of bags does not agree with the flows of the net at these rates")
+            return ProductForm(
+                False, "the routing of bags does not agree with the flows of the net at these rates"
+            )
         exact = exact and gap == 0
-    return ProductForm(True, f"the routing of bags agrees with the flows of the net at these rates{'' if exact else ', to their rounding'}")
+    return ProductForm(
+        True,
+        "the routing of bags agrees with the flows of the net at these "
+        f"rates{'' if exact else ', to their rounding'}",
+    )
 
 
-# --- what is asked for ------------------------------------------------------------------------------------------------------------
+# --- what is asked for ----------------------------------------------------------------------------
 
 
 def _refusal(net: Net, bounds: Sequence[int | None]) -> str:
@@ -116,9 +155,17 @@ def _refusal(net: Net, bounds: Sequence[int | None]) -> str:
         if not isinstance(t, Timed):
             return "not looked for with immediate transitions"
         steady = (
-            isinstance(t.speed, Number) and isinstance(t.scale, Number) and 0 < t.speed.value < math.inf and 0 < t.scale.value < math.inf
+            isinstance(t.speed, Number)
+            and isinstance(t.scale, Number)
+            and 0 < t.speed.value < math.inf
+            and 0 < t.scale.value < math.inf
         )
-        if not isinstance(t.distribution, Exponential) or t.transfer is not None or t.memory is Memory.REPEAT or not steady:
+        if (
+            not isinstance(t.distribution, Exponential)
+            or t.transfer is not None
+            or t.memory is Memory.REPEAT
+            or not steady
+        ):
             return f"{t.name} is not exponential at a constant rate"
     return _servers_refusal(net, bounds)
 
@@ -169,7 +216,7 @@ def _change(i: Bag, o: Bag) -> dict[int, int]:
     return {p: v for p, v in change.items() if v}
 
 
-# --- bags -------------------------------------------------------------------------------------------------------------------------
+# --- bags -----------------------------------------------------------------------------------------
 
 
 def _parts(bags: list[Bag], moves: list[Move]) -> list[list[Bag]] | None:

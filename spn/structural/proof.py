@@ -1,14 +1,16 @@
 """Conditions on markings, proved for all reachable ones without visiting any.
 
-The negation of the condition is taken apart into systems of linear inequalities A m >= b. Each is refuted by a certificate: multipliers
-lambda >= 0 and a weighting u of places whose sum no firing raises, with lambda A <= u + beta, so that in every reachable marking
+The negation of the condition is taken apart into systems of linear inequalities A m >= b. Each is
+refuted by a certificate: multipliers lambda >= 0 and a weighting u of places whose sum no firing
+raises, with lambda A <= u + beta, so that in every reachable marking
 
     lambda b <= lambda A m <= u m + beta m <= u m0 + beta B,
 
-where B are upper bounds of places; it is a contradiction where the right end is less than the left. A linear program proposes the
-certificate (it is the dual of the state equation: Murata 1989, section V; Esparza and Melzer 2000, Formal Methods Syst. Des. 16, 159),
-exact arithmetic verifies it. What is proved holds with inhibitors, guards, capacities, priorities and all times, since they only leave
-markings out. What is not proved may hold all the same.
+where B are upper bounds of places; it is a contradiction where the right end is less than the left.
+A linear program proposes the certificate (it is the dual of the state equation: Murata 1989,
+section V; Esparza and Melzer 2000, Formal Methods Syst. Des. 16, 159), exact arithmetic verifies
+it. What is proved holds with inhibitors, guards, capacities, priorities and all times, since they
+only leave markings out. What is not proved may hold all the same.
 """
 
 from __future__ import annotations
@@ -35,7 +37,9 @@ MAX_SIZE = 4_000  # places and columns together
 
 
 def prove(net: Net, condition: Node) -> str | None:
-    """What proves that a condition holds in every reachable marking, in words; None where no proof was found."""
+    """What proves that a condition holds in every reachable marking, in words; None where no proof
+    was found.
+    """
     systems = negated(fold(condition), {p.name: i for i, p in enumerate(net.places)})
     if systems is None:
         return None
@@ -60,7 +64,7 @@ def unchanged(matrix: Incidence, weights: Mapping[str, Fraction]) -> bool:
     return all(sum(w * c.changes.get(p, 0) for p, w in y.items()) == 0 for c in matrix.columns)
 
 
-# --- certificates -----------------------------------------------------------------------------------------------------------------
+# --- certificates ---------------------------------------------------------------------------------
 
 
 def _refuted(matrix: Incidence, known: Bounds, system: System) -> list[str] | None:
@@ -77,7 +81,9 @@ def _refuted(matrix: Incidence, known: Bounds, system: System) -> list[str] | No
     cost: dict[int, float] = {i: -float(a.total) for i, a in enumerate(system)}
     cost |= {k + p: float(m) for p, m in enumerate(matrix.initial)}
     cost |= {k + n + j: float(limits[p]) for j, p in enumerate(bounded)}
-    rows: list[dict[int, float]] = [{k + p: float(v) for p, v in c.changes.items()} for c in matrix.columns if c.changes]
+    rows: list[dict[int, float]] = [
+        {k + p: float(v) for p, v in c.changes.items()} for c in matrix.columns if c.changes
+    ]
     rows += _covers(system, bounded, n)
     rows.append(dict.fromkeys(range(k), 1.0))
     ends = [0.0] * (len(rows) - 1) + [1.0]
@@ -93,7 +99,9 @@ def _refuted(matrix: Incidence, known: Bounds, system: System) -> list[str] | No
 
 
 def _at_once(matrix: Incidence, known: Bounds, a: AtLeast) -> list[str] | None:
-    """A refutation of one inequality that needs no program: its sum never changes, or is that of one bounded place."""
+    """A refutation of one inequality that needs no program: its sum never changes, or is that of
+    one bounded place.
+    """
     total = product(a.weights, dict(enumerate(matrix.initial)))
     if total < a.total and all(product(a.weights, c.changes) == 0 for c in matrix.columns):
         return [_relation(matrix.places, a.weights, total, kept=True)]
@@ -108,12 +116,19 @@ def _at_once(matrix: Incidence, known: Bounds, a: AtLeast) -> list[str] | None:
 
 
 def _why(matrix: Incidence, known: Bounds, place: str, limit: int) -> str:
-    """The sum that bounds a place, or the bound itself where it is a capacity, a guard or an inhibitor."""
-    flow = next((f for f in known.flows if place in f.weights and f.total // f.weights[place] <= limit), None)
+    """The sum that bounds a place, or the bound itself where it is a capacity, a guard or an
+    inhibitor.
+    """
+    flow = next(
+        (f for f in known.flows if place in f.weights and f.total // f.weights[place] <= limit),
+        None,
+    )
     if flow is None or len(flow.weights) == 1:
         return f"{name(place)} <= {limit}"
     y = {matrix.places.index(q): w for q, w in flow.weights.items()}
-    return _relation(matrix.places, y, flow.total, kept=all(product(y, c.changes) == 0 for c in matrix.columns))
+    return _relation(
+        matrix.places, y, flow.total, kept=all(product(y, c.changes) == 0 for c in matrix.columns)
+    )
 
 
 def _covers(system: System, bounded: list[int], n: int) -> Iterator[dict[int, float]]:
@@ -129,7 +144,11 @@ def _covers(system: System, bounded: list[int], n: int) -> Iterator[dict[int, fl
 
 
 def _verified(
-    matrix: Incidence, limits: Mapping[int, int], system: System, bounded: list[int], vector: Mapping[int, int]
+    matrix: Incidence,
+    limits: Mapping[int, int],
+    system: System,
+    bounded: list[int],
+    vector: Mapping[int, int],
 ) -> list[str] | None:
     """The proof in words, once it holds in integers."""
     k, n = len(system), len(matrix.places)
@@ -147,7 +166,9 @@ def _verified(
     )
     changes = [product(u, c.changes) for c in matrix.columns]
     total = product(u, dict(enumerate(matrix.initial)))
-    below = total + product(beta, limits) < sum(f * a.total for f, a in zip(factors, system, strict=True))
+    below = total + product(beta, limits) < sum(
+        f * a.total for f, a in zip(factors, system, strict=True)
+    )
     if not covered or not below or any(v > 0 for v in changes):
         return None
     words = [f"{name(matrix.places[p])} <= {limits[p]}" for p in beta]
@@ -162,7 +183,9 @@ def _relation(names: Sequence[str], u: Vector, total: int, *, kept: bool) -> str
 
 
 def weighted_sum(names: Sequence[str], weights: Mapping[int, int], most: int = 0) -> str:
-    """``idle + 2 busy - down``; with ``most`` positive, so many terms and how many more there are."""
+    """``idle + 2 busy - down``; with ``most`` positive, so many terms and how many more there
+    are.
+    """
     items = sorted(weights.items())
     shown = items[:most] if 0 < most < len(items) else items
     text = ""
@@ -172,12 +195,13 @@ def weighted_sum(names: Sequence[str], weights: Mapping[int, int], most: int = 0
     return (text or "0") + (f" + … ({len(items)} terms)" if len(shown) < len(items) else "")
 
 
-# --- conditions -------------------------------------------------------------------------------------------------------------------
+# --- conditions -----------------------------------------------------------------------------------
 
 
 def negated(node: Node, index: Mapping[str, int]) -> list[System] | None:
-    """The systems, over places by index, of which one holds exactly where a condition does not; None where it is not linear, or falls
-    apart into too many."""
+    """The systems, over places by index, of which one holds exactly where a condition does not;
+    None where it is not linear, or falls apart into too many.
+    """
     return _systems(node, index, want=False)
 
 
@@ -189,17 +213,27 @@ def _systems(node: Node, index: Mapping[str, int], *, want: bool) -> list[System
             parts = [_systems(x, index, want=want), _systems(y, index, want=want)]
             if parts[0] is None or parts[1] is None:
                 return None
-            return _both(parts[0], parts[1]) if (op is BinaryOp.AND) is want else _few([*parts[0], *parts[1]])
+            return (
+                _both(parts[0], parts[1])
+                if (op is BinaryOp.AND) is want
+                else _few([*parts[0], *parts[1]])
+            )
         case Binary(op=op, left=x, right=y) if op in _COMPARED:
             gap = add_forms(linear_form(x), scale_form(linear_form(y), Fraction(-1)))
-            return None if gap is None else _compared(op if want else _OPPOSITE[op], gap[0], gap[1], index)
+            return (
+                None
+                if gap is None
+                else _compared(op if want else _OPPOSITE[op], gap[0], gap[1], index)
+            )
         case Number(value=v):
             return [()] if (v != 0) is want else []
     return None
 
 
 def _both(x: list[System], y: list[System]) -> list[System] | None:
-    return _few([(*a, *b) for a, b in combinations(x, y)]) if len(x) * len(y) <= MAX_SYSTEMS else None
+    return (
+        _few([(*a, *b) for a, b in combinations(x, y)]) if len(x) * len(y) <= MAX_SYSTEMS else None
+    )
 
 
 def _few(systems: list[System]) -> list[System] | None:
@@ -217,7 +251,9 @@ _OPPOSITE = {
 _COMPARED = frozenset(_OPPOSITE)
 
 
-def _compared(op: BinaryOp, weights: Mapping[str, Fraction], constant: Fraction, index: Mapping[str, int]) -> list[System]:
+def _compared(
+    op: BinaryOp, weights: Mapping[str, Fraction], constant: Fraction, index: Mapping[str, int]
+) -> list[System]:
     """Where weights * tokens + constant ``op`` 0; tokens are whole, so that < is <= one less."""
 
     def up(strict: bool) -> AtLeast:
@@ -241,7 +277,14 @@ def _compared(op: BinaryOp, weights: Mapping[str, Fraction], constant: Fraction,
             return [(up(True),), (down(True),)]
 
 
-def _at_least(weights: Mapping[str, Fraction], constant: Fraction, index: Mapping[str, int], sign: int, *, strict: bool) -> AtLeast:
+def _at_least(
+    weights: Mapping[str, Fraction],
+    constant: Fraction,
+    index: Mapping[str, int],
+    sign: int,
+    *,
+    strict: bool,
+) -> AtLeast:
     """sign * (weights * tokens + constant) >= 0, or > 0, in integers without a common divisor."""
     scale = math.lcm(*(w.denominator for w in weights.values()))
     whole_weights = {index[p]: int(sign * w * scale) for p, w in weights.items() if w}

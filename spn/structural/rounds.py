@@ -1,14 +1,17 @@
 """Nets that go through rounds: tokens fork, go their ways, and join again.
 
-A *phase* begins with a marking in which no clock runs. Every token goes through transitions that move it alone,
-to a place where it waits; when all have come, the one transition that takes all of them (the *gate*) ends the phase, at once or after a
-time of its own, and its tokens begin the next. Phases are followed until one begins as an earlier did: what lies between is the cycle. All
-times in it are drawn anew, so that long-run values are ratios of means over one cycle, whatever the distributions are.
+A *phase* begins with a marking in which no clock runs. Every token goes through transitions that
+move it alone, to a place where it waits; when all have come, the one transition that takes all of
+them (the *gate*) ends the phase, at once or after a time of its own, and its tokens begin the next.
+Phases are followed until one begins as an earlier did: what lies between is the cycle. All times in
+it are drawn anew, so that long-run values are ratios of means over one cycle, whatever the
+distributions are.
 
-Within a phase tokens may *join* and fork on the way, each join firing once, with all tokens that ever come to the places it takes from. The
-whole has to be series-parallel: tokens that one join puts meet one another, in any order, before they meet others, so that what meets is
-independent from some earlier join on, which is found by folding what was put and has met into one path (Valdes, Tarjan and Lawler 1982,
-SIAM J. Comput. 11, 298, doi:10.1137/0211023).
+Within a phase tokens may *join* and fork on the way, each join firing once, with all tokens that
+ever come to the places it takes from. The whole has to be series-parallel: tokens that one join
+puts meet one another, in any order, before they meet others, so that what meets is independent from
+some earlier join on, which is found by folding what was put and has met into one path (Valdes,
+Tarjan and Lawler 1982, SIAM J. Comput. 11, 298, doi:10.1137/0211023).
 """
 
 from __future__ import annotations
@@ -41,7 +44,9 @@ class Stage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Branch:
-    """``tokens`` tokens that go through ``stages`` and wait in ``end``; put by the join ``origin``, or there at the beginning."""
+    """``tokens`` tokens that go through ``stages`` and wait in ``end``; put by the join ``origin``,
+    or there at the beginning.
+    """
 
     tokens: int
     stages: tuple[Stage, ...]
@@ -51,7 +56,9 @@ class Branch:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Through:
-    """A path on which ``join`` fires, whose tokens then go on side by side along ``onto`` until all have met."""
+    """A path on which ``join`` fires, whose tokens then go on side by side along ``onto`` until all
+    have met.
+    """
 
     join: int
     onto: tuple[Path, ...]
@@ -62,8 +69,10 @@ Path = int | Through  # a branch, of any number of tokens, or a path through a j
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Join:
-    """A transition that fires once in a phase, when all tokens of ``branches`` (indices) wait; ``timed`` None where it is immediate. From
-    the firing of the join ``since`` on, or from the beginning, it waits for independent ``paths``."""
+    """A transition that fires once in a phase, when all tokens of ``branches`` (indices) wait;
+    ``timed`` None where it is immediate. From the firing of the join ``since`` on, or from the
+    beginning, it waits for independent ``paths``.
+    """
 
     transition: str
     timed: Timed | None
@@ -74,7 +83,9 @@ class Join:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Phase:
-    """Branches, and the joins at their ends, the ``gate`` last, which takes ``waiting``, all tokens."""
+    """Branches, and the joins at their ends, the ``gate`` last, which takes ``waiting``, all
+    tokens.
+    """
 
     branches: tuple[Branch, ...]
     joins: tuple[Join, ...]
@@ -96,14 +107,23 @@ class _Wrong(Exception):
 
 
 def rounds(net: Net) -> tuple[Phase, ...] | tuple[Diagnostic, ...]:
-    """The phases of one cycle, or why there are none; what is refused is told with its place in the text.
+    """The phases of one cycle, or why there are none; what is refused is told with its place in the
+    text.
 
-    Tokens may wait for servers and share links on their ways: then their times are not independent."""
+    Tokens may wait for servers and share links on their ways: then their times are not independent.
+    """
     try:
         return _Follower(net).cycle()
     except _Wrong as why:
         help = f"use another method; see `spn check --explain {CODE}`"
-        return (Diagnostic(code=CODE, message=f"no rounds of fork and join: {why.message}", span=why.span, help=help),)
+        return (
+            Diagnostic(
+                code=CODE,
+                message=f"no rounds of fork and join: {why.message}",
+                span=why.span,
+                help=help,
+            ),
+        )
 
 
 class _Follower:
@@ -119,7 +139,9 @@ class _Follower:
                 self.takers[place].append(t)
 
     def cycle(self) -> tuple[Phase, ...]:
-        marking: Tokens = {p.name: k for p, k in zip(self.net.places, initial_marking(self.net), strict=True) if k}
+        marking: Tokens = {
+            p.name: k for p, k in zip(self.net.places, initial_marking(self.net), strict=True) if k
+        }
         seen: dict[tuple[tuple[str, int], ...], int] = {}
         phases: list[Phase] = []
         while True:
@@ -127,7 +149,9 @@ class _Follower:
             if key in seen:
                 return tuple(phases[seen[key] :])
             if len(phases) == MAX_PHASES:
-                raise _Wrong(f"the first {MAX_PHASES:,} phases begin in different markings", self.net.span)
+                raise _Wrong(
+                    f"the first {MAX_PHASES:,} phases begin in different markings", self.net.span
+                )
             seen[key] = len(phases)
             phases.append(self._phase(marking))
             marking = outputs(self.transitions[phases[-1].gate.transition])
@@ -136,7 +160,10 @@ class _Follower:
         if not marking:
             raise _Wrong("no token is left", self.net.span)
         lone = sum(marking.values()) == 1  # every transition is a gate to it
-        branches, joins = [self._branch(p, n, BEGINNING, lone) for p, n in marking.items()], list[Join]()
+        branches, joins = (
+            [self._branch(p, n, BEGINNING, lone) for p, n in marking.items()],
+            list[Join](),
+        )
         paths = _Paths(branches, joins)
         at: dict[str, list[int]] = {}  # where the branches wait
         gates: dict[str, Transition] = {}
@@ -145,7 +172,8 @@ class _Follower:
         while True:
             for k in range(begun, len(branches)):
                 end = branches[k].end
-                gate = self._gate(end)  # of every place: whatever else takes a token competes with the gate
+                # of every place: whatever else takes a token competes with the gate
+                gate = self._gate(end)
                 if end in left:
                     raise _Wrong(f"tokens come to {end} again before all have met", gate.span)
                 at.setdefault(end, []).append(k)
@@ -154,7 +182,15 @@ class _Follower:
             t = self._ready(gates, waiting)
             joined = tuple(k for p in self.takes[t.name] for k in at.pop(p))
             since, met = paths.met(t, joined)
-            joins.append(Join(transition=t.name, timed=t if isinstance(t, Timed) else None, branches=joined, since=since, paths=met))
+            joins.append(
+                Join(
+                    transition=t.name,
+                    timed=t if isinstance(t, Timed) else None,
+                    branches=joined,
+                    since=since,
+                    paths=met,
+                )
+            )
             if not at:
                 break
             del gates[t.name]
@@ -174,7 +210,9 @@ class _Follower:
             if all(waiting.get(p) == n for p, n in self.takes[t.name].items()):
                 return t
         t = next(iter(gates.values()))
-        raise _Wrong(f"{t.name} does not take all tokens at once: there are {_text(waiting)}", t.span)
+        raise _Wrong(
+            f"{t.name} does not take all tokens at once: there are {_text(waiting)}", t.span
+        )
 
     def _branch(self, place: str, tokens: int, origin: int, lone: bool = False) -> Branch:
         stages: list[Stage] = []
@@ -182,7 +220,9 @@ class _Follower:
         while not lone and len(self.takers[at]) == 1 and _moves_one(t := self.takers[at][0]):
             if any(s.place == at for s in stages):
                 raise _Wrong(f"tokens of {at} go round and never wait for others", t.span)
-            stages.append(Stage(place=at, transition=t.name, timed=t if isinstance(t, Timed) else None))
+            stages.append(
+                Stage(place=at, transition=t.name, timed=t if isinstance(t, Timed) else None)
+            )
             at = next(iter(outputs(t)))
         return Branch(tokens=tokens, stages=tuple(stages), end=at, origin=origin)
 
@@ -200,22 +240,35 @@ class _Follower:
         found = self.takers[place]
         if len(found) != 1:
             names = ", ".join(t.name for t in found)
-            message = f"{names} compete for the tokens of {place}" if found else f"tokens come to rest in {place}"
-            raise _Wrong(message, found[0].span if found else next(p.span for p in self.net.places if p.name == place))
+            message = (
+                f"{names} compete for the tokens of {place}"
+                if found
+                else f"tokens come to rest in {place}"
+            )
+            raise _Wrong(
+                message,
+                found[0].span
+                if found
+                else next(p.span for p in self.net.places if p.name == place),
+            )
         return found[0]
 
 
 class _Paths:
-    """What the joins of a phase wait for. ``put`` counts, for every join, the paths since it that have not met yet."""
+    """What the joins of a phase wait for. ``put`` counts, for every join, the paths since it that
+    have not met yet.
+    """
 
     def __init__(self, branches: Sequence[Branch], joins: Sequence[Join]) -> None:
         self.branches, self.joins = branches, joins
         self.put: list[int] = []
 
     def met(self, t: Transition, joined: Sequence[int]) -> tuple[int, tuple[Path, ...]]:
-        """The last join that all tokens of the branches ``joined`` go back to, and the paths from there.
+        """The last join that all tokens of the branches ``joined`` go back to, and the paths from
+        there.
 
-        _Wrong where paths have a part in common."""
+        _Wrong where paths have a part in common.
+        """
         paths: dict[int, list[Path]] = {}
         counts: dict[int, int] = {}
 
@@ -226,10 +279,18 @@ class _Paths:
         for k in joined:
             add(self.branches[k].origin, k, self.branches[k].tokens)
         while len(paths) > 1:
-            whole = max((m for m in paths if m != BEGINNING and counts[m] == self.put[m]), default=None)
+            whole = max(
+                (m for m in paths if m != BEGINNING and counts[m] == self.put[m]), default=None
+            )
             if whole is None:
-                names = " and ".join(self.joins[m].transition for m in sorted(paths) if m != BEGINNING)
-                raise _Wrong(f"{t.name} waits for a part of what {names} puts, and for others: their times have a part in common", t.span)
+                names = " and ".join(
+                    self.joins[m].transition for m in sorted(paths) if m != BEGINNING
+                )
+                raise _Wrong(
+                    f"{t.name} waits for a part of what {names} puts, and for others: their "
+                    "times have a part in common",
+                    t.span,
+                )
             onto = tuple(paths.pop(whole))
             del counts[whole]
             add(self.joins[whole].since, Through(join=whole, onto=onto), 1)
@@ -241,8 +302,18 @@ class _Paths:
 
 def _plain(t: Transition) -> None:
     """_Wrong where a transition is more than constant arcs and a distribution at constant speed."""
-    if t.guard is not None or t.resets or any(a.kind not in (ArcKind.INPUT, ArcKind.OUTPUT) or multiplicity(a) is None for a in t.arcs):
-        raise _Wrong(f"{t.name} has a condition, resets clocks, or other arcs than constant inputs and outputs", t.span)
+    if (
+        t.guard is not None
+        or t.resets
+        or any(
+            a.kind not in (ArcKind.INPUT, ArcKind.OUTPUT) or multiplicity(a) is None for a in t.arcs
+        )
+    ):
+        raise _Wrong(
+            f"{t.name} has a condition, resets clocks, or other arcs than constant inputs and "
+            "outputs",
+            t.span,
+        )
     if not inputs(t):
         raise _Wrong(f"{t.name} takes no token", t.span)
     if isinstance(t, Immediate):
@@ -254,7 +325,9 @@ def _plain(t: Transition) -> None:
     if t.transfer is not None and constant(t.transfer.share) is None:
         raise _Wrong(f"the share of {t.name} depends on the marking", t.span)
     if not 0 <= t.distribution.mean() < math.inf:
-        raise _Wrong(f"the mean of {t.name} is {t.distribution.mean():g}", t.distribution_span or t.span)
+        raise _Wrong(
+            f"the mean of {t.name} is {t.distribution.mean():g}", t.distribution_span or t.span
+        )
 
 
 def inputs(t: Transition) -> dict[str, int]:

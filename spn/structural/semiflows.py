@@ -1,11 +1,14 @@
-"""Semiflows: non-negative whole weightings that no firing changes (of places), or that change no place (of transitions).
+"""Semiflows: non-negative whole weightings that no firing changes (of places), or that change no
+place (of transitions).
 
-The minimal ones have a support that holds no other's, and entries without a common divisor; every semiflow is a non-negative rational
-combination of them. They are the extreme rays of the cone {y >= 0, A y = 0}, found by the method of Farkas (Martinez and Silva 1982, in
-Application and Theory of Petri Nets, IFB 52, 301; Colom and Silva 1990, LNCS 483, 79) as the double description method has it
-(Fukuda and Prodon 1996, LNCS 1120, 91): one equation after the other, each ray on its one side combined with the adjacent ones on the
-other. Two rays are adjacent where the union of their supports holds the support of no third, so that what is made is minimal at once.
-There may be exponentially many: beyond a limit on number or time the search stops, and says so.
+The minimal ones have a support that holds no other's, and entries without a common divisor; every
+semiflow is a non-negative rational combination of them. They are the extreme rays of the cone {y >=
+0, A y = 0}, found by the method of Farkas (Martinez and Silva 1982, in Application and Theory of
+Petri Nets, IFB 52, 301; Colom and Silva 1990, LNCS 483, 79) as the double description method has it
+(Fukuda and Prodon 1996, LNCS 1120, 91): one equation after the other, each ray on its one side
+combined with the adjacent ones on the other. Two rays are adjacent where the union of their
+supports holds the support of no third, so that what is made is minimal at once. There may be
+exponentially many: beyond a limit on number or time the search stops, and says so.
 """
 
 from __future__ import annotations
@@ -20,8 +23,9 @@ from spn.structural.incidence import Incidence, Vector
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """When a search gives up: more than ``most`` rays at one time, or ``seconds`` gone, as :class:`spn.structural.algebra.Clock` counts
-    them: alike on every machine."""
+    """When a search gives up: more than ``most`` rays at one time, or ``seconds`` gone, as
+    :class:`spn.structural.algebra.Clock` counts them: alike on every machine.
+    """
 
     most: int = 2_000
     seconds: float = 5.0
@@ -43,9 +47,12 @@ class _Ray:
 
 
 def extreme_rays(equations: Iterable[Vector], variables: Sequence[int], limits: Limits) -> Rays:
-    """The minimal-support vectors y >= 0 with every equation . y = 0, in integers, sorted by support.
+    """The minimal-support vectors y >= 0 with every equation . y = 0, in integers, sorted by
+    support.
 
-    ``equations`` map variables to coefficients. Exact for any size of number. Empty with ``stopped`` where a limit is reached."""
+    ``equations`` map variables to coefficients. Exact for any size of number. Empty with
+    ``stopped`` where a limit is reached.
+    """
     distinct = list({_signed(e): None for e in map(primitive, equations) if e})
     rays = _start(distinct, variables)
     open_ = set(range(len(distinct)))
@@ -65,7 +72,11 @@ def extreme_rays(equations: Iterable[Vector], variables: Sequence[int], limits: 
         return Rays((), f"not found in {limits.seconds:g} s")
     if len(rays) > limits.most:
         return Rays((), f"more than {limits.most:,} of them")
-    return Rays(tuple(sorted((dict(sorted(r.vector.items())) for r in rays), key=lambda y: (len(y), tuple(y)))))
+    return Rays(
+        tuple(
+            sorted((dict(sorted(r.vector.items())) for r in rays), key=lambda y: (len(y), tuple(y)))
+        )
+    )
 
 
 def _signed(equation: Row) -> tuple[tuple[int, int], ...]:
@@ -128,12 +139,17 @@ def _adjacent(masks: list[int], union: int, u: int, d: int, clock: Clock) -> boo
 
 
 def _joined(u: _Ray, d: _Ray, e: int) -> _Ray:
-    """Both rays so that the equation holds. The values are products of the vector with the equations, so its divisor divides them."""
+    """Both rays so that the equation holds. The values are products of the vector with the
+    equations, so its divisor divides them.
+    """
     a, b = -d.values[e], u.values[e]
     vector, values = _sum(u.vector, a, d.vector, b), _sum(u.values, a, d.values, b)
     divisor = math.gcd(*vector.values())
     if divisor > 1:
-        vector, values = {k: v // divisor for k, v in vector.items()}, {k: v // divisor for k, v in values.items()}
+        vector, values = (
+            {k: v // divisor for k, v in vector.items()},
+            {k: v // divisor for k, v in values.items()},
+        )
     return _Ray(u.mask | d.mask, vector, values)
 
 
@@ -144,17 +160,20 @@ def _sum(x: Row, a: int, y: Row, b: int) -> Row:
     return {k: v for k, v in total.items() if v}
 
 
-# --- of a net ---------------------------------------------------------------------------------------------------------------------
+# --- of a net -------------------------------------------------------------------------------------
 
 
 def place_semiflows(matrix: Incidence, limits: Limits) -> Rays:
     """The minimal P-semiflows: weightings of places, by index, whose sum no firing changes."""
-    return _checked(extreme_rays((c.changes for c in matrix.columns), range(len(matrix.places)), limits), matrix)
+    return _checked(
+        extreme_rays((c.changes for c in matrix.columns), range(len(matrix.places)), limits), matrix
+    )
 
 
 def transition_semiflows(matrix: Incidence, limits: Limits) -> Rays:
-    """The minimal T-semiflows: numbers of firings, by index of transition, that give back the marking they started from. Transitions
-    without a constant column take no part."""
+    """The minimal T-semiflows: numbers of firings, by index of transition, that give back the
+    marking they started from. Transitions without a constant column take no part.
+    """
     rows = transition_rows(matrix)
     found = extreme_rays(rows, constant_transitions(matrix), limits)
     for x in found.vectors:
@@ -178,5 +197,7 @@ def transition_rows(matrix: Incidence) -> list[dict[int, int]]:
 
 def _checked(found: Rays, matrix: Incidence) -> Rays:
     for y in found.vectors:
-        assert all(product(y, c.changes) == 0 for c in matrix.columns), "a P-semiflow that a firing changes"
+        assert all(product(y, c.changes) == 0 for c in matrix.columns), (
+            "a P-semiflow that a firing changes"
+        )
     return found

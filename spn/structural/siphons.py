@@ -1,12 +1,15 @@
 """Siphons and traps.
 
-A *siphon* is a set of places that no firing puts tokens into without needing a token in it: once empty it stays empty, and every transition
-that needs a token in it is dead from then on. A *trap* is a set of places that no firing takes tokens from without putting some into it:
-once marked it stays marked. Both hold with weights, inhibitors, test arcs (a test needs a token), guards, capacities and priorities, which
-only disable firings. A multiplicity that depends on the marking may be 0, so it is never relied upon as a need or as a gain, and always
-counted as an effect. A flush arc takes.
+A *siphon* is a set of places that no firing puts tokens into without needing a token in it: once
+empty it stays empty, and every transition that needs a token in it is dead from then on. A *trap*
+is a set of places that no firing takes tokens from without putting some into it: once marked it
+stays marked. Both hold with weights, inhibitors, test arcs (a test needs a token), guards,
+capacities and priorities, which only disable firings. A multiplicity that depends on the marking
+may be 0, so it is never relied upon as a need or as a gain, and always counted as an effect. A
+flush arc takes.
 
-Minimal siphons are enumerated by partition of the problem (Cordone, Ferrarini and Piroddi 2005, IEEE Trans. SMC-A 35, 785).
+Minimal siphons are enumerated by partition of the problem (Cordone, Ferrarini and Piroddi 2005,
+IEEE Trans. SMC-A 35, 785).
 """
 
 from __future__ import annotations
@@ -24,7 +27,9 @@ Places = frozenset[int]
 
 @dataclass(frozen=True, slots=True)
 class Sets:
-    """Minimal sets found; ``stopped`` says why the search ended before all were found, empty where all are."""
+    """Minimal sets found; ``stopped`` says why the search ended before all were found, empty where
+    all are.
+    """
 
     sets: tuple[Places, ...]
     stopped: str = ""
@@ -32,8 +37,10 @@ class Sets:
 
 @dataclass(frozen=True, slots=True)
 class _Effect:
-    """What a transition does to siphons: the places it surely needs a token of, and those it may put tokens into; of traps: the places it
-    surely puts tokens into, and those it may take from. So a trap is a siphon of the reversed net."""
+    """What a transition does to siphons: the places it surely needs a token of, and those it may
+    put tokens into; of traps: the places it surely puts tokens into, and those it may take from. So
+    a trap is a siphon of the reversed net.
+    """
 
     needs: Places
     gives: Places
@@ -55,24 +62,39 @@ def maximal_trap(net: Net, within: Places) -> Places:
 
 def _siphon_effects(net: Net) -> list[_Effect]:
     index = place_index(net)
-    return [_Effect(_of(t, index, (ArcKind.INPUT, ArcKind.TEST), sure=True), _of(t, index, (ArcKind.OUTPUT,))) for t in net.transitions]
+    return [
+        _Effect(
+            _of(t, index, (ArcKind.INPUT, ArcKind.TEST), sure=True),
+            _of(t, index, (ArcKind.OUTPUT,)),
+        )
+        for t in net.transitions
+    ]
 
 
 def _trap_effects(net: Net) -> list[_Effect]:
     index = place_index(net)
     takes = (ArcKind.INPUT, ArcKind.FLUSH)
-    return [_Effect(_of(t, index, (ArcKind.OUTPUT,), sure=True), _of(t, index, takes)) for t in net.transitions]
+    return [
+        _Effect(_of(t, index, (ArcKind.OUTPUT,), sure=True), _of(t, index, takes))
+        for t in net.transitions
+    ]
 
 
-def _of(t: Transition, index: Mapping[str, int], kinds: tuple[ArcKind, ...], *, sure: bool = False) -> Places:
-    return frozenset(index[a.place] for a in t.arcs if a.kind in kinds and (not sure or (constant(a) or 0) > 0))
+def _of(
+    t: Transition, index: Mapping[str, int], kinds: tuple[ArcKind, ...], *, sure: bool = False
+) -> Places:
+    return frozenset(
+        index[a.place] for a in t.arcs if a.kind in kinds and (not sure or (constant(a) or 0) > 0)
+    )
 
 
-# --- search -----------------------------------------------------------------------------------------------------------------------
+# --- search ---------------------------------------------------------------------------------------
 
 
 def _maximal(effects: list[_Effect], within: Places) -> Places:
-    """The largest siphon among some places: whatever a firing can fill without need of another of them goes, until nothing does."""
+    """The largest siphon among some places: whatever a firing can fill without need of another of
+    them goes, until nothing does.
+    """
     left = set(within)
     needed_by: dict[int, list[int]] = {}
     counts = []

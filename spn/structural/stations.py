@@ -1,18 +1,22 @@
-"""Closed queueing networks in a net: tokens that go round one at a time through stations whose steady state is a product.
+"""Closed queueing networks in a net: tokens that go round one at a time through stations whose
+steady state is a product.
 
-Each timed transition takes one token from one place and puts one into another; immediates with constant weights route it. The places that
-tokens may reach from one another for ever are a *chain*, with a constant number of tokens. What a place's clocks do makes it a *station*:
+Each timed transition takes one token from one place and puts one into another; immediates with
+constant weights route it. The places that tokens may reach from one another for ever are a *chain*,
+with a constant number of tokens. What a place's clocks do makes it a *station*:
 
 - a *delay*: infinite servers at constant speed, any distribution;
-- *processor sharing*: infinite servers at a speed that depends on the tokens of the place, or transfers over one link with equal shares and
-  caps, any distribution;
-- *first come, first served* and the like: k servers, exponential, at a speed that may depend on the tokens of the place; transitions that
-  race for the tokens of one place are one such station.
+- *processor sharing*: infinite servers at a speed that depends on the tokens of the place, or
+  transfers over one link with equal shares and caps, any distribution;
+- *first come, first served* and the like: k servers, exponential, at a speed that may depend on the
+  tokens of the place; transitions that race for the tokens of one place are one such station.
 
-The steady state of such a network is a product over stations and depends on the distributions through their means alone (Baskett, Chandy, Muntz and
-Palacios 1975, J. ACM 22, 248, doi:10.1145/321879.321887; Kelly 1979, Reversibility and Stochastic Networks, chapter 3). With clocks that
-are all bounded or discrete a network may repeat itself for ever and keep a memory of how it began, so every chain must pass at least one
-distribution that has a density and no upper bound (a condition for regeneration in Kaspi and Mandelbaum 1992, Ann. Appl. Probab. 2, 356).
+The steady state of such a network is a product over stations and depends on the distributions
+through their means alone (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22, 248,
+doi:10.1145/321879.321887; Kelly 1979, Reversibility and Stochastic Networks, chapter 3). With
+clocks that are all bounded or discrete a network may repeat itself for ever and keep a memory of
+how it began, so every chain must pass at least one distribution that has a density and no upper
+bound (a condition for regeneration in Kaspi and Mandelbaum 1992, Ann. Appl. Probab. 2, 356).
 """
 
 from __future__ import annotations
@@ -27,7 +31,17 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic
 from spn.core.expr.evaluate import UndefinedError, evaluate
 from spn.core.expr.nodes import Node, Number, constant, places_of
-from spn.core.net.model import INFINITE, ArcKind, Immediate, Memory, Net, Servers, Timed, Transition, initial_marking
+from spn.core.net.model import (
+    INFINITE,
+    ArcKind,
+    Immediate,
+    Memory,
+    Net,
+    Servers,
+    Timed,
+    Transition,
+    initial_marking,
+)
 from spn.core.source import Span
 from spn.structural.incidence import constant as multiplicity
 
@@ -37,7 +51,9 @@ MAX_TOKENS = 100_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hop:
-    """A way of a token from ``source`` to ``target`` by ``transition``; out of one place with probabilities that sum to 1."""
+    """A way of a token from ``source`` to ``target`` by ``transition``; out of one place with
+    probabilities that sum to 1.
+    """
 
     transition: str
     source: str
@@ -56,7 +72,9 @@ class Chain:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Station:
-    """A station that is no delay: ``pace[n - 1]`` is the work done per second with n tokens there; ``link`` where it is a link."""
+    """A station that is no delay: ``pace[n - 1]`` is the work done per second with n tokens there;
+    ``link`` where it is a link.
+    """
 
     name: str
     pace: tuple[float, ...]
@@ -65,7 +83,9 @@ class Station:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stage:
-    """What a token of ``place`` waits for: ``work`` at ``station`` (an index), or that many seconds where that is None."""
+    """What a token of ``place`` waits for: ``work`` at ``station`` (an index), or that many seconds
+    where that is None.
+    """
 
     place: str
     chain: int
@@ -83,7 +103,9 @@ class Network:
 
 
 def stations(net: Net) -> Network | tuple[Diagnostic, ...]:
-    """The closed network that a net is, or all reasons why it is none, each with its place in the text."""
+    """The closed network that a net is, or all reasons why it is none, each with its place in the
+    text.
+    """
     found = tuple(d for t in net.transitions for d in _refusals(t)) or tuple(_mixed(net))
     if found:
         return found
@@ -95,7 +117,10 @@ def stations(net: Net) -> Network | tuple[Diagnostic, ...]:
 
 def _no(message: str, span: Span | None) -> Diagnostic:
     return Diagnostic(
-        code=CODE, message=f"no product form: {message}", span=span, help="use another method; see `spn check --explain " + CODE + "`"
+        code=CODE,
+        message=f"no product form: {message}",
+        span=span,
+        help="use another method; see `spn check --explain " + CODE + "`",
     )
 
 
@@ -104,7 +129,9 @@ def _no(message: str, span: Span | None) -> Diagnostic:
 
 def _refusals(t: Transition) -> Iterator[Diagnostic]:
     kinds = [a.kind for a in t.arcs]
-    if sorted(kinds) != [ArcKind.INPUT, ArcKind.OUTPUT] or any(multiplicity(a) != 1 for a in t.arcs):
+    if sorted(kinds) != [ArcKind.INPUT, ArcKind.OUTPUT] or any(
+        multiplicity(a) != 1 for a in t.arcs
+    ):
         yield _no(f"{t.name} does not move one token from one place to another", t.span)
     if t.guard is not None:
         yield _no(f"{t.name} has a condition", t.span)
@@ -129,7 +156,9 @@ def _clock_refusals(t: Timed) -> Iterator[Diagnostic]:
         if constant(t.transfer.share) is None or constant(t.speed) is None:
             yield _no(f"the share or the speed of {t.name} depends on the marking", t.span)
     elif not places_of(t.speed) <= {_source(t)}:
-        yield _no(f"the speed of {t.name} depends on other places than the one it takes from", t.span)
+        yield _no(
+            f"the speed of {t.name} depends on other places than the one it takes from", t.span
+        )
 
 
 def _source(t: Transition) -> str:
@@ -171,18 +200,29 @@ def _mixed(net: Net) -> Iterator[Diagnostic]:
             yield from _race(place, timed)
     for link in net.links:
         yield from _sharing(
-            link.name, [t for t in net.transitions if isinstance(t, Timed) and t.transfer and link.name in t.transfer.links]
+            link.name,
+            [
+                t
+                for t in net.transitions
+                if isinstance(t, Timed) and t.transfer and link.name in t.transfer.links
+            ],
         )
 
 
 def _race(place: str, timed: Sequence[Timed]) -> Iterator[Diagnostic]:
     """Transitions that race for the tokens of one place are one exponential station."""
     if len({t.servers for t in timed}) > 1 or not all(
-        _memoryless(t) and t.memory is not Memory.REPEAT and t.transfer is None and constant(t.speed) is not None for t in timed
+        _memoryless(t)
+        and t.memory is not Memory.REPEAT
+        and t.transfer is None
+        and constant(t.speed) is not None
+        for t in timed
     ):
         names = ", ".join(t.name for t in timed)
         yield _no(
-            f"{names} race for the tokens of {place} and are not all exponential at constant speed, with equal servers", timed[1].span
+            f"{names} race for the tokens of {place} and are not all exponential at constant "
+            "speed, with equal servers",
+            timed[1].span,
         )
 
 
@@ -206,19 +246,28 @@ def _chains(net: Net) -> tuple[Chain, ...] | Diagnostic:
             continue
         end = ends.of(p.name)
         if end is None:
-            return _no(f"tokens of {p.name} may stay in different parts of the net for ever", p.span)
+            return _no(
+                f"tokens of {p.name} may stay in different parts of the net for ever", p.span
+            )
         if not ways[end[0]]:
             return _no(f"tokens come to rest in {end[0]}", p.span)
         tokens[end] = tokens.get(end, 0) + k
         if tokens[end] > MAX_TOKENS:
-            return _no(f"there are {tokens[end]:,} tokens round {end[0]}, more than {MAX_TOKENS:,}", p.span)
+            return _no(
+                f"there are {tokens[end]:,} tokens round {end[0]}, more than {MAX_TOKENS:,}", p.span
+            )
     if not tokens:
         return _no("there are no tokens that go round", net.span)
-    return tuple(Chain(tokens=k, places=end, hops=tuple(h for p in end for h in ways[p])) for end, k in tokens.items())
+    return tuple(
+        Chain(tokens=k, places=end, hops=tuple(h for p in end for h in ways[p]))
+        for end, k in tokens.items()
+    )
 
 
 class _Ends:
-    """Where tokens stay in the long run: sets of places that can be reached from one another and are never left."""
+    """Where tokens stay in the long run: sets of places that can be reached from one another and
+    are never left.
+    """
 
     def __init__(self, ways: Mapping[str, Sequence[Hop]]) -> None:
         self.order = {p: k for k, p in enumerate(ways)}
@@ -229,13 +278,19 @@ class _Ends:
                 self.back[h.target].append(h.source)
 
     def of(self, place: str) -> tuple[str, ...] | None:
-        """The set in which every token of a place ends, in the order of the net; None where there are several."""
+        """The set in which every token of a place ends, in the order of the net; None where there
+        are several.
+        """
         inside, at = reached(place, self.onto), place
         found = inside
         while left := found - reached(at, self.back):
             at = min(left, key=self.order.__getitem__)
             found = reached(at, self.onto)
-        return tuple(sorted(found, key=self.order.__getitem__)) if inside <= reached(at, self.back) else None
+        return (
+            tuple(sorted(found, key=self.order.__getitem__))
+            if inside <= reached(at, self.back)
+            else None
+        )
 
 
 def reached(start: str, ways: Mapping[str, Sequence[str]]) -> set[str]:
@@ -259,7 +314,12 @@ def _hops(place: str, found: Sequence[Transition]) -> Iterator[Hop]:
     total = math.fsum(rates.values())
     for t in found:
         if rates.get(t.name):
-            yield Hop(transition=t.name, source=place, target=_target(t), probability=rates[t.name] / total)
+            yield Hop(
+                transition=t.name,
+                source=place,
+                target=_target(t),
+                probability=rates[t.name] / total,
+            )
 
 
 # --- stations
@@ -290,7 +350,10 @@ class _Build:
             if not any(_mixes(distribution) for distribution in distributions):
                 clocks = [t for found in timed.values() for t in found]
                 names = ", ".join(t.name for t in clocks)
-                message = f"every distribution of {names} is bounded or discrete, so that the net may repeat itself for ever"
+                message = (
+                    f"every distribution of {names} is bounded or discrete, so that the net may "
+                    "repeat itself for ever"
+                )
                 self.wrong.append(_no(message, clocks[0].span if clocks else self.net.span))
         if self.wrong:
             return tuple(self.wrong)
@@ -308,7 +371,10 @@ class _Build:
             self.stages.append(Stage(place=place, chain=c, station=None, work=work))
             return
         if not (_memoryless(first) or _enough(first.servers, tokens)):
-            message = f"{first.name} has {first.servers} servers for {tokens} tokens, and is not exponential"
+            message = (
+                f"{first.name} has {first.servers} servers for {tokens} tokens, and is not "
+                "exponential"
+            )
             self.wrong.append(_no(message, first.distribution_span or first.span))
             return
         pace = self._pace(first, place, tokens)
@@ -318,31 +384,52 @@ class _Build:
 
     def _pace(self, t: Timed, place: str, tokens: int) -> tuple[float, ...] | None:
         fixed = constant(t.speed)
-        speeds = [1.0 if fixed is not None else _at(t.speed, place, n) for n in range(1, tokens + 1)]
+        speeds = [
+            1.0 if fixed is not None else _at(t.speed, place, n) for n in range(1, tokens + 1)
+        ]
         bad = next((n for n, v in enumerate(speeds, 1) if not 0 < v < math.inf), None)
         if bad is not None:
-            self.wrong.append(_no(f"the speed of {t.name} is {speeds[bad - 1]:g} with {bad} tokens in {place}", t.span))
+            self.wrong.append(
+                _no(
+                    f"the speed of {t.name} is {speeds[bad - 1]:g} with {bad} tokens in {place}",
+                    t.span,
+                )
+            )
             return None
-        return tuple((n if t.servers == INFINITE else min(n, t.servers)) * v for n, v in enumerate(speeds, 1))
+        return tuple(
+            (n if t.servers == INFINITE else min(n, t.servers)) * v for n, v in enumerate(speeds, 1)
+        )
 
     def _transfer(self, c: int, place: str, t: Timed) -> None:
         assert t.transfer is not None
         tokens = self.chains[c].tokens
         if not _enough(t.servers, tokens):
-            self.wrong.append(_no(f"{t.name} has {t.servers} servers for {tokens} tokens: transfers wait before their link", t.span))
+            self.wrong.append(
+                _no(
+                    f"{t.name} has {t.servers} servers for {tokens} tokens: transfers wait "
+                    "before their link",
+                    t.span,
+                )
+            )
             return
         if t.transfer.latency:
-            self.stages.append(Stage(place=place, chain=c, station=None, work=float(t.transfer.latency)))
+            self.stages.append(
+                Stage(place=place, chain=c, station=None, work=float(t.transfer.latency))
+            )
         name = t.transfer.links[0]
         if name not in self.links:
             self.links[name] = len(self.found)
-            self.found.append(Station(name=name, pace=self._link_pace(name, t.transfer.cap), link=True))
+            self.found.append(
+                Station(name=name, pace=self._link_pace(name, t.transfer.cap), link=True)
+            )
         self.stages.append(Stage(place=place, chain=c, station=self.links[name], work=_work(t)))
 
     def _link_pace(self, name: str, cap: Fraction | float | None) -> tuple[float, ...]:
         capacity = next(float(link.capacity) for link in self.net.links if link.name == name)
         most = sum(chain.tokens for chain in self.chains)
-        return tuple(capacity if cap is None else min(capacity, n * float(cap)) for n in range(1, most + 1))
+        return tuple(
+            capacity if cap is None else min(capacity, n * float(cap)) for n in range(1, most + 1)
+        )
 
 
 def _mixes(distribution: Distribution) -> bool:

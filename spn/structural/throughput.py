@@ -1,21 +1,27 @@
-"""Bounds on throughput from the incidence, the initial marking and mean times alone, by linear programming.
+"""Bounds on throughput from the incidence, the initial marking and mean times alone, by linear
+programming.
 
-Unknowns are long-run means: tokens M of places, firings x per unit time of transitions, running clocks u of timed ones. Every constraint is
-an equation or an inequality that the true means satisfy (Chiola, Anglano, Campos, Colom and Silva 1993, PNPM, 212; Campos and Silva 1992,
-IEEE Trans. Softw. Eng. 18, 743), so that the least and the largest x over all solutions bound the true one:
+Unknowns are long-run means: tokens M of places, firings x per unit time of transitions, running
+clocks u of timed ones. Every constraint is an equation or an inequality that the true means satisfy
+(Chiola, Anglano, Campos, Colom and Silva 1993, PNPM, 212; Campos and Silva 1992, IEEE Trans. Softw.
+Eng. 18, 743), so that the least and the largest x over all solutions bound the true one:
 
 - M = m0 + C z with z >= 0: a mean of reachable markings;
 - what flows into a place flows out of it, where it is bounded; else at least as much flows in;
-- immediates in equal conflict with constant weights fire in their ratio; timed ones in equal conflict have equal u;
-- u = x s (Little) for a clock of mean s whose work is never lost: an exponential one, one that nothing interrupts, one that resumes;
-  u >= x s for a constant delay that starts anew; no relation where lost work may have been drawn longer or shorter than the mean;
-- u <= servers, u <= M_p / a_p for inputs; and where nothing but the inputs disables the transition, at least what bounded places force;
+- immediates in equal conflict with constant weights fire in their ratio; timed ones in equal
+  conflict have equal u;
+- u = x s (Little) for a clock of mean s whose work is never lost: an exponential one, one that
+  nothing interrupts, one that resumes; u >= x s for a constant delay that starts anew; no relation
+  where lost work may have been drawn longer or shorter than the mean;
+- u <= servers, u <= M_p / a_p for inputs; and where nothing but the inputs disables the transition,
+  at least what bounded places force;
 - in markings where time passes no immediate is enabled: its input place holds less than it needs;
 - transfers use no more of a link than its capacity;
 - where no marking is dead and every clock is as above, at least one clock runs.
 
-The long run is that from the initial marking: with several recurrent classes the means are mixed, and the constraints hold for the mixture.
-A speed or scale that depends on the marking gives no relation between u and x for that transition; all others stay.
+The long run is that from the initial marking: with several recurrent classes the means are mixed,
+and the constraints hold for the mixture. A speed or scale that depends on the marking gives no
+relation between u and x for that transition; all others stay.
 """
 
 from __future__ import annotations
@@ -27,7 +33,16 @@ from dataclasses import dataclass, field
 from spn.core.distributions.joint import columns_of
 from spn.core.errors import AnalysisError, closest_match, make_error
 from spn.core.expr.nodes import Number
-from spn.core.net.model import INFINITE, ArcKind, Immediate, Memory, Net, Timed, Transition, place_index
+from spn.core.net.model import (
+    INFINITE,
+    ArcKind,
+    Immediate,
+    Memory,
+    Net,
+    Timed,
+    Transition,
+    place_index,
+)
 from spn.structural.bounds import bounds as quick_bounds
 from spn.structural.bounds import place_bounds
 from spn.structural.conflicts import condition
@@ -41,8 +56,10 @@ MAX_CHECKED = 300  # of a net whose results are checked
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ThroughputBound:
-    """``lower`` <= mean firings per second <= ``upper`` (infinite where nothing limits it); ``limits`` names what the upper bound rests
-    on: servers that are always busy, links that are full, tokens that are all in use."""
+    """``lower`` <= mean firings per second <= ``upper`` (infinite where nothing limits it);
+    ``limits`` names what the upper bound rests on: servers that are always busy, links that are
+    full, tokens that are all in use.
+    """
 
     transition: str
     lower: float
@@ -52,7 +69,9 @@ class ThroughputBound:
 
 @dataclass(slots=True)
 class _Program:
-    """The constraints, by name of variable: ("M", p), ("z", c), ("x", t), ("a", c), ("u", t). Times are in units of ``unit``."""
+    """The constraints, by name of variable: ("M", p), ("z", c), ("x", t), ("a", c), ("u", t). Times
+    are in units of ``unit``.
+    """
 
     unit: float
     number: dict[tuple[str, int], int] = field(default_factory=dict)
@@ -75,17 +94,26 @@ class _Program:
         self.values.append(value)
 
 
-def throughput_bounds(net: Net, transitions: tuple[str, ...] | None = None, *, deadlock_free: bool = False) -> tuple[ThroughputBound, ...]:
+def throughput_bounds(
+    net: Net, transitions: tuple[str, ...] | None = None, *, deadlock_free: bool = False
+) -> tuple[ThroughputBound, ...]:
     """Bounds on the throughput of transitions (all, or those named), in firings per second.
 
     ``deadlock_free``: that no reachable marking is dead is known from elsewhere, and may be used.
-    AnalysisError E0681 for an unknown transition, a net too large, or a program that the solver does not solve."""
+    AnalysisError E0681 for an unknown transition, a net too large, or a program that the solver
+    does not solve.
+    """
     index = {t.name: k for k, t in enumerate(net.transitions)}
     chosen = tuple(index) if transitions is None else transitions
     for name in chosen:
         if name not in index:
             near = closest_match(name, index)
-            raise make_error(AnalysisError, "E0681", f"there is no transition {name}", help=f"did you mean {near}?" if near else "")
+            raise make_error(
+                AnalysisError,
+                "E0681",
+                f"there is no transition {name}",
+                help=f"did you mean {near}?" if near else "",
+            )
     program = constraints(net, deadlock_free=deadlock_free)
     return tuple(_bound(program, net, name, index[name]) for name in chosen)
 
@@ -96,27 +124,49 @@ def _bound(program: _Program, net: Net, name: str, t: int) -> ThroughputBound:
     high = _solved(program, {x: -1.0}, name)
     upper = math.inf if high.status == "unbounded" else max(0.0, -high.value) / program.unit
     binding = [n for n, d in zip(program.names, high.duals, strict=False) if n and d < -1e-9]
-    binding += [f"the tokens in {p.name}" for p, d in zip(net.places, high.prices, strict=False) if p.initial and d < -1e-9]
+    binding += [
+        f"the tokens in {p.name}"
+        for p, d in zip(net.places, high.prices, strict=False)
+        if p.initial and d < -1e-9
+    ]
     limits = tuple(dict.fromkeys(binding))
-    return ThroughputBound(transition=name, lower=max(0.0, low.value) / program.unit, upper=upper, limits=limits)
+    return ThroughputBound(
+        transition=name, lower=max(0.0, low.value) / program.unit, upper=upper, limits=limits
+    )
 
 
 def _solved(program: _Program, cost: Mapping[int, float], name: str) -> Solution:
     n = len(program.number)
-    found = minimum(cost, n, at_most=program.at_most, limits=program.limits, equal=program.equal, values=program.values)
+    found = minimum(
+        cost,
+        n,
+        at_most=program.at_most,
+        limits=program.limits,
+        equal=program.equal,
+        values=program.values,
+    )
     if found.status in ("optimal", "unbounded"):
         return found
     if found.status == "infeasible":
         help = "`spn solve` names the loop; let time pass in it, or give it a way out"
-        message = "there is no steady state to bound: in none can time pass, as where immediate transitions enable each other for ever"
+        message = (
+            "there is no steady state to bound: in none can time pass, as where immediate "
+            "transitions enable each other for ever"
+        )
         raise make_error(AnalysisError, "E0681", message, help=help)
-    raise make_error(AnalysisError, "E0681", f"the linear program that bounds the throughput of {name} was not solved: {found.status}")
+    raise make_error(
+        AnalysisError,
+        "E0681",
+        f"the linear program that bounds the throughput of {name} was not solved: {found.status}",
+    )
 
 
 def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float]) -> float | None:
-    """How far throughputs (by transition) and mean tokens (by place) are from satisfying the constraints: the least relative change of
-    them that makes a solution, 0 for the true means up to rounding. None where the check does not apply: no relation to time, means too far
-    apart for floating point, a net too large, or a program that was not solved."""
+    """How far throughputs (by transition) and mean tokens (by place) are from satisfying the
+    constraints: the least relative change of them that makes a solution, 0 for the true means up to
+    rounding. None where the check does not apply: no relation to time, means too far apart for
+    floating point, a net too large, or a program that was not solved.
+    """
     if len(net.places) + len(net.transitions) > MAX_CHECKED or _spread(net) > STIFF:
         return None
     known = quick_bounds(net).most
@@ -129,7 +179,14 @@ def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float])
     for name, value in tokens.items():
         _near(program, ("M", places[name]), value, slack)
     n = len(program.number)
-    found = minimum({slack: 1.0}, n, at_most=program.at_most, limits=program.limits, equal=program.equal, values=program.values)
+    found = minimum(
+        {slack: 1.0},
+        n,
+        at_most=program.at_most,
+        limits=program.limits,
+        equal=program.equal,
+        values=program.values,
+    )
     return found.value if found.status == "optimal" else None
 
 
@@ -145,17 +202,29 @@ def _near(program: _Program, variable: tuple[str, int], value: float, slack: int
         program.names.append("")
 
 
-# --- constraints ------------------------------------------------------------------------------------------------------------------
+# --- constraints ----------------------------------------------------------------------------------
 
 
-def constraints(net: Net, *, deadlock_free: bool = False, bounds: tuple[int | None, ...] | None = None) -> _Program:
-    """The linear program of a net, without an objective; ``bounds`` on places default to the best that the structure gives."""
+def constraints(
+    net: Net, *, deadlock_free: bool = False, bounds: tuple[int | None, ...] | None = None
+) -> _Program:
+    """The linear program of a net, without an objective; ``bounds`` on places default to the best
+    that the structure gives.
+    """
     if len(net.places) + len(net.transitions) > MAX_SIZE:
-        raise make_error(AnalysisError, "E0681", f"throughput is bounded for nets of at most {MAX_SIZE:,} places and transitions")
+        raise make_error(
+            AnalysisError,
+            "E0681",
+            f"throughput is bounded for nets of at most {MAX_SIZE:,} places and transitions",
+        )
     matrix = incidence(net)
     if bounds is None:
         bounds = place_bounds(net)
-    means = sorted(s for t in net.transitions if isinstance(t, Timed) and (s := mean_time(t)) is not None and 0 < s < math.inf)
+    means = sorted(
+        s
+        for t in net.transitions
+        if isinstance(t, Timed) and (s := mean_time(t)) is not None and 0 < s < math.inf
+    )
     program = _Program(unit=means[len(means) // 2] if means else 1.0)
     for k in range(len(net.transitions)):
         program.variable("x", k)
@@ -168,14 +237,21 @@ def constraints(net: Net, *, deadlock_free: bool = False, bounds: tuple[int | No
         else:
             _vanishing(program, net, t, bounds)
     _links(program, net)
-    if deadlock_free and all(isinstance(t, Immediate) or _is_positive(t.speed) for t in net.transitions):
-        program.below({("u", k): -1.0 for k, t in enumerate(net.transitions) if isinstance(t, Timed)}, -1.0)
+    if deadlock_free and all(
+        isinstance(t, Immediate) or _is_positive(t.speed) for t in net.transitions
+    ):
+        program.below(
+            {("u", k): -1.0 for k, t in enumerate(net.transitions) if isinstance(t, Timed)}, -1.0
+        )
     return program
 
 
 def _state_equation(program: _Program, matrix: Incidence, bounds: tuple[int | None, ...]) -> None:
     for p, row in enumerate(matrix.by_place()):
-        program.equals({("M", p): 1.0, **{("z", c): -float(v) for c, v in row.items()}}, float(matrix.initial[p]))
+        program.equals(
+            {("M", p): 1.0, **{("z", c): -float(v) for c, v in row.items()}},
+            float(matrix.initial[p]),
+        )
         limit = bounds[p]
         if limit is not None:
             program.below({("M", p): 1.0}, float(limit), f"the room in {matrix.places[p]}")
@@ -205,7 +281,9 @@ def _conflicts(program: _Program, net: Net) -> None:
                 other = net.transitions[first].weight
                 assert isinstance(other, Number)
                 if first != k:
-                    program.equals({("x", k): float(other.value), ("x", first): -float(t.weight.value)}, 0.0)
+                    program.equals(
+                        {("x", k): float(other.value), ("x", first): -float(t.weight.value)}, 0.0
+                    )
             continue
         first = alike.setdefault((condition(net, t), t.servers), k)
         if first != k:
@@ -217,11 +295,20 @@ def _clocks(program: _Program, net: Net, k: int, t: Timed, bounds: tuple[int | N
     u = ("u", k)
     needs = inputs(t, place_index(net))
     known = {p: (a, bounds[p]) for p, a in needs.items() if a is not None}
-    most = min([math.inf if t.servers == INFINITE else t.servers, *(b // a for a, b in known.values() if b is not None)])
+    most = min(
+        [
+            math.inf if t.servers == INFINITE else t.servers,
+            *(b // a for a, b in known.values() if b is not None),
+        ]
+    )
     if not needs:
         most = min(most, 1)
     if most < math.inf:
-        program.below({u: 1.0}, float(most), f"the servers of {t.name}" if most == t.servers else f"the clocks of {t.name}")
+        program.below(
+            {u: 1.0},
+            float(most),
+            f"the servers of {t.name}" if most == t.servers else f"the clocks of {t.name}",
+        )
     for p, (a, _) in known.items():
         program.below({u: float(a), ("M", p): -1.0}, 0.0)
     if _onlyinputs(net, t):
@@ -229,8 +316,12 @@ def _clocks(program: _Program, net: Net, k: int, t: Timed, bounds: tuple[int | N
     _little(program, net, k, t)
 
 
-def _forced(program: _Program, u: tuple[str, int], known: Mapping[int, tuple[int, int | None]], most: float) -> None:
-    """The clocks that tokens force to run: min over inputs of min(most, floor(m / a)), bounded below by lines."""
+def _forced(
+    program: _Program, u: tuple[str, int], known: Mapping[int, tuple[int, int | None]], most: float
+) -> None:
+    """The clocks that tokens force to run: min over inputs of min(most, floor(m / a)), bounded
+    below by lines.
+    """
     row: dict[tuple[str, int], float] = {u: -1.0}
     total = (len(known) - 1) * most if len(known) > 1 else 0.0
     if not known:
@@ -247,7 +338,9 @@ def _forced(program: _Program, u: tuple[str, int], known: Mapping[int, tuple[int
 
 
 def _slope(a: int, b: int | None, most: float) -> float | None:
-    """The slope of a line through (a - 1, 0) below min(most, floor(m / a)) for m from 0 to b; None where there is none but 0."""
+    """The slope of a line through (a - 1, 0) below min(most, floor(m / a)) for m from 0 to b; None
+    where there is none but 0.
+    """
     if b is None:
         return 1 / a if most == math.inf else None
     if b < a:
@@ -267,8 +360,10 @@ def _little(program: _Program, net: Net, k: int, t: Timed) -> None:
 
 
 def keeps_work(net: Net, t: Timed) -> bool:
-    """Whether the mean number of running clocks is throughput times mean time (Little): no work that was drawn is lost, or it is
-    exponential. Never said of a transfer, whose speed the link decides."""
+    """Whether the mean number of running clocks is throughput times mean time (Little): no work
+    that was drawn is lost, or it is exponential. Never said of a transfer, whose speed the link
+    decides.
+    """
     memoryless = t.distribution.family == "exp" and t.memory is not Memory.REPEAT
     resumes = t.memory is Memory.RESUME and t.servers != INFINITE and not _is_reset(net, t)
     return t.transfer is None and (memoryless or resumes or not _interrupted(net, t))
@@ -276,7 +371,11 @@ def keeps_work(net: Net, t: Timed) -> bool:
 
 def _never_short(net: Net, t: Timed) -> bool:
     """Whether every completed firing takes its mean time at least, on average."""
-    exponential = t.distribution.family == "exp" and t.memory is not Memory.REPEAT and (t.transfer is None or t.transfer.latency == 0)
+    exponential = (
+        t.distribution.family == "exp"
+        and t.memory is not Memory.REPEAT
+        and (t.transfer is None or t.transfer.latency == 0)
+    )
     return t.distribution.family == "det" or exponential or not _interrupted(net, t)
 
 
@@ -301,7 +400,9 @@ def _vanishing(program: _Program, net: Net, t: Immediate, bounds: tuple[int | No
 
 
 def _links(program: _Program, net: Net) -> None:
-    """Bytes sent per second, over links by transfers whose completed ones have on average the mean size or more."""
+    """Bytes sent per second, over links by transfers whose completed ones have on average the mean
+    size or more.
+    """
     for link in net.links:
         row: dict[tuple[str, int], float] = {}
         for k, t in enumerate(net.transitions):
@@ -319,7 +420,7 @@ def _links(program: _Program, net: Net) -> None:
             program.below(row, 1.0, f"the capacity of {link.name}")
 
 
-# --- transitions ------------------------------------------------------------------------------------------------------------------
+# --- transitions ----------------------------------------------------------------------------------
 
 
 def inputs(t: Transition, index: Mapping[str, int]) -> dict[int, int | None]:
@@ -336,7 +437,9 @@ def inputs(t: Transition, index: Mapping[str, int]) -> dict[int, int | None]:
 def _onlyinputs(net: Net, t: Transition) -> bool:
     """Whether constant inputs alone decide if a transition is enabled."""
     limited = {p.name for p in net.places if p.capacity is not None}
-    return t.guard is None and not any(_disables(a.kind, constant(a), a.place in limited) for a in t.arcs)
+    return t.guard is None and not any(
+        _disables(a.kind, constant(a), a.place in limited) for a in t.arcs
+    )
 
 
 def _disables(kind: ArcKind, multiplicity: int | None, limited: bool) -> bool:
@@ -346,11 +449,17 @@ def _disables(kind: ArcKind, multiplicity: int | None, limited: bool) -> bool:
 
 
 def _interrupted(net: Net, t: Timed) -> bool:
-    """Whether a running clock may be stopped before it expires: by another transition that takes or flushes what it needs, or resets it, or
-    because something beside its inputs disables it. Cautious: it may say yes where it never happens."""
+    """Whether a running clock may be stopped before it expires: by another transition that takes or
+    flushes what it needs, or resets it, or because something beside its inputs disables it.
+    Cautious: it may say yes where it never happens.
+    """
     needs = {a.place for a in t.arcs if a.kind is ArcKind.INPUT}
     rivals = (u for u in net.transitions if u is not t)
-    taken = any(a.place in needs and a.kind in (ArcKind.INPUT, ArcKind.FLUSH) for u in rivals for a in u.arcs)
+    taken = any(
+        a.place in needs and a.kind in (ArcKind.INPUT, ArcKind.FLUSH)
+        for u in rivals
+        for a in u.arcs
+    )
     own = any(a.kind is ArcKind.FLUSH and a.place in needs for a in t.arcs)
     return taken or own or _is_reset(net, t) or not _onlyinputs(net, t)
 
@@ -360,13 +469,20 @@ def _is_reset(net: Net, t: Timed) -> bool:
 
 
 def _size(t: Timed) -> float | None:
-    """The mean work of a clock; None where its scale varies, and where which clocks start may depend on the works of others drawn with it
-    (:mod:`spn.core.distributions.joint`)."""
-    return t.distribution.mean() * float(t.scale.value) if isinstance(t.scale, Number) and not columns_of(t.distribution) else None
+    """The mean work of a clock; None where its scale varies, and where which clocks start may
+    depend on the works of others drawn with it (:mod:`spn.core.distributions.joint`).
+    """
+    return (
+        t.distribution.mean() * float(t.scale.value)
+        if isinstance(t.scale, Number) and not columns_of(t.distribution)
+        else None
+    )
 
 
 def mean_time(t: Timed) -> float | None:
-    """The mean time of an uninterrupted clock; None for a transfer, and where it depends on the marking."""
+    """The mean time of an uninterrupted clock; None for a transfer, and where it depends on the
+    marking.
+    """
     size = _size(t)
     if size is None or not _is_positive(t.speed):
         return None
@@ -382,7 +498,9 @@ def _fastest(net: Net, t: Timed) -> float | None:
     if size is None or not _is_one(t.speed):
         return None
     rates = [float(link.capacity) for link in net.links if link.name in t.transfer.links]
-    return size / min([*rates, *([float(t.transfer.cap)] if t.transfer.cap is not None else [])]) + float(t.transfer.latency)
+    return size / min(
+        [*rates, *([float(t.transfer.cap)] if t.transfer.cap is not None else [])]
+    ) + float(t.transfer.latency)
 
 
 def _is_positive(speed: object) -> bool:
@@ -399,4 +517,8 @@ def _spread(net: Net) -> float:
 
 
 def _means(net: Net) -> Iterator[float]:
-    return (s for t in net.transitions if isinstance(t, Timed) and (s := mean_time(t)) is not None and 0 < s < math.inf)
+    return (
+        s
+        for t in net.transitions
+        if isinstance(t, Timed) and (s := mean_time(t)) is not None and 0 < s < math.inf
+    )

@@ -1,15 +1,19 @@
-"""The way of tokens from one transition to another: the places between, and whether tokens keep their order on it.
+"""The way of tokens from one transition to another: the places between, and whether tokens keep
+their order on it.
 
-A set S of places is *the way* from t1 to t2 if each firing of t1 puts one token more into S, each of t2 takes one away, and no other
-transition changes their number: then each token that t1 brings leaves by t2. Candidates are the places on directed paths from the one to
-the other; of the sets found only those count that hold no smaller one (a resource that is taken and given back on the way is no part of
-it). Where several remain they differ at most in tokens that were there from the beginning; unless even these agree, the way is not told.
+A set S of places is *the way* from t1 to t2 if each firing of t1 puts one token more into S, each
+of t2 takes one away, and no other transition changes their number: then each token that t1 brings
+leaves by t2. Candidates are the places on directed paths from the one to the other; of the sets
+found only those count that hold no smaller one (a resource that is taken and given back on the way
+is no part of it). Where several remain they differ at most in tokens that were there from the
+beginning; unless even these agree, the way is not told.
 
-Tokens *keep their order* if there is never more than one on the way, or if the way is a chain: every place of S is filled by one
-transition and emptied by one, a token at a time, and each of these transitions, t2 too, is immediate or has a single server. Then the token
-that the k-th firing of t1 brings is the one that the (k + n)-th firing of t2 takes, if n were there before. Where tokens overtake one
-another their mean time is still the mean number in S over the throughput of t1 (Little, Operations Research 9, 1961); its distribution is
-not known from firings.
+Tokens *keep their order* if there is never more than one on the way, or if the way is a chain:
+every place of S is filled by one transition and emptied by one, a token at a time, and each of
+these transitions, t2 too, is immediate or has a single server. Then the token that the k-th firing
+of t1 brings is the one that the (k + n)-th firing of t2 takes, if n were there before. Where tokens
+overtake one another their mean time is still the mean number in S over the throughput of t1
+(Little, Operations Research 9, 1961); its distribution is not known from firings.
 """
 
 from __future__ import annotations
@@ -20,7 +24,16 @@ from dataclasses import dataclass
 from functools import reduce
 
 from spn.core.expr.nodes import Node, tokens
-from spn.core.net.model import INFINITE, Arc, ArcKind, Net, Timed, Transition, initial_marking, place_index
+from spn.core.net.model import (
+    INFINITE,
+    Arc,
+    ArcKind,
+    Net,
+    Timed,
+    Transition,
+    initial_marking,
+    place_index,
+)
 from spn.structural.incidence import Incidence, incidence
 from spn.structural.proof import prove
 
@@ -30,8 +43,9 @@ Places = frozenset[str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenPath:
-    """The places between two transitions, in the order of the net; ``overtaking`` says why tokens may not keep their order, "" where they
-    do."""
+    """The places between two transitions, in the order of the net; ``overtaking`` says why tokens
+    may not keep their order, "" where they do.
+    """
 
     places: tuple[str, ...]
     overtaking: str = ""
@@ -57,7 +71,10 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
         raise NoTokenPathError(finder.why())
     held = {sum(finder.initial[p] for p in s) for s in found}
     if len(held) > 1:
-        raise NoTokenPathError(f"it is not told which of the tokens on the way from {first} to {second} go on and which stay")
+        raise NoTokenPathError(
+            f"it is not told which of the tokens on the way from {first} to {second} go on and "
+            "which stay"
+        )
     chosen = min(found, key=lambda s: (len(s), sorted(s)))
     found_way = TokenPath(places=tuple(p.name for p in net.places if p.name in chosen))
     return TokenPath(places=found_way.places, overtaking=_overtaking(net, found_way, second))
@@ -80,10 +97,18 @@ class _Finder:
         self.between = self._between() - self.varying
 
     def _between(self) -> Places:
-        """The places on paths from the first transition to the second that pass neither on the way."""
+        """The places on paths from the first transition to the second that pass neither on the
+        way.
+        """
         inner = [t for t in self.transitions if t not in (self.first, self.second)]
-        onward = _reached(self.gives[self.first], lambda p: (q for t in inner if p in self.takes[t] for q in self.gives[t]))
-        back = _reached(self.takes[self.second], lambda p: (q for t in inner if p in self.gives[t] for q in self.takes[t]))
+        onward = _reached(
+            self.gives[self.first],
+            lambda p: (q for t in inner if p in self.takes[t] for q in self.gives[t]),
+        )
+        back = _reached(
+            self.takes[self.second],
+            lambda p: (q for t in inner if p in self.gives[t] for q in self.takes[t]),
+        )
         return onward & back
 
     def gain(self, t: str, places: Places) -> int:
@@ -96,7 +121,9 @@ class _Finder:
         seen, found = set(waiting), []
         while waiting and len(seen) < MAX_SETS:
             places = waiting.popleft()
-            wanting = next((t for t in self.transitions if t != self.second and self.gain(t, places) < 0), None)
+            wanting = next(
+                (t for t in self.transitions if t != self.second and self.gain(t, places) < 0), None
+            )
             if wanting is None:
                 if self._kept(places):
                     found.append(places)
@@ -119,7 +146,8 @@ class _Finder:
         if self._between() & self.varying:
             where = ", ".join(sorted(self._between() & self.varying))
             return (
-                f"on the way from {self.first} to {self.second}, at {where}, a firing moves a number of tokens that depends on the marking"
+                f"on the way from {self.first} to {self.second}, at {where}, a firing moves a "
+                "number of tokens that depends on the marking"
             )
         return f"tokens come or go between {self.first} and {self.second}, or several at a time"
 
@@ -130,7 +158,9 @@ def _places(t: Transition, kind: ArcKind) -> Places:
 
 def _varying(matrix: Incidence) -> Places:
     """The places that a firing changes by a number that is not constant."""
-    return frozenset(matrix.places[p] for c in matrix.columns if c.amount is not None for p in c.changes)
+    return frozenset(
+        matrix.places[p] for c in matrix.columns if c.amount is not None for p in c.changes
+    )
 
 
 def _reached(start: Iterable[str], after: Callable[[str], Iterable[str]]) -> Places:
@@ -147,26 +177,43 @@ def _least(sets: list[Places]) -> list[Places]:
     return [s for s in sets if not any(other < s for other in sets)]
 
 
-# --- order ------------------------------------------------------------------------------------------------------------------------
+# --- order ----------------------------------------------------------------------------------------
 
 
 def _overtaking(net: Net, found: TokenPath, second: str) -> str:
     places = frozenset(found.places)
-    servers = [t for t in net.transitions if any(a.kind is ArcKind.INPUT and a.place in places for a in t.arcs)]
-    why = next((w for t in servers if (w := _several_at_once(t, places))), "") or _branching(net, places)
+    servers = [
+        t
+        for t in net.transitions
+        if any(a.kind is ArcKind.INPUT and a.place in places for a in t.arcs)
+    ]
+    why = next((w for t in servers if (w := _several_at_once(t, places))), "") or _branching(
+        net, places
+    )
     return "" if not why or prove(net, found.held <= 1) is not None else why
 
 
 def _several_at_once(t: Transition, places: Places) -> str:
     if isinstance(t, Timed) and t.servers != 1:
-        return f"{t.name} has {'any number of' if t.servers == INFINITE else t.servers} servers, where tokens overtake one another"
-    return f"{t.name} takes several tokens of the way at once" if sum(_counts(a, ArcKind.INPUT, places) for a in t.arcs) != 1 else ""
+        return (
+            f"{t.name} has {'any number of' if t.servers == INFINITE else t.servers} servers, "
+            "where tokens overtake one another"
+        )
+    return (
+        f"{t.name} takes several tokens of the way at once"
+        if sum(_counts(a, ArcKind.INPUT, places) for a in t.arcs) != 1
+        else ""
+    )
 
 
 def _branching(net: Net, places: Places) -> str:
     for p in sorted(places):
         for kind, what in ((ArcKind.INPUT, "empty"), (ArcKind.OUTPUT, "fill")):
-            names = [t.name for t in net.transitions if any(a.kind is kind and a.place == p for a in t.arcs)]
+            names = [
+                t.name
+                for t in net.transitions
+                if any(a.kind is kind and a.place == p for a in t.arcs)
+            ]
             if len(names) > 1:
                 return f"{', '.join(names)} {what} {p}, so that tokens go ways of different length"
     return ""

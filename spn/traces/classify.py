@@ -13,18 +13,36 @@ from spn.traces.records import Collective, Kind, Layer
 STEP_MARK = re.compile(r"ProfilerStep#(\d+)$")
 LARGEST = 2**62  # bytes, or any other integer of a record
 TIMELINE = "spn simulated timeline"  # what wrote a file of a simulated run
-SIMULATED, SENT = "simulated work", "simulated transfer"  # the categories of timelines of simulated runs (spn.simulation.timeline)
+# the categories of timelines of simulated runs (spn.simulation.timeline)
+SIMULATED, SENT = "simulated work", "simulated transfer"
 DEVICE_COPIES = "gpu_user_annotation"  # a range of the host told once more on the device
 
-_DEVICE = {"kernel": Kind.COMPUTE, "gpu_memcpy": Kind.MEMORY, "gpu_memset": Kind.MEMORY, "memcpy": Kind.MEMORY, "memset": Kind.MEMORY}
-CALLS = frozenset({"cuda_runtime", "cuda_driver", "runtime", "xpu_runtime", "xpu_driver", "privateuse1_runtime", "privateuse1_driver"})
+_DEVICE = {
+    "kernel": Kind.COMPUTE,
+    "gpu_memcpy": Kind.MEMORY,
+    "gpu_memset": Kind.MEMORY,
+    "memcpy": Kind.MEMORY,
+    "memset": Kind.MEMORY,
+}
+CALLS = frozenset(
+    {
+        "cuda_runtime",
+        "cuda_driver",
+        "runtime",
+        "xpu_runtime",
+        "xpu_driver",
+        "privateuse1_runtime",
+        "privateuse1_driver",
+    }
+)
 _NOT_WORK = frozenset({"trace", "python_function", "overhead", "ac2g", "fwdbwd", "async"})
 _COLLECTIVE_KERNEL = re.compile(r"nccl|rccl|oneccl", re.IGNORECASE)
 _COLLECTIVE_RANGE = re.compile(r"^(gloo|nccl|rccl|mpi|ucc|xccl|hccl):|^c10d::|^record_param_comms$")
 _WAIT = re.compile(r"wait|barrier|synchronize|idle|^negotiate", re.IGNORECASE)
 _UPDATE = re.compile(r"^\W*(optimi[sz]er|update|apply)(?!.*zero)", re.IGNORECASE)
 _COMMUNICATION = re.compile(
-    r"all[-_ ]?reduce|all[-_ ]?gather|all[-_ ]?to[-_ ]?all|reduce[-_ ]?scatter|broadcast|\bcomm(unication)?\b"
+    r"all[-_ ]?reduce|all[-_ ]?gather|all[-_ ]?to[-_ ]?all|reduce[-_ "
+    r"]?scatter|broadcast|\bcomm(unication)?\b"
     r"|^(pull|push|send|recv|receive|fetch|upload|download)|[-_ .](send|recv)\b",
     re.I,
 )
@@ -58,20 +76,25 @@ _SIZES = {
 
 @lru_cache(maxsize=1 << 16)
 def classify(category: str, name: str) -> tuple[Kind, Layer]:
-    """Kind and layer of a record from the category that its profiler gave (in any case) and its name."""
+    """Kind and layer of a record from the category that its profiler gave (in any case) and its
+    name.
+    """
     category = category.lower()
     if category in _DEVICE:
         collective = category == "kernel" and _COLLECTIVE_KERNEL.search(name)
         return (Kind.COMMUNICATION if collective else _DEVICE[category]), Layer.DEVICE
     if category in CALLS or category == "cuda_sync":
-        return (Kind.WAIT if category == "cuda_sync" or _WAIT.search(name) else Kind.OTHER), Layer.HOST
+        return (
+            Kind.WAIT if category == "cuda_sync" or _WAIT.search(name) else Kind.OTHER
+        ), Layer.HOST
     if category in _NOT_WORK:
         return Kind.OTHER, Layer.HOST
     if category == SENT:
         return Kind.COMMUNICATION, Layer.RANGE
     if category == SIMULATED:  # work unless its name tells of something else
         return by_name(name) or Kind.COMPUTE, Layer.RANGE
-    if name.startswith("aten::") and category not in ("cpu_op", "operator"):  # the old profiler of autograd gives no category
+    # the old profiler of autograd gives no category
+    if name.startswith("aten::") and category not in ("cpu_op", "operator"):
         return Kind.COMPUTE, Layer.HOST
     if _COLLECTIVE_RANGE.search(name):
         return Kind.COMMUNICATION, Layer.HOST if category in ("cpu_op", "operator") else Layer.RANGE
@@ -95,7 +118,9 @@ def by_name(name: str) -> Kind:
 
 @lru_cache(maxsize=1 << 12)
 def collective(name: str) -> Collective:
-    """The pattern of communication that a name tells of, longest words first. NCCL does an all-to-all in one kernel SendRecv."""
+    """The pattern of communication that a name tells of, longest words first. NCCL does an
+    all-to-all in one kernel SendRecv.
+    """
     return next((found for pattern, found in _COLLECTIVES if pattern.search(name)), Collective.NONE)
 
 
@@ -107,7 +132,9 @@ def group_size(arguments: Mapping[str, Any]) -> int:
 
 def tensorflow_kind(op: str) -> Kind:
     """The kind of a dataflow operation from its type."""
-    if op in ("RecvTensor", "_Recv", "_Send", "_HostRecv", "_HostSend") or op.startswith(("Collective", "Horovod", "Nccl")):
+    if op in ("RecvTensor", "_Recv", "_Send", "_HostRecv", "_HostSend") or op.startswith(
+        ("Collective", "Horovod", "Nccl")
+    ):
         return Kind.COMMUNICATION
     if re.match(r"(Resource|Sparse)*(Sparse)?Apply|Assign(Add|Sub)", op):
         return Kind.UPDATE
@@ -115,11 +142,17 @@ def tensorflow_kind(op: str) -> Kind:
         return Kind.MEMORY
     if re.match(r"(Queue|Barrier|Iterator|.*Iterator|OneShot).*|.*Dequeue.*", op):
         return Kind.WAIT
-    return Kind.OTHER if op in ("NoOp", "Const", "_Retval", "_Arg", "VariableV2", "VarHandleOp", "Variable", "") else Kind.COMPUTE
+    return (
+        Kind.OTHER
+        if op in ("NoOp", "Const", "_Retval", "_Arg", "VariableV2", "VarHandleOp", "Variable", "")
+        else Kind.COMPUTE
+    )
 
 
 def size(arguments: Mapping[str, Any]) -> int:
-    """Bytes that a record says it moves, or -1: an explicit count, elements of a type, or the shapes and types of its inputs."""
+    """Bytes that a record says it moves, or -1: an explicit count, elements of a type, or the
+    shapes and types of its inputs.
+    """
     given = arguments.get("bytes")
     if isinstance(given, int | float) and 0 <= given < LARGEST:
         return int(given)
@@ -136,7 +169,11 @@ def _possible(size: int) -> int:
 def _input_size(dims: object, types: object) -> int:
     if not isinstance(dims, list) or not isinstance(types, list):
         return -1
-    sizes = [_elements(d) * _SIZES[str(t).lower()] for d, t in zip(dims, types, strict=False) if str(t).lower() in _SIZES]
+    sizes = [
+        _elements(d) * _SIZES[str(t).lower()]
+        for d, t in zip(dims, types, strict=False)
+        if str(t).lower() in _SIZES
+    ]
     known = [s for s in sizes if s >= 0]
     return sum(known) if known else -1
 

@@ -10,12 +10,23 @@ import numpy as np
 
 from spn.traces.records import Ints, Origin, Problem, Trace
 
-_COLUMNS = ("kind", "layer", "collective", "group", "rank", "start_ns", "duration_ns", "bytes", "entry")
+_COLUMNS = (
+    "kind",
+    "layer",
+    "collective",
+    "group",
+    "rank",
+    "start_ns",
+    "duration_ns",
+    "bytes",
+    "entry",
+)
 
 
 def combine(traces: Sequence[Trace], path: str) -> Trace:
-    """All records in order of start, with ``part`` telling the file. Marks without a number (-1: one file a step) are counted through
-    in order of start."""
+    """All records in order of start, with ``part`` telling the file. Marks without a number (-1:
+    one file a step) are counted through in order of start.
+    """
     if len(traces) == 1:
         return _numbered(traces[0])
     traces = _told_apart(traces)
@@ -48,8 +59,12 @@ def combine(traces: Sequence[Trace], path: str) -> Trace:
             operation=joined(lambda i, t: of_operation[i][t.operation])[order],
             thread=joined(lambda i, t: of_thread[i][t.thread])[order],
             part=joined(lambda i, t: np.full(len(t), i, dtype=np.int32))[order],
-            step=joined(lambda i, t: np.where(t.step >= 0, t.step + first_mark[i], -1).astype(np.int32))[order],
-            **{name: np.concatenate([getattr(t, name) for t in traces])[order] for name in _COLUMNS},
+            step=joined(
+                lambda i, t: np.where(t.step >= 0, t.step + first_mark[i], -1).astype(np.int32)
+            )[order],
+            **{
+                name: np.concatenate([getattr(t, name) for t in traces])[order] for name in _COLUMNS
+            },
             dependencies=place[joined(lambda i, t: t.dependencies + first[i])],
             mark_number=joined(lambda _, t: t.mark_number),
             mark_start_ns=joined(lambda _, t: t.mark_start_ns),
@@ -64,8 +79,10 @@ def combine(traces: Sequence[Trace], path: str) -> Trace:
 
 
 def _told_apart(traces: Sequence[Trace]) -> list[Trace]:
-    """The traces with the rank before names of nodes that several ranks use: process 1 of one host is not that of another. What begins
-    with a slash is a device of the whole job (TensorFlow) and stays."""
+    """The traces with the rank before names of nodes that several ranks use: process 1 of one host
+    is not that of another. What begins with a slash is a device of the whole job (TensorFlow) and
+    stays.
+    """
     ranks = [int(_rank_of_part(t)[0]) for t in traces]
     users: dict[str, set[int]] = {}
     for rank, t in zip(ranks, traces, strict=True):
@@ -83,14 +100,18 @@ def _with_rank(trace: Trace, rank: int, shared: set[str]) -> Trace:
     return replace(
         trace,
         nodes=tuple(before + n if n in shared else n for n in trace.nodes),
-        threads=tuple(before + t if n in shared else t for n, t in zip(node_of, trace.threads, strict=True)),
+        threads=tuple(
+            before + t if n in shared else t for n, t in zip(node_of, trace.threads, strict=True)
+        ),
     )
 
 
 def _types(traces: Sequence[Trace], operations: tuple[str, ...]) -> tuple[str, ...]:
     types = dict.fromkeys(operations, "")
     for t in traces:
-        types.update({name: type_ for name, type_ in zip(t.operations, t.types, strict=True) if type_})
+        types.update(
+            {name: type_ for name, type_ in zip(t.operations, t.types, strict=True) if type_}
+        )
     return tuple(types.values())
 
 
@@ -120,7 +141,10 @@ def _rank_of_part(trace: Trace) -> Ints:
 def _renumbered(lists: Sequence[tuple[str, ...]]) -> tuple[tuple[str, ...], list[Ints]]:
     """All names, and for each list the places of its names among them."""
     places: dict[str, int] = {}
-    found = [np.array([places.setdefault(name, len(places)) for name in names], dtype=np.int32) for names in lists]
+    found = [
+        np.array([places.setdefault(name, len(places)) for name in names], dtype=np.int32)
+        for names in lists
+    ]
     return tuple(places), found
 
 
@@ -130,8 +154,15 @@ def _problems(traces: Sequence[Trace]) -> tuple[Problem, ...]:
     for trace in traces:
         for problem in trace.problems:
             counts[problem.what] += problem.count
-            examples.setdefault(problem.what, f"{problem.example} ({trace.origin.path})" if problem.example else trace.origin.path)
-    return tuple(Problem(what=what, count=n, example=examples[what]) for what, n in counts.most_common())
+            examples.setdefault(
+                problem.what,
+                f"{problem.example} ({trace.origin.path})"
+                if problem.example
+                else trace.origin.path,
+            )
+    return tuple(
+        Problem(what=what, count=n, example=examples[what]) for what, n in counts.most_common()
+    )
 
 
 def _origin(traces: Sequence[Trace], path: str) -> Origin:

@@ -1,4 +1,6 @@
-"""Records out: CSV, or Parquet where the name ends in .parquet. What is unknown is an empty cell (null)."""
+"""Records out: CSV, or Parquet where the name ends in .parquet. What is unknown is an empty cell
+(null).
+"""
 
 from __future__ import annotations
 
@@ -21,14 +23,21 @@ _BLOCK: Final = 1 << 14
 
 
 def write_records(trace: Trace, path: str | Path) -> int:
-    """Write every record and return how many there are; ``depends_on`` lists the numbers of records between blanks. DataError E0914
-    where the file cannot be written, E0916 for Parquet without pyarrow."""
+    """Write every record and return how many there are; ``depends_on`` lists the numbers of records
+    between blanks. DataError E0914 where the file cannot be written, E0916 for Parquet without
+    pyarrow.
+    """
     target = Path(path)
     write = _parquet if target.suffix.lower() == ".parquet" else _csv
     try:
         write(trace, target)
     except OSError as error:
-        raise make_error(DataError, "E0914", f"cannot write {path}: {error.strerror or error}", help="give another path") from None
+        raise make_error(
+            DataError,
+            "E0914",
+            f"cannot write {path}: {error.strerror or error}",
+            help="give another path",
+        ) from None
     return len(trace)
 
 
@@ -46,8 +55,15 @@ def _parquet(trace: Trace, target: Path) -> None:
         import pyarrow.parquet
     except ImportError:
         help = "pip install 'spn[parquet]', or name a .csv file"
-        raise make_error(DataError, "E0916", "a Parquet file takes the package pyarrow, which is not installed", help=help) from None
-    schema = pyarrow.schema([(name, pyarrow.int64() if name in _WHOLE else pyarrow.string()) for name in COLUMNS])
+        raise make_error(
+            DataError,
+            "E0916",
+            "a Parquet file takes the package pyarrow, which is not installed",
+            help=help,
+        ) from None
+    schema = pyarrow.schema(
+        [(name, pyarrow.int64() if name in _WHOLE else pyarrow.string()) for name in COLUMNS]
+    )
     with pyarrow.parquet.ParquetWriter(str(target), schema) as writer:
         for block in _blocks(trace):
             writer.write_table(pyarrow.table([block[name] for name in COLUMNS], schema=schema))
@@ -74,9 +90,13 @@ def _blocks(trace: Trace) -> Iterator[dict[str, list[Any]]]:
             "start_ns": _known(trace.start_ns[part], NO_TIME),
             "duration_ns": _known(trace.duration_ns[part]),
             "bytes": _known(trace.bytes[part]),
-            "collective": [Collective(k).name.lower() if k else None for k in trace.collective[part].tolist()],
+            "collective": [
+                Collective(k).name.lower() if k else None for k in trace.collective[part].tolist()
+            ],
             "group": _known(trace.group[part]),
-            "depends_on": [" ".join(map(str, first[bounds[i] : bounds[i + 1], 1].tolist())) or None for i in at],
+            "depends_on": [
+                " ".join(map(str, first[bounds[i] : bounds[i + 1], 1].tolist())) or None for i in at
+            ],
             "file": [trace.parts[p].path for p in trace.part[part].tolist()],
             "entry": _known(trace.entry[part]),
         }

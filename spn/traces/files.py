@@ -1,6 +1,8 @@
-"""Files in: bytes in chunks, unpacked by what they are and not by what they are called, and text, decoded leniently.
+"""Files in: bytes in chunks, unpacked by what they are and not by what they are called, and text,
+decoded leniently.
 
-Nothing is read whole before a reader asks for it, so that neither a large trace nor a gzip bomb fills the memory.
+Nothing is read whole before a reader asks for it, so that neither a large trace nor a gzip bomb
+fills the memory.
 """
 
 from __future__ import annotations
@@ -38,9 +40,10 @@ ARCHIVES = {
 class Source:
     """One file, or one member of an archive, to be read once.
 
-    ``head`` holds its first bytes, ``whole`` whether these are all; ``replaced`` counts characters that were not valid UTF-8, and
-    ``sha256`` is the digest of the bytes on disk: both hold what has been read so far. ``plain`` is the path on disk of a file that
-    is not packed, for readers that open it themselves.
+    ``head`` holds its first bytes, ``whole`` whether these are all; ``replaced`` counts characters
+    that were not valid UTF-8, and ``sha256`` is the digest of the bytes on disk: both hold what has
+    been read so far. ``plain`` is the path on disk of a file that is not packed, for readers that
+    open it themselves.
     """
 
     path: str
@@ -92,18 +95,27 @@ class Source:
             lines = (rest + chunk).splitlines(keepends=True)
             rest = lines.pop() if lines and not lines[-1].endswith("\n") else ""
             if len(rest) > WHOLE:
-                raise make_error(DataError, "E0802", f"{self.path} has a line of more than {WHOLE >> 20} MiB")
+                raise make_error(
+                    DataError, "E0802", f"{self.path} has a line of more than {WHOLE >> 20} MiB"
+                )
             yield from (line.rstrip("\r\n") for line in lines)
         if rest:
             yield rest.rstrip("\r\n")
 
     def all(self) -> bytearray:
-        """All bytes at once; DataError E0802 where these are more than a reader that needs them all can take."""
+        """All bytes at once; DataError E0802 where these are more than a reader that needs them all
+        can take.
+        """
         data = bytearray()
         for chunk in self.unpacked():
             data += chunk
             if len(data) > WHOLE:
-                raise make_error(DataError, "E0802", f"{self.path} holds more than {WHOLE >> 20} MiB", help="record fewer steps")
+                raise make_error(
+                    DataError,
+                    "E0802",
+                    f"{self.path} holds more than {WHOLE >> 20} MiB",
+                    help="record fewer steps",
+                )
         return data
 
     @property
@@ -112,7 +124,9 @@ class Source:
 
 
 def open_sources(path: str | Path) -> Iterator[Source]:
-    """The file, unpacked where it is gzipped; the files in it where it is a tar archive. DataError E0801, E0802 or E0803."""
+    """The file, unpacked where it is gzipped; the files in it where it is a tar archive. DataError
+    E0801, E0802 or E0803.
+    """
     source = _opened(Path(path), str(path)).look()
     if source.head[257:262] == b"ustar":
         yield from _members(source)
@@ -152,17 +166,31 @@ def _raw(path: Path, shown: str, digest: hashlib._Hash) -> Iterator[bytes]:
                 digest.update(chunk)
                 yield chunk
     except FileNotFoundError:
-        near = sorted(p.name for p in path.parent.glob("*") if p.suffix in (".json", ".gz", ".csv"))[:5] if path.parent.is_dir() else []
+        near = (
+            sorted(p.name for p in path.parent.glob("*") if p.suffix in (".json", ".gz", ".csv"))[
+                :5
+            ]
+            if path.parent.is_dir()
+            else []
+        )
         help = f"in that folder: {', '.join(near)}" if near else ""
         raise make_error(DataError, "E0801", f"there is no file {shown}", help=help) from None
     except IsADirectoryError:
-        raise make_error(DataError, "E0801", f"{shown} is a folder, not a trace", help="name the files in it") from None
+        raise make_error(
+            DataError, "E0801", f"{shown} is a folder, not a trace", help="name the files in it"
+        ) from None
     except (OSError, ValueError) as error:
-        raise make_error(DataError, "E0801", f"{shown} cannot be read: {getattr(error, 'strerror', None) or error}") from None
+        raise make_error(
+            DataError,
+            "E0801",
+            f"{shown} cannot be read: {getattr(error, 'strerror', None) or error}",
+        ) from None
 
 
 def _unpacked(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
-    """gzip, several members too, at most a chunk at a time whatever the ratio; what follows the last member must be zeros."""
+    """gzip, several members too, at most a chunk at a time whatever the ratio; what follows the
+    last member must be zeros.
+    """
     unpacker, begun = zlib.decompressobj(31), False
     try:
         for chunk in chunks:
@@ -182,7 +210,9 @@ def _unpacked(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
 
 
 def _damaged(path: str, why: str) -> SpnError:
-    return make_error(DataError, "E0802", f"{path} is a damaged gzip file: {why}", help="copy or record it again")
+    return make_error(
+        DataError, "E0802", f"{path} is a damaged gzip file: {why}", help="copy or record it again"
+    )
 
 
 class _Stream:
@@ -212,10 +242,17 @@ def _members(archive: Source) -> Iterator[Source]:
                     continue
                 count += 1
                 if count > MEMBERS:
-                    raise make_error(DataError, "E0802", f"{archive.path} holds more than {MEMBERS:,} files")
+                    raise make_error(
+                        DataError, "E0802", f"{archive.path} holds more than {MEMBERS:,} files"
+                    )
                 yield _member(archive.path, member.name, data)
     except tarfile.TarError as error:
-        raise make_error(DataError, "E0802", f"{archive.path} is a damaged tar archive: {error}", help="copy it again") from None
+        raise make_error(
+            DataError,
+            "E0802",
+            f"{archive.path} is a damaged tar archive: {error}",
+            help="copy it again",
+        ) from None
     if not count:
         raise make_error(DataError, "E0803", f"{archive.path} is an archive without files")
 
@@ -232,7 +269,9 @@ def _member(archive: str, name: str, file: IO[bytes]) -> Source:
     raw = chunks()
     first = next(raw, b"")
     joined = _joined(first, raw)
-    source = Source(path=shown, chunks=_unpacked(joined, shown) if first[:2] == GZIP else joined, digest=digest).look()
+    source = Source(
+        path=shown, chunks=_unpacked(joined, shown) if first[:2] == GZIP else joined, digest=digest
+    ).look()
     _refuse_binary(source.head, shown)
     return source
 
@@ -240,4 +279,9 @@ def _member(archive: str, name: str, file: IO[bytes]) -> Source:
 def _refuse_binary(data: bytes, path: str) -> None:
     found = next((what for magic, what in ARCHIVES.items() if data.startswith(magic)), None)
     if found:
-        raise make_error(DataError, "E0802", f"{path} is {found}", help="what is read unpacked: gzip, and tar archives of traces")
+        raise make_error(
+            DataError,
+            "E0802",
+            f"{path} is {found}",
+            help="what is read unpacked: gzip, and tar archives of traces",
+        )

@@ -1,4 +1,6 @@
-"""Sets of time as sorted, disjoint intervals: unions, differences, lengths. All times are integers."""
+"""Sets of time as sorted, disjoint intervals: unions, differences, lengths. All times are
+integers.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Steps from repetition: training does the same operations in the same order again and again.
 
-On one thread (a stream of the device, where there is one) an operation that occurs once a step comes back after always the same number of
-records. The period is the number that most operations share; of these the step begins with the one before which the thread is idle longest.
+On one thread (a stream of the device, where there is one) an operation that occurs once a step
+comes back after always the same number of records. The period is the number that most operations
+share; of these the step begins with the one before which the thread is idle longest.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ def first_of_period(trace: Trace) -> str | None:
     timed = np.flatnonzero(trace.timed())
     device = timed[trace.layer[timed] == Layer.DEVICE]
     for records in (device, timed) if len(device) else (timed,):
-        place = trace.part[records].astype(np.int64) * len(trace.threads) + trace.thread[records]  # threads of one name in several runs
+        # threads of one name in several runs
+        place = trace.part[records].astype(np.int64) * len(trace.threads) + trace.thread[records]
         places, counts = np.unique(place, return_counts=True)
         for thread in places[np.argsort(-counts, kind="stable")[:_THREADS]].tolist():
             own = records[place == thread]
@@ -34,8 +36,10 @@ def first_of_period(trace: Trace) -> str | None:
 
 
 def _steady(trace: Trace, records: Ints, first: int) -> bool:
-    """Whether periods of about the usual length fill most of the time from the first of them to the end of the thread. Loops that build a
-    model, or look through it once, repeat their operations too, and are soon over."""
+    """Whether periods of about the usual length fill most of the time from the first of them to the
+    end of the thread. Loops that build a model, or look through it once, repeat their operations
+    too, and are soon over.
+    """
     start = trace.start_ns[records]
     begins = start[trace.operation[records] == first]
     length = np.diff(np.append(begins, int((start + trace.duration_ns[records]).max())))
@@ -45,7 +49,10 @@ def _steady(trace: Trace, records: Ints, first: int) -> bool:
 
 def _first(trace: Trace, records: Ints) -> int | None:
     operation = trace.operation[records]
-    period = {int(op): _distance(np.flatnonzero(operation == op), len(records)) for op in np.unique(operation)}
+    period = {
+        int(op): _distance(np.flatnonzero(operation == op), len(records))
+        for op in np.unique(operation)
+    }
     usual = Counter(distance for distance in period.values() if distance > 1).most_common(1)
     if not usual:
         return None
@@ -55,7 +62,9 @@ def _first(trace: Trace, records: Ints) -> int | None:
 
 
 def _distance(places: Ints, length: int) -> int:
-    """The distance between two occurrences if it is almost always the same and they cover the thread, else 0."""
+    """The distance between two occurrences if it is almost always the same and they cover the
+    thread, else 0.
+    """
     if len(places) < LEAST:
         return 0
     gaps = np.diff(places)

@@ -1,4 +1,6 @@
-"""The one table that every reader fills: what ran, where, from when, for how long, and how many bytes it moved."""
+"""The one table that every reader fills: what ran, where, from when, for how long, and how many
+bytes it moved.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +46,9 @@ class Collective(IntEnum):
 
 
 class Layer(IntEnum):
-    """Who tells of it: a named range of the program, an operator or call on the host, or a kernel or copy on a device."""
+    """Who tells of it: a named range of the program, an operator or call on the host, or a kernel
+    or copy on a device.
+    """
 
     RANGE = 0
     HOST = 1
@@ -60,7 +64,9 @@ class Problem:
     example: str = ""
 
     def __str__(self) -> str:
-        return f"{self.count} x {self.what}" + (f", for instance {self.example}" if self.example else "")
+        return f"{self.count} x {self.what}" + (
+            f", for instance {self.example}" if self.example else ""
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,18 +84,21 @@ class Origin:
 class Trace:
     """Records as columns of one length, in order of start.
 
-    ``operation`` and ``thread`` index into ``operations`` and ``threads``; ``types`` has for every operation the type of it that the
-    format tells ("MatMul"), or ""; ``thread_node`` gives for every thread its index into
-    ``nodes`` (a process, a host or a device), see :meth:`node`. ``kind``, ``layer`` and ``collective`` hold :class:`Kind`,
-    :class:`Layer` and :class:`Collective`. ``rank``, ``step``, ``bytes`` and ``group`` (members of the collective) are -1 where
-    unknown. ``start_ns`` is in whole nanoseconds from the trace's own epoch, :data:`NO_TIME` where unknown.
-    ``duration_ns`` is positive, or -1 where the format tells none (an execution graph), or 0 in formats of graphs, where other
-    records depend on it; :meth:`timed` picks the positive ones. What a timeline tells with a duration of 0 is in no record but
-    counted per operation in ``zeros``.
+    ``operation`` and ``thread`` index into ``operations`` and ``threads``; ``types`` has for every
+    operation the type of it that the format tells ("MatMul"), or ""; ``thread_node`` gives for
+    every thread its index into ``nodes`` (a process, a host or a device), see :meth:`node`.
+    ``kind``, ``layer`` and ``collective`` hold :class:`Kind`, :class:`Layer` and
+    :class:`Collective`. ``rank``, ``step``, ``bytes`` and ``group`` (members of the collective) are
+    -1 where unknown. ``start_ns`` is in whole nanoseconds from the trace's own epoch,
+    :data:`NO_TIME` where unknown. ``duration_ns`` is positive, or -1 where the format tells none
+    (an execution graph), or 0 in formats of graphs, where other records depend on it; :meth:`timed`
+    picks the positive ones. What a timeline tells with a duration of 0 is in no record but counted
+    per operation in ``zeros``.
 
-    The marks say where steps begin and how long they take (``mark_number`` is the number in the mark's name, ``mark_part`` the file);
-    ``step`` is an index into them. ``dependencies`` has rows (record, record that it waited for). Provenance: ``part`` is an index
-    into ``parts``, the files, and ``entry`` the running number of the entry of that file.
+    The marks say where steps begin and how long they take (``mark_number`` is the number in the
+    mark's name, ``mark_part`` the file); ``step`` is an index into them. ``dependencies`` has rows
+    (record, record that it waited for). Provenance: ``part`` is an index into ``parts``, the files,
+    and ``entry`` the running number of the entry of that file.
     """
 
     operations: tuple[str, ...]
@@ -133,7 +142,8 @@ class Trace:
         span = f"{self.span_ns() / 1e9:.6g} s" if len(self) else "empty"
         found = f", {sum(p.count for p in self.problems)} problems" if self.problems else ""
         return (
-            f"Trace({self.origin.path!r}: {self.origin.format}, {len(self)} records of {len(self.operations)} operations, "
+            f"Trace({self.origin.path!r}: {self.origin.format}, {len(self)} records of "
+            f"{len(self.operations)} operations, "
             f"{len(self.mark_number)} steps, {span}{found})"
         )
 
@@ -152,13 +162,17 @@ class Trace:
         return np.asarray(self.thread_node[self.thread])
 
     def named(self, operation: str) -> Flags:
-        """Which records are of the operation with exactly this name; none if there is no such name."""
+        """Which records are of the operation with exactly this name; none if there is no such
+        name.
+        """
         if operation not in self.operations:
             return np.zeros(len(self), dtype=bool)
         return np.asarray(self.operation == self.operations.index(operation))
 
     def select(self, operation: str) -> Flags:
-        """As :meth:`named`, of these only the ones with a positive duration: what a distribution can be fitted to."""
+        """As :meth:`named`, of these only the ones with a positive duration: what a distribution
+        can be fitted to.
+        """
         return np.asarray(self.named(operation) & (self.duration_ns > 0))
 
     def counts(self) -> dict[str, int]:

@@ -1,4 +1,6 @@
-"""What a trace holds, as plain figures: for tables on a screen and for JSON. All times are seconds."""
+"""What a trace holds, as plain figures: for tables on a screen and for JSON. All times are
+seconds.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +19,19 @@ NS = 1e9
 
 
 def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
-    """Files, nodes, ranks, records by kind, steps with their phases, collectives over all ranks, phases of links, and problems.
+    """Files, nodes, ranks, records by kind, steps with their phases, collectives over all ranks,
+    phases of links, and problems.
 
-    Steps that nothing tells are an empty table with the reason under ``why``; with ``mark`` that is an error (E0804).
+    Steps that nothing tells are an empty table with the reason under ``why``; with ``mark`` that is
+    an error (E0804).
     """
     found, why = _found(trace, mark)
     return {
         "format": trace.origin.format,
-        "files": [{"path": p.path, "format": p.format, "events": p.events, "sha256": p.sha256} for p in trace.parts],
+        "files": [
+            {"path": p.path, "format": p.format, "events": p.events, "sha256": p.sha256}
+            for p in trace.parts
+        ],
         "nodes": list(trace.nodes),
         "ranks": np.unique(trace.rank[trace.rank >= 0]).tolist(),
         "records": len(trace),
@@ -37,7 +44,9 @@ def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
         "exposed": busy(trace).exposed() / NS,
         "collectives": _collectives(trace),
         "links": _links(trace, found),
-        "problems": [{"what": p.what, "count": p.count, "example": p.example} for p in trace.problems],
+        "problems": [
+            {"what": p.what, "count": p.count, "example": p.example} for p in trace.problems
+        ],
     }
 
 
@@ -47,7 +56,9 @@ def _kinds(trace: Trace) -> list[dict[str, Any]]:
         chosen = trace.kind == kind
         if chosen.any():
             device = chosen & (trace.layer == Layer.DEVICE)
-            size, unknown = moved(trace) if kind is Kind.COMMUNICATION else _sizes(trace.bytes[chosen])
+            size, unknown = (
+                moved(trace) if kind is Kind.COMMUNICATION else _sizes(trace.bytes[chosen])
+            )
             rows.append(
                 {
                     "kind": kind.name.lower(),
@@ -68,11 +79,14 @@ def _sizes(size: Ints) -> tuple[int, int]:
 
 
 def _covered(trace: Trace, among: Flags) -> int:
-    """Nanoseconds in which at least one of the records ran, added over ranks and nodes: operators hold others, and threads run side by
-    side. Durations without a start are added as they are."""
+    """Nanoseconds in which at least one of the records ran, added over ranks and nodes: operators
+    hold others, and threads run side by side. Durations without a start are added as they are.
+    """
     timed = among & trace.timed()
     place = (trace.rank.astype(np.int64) + 1) * len(trace.nodes) + trace.node()
-    total = int(trace.duration_ns[among & (trace.start_ns == NO_TIME) & (trace.duration_ns > 0)].sum())
+    total = int(
+        trace.duration_ns[among & (trace.start_ns == NO_TIME) & (trace.duration_ns > 0)].sum()
+    )
     for one in np.unique(place[timed]).tolist():
         start = trace.start_ns[timed & (place == one)]
         total += union(start, start + trace.duration_ns[timed & (place == one)]).length()
@@ -90,17 +104,32 @@ def _found(trace: Trace, mark: str | None) -> tuple[Steps | None, str]:
 
 def _steps(found: Steps | None, why: str) -> dict[str, Any]:
     if found is None:
-        return {"count": 0, "why": why, "phases": [], "device_period": None, "bytes": None, "left_out": []}
+        return {
+            "count": 0,
+            "why": why,
+            "phases": [],
+            "device_period": None,
+            "bytes": None,
+            "left_out": [],
+        }
     size = found.bytes[found.bytes >= 0]
     return {
         "count": len(found),
         "marked_by": found.marked_by,
         "on_device": found.on_device,
         "numbers": [int(found.number.min()), int(found.number.max())] if len(found) else [],
-        "phases": [_phase(name, found.phase(name)) for name in PHASES if len(found) and found.phase(name).any()],
+        "phases": [
+            _phase(name, found.phase(name))
+            for name in PHASES
+            if len(found) and found.phase(name).any()
+        ],
         "device_period": _mean(found.device_periods()),
-        "bytes": {"mean": float(size.mean()), "least": int(size.min()), "most": int(size.max())} if len(size) else None,
-        "left_out": [{"what": p.what, "count": p.count, "example": p.example} for p in found.problems],
+        "bytes": {"mean": float(size.mean()), "least": int(size.min()), "most": int(size.max())}
+        if len(size)
+        else None,
+        "left_out": [
+            {"what": p.what, "count": p.count, "example": p.example} for p in found.problems
+        ],
     }
 
 
@@ -131,17 +160,21 @@ def _collectives(trace: Trace) -> dict[str, Any]:
 
 
 def _links(trace: Trace, found: Steps | None) -> list[dict[str, Any]]:
-    """Per direction: phases, messages, and bytes over time of the phases whose sizes are known. A rate is that of the receiver: a sender's
-    call returns once a buffer has taken the message."""
+    """Per direction: phases, messages, and bytes over time of the phases whose sizes are known. A
+    rate is that of the receiver: a sender's call returns once a buffer has taken the message.
+    """
     told = receptions(trace)
     received = _directions(trace, phases(trace, found, among=told), True)
     sent = _directions(trace, phases(trace, found, among=~told), False)
-    return received + [row for row in sent if row["source"] is not None or not received]  # without a place they are the same messages
+    # without a place they are the same messages
+    return received + [row for row in sent if row["source"] is not None or not received]
 
 
 def _directions(trace: Trace, found: Phases, received: bool) -> list[dict[str, Any]]:
     rows = []
-    for source, target in sorted(set(zip(found.source.tolist(), found.target.tolist(), strict=True))):
+    for source, target in sorted(
+        set(zip(found.source.tolist(), found.target.tolist(), strict=True))
+    ):
         chosen = (found.source == source) & (found.target == target)
         sized = chosen & (found.bytes >= 0)
         length = float(found.length_ns[sized].sum()) / NS

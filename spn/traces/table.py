@@ -1,6 +1,8 @@
-"""A table of records under construction: names become numbers at once, and rows become narrow columns block by block.
+"""A table of records under construction: names become numbers at once, and rows become narrow
+columns block by block.
 
-A trace of a gigabyte has some millions of records, so a row costs about 50 bytes and never a Python object.
+A trace of a gigabyte has some millions of records, so a row costs about 50 bytes and never a Python
+object.
 """
 
 from __future__ import annotations
@@ -25,18 +27,23 @@ Thread = tuple[str, str]  # node, thread
 
 @dataclass(slots=True)
 class Table:
-    """Rows under construction; ``key`` is a number of the reader's own (a correlation, an identity), gone from the finished trace."""
+    """Rows under construction; ``key`` is a number of the reader's own (a correlation, an
+    identity), gone from the finished trace.
+    """
 
     labels: dict[Label, int] = field(default_factory=dict)
     threads: dict[Thread, int] = field(default_factory=dict)
     flat: array[int] = field(default_factory=lambda: array("q"))
     blocks: dict[str, list[Ints]] = field(default_factory=lambda: {name: [] for name in _ROW})
-    types: dict[str, str] = field(default_factory=dict)  # operation -> its type, where the format tells it
+    # operation -> its type, where the format tells it
+    types: dict[str, str] = field(default_factory=dict)
     zeros: Counter[str] = field(default_factory=Counter)
     problems: Counter[str] = field(default_factory=Counter)
     examples: dict[str, str] = field(default_factory=dict)
 
-    def label(self, name: str, kind: Kind, layer: Layer, collective: Collective = Collective.NONE) -> int:
+    def label(
+        self, name: str, kind: Kind, layer: Layer, collective: Collective = Collective.NONE
+    ) -> int:
         key = (name, kind, layer, collective)
         return self.labels.setdefault(key, len(self.labels))
 
@@ -44,14 +51,24 @@ class Table:
         return self.threads.setdefault((node, name), len(self.threads))
 
     def add(
-        self, label: int, thread: int, start_ns: int, duration_ns: int, size: int = -1, group: int = -1, key: int = -1, entry: int = -1
+        self,
+        label: int,
+        thread: int,
+        start_ns: int,
+        duration_ns: int,
+        size: int = -1,
+        group: int = -1,
+        key: int = -1,
+        entry: int = -1,
     ) -> None:
         self.flat.extend((label, thread, start_ns, duration_ns, size, group, key, entry))
         if len(self.flat) >= BLOCK * len(_ROW):
             self.flush()
 
     def extend(self, label: int, thread: int, durations_ns: Ints, first: int) -> None:
-        """Records that tell nothing but how long they took; their keys and entries count from ``first``."""
+        """Records that tell nothing but how long they took; their keys and entries count from
+        ``first``.
+        """
         self.flush()
         numbers = np.arange(first, first + len(durations_ns))
         same = {"label": label, "thread": thread, "start_ns": NO_TIME, "bytes": -1, "group": -1}
@@ -71,7 +88,10 @@ class Table:
         self.examples.setdefault(what, example)
 
     def found(self) -> tuple[Problem, ...]:
-        return tuple(Problem(what=what, count=n, example=self.examples[what]) for what, n in self.problems.most_common())
+        return tuple(
+            Problem(what=what, count=n, example=self.examples[what])
+            for what, n in self.problems.most_common()
+        )
 
     def columns(self) -> Columns:
         """All rows as columns, in order of start; the table is empty afterwards."""
@@ -106,7 +126,11 @@ class Marks:
     duration_ns: Ints
 
 
-NO_MARKS = Marks(number=np.zeros(0, dtype=np.int64), start_ns=np.zeros(0, dtype=np.int64), duration_ns=np.zeros(0, dtype=np.int64))
+NO_MARKS = Marks(
+    number=np.zeros(0, dtype=np.int64),
+    start_ns=np.zeros(0, dtype=np.int64),
+    duration_ns=np.zeros(0, dtype=np.int64),
+)
 NO_DEPENDENCIES: Ints = np.zeros((0, 2), dtype=np.int64)
 
 
@@ -128,13 +152,17 @@ def step_of(moment: Ints, marks: Marks) -> Ints:
 def by_label(table: Table, column: int) -> Ints:
     """For each label: its name's number (0), kind (1), layer (2) or collective (3)."""
     if column == 0:
-        names = {name: i for i, name in enumerate(dict.fromkeys(label[0] for label in table.labels))}
+        names = {
+            name: i for i, name in enumerate(dict.fromkeys(label[0] for label in table.labels))
+        }
         return np.array([names[label[0]] for label in table.labels], dtype=np.int32)
     return np.array([label[column] for label in table.labels], dtype=np.int8)
 
 
 def _one_clock(table: Table, columns: Columns) -> None:
-    """A problem where the starts, in order, leave a gap of years: some count from 1970, some from when a machine or a process began."""
+    """A problem where the starts, in order, leave a gap of years: some count from 1970, some from
+    when a machine or a process began.
+    """
     first = int(np.searchsorted(columns.start_ns, NO_TIME, side="right"))
     gaps = np.diff(columns.start_ns[first:])
     if not len(gaps) or gaps.max() < YEARS:
@@ -142,7 +170,11 @@ def _one_clock(table: Table, columns: Columns) -> None:
     at = int(gaps.argmax())
     count, example = min((at + 1, first + at), (len(gaps) - at, first + at + 1))
     names = list(table.labels)
-    table.problem("start years away from the others: of another clock?", names[int(columns.label[example])][0], count)
+    table.problem(
+        "start years away from the others: of another clock?",
+        names[int(columns.label[example])][0],
+        count,
+    )
 
 
 def finish(
@@ -156,10 +188,14 @@ def finish(
     kind: Ints | None = None,
     dependencies: Ints = NO_DEPENDENCIES,
 ) -> Trace:
-    """The trace of one file. ``kind`` replaces the kinds of the labels; ``step`` is by default told by the start."""
+    """The trace of one file. ``kind`` replaces the kinds of the labels; ``step`` is by default told
+    by the start.
+    """
     n = len(columns.label)
     _one_clock(table, columns)
-    operation, names = _used(by_label(table, 0)[columns.label], tuple(dict.fromkeys(label[0] for label in table.labels)))
+    operation, names = _used(
+        by_label(table, 0)[columns.label], tuple(dict.fromkeys(label[0] for label in table.labels))
+    )
     nodes = {name: i for i, name in enumerate(dict.fromkeys(node for node, _ in table.threads))}
     return Trace(
         operations=names,
@@ -197,7 +233,9 @@ def _used(operation: Ints, names: tuple[str, ...]) -> tuple[Ints, tuple[str, ...
     used = np.zeros(len(names), dtype=bool)
     used[operation] = True
     place = np.cumsum(used, dtype=np.int32) - 1
-    return place[operation].astype(np.int32), tuple(name for name, one in zip(names, used.tolist(), strict=True) if one)
+    return place[operation].astype(np.int32), tuple(
+        name for name, one in zip(names, used.tolist(), strict=True) if one
+    )
 
 
 def _joined(blocks: list[Ints], dtype: type) -> Ints:

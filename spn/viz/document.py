@@ -1,4 +1,6 @@
-"""Documents as data: sections of paragraphs, tables, charts and drawings. :mod:`spn.viz.html` writes them as pages."""
+"""Documents as data: sections of paragraphs, tables, charts and drawings. :mod:`spn.viz.html`
+writes them as pages.
+"""
 
 from __future__ import annotations
 

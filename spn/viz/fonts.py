@@ -1,5 +1,7 @@
-"""Fonts for pictures in points and PDF: the one that matplotlib brings, and for characters that it lacks (Chinese, Japanese, Korean and
-others) one of this machine that has them. An SVG leaves fonts to its viewer."""
+"""Fonts for pictures in points and PDF: the one that matplotlib brings, and for characters that it
+lacks (Chinese, Japanese, Korean and others) one of this machine that has them. An SVG leaves fonts
+to its viewer.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,8 @@ if TYPE_CHECKING:
     from matplotlib.font_manager import FontEntry
 
 FONT: Final = "DejaVu Sans"
-NO_FONT: Final = "Last Resort"  # how the names begin of fonts that have a sign for every character, which says that there is none
+# how the names begin of fonts that have a sign for every character, which says that there is none
+NO_FONT: Final = "Last Resort"
 
 
 def families(texts: Iterable[str]) -> tuple[str, ...]:
@@ -27,7 +30,9 @@ def lacking(texts: Iterable[str]) -> str:
 
 @cache
 def _others(missing: frozenset[str]) -> tuple[tuple[str, ...], frozenset[str]]:
-    """Fonts for characters that the usual one lacks, and what none has: at every turn the font that has most of what is left."""
+    """Fonts for characters that the usual one lacks, and what none has: at every turn the font that
+    has most of what is left.
+    """
     from matplotlib.font_manager import fontManager
 
     missing = frozenset(c for c in missing if c.isprintable())
@@ -44,7 +49,11 @@ def _others(missing: frozenset[str]) -> tuple[tuple[str, ...], frozenset[str]]:
 
 def _plain(font: FontEntry) -> bool:
     """Whether a font is upright, neither bold nor light, and has letters of its own."""
-    return font.style == "normal" and font.weight in (400, "normal", "regular") and not font.name.startswith(NO_FONT)
+    return (
+        font.style == "normal"
+        and font.weight in (400, "normal", "regular")
+        and not font.name.startswith(NO_FONT)
+    )
 
 
 @cache

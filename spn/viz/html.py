@@ -1,7 +1,8 @@
-"""Documents as one HTML file that needs nothing else: styles, script, drawings and the data of charts are in it, and its content policy
-forbids the browser to ask any network for anything.
+"""Documents as one HTML file that needs nothing else: styles, script, drawings and the data of
+charts are in it, and its content policy forbids the browser to ask any network for anything.
 
-Every text is escaped by :func:`element`, the only maker of markup here; names and descriptions of models are anybody's text.
+Every text is escaped by :func:`element`, the only maker of markup here; names and descriptions of
+models are anybody's text.
 """
 
 from __future__ import annotations
@@ -36,10 +37,13 @@ class Html(str):
 
 
 def element(tag: str, /, *children: str, **attributes: str | int | bool | None) -> Html:
-    """An element: children that are no :class:`Html` are escaped, and so are attributes. ``class_`` is class, ``aria_label`` aria-label; an
-    attribute that is None or False is left out."""
+    """An element: children that are no :class:`Html` are escaped, and so are attributes. ``class_``
+    is class, ``aria_label`` aria-label; an attribute that is None or False is left out.
+    """
     shown = "".join(
-        f' {_attribute(k)}="{escape(str("" if v is True else v))}"' for k, v in attributes.items() if v is not None and v is not False
+        f' {_attribute(k)}="{escape(str("" if v is True else v))}"'
+        for k, v in attributes.items()
+        if v is not None and v is not False
     )
     if tag in _VOID:
         return Html(f"<{tag}{shown}>")
@@ -56,8 +60,15 @@ def page(document: Document) -> str:
     writer = _Writer()
     sections = [(f"s{i}", s) for i, s in enumerate(document.sections, 1)]
     lead = writer.blocks(document.lead)
-    body = [element("section", *writer.section(s, anchor), aria_labelledby=anchor) for anchor, s in sections]
-    links = [element("li", element("a", s.title, href=f"#{anchor}")) for anchor, s in sections if s.level == 2]
+    body = [
+        element("section", *writer.section(s, anchor), aria_labelledby=anchor)
+        for anchor, s in sections
+    ]
+    links = [
+        element("li", element("a", s.title, href=f"#{anchor}"))
+        for anchor, s in sections
+        if s.level == 2
+    ]
     script = Html((_HERE / "page.js").read_text(encoding="utf-8"))
     head = element(
         "head",
@@ -71,10 +82,20 @@ def page(document: Document) -> str:
     shown = element(
         "body",
         element("a", "to the content", class_="skip", href="#content"),
-        element("header", element("h1", document.title), *lead, element("nav", element("ul", *links), aria_label="contents")),
+        element(
+            "header",
+            element("h1", document.title),
+            *lead,
+            element("nav", element("ul", *links), aria_label="contents"),
+        ),
         element("main", *body, id="content"),
         element("footer", document.foot),
-        element("script", _json([c.to_dict() for c in writer.charts]), type="application/json", id="charts"),
+        element(
+            "script",
+            _json([c.to_dict() for c in writer.charts]),
+            type="application/json",
+            id="charts",
+        ),
         element("script", script),
     )
     return f"<!doctype html>\n{element('html', head, shown, lang='en')}\n"
@@ -82,12 +103,19 @@ def page(document: Document) -> str:
 
 def _policy(script: str) -> str:
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
-    return f"default-src 'none'; img-src data:; style-src 'unsafe-inline'; script-src 'sha256-{digest}'"
+    return (
+        "default-src 'none'; img-src data:; style-src 'unsafe-inline'; script-src "
+        f"'sha256-{digest}'"
+    )
 
 
 def _json(data: object) -> Html:
     """JSON that cannot end the element it stands in."""
-    return Html(json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":")).replace("<", "\\u003c"))
+    return Html(
+        json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":")).replace(
+            "<", "\\u003c"
+        )
+    )
 
 
 class _Writer:
@@ -113,13 +141,23 @@ class _Writer:
     def block(self, block: Block) -> Iterator[Html]:
         match block:
             case Prose():
-                yield from (element("p", *_code(p), class_=block.kind or None) for p in re.split(r"\n\s*\n", block.text.strip()) if p)
+                yield from (
+                    element("p", *_code(p), class_=block.kind or None)
+                    for p in re.split(r"\n\s*\n", block.text.strip())
+                    if p
+                )
             case Verbatim(title=""):
                 yield element("pre", element("code", block.text), tabindex=0)
             case Verbatim():
-                yield element("details", element("summary", block.title), element("pre", element("code", block.text), tabindex=0))
+                yield element(
+                    "details",
+                    element("summary", block.title),
+                    element("pre", element("code", block.text), tabindex=0),
+                )
             case Folded():
-                yield element("details", element("summary", block.title), *self.blocks(block.blocks))
+                yield element(
+                    "details", element("summary", block.title), *self.blocks(block.blocks)
+                )
             case Net():
                 yield self.net(block)
             case Table():
@@ -130,15 +168,33 @@ class _Writer:
     def net(self, block: Net) -> Html:
         try:
             svg = block.drawing.svg(prefix=f"n{next(self.nets)}-")
-        except AnalysisError as error:  # too large, or no Graphviz: the rest of the page is worth having
-            return element("p", f"The net is not drawn: {error.diagnostics[0].message}.", class_="note")
-        drawing = element("div", Html(svg[svg.index("<svg") :]), tabindex=0, class_="wide", role="group", aria_label="diagram")
-        return element("figure", drawing, *([element("figcaption", block.caption)] if block.caption else []), class_="net")
+        # too large, or no Graphviz: the rest of the page is worth having
+        except AnalysisError as error:
+            return element(
+                "p", f"The net is not drawn: {error.diagnostics[0].message}.", class_="note"
+            )
+        drawing = element(
+            "div",
+            Html(svg[svg.index("<svg") :]),
+            tabindex=0,
+            class_="wide",
+            role="group",
+            aria_label="diagram",
+        )
+        return element(
+            "figure",
+            drawing,
+            *([element("figcaption", block.caption)] if block.caption else []),
+            class_="net",
+        )
 
     def chart(self, block: Chart) -> Html:
         """The chart is drawn by the script; its figures are there without one."""
         self.charts.append(block)
-        label = f"Chart: {block.title}. The arrow keys go from point to point; the figures are in the table below."
+        label = (
+            f"Chart: {block.title}. The arrow keys go from point to point; the figures are in "
+            "the table below."
+        )
         return element(
             "figure",
             element("figcaption", block.title),
@@ -149,7 +205,11 @@ class _Writer:
                 role="group",
                 aria_label=label,
             ),
-            *([element("p", said, class_="key")] if (said := " ".join(filter(None, (block.note, _marks(block))))) else []),
+            *(
+                [element("p", said, class_="key")]
+                if (said := " ".join(filter(None, (block.note, _marks(block)))))
+                else []
+            ),
             element("details", element("summary", "figures"), grid(table(block)), class_="figures"),
             data_chart=len(self.charts) - 1,
         )
@@ -174,29 +234,52 @@ def grid(given: Table) -> Html:
     """A table with its title as caption; the first column names the rows."""
     shown = drop_empty_columns(given)
     texts = [[row[i] for row in shown.rows] for i in range(len(shown.columns))]
-    classes = [_class(c, cells, first=i == 0) for i, (c, cells) in enumerate(zip(shown.columns, texts, strict=True))]
+    classes = [
+        _class(c, cells, first=i == 0)
+        for i, (c, cells) in enumerate(zip(shown.columns, texts, strict=True))
+    ]
     columns = [_cells(c.align, cells) for c, cells in zip(shown.columns, texts, strict=True)]
-    heads = (element("th", c.name, scope="col", class_=k) if c.name else element("td") for c, k in zip(shown.columns, classes, strict=True))
+    heads = (
+        element("th", c.name, scope="col", class_=k) if c.name else element("td")
+        for c, k in zip(shown.columns, classes, strict=True)
+    )
     rows = [element("tr", *_row(cells, classes)) for cells in zip(*columns, strict=True)]
     title = shown.title.rstrip(":")
     inside = element(
-        "table", *([element("caption", title)] if title else []), element("thead", element("tr", *heads)), element("tbody", *rows)
+        "table",
+        *([element("caption", title)] if title else []),
+        element("thead", element("tr", *heads)),
+        element("tbody", *rows),
     )
-    return element("div", inside, class_="wide", tabindex=0, role="group", aria_label=title or "table")
+    return element(
+        "div", inside, class_="wide", tabindex=0, role="group", aria_label=title or "table"
+    )
 
 
 def _class(column: Column, cells: Sequence[str], *, first: bool) -> str | None:
     """How a column is set: to the right, tied to the one before, unbroken where all is short."""
-    known = (column.align.value if column.align is not Align.LEFT else "", "tied" if column.gap < 2 and not first else "")
+    known = (
+        column.align.value if column.align is not Align.LEFT else "",
+        "tied" if column.gap < 2 and not first else "",
+    )
     length = max(map(len, (column.name, *cells)))
-    return " ".join(filter(None, (*known, "short" if length <= SHORT else "long" if length > 2 * SHORT else ""))) or None
+    return (
+        " ".join(
+            filter(
+                None, (*known, "short" if length <= SHORT else "long" if length > 2 * SHORT else "")
+            )
+        )
+        or None
+    )
 
 
 def _cells(align: Align, texts: Sequence[str]) -> list[str]:
     """Numbers filled up so that their points meet."""
     if align is not Align.POINT:
         return list(texts)
-    return [t.rstrip(" ") + _FIGURE_SPACE * (len(t) - len(t.rstrip(" "))) for t in align_decimals(texts)]
+    return [
+        t.rstrip(" ") + _FIGURE_SPACE * (len(t) - len(t.rstrip(" "))) for t in align_decimals(texts)
+    ]
 
 
 def _row(cells: Sequence[str], classes: Sequence[str | None]) -> Iterator[Html]:
@@ -204,4 +287,6 @@ def _row(cells: Sequence[str], classes: Sequence[str | None]) -> Iterator[Html]:
         if i == 0:
             yield element("th", cell, scope="row", class_=kind)
         else:
-            yield element("td", cell, class_=" ".join(filter(None, (kind, _VERDICTS.get(cell)))) or None)
+            yield element(
+                "td", cell, class_=" ".join(filter(None, (kind, _VERDICTS.get(cell)))) or None
+            )

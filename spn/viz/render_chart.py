@@ -1,7 +1,8 @@
 """Charts drawn by matplotlib, in one style, as SVG, PNG or PDF.
 
-Colours are Okabe and Ito's (told apart by every kind of colour vision), each with a marker or hatching of its own. A filled marker is an
-exact value, a hollow one an estimate with its interval. The same chart gives the same file.
+Colours are Okabe and Ito's (told apart by every kind of colour vision), each with a marker or
+hatching of its own. A filled marker is an exact value, a hollow one an estimate with its interval.
+The same chart gives the same file.
 """
 
 from __future__ import annotations
@@ -49,7 +50,9 @@ def painted(charts: Sequence[Chart], form: str, title: str = "") -> bytes:
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
 
-    with matplotlib.rc_context(cast(Any, {**_STYLE, "font.family": families(_texts(charts, title))})):
+    with matplotlib.rc_context(
+        cast(Any, {**_STYLE, "font.family": families(_texts(charts, title))})
+    ):
         figure = Figure(figsize=_size(charts), layout="constrained")
         FigureCanvasAgg(figure)
         across = min(len(charts), ACROSS)
@@ -74,7 +77,10 @@ def _texts(charts: Sequence[Chart], title: str) -> list[str]:
 
 def _size(charts: Sequence[Chart]) -> tuple[float, float]:
     """In inches; bars on their side take a line each."""
-    flat = max((len(c.categories) * (1 if c.stacked else len(c.series)) for c in charts if c.flat), default=0)
+    flat = max(
+        (len(c.categories) * (1 if c.stacked else len(c.series)) for c in charts if c.flat),
+        default=0,
+    )
     wide, high = (6.4, 4.2) if len(charts) == 1 else (4.2, 3.8)
     if flat:
         high = max(2.0, 1.2 + 0.28 * flat)
@@ -100,19 +106,28 @@ def _draw(axes: Axes, chart: Chart) -> None:
     else:
         for i, s in enumerate(chart.series):
             _series(axes, s, i)
-    for axis, side in ((chart.x, "y" if chart.flat else "x"), (chart.y, "x" if chart.flat else "y")):
+    for axis, side in (
+        (chart.x, "y" if chart.flat else "x"),
+        (chart.y, "x" if chart.flat else "y"),
+    ):
         (axes.set_xlabel if side == "x" else axes.set_ylabel)(_plain(axis.title))
         _ends(axes, axis, side)
     _legend(axes, chart)
 
 
 def _series(axes: Axes, s: Series, i: int) -> None:
-    colour, marker, name = COLOURS[i % len(COLOURS)], MARKERS[i % len(MARKERS)], _plain(s.name) or "_"
+    colour, marker, name = (
+        COLOURS[i % len(COLOURS)],
+        MARKERS[i % len(MARKERS)],
+        _plain(s.name) or "_",
+    )
     match s.kind:
         case "ideal":
             axes.plot(s.x, s.y, color=GREY, linestyle=DASHED, linewidth=1, zorder=1, label=name)
         case "band":
-            axes.fill_between(s.x, s.low, s.high, color=COLOURS[5], alpha=0.25, linewidth=0, label=name)
+            axes.fill_between(
+                s.x, s.low, s.high, color=COLOURS[5], alpha=0.25, linewidth=0, label=name
+            )
         case "step":
             axes.step(s.x, s.y, where="post", color=colour, label=name)
         case "curve":
@@ -125,19 +140,49 @@ def _series(axes: Axes, s: Series, i: int) -> None:
 
 
 def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
-    """Filled for exact values, hollow with bars for estimates, a cross on the axis for none; rings where the chart has some."""
+    """Filled for exact values, hollow with bars for estimates, a cross on the axis for none; rings
+    where the chart has some.
+    """
     exact = [i for i in range(len(s.x)) if not s.estimated(i) and not math.isnan(s.y[i])]
     none = [s.x[i] for i in range(len(s.x)) if math.isnan(s.y[i])]
     if none:  # an empty line that is not clipped would take all room from the layout
-        axes.plot(none, [0.0] * len(none), "x", color=colour, transform=axes.get_xaxis_transform(), clip_on=False, zorder=4)
+        axes.plot(
+            none,
+            [0.0] * len(none),
+            "x",
+            color=colour,
+            transform=axes.get_xaxis_transform(),
+            clip_on=False,
+            zorder=4,
+        )
     rest = [i for i in range(len(s.x)) if s.estimated(i)]
     axes.plot([s.x[i] for i in exact], [s.y[i] for i in exact], marker, color=colour, zorder=3)
     if rest:
         x, y = [s.x[i] for i in rest], [s.y[i] for i in rest]
-        axes.errorbar(x, y, yerr=_errors(s, rest), fmt=marker, color=colour, markerfacecolor="white", elinewidth=1, capsize=2, zorder=3)
+        axes.errorbar(
+            x,
+            y,
+            yerr=_errors(s, rest),
+            fmt=marker,
+            color=colour,
+            markerfacecolor="white",
+            elinewidth=1,
+            capsize=2,
+            zorder=3,
+        )
     for i in s.rings:
-        axes.plot([s.x[i]], [s.y[i]], "o", markersize=12, markerfacecolor="none", markeredgecolor=colour, zorder=4)
-        axes.vlines(s.x[i], 0, s.y[i], color=colour, linewidth=0.8, linestyles=(0, (1, 2)), zorder=1)
+        axes.plot(
+            [s.x[i]],
+            [s.y[i]],
+            "o",
+            markersize=12,
+            markerfacecolor="none",
+            markeredgecolor=colour,
+            zorder=4,
+        )
+        axes.vlines(
+            s.x[i], 0, s.y[i], color=colour, linewidth=0.8, linestyles=(0, (1, 2)), zorder=1
+        )
 
 
 def _errors(s: Series, points: Sequence[int]) -> tuple[list[float], list[float]]:
@@ -158,14 +203,28 @@ def _bars(axes: Axes, chart: Chart) -> None:
         aside = 0.0 if chart.stacked else (i - (len(chart.series) - 1) / 2) * wide
         at = [x + aside for x in s.x]
         heights = [y if math.isfinite(y) else 0.0 for y in s.y]
-        look = {"color": COLOURS[i % len(COLOURS)], "label": _plain(s.name) or "_", "edgecolor": "white", "linewidth": 0.5}
-        cast(Any, draw)(at, heights, wide, hatch=HATCHES[i % len(HATCHES)], **{towards: [base[int(x)] for x in s.x]}, **look)
+        look = {
+            "color": COLOURS[i % len(COLOURS)],
+            "label": _plain(s.name) or "_",
+            "edgecolor": "white",
+            "linewidth": 0.5,
+        }
+        cast(Any, draw)(
+            at,
+            heights,
+            wide,
+            hatch=HATCHES[i % len(HATCHES)],
+            **{towards: [base[int(x)] for x in s.x]},
+            **look,
+        )
         known = [k for k in range(len(s.y)) if s.estimated(k)]
         if known and not chart.stacked:
             reach = {"xerr" if chart.flat else "yerr": _errors(s, known)}
             middle, ends = [at[k] for k in known], [heights[k] for k in known]
             places = (ends, middle) if chart.flat else (middle, ends)
-            axes.errorbar(*places, fmt="none", ecolor="#333333", elinewidth=1, capsize=2, **cast(Any, reach))
+            axes.errorbar(
+                *places, fmt="none", ecolor="#333333", elinewidth=1, capsize=2, **cast(Any, reach)
+            )
         if chart.stacked:
             for x, h in zip(s.x, heights, strict=True):
                 base[int(x)] += h
@@ -191,7 +250,9 @@ def _ends(axes: Axes, axis: Axis, side: str) -> None:
     if axis.log:
         (axes.set_xscale if side == "x" else axes.set_yscale)("log")
     if axis.whole:
-        (axes.xaxis if side == "x" else axes.yaxis).set_major_locator(MaxNLocator(integer=True, nbins=9))
+        (axes.xaxis if side == "x" else axes.yaxis).set_major_locator(
+            MaxNLocator(integer=True, nbins=9)
+        )
     if axis.low is not None or axis.high is not None:
         (axes.set_xlim if side == "x" else axes.set_ylim)(axis.low, axis.high)
 

@@ -26,7 +26,9 @@ from spn.viz.html import page
 from spn.viz.sections import Answered, of_comparison, of_models, of_study
 
 FEW: Final = 5_000  # states up to which a report says what the measures depend on
-LONGEST: Final = 30.0  # seconds for a simulation: a measure near 0 may never get the precision that all others have at once
+# seconds for a simulation: a measure near 0 may never get the precision that all others have at
+# once
+LONGEST: Final = 30.0
 
 
 def write_report(
@@ -38,18 +40,28 @@ def write_report(
     method: str = "auto",
     **options: Any,
 ) -> None:
-    """Write one HTML page that needs no network: what models ask and answer, or a comparison or study that was made.
+    """Write one HTML page that needs no network: what models ask and answer, or a comparison or
+    study that was made.
 
-    Models are answered first, by ``method`` with the ``options`` of :func:`spn.solve`, all points of their sweeps where they have some. A
-    comparison or study comes with its ``models``, by the names that mechanisms have in it. ``commands`` say how to repeat it. A path that
-    does not end in .html is an AnalysisError, a file that cannot be written a DataError.
+    Models are answered first, by ``method`` with the ``options`` of :func:`spn.solve`, all points
+    of their sweeps where they have some. A comparison or study comes with its ``models``, by the
+    names that mechanisms have in it. ``commands`` say how to repeat it. A path that does not end in
+    .html is an AnalysisError, a file that cannot be written a DataError.
     """
     check_page(path)
     if not isinstance(subject, Model | Sequence):
-        check_keywords([*options, *(["method"] if method != AUTO else [])], ("models", "commands"), "a report of finished results")
+        check_keywords(
+            [*options, *(["method"] if method != AUTO else [])],
+            ("models", "commands"),
+            "a report of finished results",
+        )
     if isinstance(subject, Model | Sequence):
         if not subject or models is not None:
-            raise make_error(AnalysisError, "E0705", "pass at least one model as the subject; models= is for comparisons and studies")
+            raise make_error(
+                AnalysisError,
+                "E0705",
+                "pass at least one model as the subject; models= is for comparisons and studies",
+            )
         asked = [subject] if isinstance(subject, Model) else list(subject)
         put(of_models([answered(m, method, **options) for m in asked], commands), path)
     elif isinstance(subject, Study):
@@ -61,7 +73,12 @@ def write_report(
 def check_page(path: str | os.PathLike[str]) -> None:
     """Refuse before the work what could not be written after it."""
     if not os.fspath(path).lower().endswith((".html", ".htm")):
-        raise make_error(AnalysisError, "E0913", f"a report is an HTML page, not {os.fspath(path)}", help="give it a name that ends in .html")
+        raise make_error(
+            AnalysisError,
+            "E0913",
+            f"a report is an HTML page, not {os.fspath(path)}",
+            help="give it a name that ends in .html",
+        )
     writable(path)
 
 
@@ -70,36 +87,64 @@ def put(document: Document, path: str | os.PathLike[str]) -> None:
     write(page(document).encode(), path)
 
 
-def answered(model: Model, method: str = "auto", *, watch: Callable[[str, float], None] | None = None, **options: Any) -> Answered:
-    """A model with its answers; with what they depend on where that is quickly told. ``watch`` is told of the points of sweeps.
+def answered(
+    model: Model,
+    method: str = "auto",
+    *,
+    watch: Callable[[str, float], None] | None = None,
+    **options: Any,
+) -> Answered:
+    """A model with its answers; with what they depend on where that is quickly told. ``watch`` is
+    told of the points of sweeps.
 
-    ``max_seconds`` limits the call; the default is :data:`LONGEST` per point if it may simulate."""
+    ``max_seconds`` limits the call; the default is :data:`LONGEST` per point if it may simulate.
+    """
     validate_model(model)
     points = sum(len(s.points) for s in open_sweeps(model))
     with budget.limit(options.pop("max_seconds", None)):
-        default = LONGEST * max(1, points) if method in (AUTO, simulation.NAME) and math.isinf(budget.remaining()) else None
+        default = (
+            LONGEST * max(1, points)
+            if method in (AUTO, simulation.NAME) and math.isinf(budget.remaining())
+            else None
+        )
         if points:
-            return Answered(model=model, sweeps=sweep(model, method, watch=watch, max_seconds=default, **options))
+            return Answered(
+                model=model,
+                sweeps=sweep(model, method, watch=watch, max_seconds=default, **options),
+            )
         result = solve(model, method, max_seconds=default, **options)
         with suppress(budget.TimeLimitError), budget.share(1):
             return Answered(
-                model=model, result=result, sensitivities=_sensitivities(model, result), drawing=_drawing(model, method, options)
+                model=model,
+                result=result,
+                sensitivities=_sensitivities(model, result),
+                drawing=_drawing(model, method, options),
             )
         return Answered(model=model, result=result)
 
 
 def _drawing(model: Model, method: str, options: Mapping[str, Any]) -> Drawing | None:
-    """The net with mean tokens, utilisation and throughputs on it, as well as colours can show them; None where no method tells them."""
-    rough = {} if method not in (AUTO, simulation.NAME) else {"precision": 0.05, "absolute": 0.005, "max_seconds": 10.0}
+    """The net with mean tokens, utilisation and throughputs on it, as well as colours can show
+    them; None where no method tells them.
+    """
+    rough = (
+        {}
+        if method not in (AUTO, simulation.NAME)
+        else {"precision": 0.05, "absolute": 0.005, "max_seconds": 10.0}
+    )
     kept = {k: v for k, v in options.items() if k not in ("absolute", "precise_for", "checkpoint")}
     try:
-        return draw(model, theme="auto", results=lambda asked: solve(asked, method, **{**kept, **rough}))
+        return draw(
+            model, theme="auto", results=lambda asked: solve(asked, method, **{**kept, **rough})
+        )
     except AnalysisError:
         return None
 
 
 def _sensitivities(model: Model, result: Result) -> Sensitivities | None:
-    quick = result.method == "ctmc" and result.measures and result.details.get("states", FEW + 1) <= FEW
+    quick = (
+        result.method == "ctmc" and result.measures and result.details.get("states", FEW + 1) <= FEW
+    )
     if not quick or not model.parameters:
         return None
     try:

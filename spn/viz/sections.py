@@ -39,14 +39,19 @@ if TYPE_CHECKING:
     from spn.experiments.tables.sweep import SweepTable
 
 MAX_COLUMNS = 12  # of a table of a comparison; beyond, a row a point is easier to read
-PROOFS = "Claims about every marking that can be reached; no figure and no sample stands behind them, but a proof."
+PROOFS = (
+    "Claims about every marking that can be reached; no figure and no sample stands behind "
+    "them, but a proof."
+)
 FOLDED_ROWS = 40  # from which on a table is folded away
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answered:
-    """A model with what was found out about it: its ``result``, or those at the points of its ``sweeps``; what its measures depend on;
-    and a ``drawing`` with results on it, instead of the plain one."""
+    """A model with what was found out about it: its ``result``, or those at the points of its
+    ``sweeps``; what its measures depend on; and a ``drawing`` with results on it, instead of the
+    plain one.
+    """
 
     model: Model
     result: Result | None = None
@@ -61,17 +66,27 @@ class Answered:
         return (*own, *(row.result for table in self.sweeps for row in table.rows))
 
 
-# --- models -----------------------------------------------------------------------------------------------------------------------
+# --- models ---------------------------------------------------------------------------------------
 
 
-def of_models(answers: Sequence[Answered], commands: Sequence[str], calibration: Sequence[str] = ()) -> Document:
-    """The report of one or several models: for each the question, the answers, the net, its parameters and what is proved."""
+def of_models(
+    answers: Sequence[Answered], commands: Sequence[str], calibration: Sequence[str] = ()
+) -> Document:
+    """The report of one or several models: for each the question, the answers, the net, its
+    parameters and what is proved.
+    """
     several = len(answers) > 1
     sections = [part for a in answers for part in _model(a, calibration, several=several)]
-    title = " and ".join(a.model.name for a in answers) if len(answers) < 4 else f"{len(answers)} models"
+    title = (
+        " and ".join(a.model.name for a in answers)
+        if len(answers) < 4
+        else f"{len(answers)} models"
+    )
     lead = () if several else (Prose(answers[0].model.doc, "lead"),)
     found = [r for a in answers for r in a.results]
-    return Document(title, lead, (*sections, _repeat(commands, [r.provenance for r in found])), _foot(found))
+    return Document(
+        title, lead, (*sections, _repeat(commands, [r.provenance for r in found])), _foot(found)
+    )
 
 
 def _model(a: Answered, calibration: Sequence[str], *, several: bool) -> Iterator[Section]:
@@ -136,14 +151,27 @@ def _sweep(table: SweepTable) -> Iterator[Block]:
 
 
 def _reading(found: Sensitivities) -> Prose:
-    slow = "; ".join(f"{measure} depends most on the speed of {transition}" for measure, transition in found.bottleneck.items())
-    return Prose(f"By how many percent a measure changes where something is larger, or faster, by 1 %. Of the transitions, {slow}.")
+    slow = "; ".join(
+        f"{measure} depends most on the speed of {transition}"
+        for measure, transition in found.bottleneck.items()
+    )
+    return Prose(
+        "By how many percent a measure changes where something is larger, or faster, by 1 %. Of "
+        f"the transitions, {slow}."
+    )
 
 
 def _net(
-    model: Model, calibration: Sequence[str], varied: Mapping[str, str] | None = None, drawing: Drawing | None = None
+    model: Model,
+    calibration: Sequence[str],
+    varied: Mapping[str, str] | None = None,
+    drawing: Drawing | None = None,
 ) -> Iterator[Block]:
-    caption = "Colours show mean tokens and utilisation, widths throughputs." if drawing is not None else ""
+    caption = (
+        "Colours show mean tokens and utilisation, widths throughputs."
+        if drawing is not None
+        else ""
+    )
     yield Net(drawing or draw(model, theme="auto"), caption)
     if model.parameters:
         yield _parameters(model, calibration, varied or {})
@@ -154,27 +182,54 @@ def _net(
 
 
 def _parameters(model: Model, calibration: Sequence[str], varied: Mapping[str, str]) -> Table:
-    """Every parameter with where its value is from; of those that are ``varied``, by name, the values."""
-    columns = (Column("parameter"), Column("value", Align.RIGHT), Column("from"), Column("allowed"), Column("meaning"))
-    traced = {p.name: line for p in model.parameters for line in calibration if re.match(rf"{re.escape(p.name)}\b", line)}
+    """Every parameter with where its value is from; of those that are ``varied``, by name, the
+    values.
+    """
+    columns = (
+        Column("parameter"),
+        Column("value", Align.RIGHT),
+        Column("from"),
+        Column("allowed"),
+        Column("meaning"),
+    )
+    traced = {
+        p.name: line
+        for p in model.parameters
+        for line in calibration
+        if re.match(rf"{re.escape(p.name)}\b", line)
+    }
     following = _following(model.parameters, varied)
     rows = []
     for p in model.parameters:
         dimension = NUMBER if model.unitless else p.dimension
         ends = ["" if end is None else quantity(end, dimension) for end in (p.low, p.high)]
-        value = ("true" if p.value else "false") if p.kind == "bool" else quantity(p.value, dimension)
-        given = (varied[p.name], "varied") if p.name in varied else (value, _origin(p, traced.get(p.name)))
+        value = (
+            ("true" if p.value else "false") if p.kind == "bool" else quantity(p.value, dimension)
+        )
+        given = (
+            (varied[p.name], "varied")
+            if p.name in varied
+            else (value, _origin(p, traced.get(p.name)))
+        )
         if p.name in following:
             given = (p.text, "computed")
-        rows.append((p.name, *given, " to ".join(ends) if any(ends) else "", _meaning(p.doc, p.span)))
+        rows.append(
+            (p.name, *given, " to ".join(ends) if any(ends) else "", _meaning(p.doc, p.span))
+        )
     return Table(columns, tuple(rows))
 
 
 def _following(parameters: Sequence[Parameter], varied: Mapping[str, str]) -> set[str]:
-    """The parameters that are computed from varied ones, whose values in the model are those of one point alone."""
+    """The parameters that are computed from varied ones, whose values in the model are those of one
+    point alone.
+    """
     found: set[str] = set()
     for p in parameters:  # each is declared after those that it is computed from
-        if not p.given and p.name not in varied and not {*varied, *found}.isdisjoint(re.findall(r"\w+", p.text)):
+        if (
+            not p.given
+            and p.name not in varied
+            and not {*varied, *found}.isdisjoint(re.findall(r"\w+", p.text))
+        ):
             found.add(p.name)
     return found
 
@@ -185,29 +240,51 @@ def _origin(p: Parameter, traced: str | None) -> str:
     return f"the trace: {traced}" if traced else "given"
 
 
-# --- comparisons ------------------------------------------------------------------------------------------------------------------
+# --- comparisons ----------------------------------------------------------------------------------
 
 
 def of_comparison(
-    comparison: Comparison, models: Mapping[str, Model], commands: Sequence[str], calibration: Sequence[str] = ()
+    comparison: Comparison,
+    models: Mapping[str, Model],
+    commands: Sequence[str],
+    calibration: Sequence[str] = (),
 ) -> Document:
     """The report of a comparison; ``models`` has every mechanism by the name it has there."""
     first = next(iter(models.values()))
     asked = next((m for m in first.measures if m.name == comparison.measure), None)
-    question = f"How does `{comparison.measure}` of {_some(tuple(models))} depend on `{comparison.over}`?"
+    question = (
+        f"How does `{comparison.measure}` of {_some(tuple(models))} depend on `{comparison.over}`?"
+    )
     meaning = _meaning(asked.doc, asked.span) if asked is not None else ""
-    lead = (Prose(question, "lead"), *([Prose(f"`{comparison.measure}`: {meaning}")] if meaning else []))
+    lead = (
+        Prose(question, "lead"),
+        *([Prose(f"`{comparison.measure}`: {meaning}")] if meaning else []),
+    )
     varied = {comparison.over: _values(comparison)}
-    nets = (Section("The models", ()), *(Section(name, (Prose(m.doc), *_net(m, calibration, varied)), 3) for name, m in models.items()))
+    nets = (
+        Section("The models", ()),
+        *(
+            Section(name, (Prose(m.doc), *_net(m, calibration, varied)), 3)
+            for name, m in models.items()
+        ),
+    )
     seed = getattr(comparison, "seed", None)
     title = f"{_some(tuple(models))} over {comparison.over}"
     foot = f"{duration(comparison.seconds)}{f', seed {seed}' if seed is not None else ''}"
-    return Document(title, lead, (Section("Answer", tuple(_compared(comparison))), *nets, _repeat(commands, ())), foot)
+    return Document(
+        title,
+        lead,
+        (Section("Answer", tuple(_compared(comparison))), *nets, _repeat(commands, ())),
+        foot,
+    )
 
 
 def _values(comparison: Comparison) -> str:
     """The least and the largest value of the parameter."""
-    found = [*(r.at for r in comparison.rows), *(f.parameters[comparison.over] for f in comparison.failures)]
+    found = [
+        *(r.at for r in comparison.rows),
+        *(f.parameters[comparison.over] for f in comparison.failures),
+    ]
     ats = [at / comparison.over_factor for at in found]
     return f"{min(ats):g} to {with_unit(f'{max(ats):g}', comparison.over_unit)}"
 
@@ -233,8 +310,15 @@ def _methods(comparison: Comparison | Slice) -> Table:
         key = (r.mechanism, r.method, str(getattr(r, "reason", "")))
         rows.setdefault(key, []).append(f"{r.at / comparison.over_factor:g}")
     for f in comparison.failures:
-        rows.setdefault((f.mechanism, FAILED, f.reason), []).append(f"{f.parameters[comparison.over] / comparison.over_factor:g}")
-    columns = (Column("mechanism"), Column("method"), Column("why"), Column(f"at {comparison.over}"))
+        rows.setdefault((f.mechanism, FAILED, f.reason), []).append(
+            f"{f.parameters[comparison.over] / comparison.over_factor:g}"
+        )
+    columns = (
+        Column("mechanism"),
+        Column("method"),
+        Column("why"),
+        Column(f"at {comparison.over}"),
+    )
     return Table(columns, tuple((*key, ", ".join(ats)) for key, ats in rows.items()))
 
 
@@ -242,26 +326,49 @@ def _some(names: Sequence[str]) -> str:
     return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}"
 
 
-# --- studies ----------------------------------------------------------------------------------------------------------------------
+# --- studies --------------------------------------------------------------------------------------
 
 
-def of_study(found: Study, models: Mapping[str, Model], commands: Sequence[str], calibration: Sequence[str] = ()) -> Document:
+def of_study(
+    found: Study,
+    models: Mapping[str, Model],
+    commands: Sequence[str],
+    calibration: Sequence[str] = (),
+) -> Document:
     """The report of a study; ``models`` has every mechanism by its name."""
     axes = [a.name for a in found.axes]
     names = [m.name for m in found.mechanisms]
-    question = f"How does `{found.measure}` of {_some(names)} depend on {_some([f'`{a}`' for a in axes])}?"
+    question = (
+        f"How does `{found.measure}` of {_some(names)} depend on {_some([f'`{a}`' for a in axes])}?"
+    )
     varied = {a.name: _span(a) for a in found.axes}
     sections = [
         Section("Answer", tuple(_studied(found))),
-        *([Section("Where the time of workers goes", times)] if (times := tuple(time_shares(found))) else []),
-        *([Section("How stale gradients are", stale)] if (stale := tuple(staleness(found))) else []),
+        *(
+            [Section("Where the time of workers goes", times)]
+            if (times := tuple(time_shares(found)))
+            else []
+        ),
+        *(
+            [Section("How stale gradients are", stale)]
+            if (stale := tuple(staleness(found)))
+            else []
+        ),
         *([Section("What is proved", proved)] if (proved := tuple(_proved(found))) else []),
         Section("The models", ()),
-        *(Section(name, (Prose(m.doc), *_net(m, calibration, varied)), 3) for name, m in models.items()),
+        *(
+            Section(name, (Prose(m.doc), *_net(m, calibration, varied)), 3)
+            for name, m in models.items()
+        ),
         _repeat(commands, [p.provenance for p in found.points]),
     ]
-    foot = f"{count(len(found.points), 'point')} in {duration(found.seconds)}, seed {found.seed}, spn {found.version}"
-    return Document(f"{_some(names)} over {_some(axes)}", (Prose(question, "lead"),), tuple(sections), foot)
+    foot = (
+        f"{count(len(found.points), 'point')} in {duration(found.seconds)}, seed {found.seed}, "
+        f"spn {found.version}"
+    )
+    return Document(
+        f"{_some(names)} over {_some(axes)}", (Prose(question, "lead"),), tuple(sections), foot
+    )
 
 
 def _studied(found: Study) -> Iterator[Block]:
@@ -293,12 +400,14 @@ def _span(axis: Axis) -> str:
     return " to ".join((number(ends[0]), with_unit(number(ends[1]), axis.unit)))
 
 
-# --- calibrations -----------------------------------------------------------------------------------------------------------------
+# --- calibrations ---------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """Durations in seconds, the distribution that was fitted to them under a ``name``, and what there is to say of the fit."""
+    """Durations in seconds, the distribution that was fitted to them under a ``name``, and what
+    there is to say of the fit.
+    """
 
     name: str
     description: str
@@ -307,27 +416,47 @@ class Sample:
 
 
 def fitted(document: Document, samples: Sequence[Sample]) -> Document:
-    """A report with how distributions follow the durations that they were fitted to, before its last section."""
+    """A report with how distributions follow the durations that they were fitted to, before its
+    last section.
+    """
     blocks: list[Block] = []
     for s in samples:
         blocks.append(Prose(f"`{s.name}`: {s.description}."))
         if len(set(s.durations)) > 1:
-            blocks += (replace(c, title=f"{s.name}: {c.title}") for c in fit(s.durations, s.distribution.cdf, s.distribution.quantile))
+            blocks += (
+                replace(c, title=f"{s.name}: {c.title}")
+                for c in fit(s.durations, s.distribution.cdf, s.distribution.quantile)
+            )
     section = Section("How the distributions fit the trace", tuple(blocks))
-    return replace(document, sections=(*document.sections[:-1], section, *document.sections[-1:])) if blocks else document
+    return (
+        replace(document, sections=(*document.sections[:-1], section, *document.sections[-1:]))
+        if blocks
+        else document
+    )
 
 
-# --- repeating it -----------------------------------------------------------------------------------------------------------------
+# --- repeating it ---------------------------------------------------------------------------------
 
 
 def _repeat(commands: Sequence[str], provenances: Iterable[Provenance | None]) -> Section:
     """The commands, and what made the figures."""
-    blocks: list[Block] = [Prose("These commands make the same figures again:"), Verbatim("\n".join(commands))] if commands else []
+    blocks: list[Block] = (
+        [Prose("These commands make the same figures again:"), Verbatim("\n".join(commands))]
+        if commands
+        else []
+    )
     known = {p.digest: p for p in provenances if p is not None}
     if known:
-        rows = tuple((p.model, p.digest[:16], "" if p.seed is None else str(p.seed), p.version) for p in known.values())
-        grid = Table((Column("model"), Column("digest"), Column("seed", Align.RIGHT), Column("spn")), rows)
-        blocks.append(grid if len(rows) < FOLDED_ROWS else Folded("where every figure is from", (grid,)))
+        rows = tuple(
+            (p.model, p.digest[:16], "" if p.seed is None else str(p.seed), p.version)
+            for p in known.values()
+        )
+        grid = Table(
+            (Column("model"), Column("digest"), Column("seed", Align.RIGHT), Column("spn")), rows
+        )
+        blocks.append(
+            grid if len(rows) < FOLDED_ROWS else Folded("where every figure is from", (grid,))
+        )
         libraries = next(iter(known.values())).versions
         blocks.append(Prose(f"With {', '.join(f'{n} {v}' for n, v in libraries.items())}."))
     return Section("To repeat it", tuple(blocks))

@@ -17,10 +17,13 @@ from spn.viz.plot import FORMATS, plot
 
 
 def write_study(study: Study, path: str | os.PathLike[str], *, measure: str = "") -> None:
-    """Write a study to a file, as its suffix says: ``.json`` is all of it (:meth:`Study.to_dict`), ``.csv`` and ``.parquet`` have a row a
-    point and measure (:meth:`Study.rows`), ``.svg``, ``.png`` and ``.pdf`` plot ``measure`` (default: that of the study).
+    """Write a study to a file, as its suffix says: ``.json`` is all of it (:meth:`Study.to_dict`),
+    ``.csv`` and ``.parquet`` have a row a point and measure (:meth:`Study.rows`), ``.svg``,
+    ``.png`` and ``.pdf`` plot ``measure`` (default: that of the study).
 
-    ModelError for another suffix, DataError where the file cannot be written, or for Parquet without pyarrow."""
+    ModelError for another suffix, DataError where the file cannot be written, or for Parquet
+    without pyarrow.
+    """
     check_suffix(path)
     suffix = Path(path).suffix.lower().removeprefix(".")
     if suffix in FORMATS:
@@ -34,7 +37,12 @@ def check_suffix(path: str | os.PathLike[str]) -> None:
     suffix = Path(path).suffix.lower().removeprefix(".")
     if suffix not in (*FORMATS, *DATA):
         help = f"formats: {', '.join((*FORMATS, *DATA))}"
-        raise make_error(ModelError, "E0913", f"a study is not written as {suffix or 'a file without a suffix'}", help=help)
+        raise make_error(
+            ModelError,
+            "E0913",
+            f"a study is not written as {suffix or 'a file without a suffix'}",
+            help=help,
+        )
     if suffix == "parquet":
         _pyarrow()
     writable(path)
@@ -69,7 +77,12 @@ def _pyarrow() -> tuple[Any, Any]:
         import pyarrow.parquet
     except ImportError:
         help = "pip install 'spn[parquet]', or name a .csv file"
-        raise make_error(DataError, "E0916", "a Parquet file takes the package pyarrow, which is not installed", help=help) from None
+        raise make_error(
+            DataError,
+            "E0916",
+            "a Parquet file takes the package pyarrow, which is not installed",
+            help=help,
+        ) from None
     return pyarrow, pyarrow.parquet
 
 

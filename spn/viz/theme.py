@@ -1,5 +1,6 @@
-"""The colours of drawings, by what they are for. Hues are Okabe and Ito's, told apart by every kind of colour vision; no meaning rests on
-a colour alone."""
+"""The colours of drawings, by what they are for. Hues are Okabe and Ito's, told apart by every kind
+of colour vision; no meaning rests on a colour alone.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +23,11 @@ class Theme:
     def colour(self, role: str) -> str:
         """The colour of a role such as ``ink``, or of a value on a scale: ``tokens:0.25``."""
         scale, _, value = role.partition(":")
-        return _mixed(self.tokens if scale == "tokens" else self.use, float(value)) if value else self.colours[role]
+        return (
+            _mixed(self.tokens if scale == "tokens" else self.use, float(value))
+            if value
+            else self.colours[role]
+        )
 
 
 LIGHT: Final = Theme(
@@ -65,7 +70,9 @@ NAMES: Final = ("light", "dark", "auto")
 
 
 def theme_named(name: str) -> Theme:
-    """The theme of that name; ``auto`` is the light one, which an SVG then lets the viewer change. E0925 for any other name."""
+    """The theme of that name; ``auto`` is the light one, which an SVG then lets the viewer change.
+    E0925 for any other name.
+    """
     if name in NAMES:
         return DARK if name == "dark" else LIGHT
     near = closest_match(name, NAMES)
@@ -77,5 +84,7 @@ def _mixed(scale: tuple[str, str, str], value: float) -> str:
     """The colour at a value from 0 to 1, between the three of a scale."""
     value = min(max(value, 0.0), 1.0) * 2
     a, b, by = (scale[0], scale[1], value) if value < 1 else (scale[1], scale[2], value - 1)
-    parts = (round(int(a[k : k + 2], 16) * (1 - by) + int(b[k : k + 2], 16) * by) for k in (1, 3, 5))
+    parts = (
+        round(int(a[k : k + 2], 16) * (1 - by) + int(b[k : k + 2], 16) * by) for k in (1, 3, 5)
+    )
     return "#" + "".join(f"{p:02x}" for p in parts)

@@ -1,7 +1,8 @@
 """How much faster two threads are than one on long runs.
 
-Two ways: the firings a second of both, in turn, for a machine that does nothing else; and, for a busy one, from the CPU time that each
-thread spends: in every part of the run that threads share, two cores take as long as the busier of the two, all else is done by one.
+Two ways: the firings a second of both, in turn, for a machine that does nothing else; and, for a
+busy one, from the CPU time that each thread spends: in every part of the run that threads share,
+two cores take as long as the busier of the two, all else is done by one.
 
     python -m tests.bench.bench_cores [seconds]
 """
@@ -20,14 +21,24 @@ import spn
 from spn.simulation import load_kernels
 from spn.simulation.streams import Simulator
 
-NETS = {"async_ps, 16 workers": ("models/sgd/async_ps.spn", {"workers": 16}), "mm1k": ("models/basics/mm1k.spn", {})}
+NETS = {
+    "async_ps, 16 workers": ("models/sgd/async_ps.spn", {"workers": 16}),
+    "mm1k": ("models/basics/mm1k.spn", {}),
+}
 ROUNDS = 3
 
 
 def speed(path: str, parameters: dict[str, int], workers: int, seconds: float) -> float:
     model = spn.load(path, **parameters)
     found = spn.simulate(
-        model, seed=1, precision=1e-9, max_seconds=seconds, max_firings=1e15, n_jobs=workers, engine="compiled", estimator="batches"
+        model,
+        seed=1,
+        precision=1e-9,
+        max_seconds=seconds,
+        max_firings=1e15,
+        n_jobs=workers,
+        engine="compiled",
+        estimator="batches",
     )
     return float(found.details["firings"]) / found.seconds
 
@@ -36,7 +47,9 @@ def by_cpu(path: str, parameters: dict[str, int], seconds: float) -> float:
     """The CPU time of a run by two threads, over that of its longest way."""
     each, shared, longest = Simulator.each, [0.0], [0.0]
 
-    def measured(self: Simulator, work: Callable[[int], Any], items: Sequence[int], *, kernel: bool) -> list[Any]:
+    def measured(
+        self: Simulator, work: Callable[[int], Any], items: Sequence[int], *, kernel: bool
+    ) -> list[Any]:
         spent: defaultdict[int, float] = defaultdict(float)
 
         def timed(i: int) -> Any:
@@ -67,10 +80,16 @@ def main(seconds: float = 10.0) -> None:
     for name, (path, parameters) in NETS.items():
         speed(path, parameters, 1, 3.0)  # what is made once
         print(f"{name}: by CPU time {by_cpu(path, parameters, seconds):.2f}")
-        pairs = [(speed(path, parameters, 1, seconds), speed(path, parameters, 2, seconds)) for _ in range(ROUNDS)]
+        pairs = [
+            (speed(path, parameters, 1, seconds), speed(path, parameters, 2, seconds))
+            for _ in range(ROUNDS)
+        ]
         one, two = (statistics.median(side) for side in zip(*pairs, strict=True))
         ratio = statistics.median(b / a for a, b in pairs)
-        print(f"{name}: one thread {one / 1e6:.2f} M firings/s, two {two / 1e6:.2f}; ratio {ratio:.2f}")
+        print(
+            f"{name}: one thread {one / 1e6:.2f} M firings/s, two {two / 1e6:.2f}; ratio "
+            f"{ratio:.2f}"
+        )
 
 
 if __name__ == "__main__":

@@ -1,8 +1,11 @@
-"""From net to all measures by state space and Markov chain: python -m tests.bench.bench_exact [NET ...]
+"""From net to all measures by state space and Markov chain: python -m tests.bench.bench_exact [NET
+...]
 
-Nets: cqn37, asgd100, asgdi100, kanban3, kanban4, kanban5, ring123 (default: all but ring123, which takes minutes and gigabytes). Each is
-done once to load the kernels and once to be measured, in a process of its own, so that the peak of memory is that of the net: CPU seconds
-to build the chain and to solve it, the largest relative error against the values in tests/cases/nets (or the product form), and bytes.
+Nets: cqn37, asgd100, asgdi100, kanban3, kanban4, kanban5, ring123 (default: all but ring123, which
+takes minutes and gigabytes). Each is done once to load the kernels and once to be measured, in a
+process of its own, so that the peak of memory is that of the net: CPU seconds to build the chain
+and to solve it, the largest relative error against the values in tests/cases/nets (or the product
+form), and bytes.
 """
 
 from __future__ import annotations
@@ -41,7 +44,9 @@ def ring(tokens: int) -> Model:
 def _all(net: Net) -> tuple[Measure, ...]:
     """The mean tokens of every place and the throughput of every transition."""
     tokens = tuple(Measure(name=f"E {p.name}", body=Average(Tokens(p.name))) for p in net.places)
-    return tokens + tuple(Measure(name=f"X {t.name}", body=Throughput(t.name)) for t in net.transitions)
+    return tokens + tuple(
+        Measure(name=f"X {t.name}", body=Throughput(t.name)) for t in net.transitions
+    )
 
 
 def model_of(name: str) -> Model:
@@ -72,7 +77,10 @@ def error(model: Model, found: spn.Result, name: str) -> float:
         right = convolution(int(name.removeprefix("ring")))
         return max(abs(found[f"X t{k}"] / right - 1) for k in range(len(SPEEDS)))
     known = [float(e.right.value) for e in model.expectations if isinstance(e.right, Number)]
-    return max((abs(found[f"right {i}"] / right - 1) for i, right in enumerate(known)), default=float("nan"))
+    return max(
+        (abs(found[f"right {i}"] / right - 1) for i, right in enumerate(known)),
+        default=float("nan"),
+    )
 
 
 def one(name: str) -> None:
@@ -92,11 +100,18 @@ def one(name: str) -> None:
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20
     wrong = error(model, found, name)
     sizes = f"{states:,} | {arcs:,} | {built:.2f} | {whole:.2f}"
-    print(f"| {name} | {sizes} | {found.residual:.0e} | {wrong:.0e} | {peak:.2f} GB | {found.details['solver']} |", flush=True)
+    print(
+        f"| {name} | {sizes} | {found.residual:.0e} | {wrong:.0e} | {peak:.2f} GB | "
+        f"{found.details['solver']} |",
+        flush=True,
+    )
 
 
 def main(names: list[str]) -> None:
-    print("| net | markings | arcs | build, s | build and solve, s | residual | error | peak | solver |")
+    print(
+        "| net | markings | arcs | build, s | build and solve, s | residual | error | peak | "
+        "solver |"
+    )
     print("| --- | --- | --- | --- | --- | --- | --- | --- | --- |", flush=True)
     for name in names or ["cqn37", "asgd100", "asgdi100", "kanban3", "kanban4", "kanban5"]:
         subprocess.run([sys.executable, "-m", "tests.bench.bench_exact", "--one", name], check=True)

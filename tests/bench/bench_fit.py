@@ -1,8 +1,11 @@
-"""Seconds of one core to fit 100,000 durations with all families, per distribution that they come from, and last of a clock that tells whole
-microseconds, so that each occurs some 200 times: ``OPENBLAS_NUM_THREADS=1 python -m tests.bench.bench_fit [N]``.
+"""Seconds of one core to fit 100,000 durations with all families, per distribution that they come
+from, and last of a clock that tells whole microseconds, so that each occurs some 200 times:
+``OPENBLAS_NUM_THREADS=1 python -m tests.bench.bench_fit [N]``.
 
-The first figure is that of the choice with the p-values of the distribution chosen, the second with those of all families
-and the cross-validation, the third that of `spn fit` as a command, with reading the CSV file and with the start of Python."""
+The first figure is that of the choice with the p-values of the distribution chosen, the second with
+those of all families and the cross-validation, the third that of `spn fit` as a command, with
+reading the CSV file and with the start of Python.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,16 @@ from pathlib import Path
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.core.distributions.families import Erlang, Exponential, Gamma, HyperExponential, Lognormal, Mixture, Shifted, Weibull
+from spn.core.distributions.families import (
+    Erlang,
+    Exponential,
+    Gamma,
+    HyperExponential,
+    Lognormal,
+    Mixture,
+    Shifted,
+    Weibull,
+)
 from spn.traces.fitting import fit
 from spn.traces.fitting.goodness_of_fit import draws, rounded
 
@@ -38,22 +50,33 @@ def command(durations: Floats, folder: str) -> float:
     path = Path(folder) / "durations.csv"
     np.savetxt(path, durations, header="step_s", comments="")
     before = os.times()
-    subprocess.run([sys.executable, "-m", "spn.cli", "fit", str(path), "--name", "step"], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        [sys.executable, "-m", "spn.cli", "fit", str(path), "--name", "step"],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
     after = os.times()
-    return after.children_user + after.children_system - before.children_user - before.children_system
+    return (
+        after.children_user + after.children_system - before.children_user - before.children_system
+    )
 
 
 def main() -> None:
     n = int(sys.argv[1]) if len(sys.argv) > 1 else 100_000
     with tempfile.TemporaryDirectory() as folder:
-        for distribution, clock in (*((distribution, 0.0) for distribution in DISTRIBUTIONS), (Erlang(k=4, rate=2e4), 1e-6)):
+        for distribution, clock in (
+            *((distribution, 0.0) for distribution in DISTRIBUTIONS),
+            (Erlang(k=4, rate=2e4), 1e-6),
+        ):
             durations = rounded(draws(distribution, n, np.random.default_rng(1)), clock)
             begin = time.process_time()
             found = fit(durations)
             middle = time.process_time()
             fit(durations, every=True)
             end = time.process_time()
-            figures = f"{middle - begin:6.2f} s {end - middle:6.2f} s {command(durations, folder):6.2f} s"
+            figures = (
+                f"{middle - begin:6.2f} s {end - middle:6.2f} s {command(durations, folder):6.2f} s"
+            )
             print(f"{figures}  {distribution.describe():55s} -> {found.distribution.describe()}")
 
 

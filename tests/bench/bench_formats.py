@@ -1,4 +1,6 @@
-"""Reading and writing nets of other tools: a ring of 5,000 nodes. ``python -m tests.bench.bench_formats`` prints seconds, best of five."""
+"""Reading and writing nets of other tools: a ring of 5,000 nodes. ``python -m
+tests.bench.bench_formats`` prints seconds, best of five.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +18,18 @@ PAIRS = 2500
 def ring(pairs: int) -> str:
     """A ring of places and transitions, as a net in PNML."""
     nodes = "\n".join(
-        f'<place id="p{i}"><name><text>buffer {i}</text></name><initialMarking><text>{int(i == 0)}</text></initialMarking></place>'
+        f'<place id="p{i}"><name><text>buffer '
+        f"{i}</text></name><initialMarking><text>{int(i == 0)}</text></initialMarking></place>"
         f'<transition id="t{i}"><name><text>move {i}</text></name></transition>'
-        f'<arc id="a{i}" source="p{i}" target="t{i}"/><arc id="b{i}" source="t{i}" target="p{(i + 1) % pairs}"/>'
+        f'<arc id="a{i}" source="p{i}" target="t{i}"/><arc id="b{i}" source="t{i}" '
+        f'target="p{(i + 1) % pairs}"/>'
         for i in range(pairs)
     )
     kind = "http://www.pnml.org/version-2009/grammar"
-    return f'<pnml xmlns="{kind}/pnml"><net id="n" type="{kind}/ptnet"><page id="g">\n{nodes}\n</page></net></pnml>'
+    return (
+        f'<pnml xmlns="{kind}/pnml"><net id="n" type="{kind}/ptnet"><page id="g">\n{nodes}\n'
+        "</page></net></pnml>"
+    )
 
 
 def best(f: Callable[[], object]) -> float:

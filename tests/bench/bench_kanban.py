@@ -1,7 +1,8 @@
 """Build and solve times of the Kanban net: python tests/bench/bench_kanban.py [cards ...]
 
-Four cells in a row-and-branch, each with ``cards`` cards (Ciardo and Tilgner, ICASE report 96-35): 3 cards give 58,400 markings, 4 give
-454,475, 5 give 2,546,432. The first line of a run on new kernels includes their compilation; run it twice.
+Four cells in a row-and-branch, each with ``cards`` cards (Ciardo and Tilgner, ICASE report 96-35):
+3 cards give 58,400 markings, 4 give 454,475, 5 give 2,546,432. The first line of a run on new
+kernels includes their compilation; run it twice.
 """
 
 from __future__ import annotations
@@ -21,7 +22,9 @@ BACK = {"back1": 0.3, "back2": 0.3, "back3": 0.3, "back4": 0.3}
 
 
 def kanban(cards: int) -> Net:
-    """Cells 1 to 4: kanbans k, parts being worked on m, in rework b, finished o. Cell 1 feeds 2 and 3 together, both feed 4."""
+    """Cells 1 to 4: kanbans k, parts being worked on m, in rework b, finished o. Cell 1 feeds 2 and
+    3 together, both feed 4.
+    """
     b = NetBuilder(f"kanban{cards}")
     for i in "1234":
         b.place(f"k{i}", cards)
@@ -40,14 +43,20 @@ def kanban(cards: int) -> Net:
 def main(sizes: list[int]) -> None:
     for cards in sizes:
         began = time.perf_counter()
-        space = explore(kanban(cards), [FiringRate("tin"), FiringRate("tout")], Limits(states=10_000_000, memory=8e9))
+        space = explore(
+            kanban(cards),
+            [FiringRate("tin"), FiringRate("tout")],
+            Limits(states=10_000_000, memory=8e9),
+        )
         built = time.perf_counter()
         solved = long_run(space.rates, space.initial)
         done = time.perf_counter()
         flow = [float(solved.pi @ space.rewards[FiringRate(t)]) for t in ("tin", "tout")]
         print(
-            f"kanban {cards}: {space.n:,} markings, {space.arcs:,} firings; build {built - began:.2f} s, solve {done - built:.2f} s"
-            f" ({solved.method}); residual {solved.residual:.1e}; tin {flow[0]:.12f}, tout differs by {abs(flow[0] - flow[1]):.1e}"
+            f"kanban {cards}: {space.n:,} markings, {space.arcs:,} firings; build "
+            f"{built - began:.2f} s, solve {done - built:.2f} s"
+            f" ({solved.method}); residual {solved.residual:.1e}; tin {flow[0]:.12f}, tout "
+            f"differs by {abs(flow[0] - flow[1]):.1e}"
         )
 
 

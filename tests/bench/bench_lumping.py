@@ -1,7 +1,8 @@
 """Interchangeable replicas, lumped and solved: ``python -m tests.bench.bench_lumping [workers]``.
 
-The model is shipped: workers of four states that share a server, every worker written by name. From the text to all measures, in a process
-whose kernels are compiled; beside it the mean field."""
+The model is shipped: workers of four states that share a server, every worker written by name. From
+the text to all measures, in a process whose kernels are compiled; beside it the mean field.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +18,9 @@ Z, U = 0.34, 0.0015  # seconds of a worker's own round, and of the server for on
 
 def steps(n: int, u: float = U) -> float:
     """Gradients per second in closed form: a closed network with one shared server."""
-    weights = [math.lgamma(n + 1) - math.lgamma(n - k + 1) + k * math.log(u / Z) for k in range(n + 1)]
+    weights = [
+        math.lgamma(n + 1) - math.lgamma(n - k + 1) + k * math.log(u / Z) for k in range(n + 1)
+    ]
     top = max(weights)
     return (1 - math.exp(weights[0] - top) / math.fsum(math.exp(w - top) for w in weights)) / u
 
@@ -31,13 +34,20 @@ def timed(what: str, run, *args, **options):
 
 def main(workers: int = 200) -> None:
     file = "models/sgd/async_replicas.spn"
-    solve(load(file, params={"workers": 60, "update": "1.5 ms"}), method="ctmc", max_states=10**7)  # compiles the kernels
+    # compiles the kernels
+    solve(load(file, params={"workers": 60, "update": "1.5 ms"}), method="ctmc", max_states=10**7)
     model = timed("read", load, file, params={"workers": workers, "update": "1.5 ms"})
     exact = timed("lumped and solved", solve, model, method="ctmc", max_states=10**7)
-    print(f"{exact.details}, residual {exact.residual:.1e}, relative error {abs(exact['steps'] / steps(workers) - 1):.1e}")
-    busy = load(file, params={"workers": workers})  # the server always busy: what the fluid limit is good at
+    print(
+        f"{exact.details}, residual {exact.residual:.1e}, relative error "
+        f"{abs(exact['steps'] / steps(workers) - 1):.1e}"
+    )
+    # the server always busy: what the fluid limit is good at
+    busy = load(file, params={"workers": workers})
     mean = timed("mean field, slow server", solve, busy, method="meanfield", compare=0)
-    print(f"waiting {mean['waiting']:.6f}, in closed form {workers - steps(workers, 0.012) * Z:.6f}")
+    print(
+        f"waiting {mean['waiting']:.6f}, in closed form {workers - steps(workers, 0.012) * Z:.6f}"
+    )
 
 
 if __name__ == "__main__":

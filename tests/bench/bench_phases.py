@@ -47,7 +47,9 @@ def ring(distribution: Distribution, tokens_: int, servers: int | str, stations:
     for k in range(stations):
         b.place(f"q{k}", tokens_ if k == 0 else 0)
     for k in range(stations):
-        b.timed(f"t{k}", f"q{k}", f"q{(k + 1) % stations}", distribution=distribution, servers=servers)
+        b.timed(
+            f"t{k}", f"q{k}", f"q{(k + 1) % stations}", distribution=distribution, servers=servers
+        )
     return model(b, x=X("t0"))
 
 
@@ -65,7 +67,8 @@ def several() -> None:
         space = state_space(net, [], Limits()).space
         spent = time.process_time() - began
         print(
-            f"{distribution.describe()}, {servers} servers: {space.n:,} states, {space.arcs:,} arcs, {spent:.2f} s, {space.n / spent / 1e6:.2f} M/s"
+            f"{distribution.describe()}, {servers} servers: {space.n:,} states, {space.arcs:,} "
+            f"arcs, {spent:.2f} s, {space.n / spent / 1e6:.2f} M/s"
         )
 
 
@@ -74,16 +77,26 @@ def long_tandem() -> None:
     net = ring(Erlang(k=100, rate=100.0), 99, 1, stations=2)
     began = time.process_time()
     found = solve(net, method="ctmc")
-    print(f"tandem of erlang(100): x {found['x']:.12g}, {found.details}, {time.process_time() - began:.1f} s CPU")
+    print(
+        f"tandem of erlang(100): x {found['x']:.12g}, {found.details}, "
+        f"{time.process_time() - began:.1f} s CPU"
+    )
 
 
 def barriers() -> None:
     """Means of the largest of many."""
-    for distribution in (Lognormal(mu=0.0, sigma=0.08), Exponential(rate=1.0), Lognormal(mu=0.0, sigma=1.5)):
+    for distribution in (
+        Lognormal(mu=0.0, sigma=0.08),
+        Exponential(rate=1.0),
+        Lognormal(mu=0.0, sigma=1.5),
+    ):
         for n in (64, 10**6):
             began = time.process_time()
             value, error = expected_maximum([(distribution, n)])
-            print(f"largest of {n} {distribution.describe()}: {value:.12g}, stated {error:.1e}, {1e3 * (time.process_time() - began):.1f} ms")
+            print(
+                f"largest of {n} {distribution.describe()}: {value:.12g}, stated {error:.1e}, "
+                f"{1e3 * (time.process_time() - began):.1f} ms"
+            )
 
 
 if __name__ == "__main__":

@@ -1,8 +1,10 @@
-"""From net to all measures with one general clock at a time: python -m tests.bench.bench_regenerative [SIZE ...]
+"""From net to all measures with one general clock at a time: python -m
+tests.bench.bench_regenerative [SIZE ...]
 
-A tandem of two queues of at most SIZE customers (default 50, 150, 315), constant service of 1 s in the first: (SIZE + 1)^2 markings, a
-start of the clock possible in nearly all. And M/D/1/50. Each is done once to load the kernels and once to be measured: CPU seconds,
-residual, estimated error, applications of the embedded chain.
+A tandem of two queues of at most SIZE customers (default 50, 150, 315), constant service of 1 s in
+the first: (SIZE + 1)^2 markings, a start of the clock possible in nearly all. And M/D/1/50. Each is
+done once to load the kernels and once to be measured: CPU seconds, residual, estimated error,
+applications of the embedded chain.
 """
 
 from __future__ import annotations
@@ -22,15 +24,26 @@ ONE = Deterministic(value=Fraction(1))
 
 
 def tandem(size: int) -> Model:
-    """Poisson arrivals at 0.9 per second, lost where the first queue is full; the second serves at 1.05, and blocks the first."""
+    """Poisson arrivals at 0.9 per second, lost where the first queue is full; the second serves at
+    1.05, and blocks the first.
+    """
     b = NetBuilder(f"tandem{size}")
     for p in ("first", "second"):
         b.place(p, 0, capacity=size)
     b.timed("arrive", (), "first", rate=0.9)
     b.timed("move", "first", "second", distribution=ONE)
     b.timed("leave", "second", (), rate=1.05)
-    asked = {"x": Throughput("leave"), "l1": Average(tokens("first")), "l2": Average(tokens("second"))}
-    return Model(name=f"tandem{size}", net=b.build(), measures=tuple(Measure(name=n, body=q) for n, q in asked.items()), unitless=True)
+    asked = {
+        "x": Throughput("leave"),
+        "l1": Average(tokens("first")),
+        "l2": Average(tokens("second")),
+    }
+    return Model(
+        name=f"tandem{size}",
+        net=b.build(),
+        measures=tuple(Measure(name=n, body=q) for n, q in asked.items()),
+        unitless=True,
+    )
 
 
 def queue(size: int) -> Model:
@@ -38,7 +51,12 @@ def queue(size: int) -> Model:
     b.place("q", 0, capacity=size)
     b.timed("arrive", (), "q", rate=0.8)
     b.timed("serve", "q", (), distribution=ONE)
-    return Model(name=f"md1_{size}", net=b.build(), measures=(Measure(name="l", body=Average(tokens("q"))),), unitless=True)
+    return Model(
+        name=f"md1_{size}",
+        net=b.build(),
+        measures=(Measure(name="l", body=Average(tokens("q"))),),
+        unitless=True,
+    )
 
 
 def main(sizes: list[int]) -> None:

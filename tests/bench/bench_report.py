@@ -1,4 +1,6 @@
-"""The report of a study of five mechanisms, beyond its answers: ``python -m tests.bench.bench_report`` prints CPU seconds, best of five."""
+"""The report of a study of five mechanisms, beyond its answers: ``python -m
+tests.bench.bench_report`` prints CPU seconds, best of five.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,10 @@ def study() -> Study:
         Point(
             mechanism=name,
             parameters={"workers": n, "bandwidth": b},
-            measures={"steps": Estimate(value=n / (1 + n / 50), unit="1/s"), "training": Estimate(value=1 / (1 + n / 50))},
+            measures={
+                "steps": Estimate(value=n / (1 + n / 50), unit="1/s"),
+                "training": Estimate(value=1 / (1 + n / 50)),
+            },
             method="ctmc",
             efficiency=1 / (1 + n / 50),
         )
@@ -31,11 +36,21 @@ def study() -> Study:
         for n in WORKERS
     )
     return Study(
-        axes=(Axis(name="workers", values=WORKERS), Axis(name="bandwidth", values=BANDWIDTHS, unit="Gbit/s", factor=1.25e8)),
-        mechanisms=tuple(Mechanism(name=name, file=str(folder("models") / "sgd" / f"{name}.spn")) for name in MECHANISMS),
+        axes=(
+            Axis(name="workers", values=WORKERS),
+            Axis(name="bandwidth", values=BANDWIDTHS, unit="Gbit/s", factor=1.25e8),
+        ),
+        mechanisms=tuple(
+            Mechanism(name=name, file=str(folder("models") / "sgd" / f"{name}.spn"))
+            for name in MECHANISMS
+        ),
         measure="steps",
         points=points,
-        curves=tuple(Curve(mechanism=name, parameters={"bandwidth": b}) for name in MECHANISMS for b in BANDWIDTHS),
+        curves=tuple(
+            Curve(mechanism=name, parameters={"bandwidth": b})
+            for name in MECHANISMS
+            for b in BANDWIDTHS
+        ),
     )
 
 
@@ -44,10 +59,13 @@ def main() -> None:
     times, text = [], ""
     for _ in range(5):
         begin = time.process_time()
-        text = page(of_study(found, {m.name: spn.load(m.file) for m in found.mechanisms}, ["spn compare …"]))
+        text = page(
+            of_study(found, {m.name: spn.load(m.file) for m in found.mechanisms}, ["spn compare …"])
+        )
         times.append(time.process_time() - begin)
     print(
-        f"loading the models, drawing them and writing the page: first {times[0]:.2f} s, best {min(times):.2f} s, {len(text) / 1000:.0f} kB"
+        f"loading the models, drawing them and writing the page: first {times[0]:.2f} s, best "
+        f"{min(times):.2f} s, {len(text) / 1000:.0f} kB"
     )
 
 

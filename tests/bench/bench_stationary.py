@@ -1,9 +1,11 @@
 """The stationary solution alone: python -m tests.bench.bench_stationary [NAME …]
 
-Names: cqn37, asgd100, asgdi100 (the shared cases, where they are beside the checkout), kanbanN, ringN (a ring of 5 single servers with N
-tokens, made directly), stiffN (N workers that compute, transfer and fail, rates up to 1e11 apart), each with ``:SOLVER`` to ask for one of
-the methods. A line a net: time to build its chain, wall and processor seconds of the solution (the best of three), method, residual, the
-error estimated, the true error where a closed form is known, and the peak memory of the process.
+Names: cqn37, asgd100, asgdi100 (the shared cases, where they are beside the checkout), kanbanN,
+ringN (a ring of 5 single servers with N tokens, made directly), stiffN (N workers that compute,
+transfer and fail, rates up to 1e11 apart), each with ``:SOLVER`` to ask for one of the methods. A
+line a net: time to build its chain, wall and processor seconds of the solution (the best of three),
+method, residual, the error estimated, the true error where a closed form is known, and the peak
+memory of the process.
 """
 
 from __future__ import annotations
@@ -29,13 +31,19 @@ from tests.cases import net_json
 
 SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases" / "bench"
 SPEEDS = (1.0, 1.5, 2.0, 2.5, 3.0)
-FLOWS = {"cqn37": ("t1", 0.671041434652), "asgd100": ("tUpd", 7.87676081168), "asgdi100": ("tUpd", 7.09781040242)}
+FLOWS = {
+    "cqn37": ("t1", 0.671041434652),
+    "asgd100": ("tUpd", 7.87676081168),
+    "asgdi100": ("tUpd", 7.09781040242),
+}
 KANBAN = {3: 0.2330711660098, 4: 0.2758897531051}
 REPEATS = 3
 
 
 def workers(n: int, fail: float = 1e-9, repair: float = 1e-9) -> Net:
-    """Workers that compute, send over one link, wait for one server, and fail while they compute."""
+    """Workers that compute, send over one link, wait for one server, and fail while they
+    compute.
+    """
     b = NetBuilder(f"workers{n}")
     for place, tokens in (("computing", n), ("sending", 0), ("updating", 0), ("failed", 0)):
         b.place(place, tokens)
@@ -88,13 +96,18 @@ def main(names: list[str]) -> None:
         true = f", true {error(solved):.1e}" if error else ""
         memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1e6
         print(
-            f"{text}: {rates.n:,} states, {len(rates.values):,} rates; built in {built:.2f} s; solved in {best[0]:.2f} s"
+            f"{text}: {rates.n:,} states, {len(rates.values):,} rates; built in {built:.2f} s; "
+            f"solved in {best[0]:.2f} s"
             f" ({best[1]:.2f} s CPU)"
-            f" by {'; '.join(solved.reasons)}; residual {solved.residual:.1e}, error {solved.error:.1e}{true}"
+            f" by {'; '.join(solved.reasons)}; residual {solved.residual:.1e}, error "
+            f"{solved.error:.1e}{true}"
             f"{'' if solved.converged else ' NOT CONVERGED'}; {memory:.2f} GB",
             flush=True,
         )
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:] or [*(n for n in FLOWS if (SHARED / n).is_dir()), "kanban3", "kanban4", "ring40", "stiff92"])
+    main(
+        sys.argv[1:]
+        or [*(n for n in FLOWS if (SHARED / n).is_dir()), "kanban3", "kanban4", "ring40", "stiff92"]
+    )

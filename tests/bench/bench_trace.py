@@ -1,7 +1,8 @@
 """Speed and memory of reading a large Kineto trace: python -m tests.bench.bench_trace [MEGABYTES]
 
-A trace of that size (default 1000) is written to a temporary folder, with the fields and the layout that torch 2.3 and later write:
-operators, calls with correlations, kernels, flows, marks of steps; about 250 bytes an event. It is read in a process of its own.
+A trace of that size (default 1000) is written to a temporary folder, with the fields and the layout
+that torch 2.3 and later write: operators, calls with correlations, kernels, flows, marks of steps;
+about 250 bytes an event. It is read in a process of its own.
 """
 
 from __future__ import annotations
@@ -71,7 +72,10 @@ print(f"{size:6.0f} MB, {trace.origin.events:,} events, {len(trace):,} records, 
 
 def events(megabytes: float) -> Iterator[str]:
     """The text, a step at a time."""
-    yield '{\n  "schemaVersion": 1,\n  "distributedInfo": {"backend": "nccl", "rank": 0, "world_size": 8},\n  "traceEvents": [\n'
+    yield (
+        '{\n  "schemaVersion": 1,\n  "distributedInfo": {"backend": "nccl", "rank": 0, '
+        '"world_size": 8},\n  "traceEvents": [\n'
+    )
     size, step, number, time = 0, 0, 0, 4458676000000.0
     names = ("mm", "add_", "convolution_backward", "empty_strided", "to", "native_batch_norm")
     while size < megabytes * 1e6:
@@ -86,7 +90,10 @@ def events(megabytes: float) -> Iterator[str]:
         text = "".join(parts)
         size, step = size + len(text), step + 1
         yield text
-    yield '  {\n    "name": "process_name", "ph": "M", "ts": 0, "pid": 1, "tid": 0, "args": {"name": "python"}\n  }\n  ]\n}\n'
+    yield (
+        '  {\n    "name": "process_name", "ph": "M", "ts": 0, "pid": 1, "tid": 0, "args": '
+        '{"name": "python"}\n  }\n  ]\n}\n'
+    )
 
 
 def main() -> None:
@@ -95,7 +102,9 @@ def main() -> None:
         path = Path(folder) / "trace.json"
         with path.open("w", encoding="utf-8") as file:
             file.writelines(events(megabytes))
-        subprocess.run([sys.executable, "-c", _READ, str(path), str(path.stat().st_size / 1e6)], check=True)
+        subprocess.run(
+            [sys.executable, "-c", _READ, str(path), str(path.stat().st_size / 1e6)], check=True
+        )
 
 
 if __name__ == "__main__":

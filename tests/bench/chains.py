@@ -1,4 +1,6 @@
-"""Chains of benchmark nets made directly, in a breadth-first order as exploration finds their states; for timing solvers alone."""
+"""Chains of benchmark nets made directly, in a breadth-first order as exploration finds their
+states; for timing solvers alone.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +10,9 @@ from spn.statespace.space import Floats, Ints, Rates
 
 
 def ring(tokens: int, rates: tuple[float, ...]) -> tuple[Rates, Ints]:
-    """A closed ring of single servers with ``tokens`` customers, all at the first at the start: the chain, and the states (n, stations)."""
+    """A closed ring of single servers with ``tokens`` customers, all at the first at the start: the
+    chain, and the states (n, stations).
+    """
     places = len(rates)
     states = _compositions(tokens, places)
     level = states @ np.arange(places)  # firings from the initial state: a breadth-first level
@@ -27,7 +31,10 @@ def ring(tokens: int, rates: tuple[float, ...]) -> tuple[Rates, Ints]:
     values = np.broadcast_to(np.array(rates), targets.shape)[order]
     targets = targets[order]
     ascending = np.argsort(targets, axis=1, kind="stable")
-    targets, values = np.take_along_axis(targets, ascending, 1), np.take_along_axis(values, ascending, 1)
+    targets, values = (
+        np.take_along_axis(targets, ascending, 1),
+        np.take_along_axis(values, ascending, 1),
+    )
     kept = targets != np.iinfo(np.int32).max
     return Rates(indptr=starts, columns=targets[kept], values=values[kept]), states[order]  # type: ignore[arg-type]
 
@@ -55,13 +62,15 @@ def _compositions(tokens: int, places: int) -> Ints:
 def _rank(states: Ints, tokens: int) -> Ints:
     """The position of each state in the lexicographic order."""
     places = states.shape[1]
-    ways = np.ones((places, tokens + 2), dtype=np.int64)  # ways[k][t]: t tokens in the last k + 1 places
+    # ways[k][t]: t tokens in the last k + 1 places
+    ways = np.ones((places, tokens + 2), dtype=np.int64)
     for k in range(1, places):
         ways[k, :-1] = np.cumsum(ways[k - 1, :-1])
     rank, left = np.zeros(len(states), dtype=np.int64), np.full(len(states), tokens)
     for k in range(places - 1):
         below = np.concatenate([[0], np.cumsum(ways[places - 2 - k, : tokens + 1])])
-        # states whose k-th count is smaller: sum over v < n_k of the ways to place left - v in the rest
+        # states whose k-th count is smaller: sum over v < n_k of the ways to place left - v in the
+        # rest
         rank += below[left + 1] - below[left + 1 - states[:, k]]
         left = left - states[:, k]
     return rank

@@ -1,4 +1,5 @@
-"""Firings per CPU second of runs with common random numbers, compiled (drawing the works included) and in plain Python.
+"""Firings per CPU second of runs with common random numbers, compiled (drawing the works included)
+and in plain Python.
 
 Run ``python -m tests.bench.common_numbers`` from the top of the checkout.
 """
@@ -27,11 +28,15 @@ TURNS = 5
 
 
 def speed(model: Model, engine: Choice, horizon: float) -> float:
-    """The best of a few replications after a first one, in which the lists of works find their lengths."""
+    """The best of a few replications after a first one, in which the lists of works find their
+    lengths.
+    """
     measures = model.measures[:1]
     span = TimeWindow(horizon=horizon, warmup=0.0, seed=1)
     control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
-    runs = PairedRuns(model, measures, required_primitives([m.body for m in measures], model), span, control)
+    runs = PairedRuns(
+        model, measures, required_primitives([m.body for m in measures], model), span, control
+    )
     runs.simulator.engine = engine
     runs.row(0)
     best = 0.0
@@ -48,7 +53,9 @@ def main() -> None:
     for name, (parameters, horizon) in CASES.items():
         model = spn.load(f"models/{name.split()[0]}.spn", params=parameters)
         print(
-            f"| {name} | {speed(model, 'compiled', horizon) / 1e6:.1f} M | {speed(model, 'python', horizon / 20) / 1e6:.3f} M |", flush=True
+            f"| {name} | {speed(model, 'compiled', horizon) / 1e6:.1f} M | "
+            f"{speed(model, 'python', horizon / 20) / 1e6:.3f} M |",
+            flush=True,
         )
 
 

@@ -1,7 +1,9 @@
-"""Firings per CPU second of the event queue on large nets of general distributions, beside the same algorithm in plain C.
+"""Firings per CPU second of the event queue on large nets of general distributions, beside the same
+algorithm in plain C.
 
-Run ``python -m tests.bench.events`` from the top of the checkout (C where there is a compiler). All take turns, and the best of many
-short turns counts, since the load of a shared machine only ever slows a turn down. C and Python also have to agree on a mean and a rate.
+Run ``python -m tests.bench.events`` from the top of the checkout (C where there is a compiler). All
+take turns, and the best of many short turns counts, since the load of a shared machine only ever
+slows a turn down. C and Python also have to agree on a mean and a rate.
 """
 
 from __future__ import annotations
@@ -23,7 +25,12 @@ from spn.simulation.engines.setup import prepare
 from tests.bench import events_in_c
 from tests.simulation.nets import gives, takes
 
-WANTED = {"64 workers, two links": 5.0, "fine-grained training": 3.0, "1,000 workers, one lock": 1.0}  # million firings per CPU second
+# million firings per CPU second
+WANTED = {
+    "64 workers, two links": 5.0,
+    "fine-grained training": 3.0,
+    "1,000 workers, one lock": 1.0,
+}
 TO_C = 0.7
 TURNS = 15
 FIRINGS = 300_000
@@ -40,7 +47,9 @@ def gamma(mean: float, cv: float) -> Gamma:
 
 
 def cluster(workers: int) -> Net:
-    """Workers that pull, load, go forward and backward, compress, and push. All pulls share one link, all pushes another."""
+    """Workers that pull, load, go forward and backward, compress, and push. All pulls share one
+    link, all pushes another.
+    """
     stages: tuple[tuple[str, Distribution, str], ...] = (
         ("pull", gamma(1.0, 0.3), "down"),
         ("load", lognormal(20.0, 0.5), ""),
@@ -50,7 +59,10 @@ def cluster(workers: int) -> Net:
         ("push", gamma(1.0, 0.3), "up"),
     )
     names = [f"{stage}{w}" for w in range(workers) for stage, _, _ in stages]
-    following = {name: names[k + 1 - (len(stages) if k % len(stages) == len(stages) - 1 else 0)] for k, name in enumerate(names)}
+    following = {
+        name: names[k + 1 - (len(stages) if k % len(stages) == len(stages) - 1 else 0)]
+        for k, name in enumerate(names)
+    }
     return Net(
         places=tuple(Place(name=f"at_{n}", initial=int(n.startswith("pull"))) for n in names),
         transitions=tuple(
@@ -68,8 +80,9 @@ def cluster(workers: int) -> Net:
 
 
 def layers(workers: int, depth: int) -> Net:
-    """Each worker goes through all layers forward and back; a layer is updated once all have its gradient, and gone through again with the
-    update only."""
+    """Each worker goes through all layers forward and back; a layer is updated once all have its
+    gradient, and gone through again with the update only.
+    """
     places, transitions = [], []
     for w in range(workers):
         steps = [f"f{w}_{k}" for k in range(depth)] + [f"b{w}_{k}" for k in reversed(range(depth))]
@@ -80,7 +93,13 @@ def layers(workers: int, depth: int) -> Net:
             forward = here.startswith("f")
             other = takes(f"p{w}_{layer}") if forward else gives(f"g_{layer}")
             distribution: Distribution = lognormal(1.0, 0.2) if forward else gamma(2.0, 0.3)
-            transitions.append(Timed(name=here, distribution=distribution, arcs=(takes(f"at_{here}"), other, gives(f"at_{after}"))))
+            transitions.append(
+                Timed(
+                    name=here,
+                    distribution=distribution,
+                    arcs=(takes(f"at_{here}"), other, gives(f"at_{after}")),
+                )
+            )
     for k in range(depth):
         places.append(Place(name=f"g_{k}"))
         arcs = (takes(f"g_{k}", workers), *(gives(f"p{w}_{k}") for w in range(workers)))
@@ -89,15 +108,31 @@ def layers(workers: int, depth: int) -> Net:
 
 
 def locked(workers: int, load: float) -> Net:
-    """Workers that compute, take the one lock, and hold it; ``load``: the lock's, were there no waiting."""
+    """Workers that compute, take the one lock, and hold it; ``load``: the lock's, were there no
+    waiting.
+    """
     hold = load / workers
     places, transitions = [Place(name="lock", initial=1)], []
     for w in range(workers):
-        places += [Place(name=f"idle{w}", initial=1), Place(name=f"ready{w}"), Place(name=f"holding{w}")]
+        places += [
+            Place(name=f"idle{w}", initial=1),
+            Place(name=f"ready{w}"),
+            Place(name=f"holding{w}"),
+        ]
         transitions += [
-            Timed(name=f"compute{w}", distribution=lognormal(1.0, 0.4), arcs=(takes(f"idle{w}"), gives(f"ready{w}"))),
-            Immediate(name=f"acquire{w}", arcs=(takes(f"ready{w}"), takes("lock"), gives(f"holding{w}"))),
-            Timed(name=f"update{w}", distribution=gamma(hold, 0.5), arcs=(takes(f"holding{w}"), gives(f"idle{w}"), gives("lock"))),
+            Timed(
+                name=f"compute{w}",
+                distribution=lognormal(1.0, 0.4),
+                arcs=(takes(f"idle{w}"), gives(f"ready{w}")),
+            ),
+            Immediate(
+                name=f"acquire{w}", arcs=(takes(f"ready{w}"), takes("lock"), gives(f"holding{w}"))
+            ),
+            Timed(
+                name=f"update{w}",
+                distribution=gamma(hold, 0.5),
+                arcs=(takes(f"holding{w}"), gives(f"idle{w}"), gives("lock")),
+            ),
         ]
     return Net(places=tuple(places), transitions=tuple(transitions))
 
@@ -136,9 +171,20 @@ def main() -> int:
         beside = "no C compiler"
         if found is not None:
             (mean, rate), theirs = engine.totals() / engine.time, found[2] / 1e6
-            beside = f"C {theirs:.2f} M: ratio {ours / theirs:.2f}; mean {mean:.4g} and {found[0]:.4g}, rate {rate:.4g} and {found[1]:.4g}"
-            wrong += [] if close(mean, found[0]) and close(rate, found[1]) and ours >= TO_C * theirs else [name]
-        print(f"{name} ({len(watched[0].transitions)} transitions): {ours:.2f} M firings/s (wanted {wanted:g}); {beside}", flush=True)
+            beside = (
+                f"C {theirs:.2f} M: ratio {ours / theirs:.2f}; mean {mean:.4g} and "
+                f"{found[0]:.4g}, rate {rate:.4g} and {found[1]:.4g}"
+            )
+            wrong += (
+                []
+                if close(mean, found[0]) and close(rate, found[1]) and ours >= TO_C * theirs
+                else [name]
+            )
+        print(
+            f"{name} ({len(watched[0].transitions)} transitions): {ours:.2f} M firings/s (wanted "
+            f"{wanted:g}); {beside}",
+            flush=True,
+        )
         wrong += [name] if ours < wanted else []
     return 1 if wrong else 0
 

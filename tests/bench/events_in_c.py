@@ -1,4 +1,6 @@
-"""The event queue in plain C (events.c), where there is a C compiler: what a net of general distributions costs there."""
+"""The event queue in plain C (events.c), where there is a C compiler: what a net of general
+distributions costs there.
+"""
 
 from __future__ import annotations
 
@@ -42,14 +44,24 @@ def whole(arc: object) -> int:
 
 
 def numbers(net: Net, place: str, transition: str, firings: int) -> Iterable[float]:
-    """The net as the program reads it. Links are used one at a time, without weights and caps; each transition runs one clock at most."""
+    """The net as the program reads it. Links are used one at a time, without weights and caps; each
+    transition runs one clock at most.
+    """
     places = {p.name: i for i, p in enumerate(net.places)}
     compiled = compile_net(net)
     reach = compiled.dependencies
     names = [t.name for t in net.transitions]
     for table in ((TAIL,), *tables(), (NORMAL_TAIL,), *normal_tables()):
         yield from table
-    yield from (len(places), len(names), len(net.links), len(reach.crowds), places[place], names.index(transition), firings)
+    yield from (
+        len(places),
+        len(names),
+        len(net.links),
+        len(reach.crowds),
+        places[place],
+        names.index(transition),
+        firings,
+    )
     yield from (p.initial for p in net.places)
     yield from (float(link.capacity) for link in net.links)
     for k, crowd in enumerate(reach.crowds):
@@ -60,24 +72,43 @@ def numbers(net: Net, place: str, transition: str, firings: int) -> Iterable[flo
         yield from transition_numbers(net, places, reach, i, t)
 
 
-def transition_numbers(net: Net, places: dict[str, int], reach: Dependencies, i: int, t: Transition) -> Iterable[float]:
+def transition_numbers(
+    net: Net, places: dict[str, int], reach: Dependencies, i: int, t: Transition
+) -> Iterable[float]:
     assert all(a.kind in (ArcKind.INPUT, ArcKind.OUTPUT) for a in t.arcs)
     links = [link.name for link in net.links]
     yield from coded(t.distribution) if isinstance(t, Timed) else (0, 0, 0)
-    yield links.index(t.transfer.links[0]) if isinstance(t, Timed) and t.transfer is not None else -1
+    yield (
+        links.index(t.transfer.links[0]) if isinstance(t, Timed) and t.transfer is not None else -1
+    )
     inputs = [(places[a.place], whole(a)) for a in t.arcs if a.kind is ArcKind.INPUT]
     outputs = [(places[a.place], whole(a)) for a in t.arcs if a.kind is ArcKind.OUTPUT]
     bounds = [(p, c - k) for p, k in outputs if (c := net.places[p].capacity) is not None]
-    by = {p: sum(k for q, k in outputs if q == p) - sum(k for q, k in inputs if q == p) for p, _ in (*inputs, *outputs)}
+    by = {
+        p: sum(k for q, k in outputs if q == p) - sum(k for q, k in inputs if q == p)
+        for p, _ in (*inputs, *outputs)
+    }
     changes = [(p, k) for p, k in by.items() if k]
     crowded = {places[c.place] for c in reach.crowds if i in c.members}
-    lists = [inputs, bounds, changes, *([(k,) for k in found[i]] for found in (reach.near_timed, reach.near_immediates, reach.crowds_met))]
+    lists = [
+        inputs,
+        bounds,
+        changes,
+        *(
+            [(k,) for k in found[i]]
+            for found in (reach.near_timed, reach.near_immediates, reach.crowds_met)
+        ),
+    ]
     for items in [*lists, *([[x for x in inputs if x[0] not in crowded]] if crowded else [])]:
         yield from (len(items), *(x for item in items for x in item))
 
 
-def best(net: Net, place: str, transition: str, firings: int = 1_000_000, turns: int = 5) -> tuple[float, float, float] | None:
-    """Mean tokens of the place, firings per second of the transition, and the most firings per CPU second; None without a compiler."""
+def best(
+    net: Net, place: str, transition: str, firings: int = 1_000_000, turns: int = 5
+) -> tuple[float, float, float] | None:
+    """Mean tokens of the place, firings per second of the transition, and the most firings per CPU
+    second; None without a compiler.
+    """
     with tempfile.TemporaryDirectory() as folder:
         program = build(folder, SOURCE)
         if program is None:

@@ -1,4 +1,5 @@
-"""Firings per CPU second of the compiled simulator, by the method that it chooses, on shipped models.
+"""Firings per CPU second of the compiled simulator, by the method that it chooses, on shipped
+models.
 
 Run ``python -m tests.bench.models`` from the top of the checkout.
 """
@@ -30,7 +31,9 @@ def speed(name: str, parameters: dict[str, int]) -> float:
     """The best of several turns, since the load of a shared machine only ever slows one down."""
     model = load(f"{name}.spn", params=dict(parameters))
     wanted = primitives(model.measures[0].body, model.net)
-    simulator = Simulator(model.net, wanted, 1, Control(n_jobs=1, max_seconds=3600, max_firings=1e12))
+    simulator = Simulator(
+        model.net, wanted, 1, Control(n_jobs=1, max_seconds=3600, max_firings=1e12)
+    )
     engine = simulator.trajectory(0, kernel=True)
     engine.run(1000, float("inf"))
     best = 0.0

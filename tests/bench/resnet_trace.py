@@ -1,8 +1,10 @@
-"""A generator of one-worker traces like those of TensorFlow 1 with a parameter server: StepStats in JSON, a file a step.
+"""A generator of one-worker traces like those of TensorFlow 1 with a parameter server: StepStats in
+JSON, a file a step.
 
-The network is like ResNet-50: 161 parameter tensors of 25.6 million numbers in 53 convolutions, their normalisations, and one dense layer.
-Every layer has an operation of the forward and one of the backward pass, with times in proportion to its work, spread by a gamma distribution;
-parameters are received one after another, gradients are sent as they are made.
+The network is like ResNet-50: 161 parameter tensors of 25.6 million numbers in 53 convolutions,
+their normalisations, and one dense layer. Every layer has an operation of the forward and one of
+the backward pass, with times in proportion to its work, spread by a gamma distribution; parameters
+are received one after another, gradients are sent as they are made.
 """
 
 from __future__ import annotations
@@ -13,7 +15,10 @@ from pathlib import Path
 
 import numpy as np
 
-WORKER, SERVER = "/job:worker/replica:0/task:0/device:CPU:0", "/job:ps/replica:0/task:0/device:CPU:0"
+WORKER, SERVER = (
+    "/job:worker/replica:0/task:0/device:CPU:0",
+    "/job:ps/replica:0/task:0/device:CPU:0",
+)
 EPOCH = 1_700_000_000_000_000_000
 
 
@@ -27,7 +32,9 @@ class Layer:
 
 
 def resnet50() -> list[Layer]:
-    """The 54 layers with parameters: name, kernel and normalisation (scale and shift) in 4-byte numbers, multiply-adds as work."""
+    """The 54 layers with parameters: name, kernel and normalisation (scale and shift) in 4-byte
+    numbers, multiply-adds as work.
+    """
     layers = [Layer("conv1", _conv(3, 64, 7), 64 * 3 * 49 * 112**2)]
     channels, side = 64, 56
     for stage, (blocks, width) in enumerate(((3, 64), (4, 128), (6, 256), (3, 512)), start=2):
@@ -36,7 +43,9 @@ def resnet50() -> list[Layer]:
             name = f"conv{stage}_{block + 1}"
             shapes = [("a", channels, width, 1), ("b", width, width, 3), ("c", width, 4 * width, 1)]
             shapes += [("d", channels, 4 * width, 1)] if block == 0 else []
-            layers += [Layer(name + x, _conv(i, o, k), i * o * k * k * side**2) for x, i, o, k in shapes]
+            layers += [
+                Layer(name + x, _conv(i, o, k), i * o * k * k * side**2) for x, i, o, k in shapes
+            ]
             channels = 4 * width
     return [*layers, Layer("fc", (2048 * 1000 * 4, 1000 * 4), 2048 * 1000)]
 
@@ -63,10 +72,14 @@ def step(
     update: float = 1e-3,
     shuffle: bool = False,
 ) -> Recorded:
-    """A step of one worker that computes for ``compute`` seconds in the mean over links of ``rate`` bytes/s; ``update``: seconds a step."""
+    """A step of one worker that computes for ``compute`` seconds in the mean over links of ``rate``
+    bytes/s; ``update``: seconds a step.
+    """
     total = sum(layer.work for layer in layers)
     nodes = _Nodes()
-    tensors = [(f"{layer.name}/p{k}", size) for layer in layers for k, size in enumerate(layer.tensors)]
+    tensors = [
+        (f"{layer.name}/p{k}", size) for layer in layers for k, size in enumerate(layer.tensors)
+    ]
     arrival, now = {}, 0.0
     for j in rng.permutation(len(tensors)) if shuffle else range(len(tensors)):
         name, size = tensors[j]
@@ -110,7 +123,9 @@ def _backward(
             nodes.received(gradient, WORKER, SERVER, size, at, line)
             free = max(free, line)
             done = free + update * size / total
-            nodes.add(SERVER, f"update/{layer.name}/p{k}", "ApplyGradientDescent", (gradient,), free, done)
+            nodes.add(
+                SERVER, f"update/{layer.name}/p{k}", "ApplyGradientDescent", (gradient,), free, done
+            )
             free = done
     return Recorded(stats=nodes.stats(), seconds=max(at, free))
 
@@ -125,14 +140,34 @@ class _Nodes:
     def __init__(self) -> None:
         self.of: dict[str, list[dict[str, object]]] = {WORKER: [], SERVER: []}
 
-    def add(self, device: str, name: str, op: str, inputs: tuple[str, ...], begin: float, end: float, **more: object) -> None:
+    def add(
+        self,
+        device: str,
+        name: str,
+        op: str,
+        inputs: tuple[str, ...],
+        begin: float,
+        end: float,
+        **more: object,
+    ) -> None:
         self._node(device, name, f"{name} = {op}({', '.join(inputs)})", begin, end)
 
-    def received(self, tensor: str, source: str, target: str, size: int, begin: float, end: float) -> None:
+    def received(
+        self, tensor: str, source: str, target: str, size: int, begin: float, end: float
+    ) -> None:
         output = [{"tensorDescription": {"allocationDescription": {"requestedBytes": str(size)}}}]
-        self._node(target, "RecvTensor", f"[{size}B] edge_1_{tensor} from {source} to {target}", begin, end, output=output)
+        self._node(
+            target,
+            "RecvTensor",
+            f"[{size}B] edge_1_{tensor} from {source} to {target}",
+            begin,
+            end,
+            output=output,
+        )
 
-    def _node(self, device: str, name: str, label: str, begin: float, end: float, **more: object) -> None:
+    def _node(
+        self, device: str, name: str, label: str, begin: float, end: float, **more: object
+    ) -> None:
         start = EPOCH + round(begin * 1e9)
         last = max(1, EPOCH + round(end * 1e9) - start)
         times = {
@@ -144,11 +179,19 @@ class _Nodes:
         self.of[device].append({"nodeName": name, "timelineLabel": label, **times, **more})
 
     def stats(self) -> dict[str, object]:
-        return {"devStats": [{"device": device, "nodeStats": nodes} for device, nodes in self.of.items()]}
+        return {
+            "devStats": [
+                {"device": device, "nodeStats": nodes} for device, nodes in self.of.items()
+            ]
+        }
 
 
-def write_trace(folder: Path, layers: list[Layer], steps: int, seed: int, **options: float) -> list[Path]:
-    """Files of so many steps in a folder, each beginning a second after the one before has ended."""
+def write_trace(
+    folder: Path, layers: list[Layer], steps: int, seed: int, **options: float
+) -> list[Path]:
+    """Files of so many steps in a folder, each beginning a second after the one before has
+    ended.
+    """
     rng = np.random.default_rng(seed)
     paths = []
     for i in range(steps):

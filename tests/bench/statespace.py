@@ -1,8 +1,9 @@
-"""Time and memory of building state spaces: ``python -m tests.bench.statespace [net ...]`` from the top of the checkout.
+"""Time and memory of building state spaces: ``python -m tests.bench.statespace [net ...]`` from the
+top of the checkout.
 
-Beside each, where ``stormpy`` is installed (``pip install -e ".[bench]"``) and the net has no immediates, Storm's sparse builder on the
-same net written in PRISM's language, in the same run. Times are CPU seconds of the process, the best of some turns; bytes are those of the
-arrays.
+Beside each, where ``stormpy`` is installed (``pip install -e ".[bench]"``) and the net has no
+immediates, Storm's sparse builder on the same net written in PRISM's language, in the same run.
+Times are CPU seconds of the process, the best of some turns; bytes are those of the arrays.
 """
 
 from __future__ import annotations
@@ -30,7 +31,13 @@ def cycle(jobs: int, rates: list[float], delays: tuple[int, ...] = ()) -> Net:
     for i in range(len(rates)):
         b.place(f"p{i}", jobs * (i == 0))
     for i, rate in enumerate(rates):
-        b.timed(f"t{i}", f"p{i}", f"p{(i + 1) % len(rates)}", rate=rate, servers="inf" if i in delays else 1)
+        b.timed(
+            f"t{i}",
+            f"p{i}",
+            f"p{(i + 1) % len(rates)}",
+            rate=rate,
+            servers="inf" if i in delays else 1,
+        )
     return b.build()
 
 
@@ -71,25 +78,39 @@ def prism(net: Net) -> str:
     distribution = distribution_rates(net)
     names = {p.name: f"v{i}" for i, p in enumerate(net.places)}
     total = sum(p.initial for p in net.places)
-    lines = ["ctmc", "module net", *(f"{names[p.name]} : [0..{total}] init {p.initial};" for p in net.places)]
-    for t, (rule, transition) in enumerate(zip(rules(net).transitions, net.transitions, strict=True)):
+    lines = [
+        "ctmc",
+        "module net",
+        *(f"{names[p.name]} : [0..{total}] init {p.initial};" for p in net.places),
+    ]
+    for t, (rule, transition) in enumerate(
+        zip(rules(net).transitions, net.transitions, strict=True)
+    ):
         assert isinstance(transition, Timed)
         change: dict[str, int] = {}
         for arc in transition.arcs:
             sign = {ArcKind.INPUT: -1, ArcKind.OUTPUT: 1}[arc.kind]
             change[arc.place] = change.get(arc.place, 0) + sign * int(arc.multiplicity.value)
-        guard = " & ".join(f"{names[net.places[g.place].name]} >= {g.constant}" for g in rule.inputs)
+        guard = " & ".join(
+            f"{names[net.places[g.place].name]} >= {g.constant}" for g in rule.inputs
+        )
         speed = transition.speed.value
         rate = f"{distribution[t] * float(speed)!r}"
         if transition.servers != 1:
             rate += f" * {names[net.places[rule.inputs[0].place].name]}"
-        moves = " & ".join(f"({names[p]}' = {names[p]} {'+' if k > 0 else '-'} {abs(k)})" for p, k in change.items() if k)
+        moves = " & ".join(
+            f"({names[p]}' = {names[p]} {'+' if k > 0 else '-'} {abs(k)})"
+            for p, k in change.items()
+            if k
+        )
         lines.append(f"<> {guard} -> {rate} : {moves};")
     return "\n".join([*lines, "endmodule"])
 
 
 def storm(net: Net) -> tuple[float, int] | None:
-    """CPU seconds and states of Storm's sparse builder; None where it is not installed or the net has immediates."""
+    """CPU seconds and states of Storm's sparse builder; None where it is not installed or the net
+    has immediates.
+    """
     try:
         import stormpy
     except ImportError:
@@ -118,7 +139,8 @@ def row(name: str, turns: int) -> str:
     beside = "" if other is None else f"{other[0]:.2f} s"
     assert other is None or other[1] == space.n, "Storm finds other states"
     return (
-        f"| {name} | {space.n:,} | {len(space.rates.values):,} | {best:.3f} s | {space.n / best / 1e6:.1f} M/s"
+        f"| {name} | {space.n:,} | {len(space.rates.values):,} | {best:.3f} s | "
+        f"{space.n / best / 1e6:.1f} M/s"
         f" | {states:.0f} B | {whole:.0f} B | {beside} |"
     )
 

@@ -1,4 +1,6 @@
-"""Nets of the shared cases (net.json) made with the builder. A format of the tests only, not of the product."""
+"""Nets of the shared cases (net.json) made with the builder. A format of the tests only, not of the
+product.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +11,38 @@ from pathlib import Path
 from typing import Any
 
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.families import Beta, Erlang, Gamma, HyperExponential, Lognormal, Pareto, Triangular, Uniform, Weibull
-from spn.core.expr.nodes import Binary, BinaryOp, Function, Node, Number, Operand, as_node, call, tokens
+from spn.core.distributions.families import (
+    Beta,
+    Erlang,
+    Gamma,
+    HyperExponential,
+    Lognormal,
+    Pareto,
+    Triangular,
+    Uniform,
+    Weibull,
+)
+from spn.core.expr.nodes import (
+    Binary,
+    BinaryOp,
+    Function,
+    Node,
+    Number,
+    Operand,
+    as_node,
+    call,
+    tokens,
+)
 from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Net
 
 MEMORY = {"enabling": "restart", "age": "resume", "identical": "repeat"}
-ARITHMETIC = {ast.Add: BinaryOp.ADD, ast.Sub: BinaryOp.SUB, ast.Mult: BinaryOp.MUL, ast.Div: BinaryOp.DIV}
+ARITHMETIC = {
+    ast.Add: BinaryOp.ADD,
+    ast.Sub: BinaryOp.SUB,
+    ast.Mult: BinaryOp.MUL,
+    ast.Div: BinaryOp.DIV,
+}
 COMPARISON = {
     ast.Eq: BinaryOp.EQ,
     ast.NotEq: BinaryOp.NE,
@@ -52,7 +79,9 @@ def _node(n: ast.expr) -> Node:
         case ast.BoolOp(op=op, values=values):
             whole = _node(values[0])
             for v in values[1:]:
-                whole = Binary(BinaryOp.AND if isinstance(op, ast.And) else BinaryOp.OR, whole, _node(v))
+                whole = Binary(
+                    BinaryOp.AND if isinstance(op, ast.And) else BinaryOp.OR, whole, _node(v)
+                )
             return whole
         case ast.Call(func=ast.Name(id=name), args=args):
             return call(Function(name), *(_node(a) for a in args))
@@ -71,26 +100,43 @@ def net(data: dict[str, Any]) -> Net:
 def _transition(b: NetBuilder, t: dict[str, Any], arcs: list[dict[str, Any]]) -> None:
     name = t["id"]
     common: dict[str, Any] = {
-        "inputs": _merged((a["from"], a["weight"]) for a in arcs if a["to"] == name and a["kind"] == "normal"),
+        "inputs": _merged(
+            (a["from"], a["weight"]) for a in arcs if a["to"] == name and a["kind"] == "normal"
+        ),
         "outputs": _merged((a["to"], a["weight"]) for a in arcs if a["from"] == name),
-        "inhibitors": _merged((a["from"], a["weight"]) for a in arcs if a["to"] == name and a["kind"] == "inhibitor"),
+        "inhibitors": _merged(
+            (a["from"], a["weight"]) for a in arcs if a["to"] == name and a["kind"] == "inhibitor"
+        ),
         "when": None if t.get("guard") is None else expression(t["guard"]),
     }
     if t["timing"] == "immediate":
-        b.immediate(name, **common, weight=expression(t.get("weight", 1)), priority=int(t.get("priority", 1)))
+        b.immediate(
+            name,
+            **common,
+            weight=expression(t.get("weight", 1)),
+            priority=int(t.get("priority", 1)),
+        )
         return
     common["servers"] = t.get("servers", 1)
     common["memory"] = MEMORY[t.get("memory", "enabling")]
     if t["timing"] == "exponential":
         b.timed(name, **common, rate=expression(t["rate"]))
     else:
-        b.timed(name, **common, distribution=Fraction(t["delay"]) if t["timing"] == "deterministic" else distribution(t["distribution"]))
+        b.timed(
+            name,
+            **common,
+            distribution=Fraction(t["delay"])
+            if t["timing"] == "deterministic"
+            else distribution(t["distribution"]),
+        )
 
 
 def _merged(arcs: Any) -> dict[str, Operand]:
     found: dict[str, Operand] = {}
     for place, weight in arcs:
-        found[place] = as_node(found[place]) + expression(weight) if place in found else expression(weight)
+        found[place] = (
+            as_node(found[place]) + expression(weight) if place in found else expression(weight)
+        )
     return found
 
 

@@ -1,8 +1,10 @@
-"""Every model file of the project: its own expectations by the exact solver or by simulation, and the two engines against each other.
+"""Every model file of the project: its own expectations by the exact solver or by simulation, and
+the two engines against each other.
 
-Exact values must meet the file's tolerance. The interval of a simulated difference of both sides must hold 0, at the level of 4 standard
-errors of the normal distribution, Student's t taken into account (false-alarm probability 6.4e-5 a value; seeds are fixed). Models with general
-distributions are also turned into an exponential twin (same means, no latency) that both engines can take.
+Exact values must meet the file's tolerance. The interval of a simulated difference of both sides
+must hold 0, at the level of 4 standard errors of the normal distribution, Student's t taken into
+account (false-alarm probability 6.4e-5 a value; seeds are fixed). Models with general distributions
+are also turned into an exponential twin (same means, no latency) that both engines can take.
 """
 
 from __future__ import annotations
@@ -29,7 +31,9 @@ LARGE = {"kanban4"}
 SEED = 20261130
 FOUR_SIGMA = 0.99993666  # P(|Z| < 4)
 ROUNDING = 1e-9  # of a deterministic cycle, whose interval has no width
-LIMIT = 1e-5  # what settings near a limit (a spread of 1e-6 for a constant) leave, where the expectation has a tolerance at all
+# what settings near a limit (a spread of 1e-6 for a constant) leave, where the expectation has a
+# tolerance at all
+LIMIT = 1e-5
 
 
 def name(path: Path) -> str:
@@ -40,7 +44,9 @@ FAST = [pytest.param(f, id=name(f)) for f in FILES if f.stem not in LARGE]
 
 
 def sides(model: Model) -> Model:
-    """The model with, for each expectation, the measures ``right K`` and ``gap K`` (left - right) in place of its own."""
+    """The model with, for each expectation, the measures ``right K`` and ``gap K`` (left - right)
+    in place of its own.
+    """
     measures = []
     for k, e in enumerate(model.expectations):
         measures.append(Measure(name=f"right {k}", body=e.right))
@@ -49,13 +55,17 @@ def sides(model: Model) -> Model:
 
 
 def settings(path: Path) -> list[Model]:
-    """The model at the values that each group of its expectations asks for (``where``), with these expectations alone."""
+    """The model at the values that each group of its expectations asks for (``where``), with these
+    expectations alone.
+    """
     model = load(path)
     groups = list(dict.fromkeys(e.where for e in model.expectations))
     found = []
     for where in groups:
         at = load(path, params=dict(where)) if where else model
-        found.append(replace(at, expectations=tuple(e for e in at.expectations if e.where == where)))
+        found.append(
+            replace(at, expectations=tuple(e for e in at.expectations if e.where == where))
+        )
     return found
 
 
@@ -84,38 +94,63 @@ def test_expectations_hold_exactly(path: Path) -> None:
         result = solve(sides(model), method="ctmc")
         assert result.converged
         for k, e in enumerate(model.expectations):
-            assert holds(e, result[f"gap {k}"], result[f"right {k}"], 0.0), (e, result[f"gap {k}"], result[f"right {k}"])
+            assert holds(e, result[f"gap {k}"], result[f"right {k}"], 0.0), (
+                e,
+                result[f"gap {k}"],
+                result[f"right {k}"],
+            )
 
 
 @pytest.mark.parametrize("path", FAST)
 def test_expectations_hold_in_simulation(path: Path) -> None:
     for model in settings(path):
-        result = simulate(sides(model), seed=SEED, precision=0.01, confidence=FOUR_SIGMA, max_firings=2_000_000)
+        result = simulate(
+            sides(model), seed=SEED, precision=0.01, confidence=FOUR_SIGMA, max_firings=2_000_000
+        )
         for k, e in enumerate(model.expectations):
             gap = result.measures[f"gap {k}"]
             right = result[f"right {k}"]
             assert gap.half_width is not None and math.isfinite(gap.half_width)
             slack = gap.half_width + (LIMIT if e.where and e.tolerance else ROUNDING) * abs(right)
-            assert holds(replace(e, tolerance=Fraction(0)) if e.op == "==" else e, gap.value, right, slack), (e, gap, right)
+            assert holds(
+                replace(e, tolerance=Fraction(0)) if e.op == "==" else e, gap.value, right, slack
+            ), (e, gap, right)
 
 
 def exponential(t: Transition) -> Transition:
-    """The same with an exponential distribution of the same mean; constants of 0, which start-up costs are unless set, become 10 ms."""
-    if not isinstance(t, Timed) or t.distribution.phase_type() is not None or not t.distribution.mean() < math.inf:
+    """The same with an exponential distribution of the same mean; constants of 0, which start-up
+    costs are unless set, become 10 ms.
+    """
+    if (
+        not isinstance(t, Timed)
+        or t.distribution.phase_type() is not None
+        or not t.distribution.mean() < math.inf
+    ):
         return replace(t, memory=Memory.RESTART) if isinstance(t, Timed) else t
     transfer = None if t.transfer is None else replace(t.transfer, latency=Fraction(0))
-    return replace(t, distribution=Exponential(rate=1 / (t.distribution.mean() or 0.01)), transfer=transfer, memory=Memory.RESTART)
+    return replace(
+        t,
+        distribution=Exponential(rate=1 / (t.distribution.mean() or 0.01)),
+        transfer=transfer,
+        memory=Memory.RESTART,
+    )
 
 
 def twin(net: Net) -> Net:
     return replace(net, transitions=tuple(exponential(t) for t in net.transitions))
 
 
-MANY_NETS = {"library"}  # whose files hold examples that have nothing to do with each other: their markings multiply
+# whose files hold examples that have nothing to do with each other: their markings multiply
+MANY_NETS = {"library"}
 
 
 @pytest.mark.parametrize(
-    "path", [pytest.param(f, id=name(f)) for f in FILES if f.parent.parent.name == "models" and f.parent.name not in MANY_NETS]
+    "path",
+    [
+        pytest.param(f, id=name(f))
+        for f in FILES
+        if f.parent.parent.name == "models" and f.parent.name not in MANY_NETS
+    ],
 )
 def test_solver_and_simulator_agree(path: Path) -> None:
     model = load(path)
@@ -123,7 +158,9 @@ def test_solver_and_simulator_agree(path: Path) -> None:
     if not model.measures:
         model = sides(model)
     exact = solve(model, method="ctmc")
-    estimate = simulate(model, seed=SEED, precision=0.02, confidence=FOUR_SIGMA, max_firings=2_000_000)
+    estimate = simulate(
+        model, seed=SEED, precision=0.02, confidence=FOUR_SIGMA, max_firings=2_000_000
+    )
     for m in model.measures:
         found = estimate.measures[m.name]
         assert found.half_width is not None and math.isfinite(found.half_width)

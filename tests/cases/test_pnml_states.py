@@ -1,4 +1,6 @@
-"""The state spaces of the shared P/T nets: counts as published or found by brute force, and unbounded ones recognised."""
+"""The state spaces of the shared P/T nets: counts as published or found by brute force, and
+unbounded ones recognised.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,8 @@ pnml = pytest.importorskip("spn.io.pnml")
 
 SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases" / "pnml"
 CASES = sorted(f.parent for f in SHARED.glob("*/expected.json")) if SHARED.is_dir() else []
-SLOW = {"mcc-kanban-00005", "mcc-globalresallocation-3-unf"}  # 2.5 million markings; 4,791 transitions
+# 2.5 million markings; 4,791 transitions
+SLOW = {"mcc-kanban-00005", "mcc-globalresallocation-3-unf"}
 
 needs_cases = pytest.mark.skipif(not CASES, reason="the shared cases are not beside this checkout")
 
@@ -51,4 +54,6 @@ def test_counts(folder: Path) -> None:
             states(net)
         return
     found = figures(states(net))
-    assert {k: found[k] for k in found if expected.get(k) is not None} == {k: expected[k] for k in found if expected.get(k) is not None}
+    assert {k: found[k] for k in found if expected.get(k) is not None} == {
+        k: expected[k] for k in found if expected.get(k) is not None
+    }

@@ -1,8 +1,10 @@
-"""The shared cases with known right answers: exponential and phase-type nets by the exact solver, all of them by the simulator.
+"""The shared cases with known right answers: exponential and phase-type nets by the exact solver,
+all of them by the simulator.
 
-The exact values must agree to 1e-8, and so must the number of tangible markings where no phases multiply it. A simulated value must lie
-in its own interval at the level of 4 standard errors of the normal distribution, Student's t taken into account: a false alarm has probability
-6.4e-5 a value, and the seeds are fixed.
+The exact values must agree to 1e-8, and so must the number of tangible markings where no phases
+multiply it. A simulated value must lie in its own interval at the level of 4 standard errors of the
+normal distribution, Student's t taken into account: a false alarm has probability 6.4e-5 a value,
+and the seeds are fixed.
 """
 
 from __future__ import annotations
@@ -21,7 +23,11 @@ from spn.core.net.model import Net, timed_transitions
 from tests.cases.net_json import expression, load
 
 SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases"
-CASES = sorted(f.parent for group in ("analytic", "bench") for f in (SHARED / group).glob("*/net.json")) if SHARED.is_dir() else []
+CASES = (
+    sorted(f.parent for group in ("analytic", "bench") for f in (SHARED / group).glob("*/net.json"))
+    if SHARED.is_dir()
+    else []
+)
 LARGE = {"kanban4"}  # 454,475 markings: checked in tests/verify
 FOUR_SIGMA = 0.99993666  # P(|Z| < 4)
 PRECISION = 0.008  # of that interval, relative: 0.2 % a standard error
@@ -46,12 +52,18 @@ def model(folder: Path) -> tuple[Model, dict[str, float], dict[str, Any]]:
     net, expected = load(folder)
     asked = questions(net, expected)
     measures = tuple(Measure(name=name, body=body) for name, (body, _) in asked.items())
-    return Model(name=folder.name, net=net, measures=measures, unitless=True), {n: v for n, (_, v) in asked.items()}, expected
+    return (
+        Model(name=folder.name, net=net, measures=measures, unitless=True),
+        {n: v for n, (_, v) in asked.items()},
+        expected,
+    )
 
 
 @needs_cases
 def test_by_other_exact_methods() -> None:
-    """Those that are no Markov chains and yet solved exactly: constant delays, repeated work. There are some, and all are right."""
+    """Those that are no Markov chains and yet solved exactly: constant delays, repeated work. There
+    are some, and all are right.
+    """
     from spn.core.result import Result
     from spn.solvers import may_solve
     from spn.solvers.selection import exactly
@@ -67,7 +79,10 @@ def test_by_other_exact_methods() -> None:
 
 
 @needs_cases
-@pytest.mark.parametrize("name", ["md1k-4", "md1k10", "fork-join-det-exp", "rejuvenation-det-clock", "preempt-repeat-det"])
+@pytest.mark.parametrize(
+    "name",
+    ["md1k-4", "md1k10", "fork-join-det-exp", "rejuvenation-det-clock", "preempt-repeat-det"],
+)
 def test_by_phases(name: str) -> None:
     """One general distribution at a time: 1e-6, and within the error stated."""
     from spn.solvers import solve
@@ -94,7 +109,9 @@ def test_exact(folder: Path) -> None:
     assert result.converged
     for name, value in right.items():
         assert result[name] == pytest.approx(value, rel=1e-8, abs=1e-12), name
-    if "tangible_states" in expected and all(isinstance(t.distribution, Exponential) for t in timed_transitions(m.net)):
+    if "tangible_states" in expected and all(
+        isinstance(t.distribution, Exponential) for t in timed_transitions(m.net)
+    ):
         assert result.details["states"] == expected["tangible_states"]
 
 
@@ -106,11 +123,17 @@ def test_simulated(folder: Path) -> None:
     m, right, _ = model(folder)
     if not right:
         pytest.skip("no long-run value")
-    result = simulate(m, seed=20261130, precision=PRECISION, confidence=FOUR_SIGMA, max_firings=3_000_000)
+    result = simulate(
+        m, seed=20261130, precision=PRECISION, confidence=FOUR_SIGMA, max_firings=3_000_000
+    )
     for name, value in right.items():
         found = result.measures[name]
         assert found.half_width is not None and math.isfinite(found.half_width), name
-        assert abs(found.value - value) <= found.half_width + ROUNDING * max(1.0, abs(value)), (name, found, value)
+        assert abs(found.value - value) <= found.half_width + ROUNDING * max(1.0, abs(value)), (
+            name,
+            found,
+            value,
+        )
 
 
 EXACTLY = {
@@ -133,7 +156,9 @@ EXACTLY = {
 @needs_cases
 @pytest.mark.parametrize("name", EXACTLY)
 def test_no_distribution_is_left_to_the_simulator(name: str) -> None:
-    """What `auto` takes is exact: every case with distributions that are not phase-type, to rounding."""
+    """What `auto` takes is exact: every case with distributions that are not phase-type, to
+    rounding.
+    """
     from spn.solvers import solve
 
     m, right, _ = model(next(f for f in CASES if f.name == name))

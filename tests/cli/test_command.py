@@ -17,16 +17,29 @@ from spn.cli.main import main
 from tests.cli.conftest import MM1K, Run
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMANDS = ("check", "solve", "sensitivity", "simulate", "draw", "fit", "compare", "structure", "bounds", "test")
+COMMANDS = (
+    "check",
+    "solve",
+    "sensitivity",
+    "simulate",
+    "draw",
+    "fit",
+    "compare",
+    "structure",
+    "bounds",
+    "test",
+)
 
 
 def _spawn(*arguments: str, folder: Path) -> subprocess.CompletedProcess[str]:
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "NO_COLOR": "1"}
     command = [sys.executable, "-m", "spn.cli", *arguments]
-    return subprocess.run(command, capture_output=True, text=True, env=environment, cwd=folder, check=False)
+    return subprocess.run(
+        command, capture_output=True, text=True, env=environment, cwd=folder, check=False
+    )
 
 
-# --- help -------------------------------------------------------------------------------------------------------------------------
+# --- help -----------------------------------------------------------------------------------------
 
 
 def test_help_names_every_command_and_exit_code(spn: Run) -> None:
@@ -53,7 +66,11 @@ def test_help_imports_nothing_heavy() -> None:
             print(sorted(sys.modules), file=sys.stderr)
     """
     done = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=True, env={**os.environ, "PYTHONPATH": str(ROOT)}
+        [sys.executable, "-c", code],
+        capture_output=True,
+        text=True,
+        check=True,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
     )
     heavy = ("numpy", "scipy", "numba", "matplotlib", "lark", "graphviz", "rich")
     assert not [m for m in heavy if f"'{m}'" in done.stderr]
@@ -65,7 +82,7 @@ def test_the_version_is_that_of_the_package(spn: Run) -> None:
     assert spn("--version").out == f"spn {__version__}\n"
 
 
-# --- bad input ----------------------------------------------------------------------------------------------------------------------
+# --- bad input ------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -95,7 +112,9 @@ def test_the_version_is_that_of_the_package(spn: Run) -> None:
         (["fit", "trace.json"], 2, "there is no file trace.json"),
     ],
 )  # fmt: skip
-def test_what_people_get_wrong_is_told_on_stderr_with_a_hint(arguments: list[str], code: int, said: str, spn: Run) -> None:
+def test_what_people_get_wrong_is_told_on_stderr_with_a_hint(
+    arguments: list[str], code: int, said: str, spn: Run
+) -> None:
     done = spn(*arguments)
     assert done.code == code
     assert said in done.err
@@ -112,7 +131,10 @@ def test_errors_of_a_model_point_at_the_text(spn: Run) -> None:
 
 
 def test_an_analysis_that_refuses_has_its_own_code(spn: Run) -> None:
-    Path("unbounded.spn").write_text("place q\ntimed t : -> q ~ exp(rate = 1/s)\ntimed u : q -> ~ exp(rate = 2/s)\nmeasure m = E(#q)\n")
+    Path("unbounded.spn").write_text(
+        "place q\ntimed t : -> q ~ exp(rate = 1/s)\ntimed u : q -> ~ exp(rate = 2/s)\nmeasure m "
+        "= E(#q)\n"
+    )
     done = spn("solve", "unbounded.spn", "--method", "ctmc")
     assert (done.code, done.out) == (3, "")
     assert "q" in done.err
@@ -140,7 +162,9 @@ def test_an_interruption_is_no_traceback(spn: Run, monkeypatch: pytest.MonkeyPat
     assert (done.code, done.err) == (130, "error: interrupted\n")
 
 
-def test_memory_that_runs_out_is_a_failure_with_advice(spn: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_memory_that_runs_out_is_a_failure_with_advice(
+    spn: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def huge(*_: object) -> int:
         raise MemoryError
 
@@ -152,9 +176,16 @@ def test_memory_that_runs_out_is_a_failure_with_advice(spn: Run, monkeypatch: py
 
 def test_a_reader_that_goes_away_is_met_in_silence(tmp_path: Path) -> None:
     (tmp_path / "mm1k.spn").write_text(MM1K)
-    command = f'"{sys.executable}" -m spn.cli solve mm1k.spn --json | true; echo "${{PIPESTATUS[0]}}"'
+    command = (
+        f'"{sys.executable}" -m spn.cli solve mm1k.spn --json | true; echo "${{PIPESTATUS[0]}}"'
+    )
     done = subprocess.run(
-        ["bash", "-c", command], capture_output=True, text=True, cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(ROOT)}, check=True
+        ["bash", "-c", command],
+        capture_output=True,
+        text=True,
+        cwd=tmp_path,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+        check=True,
     )
     assert done.stderr == ""
     assert done.stdout.strip() in ("0", "141")
@@ -174,16 +205,25 @@ def test_a_full_disk_is_told(tmp_path: Path) -> None:
 
 
 def test_a_narrow_encoding_is_no_error(tmp_path: Path) -> None:
-    (tmp_path / "mm1k.spn").write_text("place größe = 1\ntimed t : größe -> größe ~ exp(rate = 1/s)\nmeasure länge = E(#größe)\n")
+    (tmp_path / "mm1k.spn").write_text(
+        "place größe = 1\ntimed t : größe -> größe ~ exp(rate = 1/s)\nmeasure länge = E(#größe)\n"
+    )
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTHONIOENCODING": "ascii"}
     done = subprocess.run(
-        [sys.executable, "-m", "spn.cli", "solve", "mm1k.spn"], capture_output=True, text=True, cwd=tmp_path, env=environment, check=False
+        [sys.executable, "-m", "spn.cli", "solve", "mm1k.spn"],
+        capture_output=True,
+        text=True,
+        cwd=tmp_path,
+        env=environment,
+        check=False,
     )
     assert done.returncode == 0
     assert "l?nge" in done.stdout
 
 
-def test_colours_are_for_terminals_that_want_them(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_colours_are_for_terminals_that_want_them(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setattr("sys.stderr.isatty", lambda: True, raising=False)
     monkeypatch.delenv("NO_COLOR", raising=False)
     monkeypatch.setenv("TERM", "xterm")
@@ -194,13 +234,16 @@ def test_colours_are_for_terminals_that_want_them(monkeypatch: pytest.MonkeyPatc
     assert "\033[" not in capsys.readouterr().err
 
 
-# --- check ------------------------------------------------------------------------------------------------------------------------
+# --- check ----------------------------------------------------------------------------------------
 
 
 def test_check_sums_up_a_good_model(spn: Run) -> None:
     done = spn("check", "mm1k.spn")
     assert (done.code, done.err) == (0, "")
-    assert done.out == "mm1k.spn: ok (2 places, 2 transitions, 2 parameters, 3 measures, 1 expectation)\n"
+    assert (
+        done.out
+        == "mm1k.spn: ok (2 places, 2 transitions, 2 parameters, 3 measures, 1 expectation)\n"
+    )
 
 
 def test_check_goes_through_all_files_and_counts_what_it_found(spn: Run) -> None:
@@ -227,10 +270,14 @@ def test_check_as_json(spn: Run) -> None:
     good, bad = json.loads(done.out)
     assert done.code == 1
     assert (good["ok"], good["places"], good["measures"]) == (True, 2, ["rate", "delay", "mean"])
-    assert (bad["ok"], bad["diagnostics"][0]["line"], bad["diagnostics"][0]["column"]) == (False, 2, 16)
+    assert (bad["ok"], bad["diagnostics"][0]["line"], bad["diagnostics"][0]["column"]) == (
+        False,
+        2,
+        16,
+    )
 
 
-# --- solve ------------------------------------------------------------------------------------------------------------------------
+# --- solve ----------------------------------------------------------------------------------------
 
 
 def test_solve_prints_a_table(spn: Run) -> None:
@@ -265,14 +312,21 @@ def test_solve_writes_json_to_a_file(spn: Run) -> None:
     done = spn("solve", "mm1k.spn", "-o", "result.json")
     assert done.code == 0
     assert done.out.startswith("mm1k, ctmc")
-    assert json.loads(Path("result.json").read_text())["measures"]["mean"]["value"] == pytest.approx(4 / 7)
+    assert json.loads(Path("result.json").read_text())["measures"]["mean"][
+        "value"
+    ] == pytest.approx(4 / 7)
 
 
 def test_a_model_without_measures_answers_the_usual_ones(spn: Run) -> None:
-    Path("plain.spn").write_text("place a = 1, b\ntimed go : a -> b ~ exp(rate = 1/s)\ntimed back : b -> a ~ exp(rate = 3/s)\n")
+    Path("plain.spn").write_text(
+        "place a = 1, b\ntimed go : a -> b ~ exp(rate = 1/s)\ntimed back : b -> a ~ exp(rate = "
+        "3/s)\n"
+    )
     data = json.loads(spn("solve", "plain.spn", "--json").out)
     values = {name: v["value"] for name, v in data["measures"].items()}
-    assert values == pytest.approx({"E(#a)": 0.75, "E(#b)": 0.25, "throughput(go)": 0.75, "throughput(back)": 0.75})
+    assert values == pytest.approx(
+        {"E(#a)": 0.75, "E(#b)": 0.25, "throughput(go)": 0.75, "throughput(back)": 0.75}
+    )
 
 
 def test_classes_are_listed(spn: Run) -> None:
@@ -287,12 +341,24 @@ def test_classes_are_listed(spn: Run) -> None:
     assert re.search(r"^dead +0\.25 +1 +b +0$", done.out, re.MULTILINE)
 
 
-# --- simulate -----------------------------------------------------------------------------------------------------------------------
+# --- simulate -------------------------------------------------------------------------------------
 
 
 def test_simulate_covers_the_right_value(spn: Run) -> None:
-    """3/7 lies in the 99.99 % interval; the seed is fixed, a fresh one would miss once in 10,000 runs."""
-    done = spn("simulate", "mm1k.spn", "--seed", "1", "--precision", "2%", "--confidence", "99.99%", "--json")
+    """3/7 lies in the 99.99 % interval; the seed is fixed, a fresh one would miss once in 10,000
+    runs.
+    """
+    done = spn(
+        "simulate",
+        "mm1k.spn",
+        "--seed",
+        "1",
+        "--precision",
+        "2%",
+        "--confidence",
+        "99.99%",
+        "--json",
+    )
     data = json.loads(done.out)
     rate = data["measures"]["rate"]
     assert done.code == 0
@@ -302,19 +368,43 @@ def test_simulate_covers_the_right_value(spn: Run) -> None:
 
 def test_equal_seeds_give_equal_figures(spn: Run) -> None:
     first, second = (
-        json.loads(spn("simulate", "mm1k.spn", "--seed", "5", "--precision", "5%", "--json").out)["measures"] for _ in range(2)
+        json.loads(spn("simulate", "mm1k.spn", "--seed", "5", "--precision", "5%", "--json").out)[
+            "measures"
+        ]
+        for _ in range(2)
     )
     assert first == second
 
 
 def test_a_table_of_estimates_says_level_and_seed(spn: Run) -> None:
-    done = spn("solve", "mm1k.spn", "--method", "simulate", "--seed", "3", "--precision", "5%", "--confidence", "90%")
+    done = spn(
+        "solve",
+        "mm1k.spn",
+        "--method",
+        "simulate",
+        "--seed",
+        "3",
+        "--precision",
+        "5%",
+        "--confidence",
+        "90%",
+    )
     assert done.code == 0
     assert "90 % interval" in done.out and " ± " in done.out and "seed 3" in done.out
 
 
 def test_a_run_over_a_horizon(spn: Run) -> None:
-    done = spn("simulate", "mm1k.spn", "--seed", "3", "--horizon", "1 min", "--replications", "20", "--json")
+    done = spn(
+        "simulate",
+        "mm1k.spn",
+        "--seed",
+        "3",
+        "--horizon",
+        "1 min",
+        "--replications",
+        "20",
+        "--json",
+    )
     data = json.loads(done.out)
     assert data["details"]["replications"] == 20
     assert data["provenance"]["options"]["horizon"] == 60
@@ -328,7 +418,13 @@ def test_figures_short_of_the_precision_are_printed_and_said_to_be(
 
     def cut_short(*_: object, **__: object) -> Result:
         details = {"interrupted": True} if interrupted else {}
-        return Result(method="simulate", reason="", measures={"rate": Estimate(value=0.4, half_width=0.1)}, converged=False, details=details)
+        return Result(
+            method="simulate",
+            reason="",
+            measures={"rate": Estimate(value=0.4, half_width=0.1)},
+            converged=False,
+            details=details,
+        )
 
     monkeypatch.setattr("spn.simulation.simulate", cut_short)
     done = spn("simulate", "mm1k.spn")
@@ -336,7 +432,7 @@ def test_figures_short_of_the_precision_are_printed_and_said_to_be(
     assert "0.40" in done.out and "± 0.10" in done.out and "NOT CONVERGED" in done.out
 
 
-# --- draw -------------------------------------------------------------------------------------------------------------------------
+# --- draw -----------------------------------------------------------------------------------------
 
 
 def test_draw_writes_the_picture_named_or_one_named_after_the_model(spn: Run) -> None:
@@ -357,12 +453,19 @@ def test_draw_to_standard_output(tmp_path: Path) -> None:
 def test_an_option_that_there_is_not_points_at_the_command(spn: Run) -> None:
     done = spn("solve", "mm1k.spn", "--max-minutes", "3")
     assert done.code == 2
-    assert "unrecognized arguments: --max-minutes 3" in done.err and "see `spn solve --help`" in done.err
+    assert (
+        "unrecognized arguments: --max-minutes 3" in done.err
+        and "see `spn solve --help`" in done.err
+    )
 
 
 def test_a_model_from_standard_input(spn: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Read once, though the names of its parameters are asked for before it is loaded."""
-    for command in (("solve", "-", "-p", "room=1"), ("check", "-"), ("report", "-", "-p", "room=1", "-o", "page.html")):
+    for command in (
+        ("solve", "-", "-p", "room=1"),
+        ("check", "-"),
+        ("report", "-", "-p", "room=1", "-o", "page.html"),
+    ):
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(MM1K.encode())))
         done = spn(*command)
         assert done.code == 0, done.err

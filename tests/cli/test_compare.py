@@ -37,22 +37,37 @@ def test_a_table_of_both_over_the_range(spn: Run, pair: list[str]) -> None:
 def test_the_figures_as_csv(spn: Run, pair: list[str]) -> None:
     done = spn("compare", *pair, "--over", "room=1,3,2", "--measure", "rate", "--csv")
     rows = list(csv.DictReader(io.StringIO(done.out)))
-    assert [(r["mechanism"], int(r["room"])) for r in rows] == [(m, k) for m in ("mm1k", "loaded") for k in (1, 2, 3)]
+    assert [(r["mechanism"], int(r["room"])) for r in rows] == [
+        (m, k) for m in ("mm1k", "loaded") for k in (1, 2, 3)
+    ]
     for r in rows:
         rho = 0.5 if r["mechanism"] == "mm1k" else 1.5
         assert float(r["rate"]) == pytest.approx(throughput(int(r["room"]), rho), rel=1e-9)
-        assert (r["half_width"], r["unit"], r["method"], r["converged"]) == ("", "1/s", "ctmc", "true")
+        assert (r["half_width"], r["unit"], r["method"], r["converged"]) == (
+            "",
+            "1/s",
+            "ctmc",
+            "true",
+        )
 
 
 def test_the_figures_as_json(spn: Run, pair: list[str]) -> None:
-    data = json.loads(spn("compare", *pair, "--over", "room=1..3", "--measure", "rate", "--json").out)
-    assert [r["value"] for r in data["rows"] if r["mechanism"] == "mm1k"] == pytest.approx([throughput(k) for k in (1, 2, 3)])
+    data = json.loads(
+        spn("compare", *pair, "--over", "room=1..3", "--measure", "rate", "--json").out
+    )
+    assert [r["value"] for r in data["rows"] if r["mechanism"] == "mm1k"] == pytest.approx(
+        [throughput(k) for k in (1, 2, 3)]
+    )
     assert data["saturation"]["mm1k"] == 2
     assert data["over"] == "room" and data["measure"] == "rate"
 
 
 def test_parameters_are_set_in_all_that_have_them(spn: Run, pair: list[str]) -> None:
-    data = json.loads(spn("compare", *pair, "--over", "room=1..2", "--measure", "rate", "--json", "-p", "rho=1").out)
+    data = json.loads(
+        spn(
+            "compare", *pair, "--over", "room=1..2", "--measure", "rate", "--json", "-p", "rho=1"
+        ).out
+    )
     assert [r["value"] for r in data["rows"]] == pytest.approx([1 / 2, 2 / 3] * 2)
 
 
@@ -78,7 +93,16 @@ def test_mistakes(arguments: list[str], said: str, spn: Run, pair: list[str]) ->
     assert said in done.err
 
 
-def test_a_narrow_terminal_gets_a_list(spn: Run, pair: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_narrow_terminal_gets_a_list(
+    spn: Run, pair: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("spn.cli.compare.terminal_width", lambda: 40)
     done = spn("compare", *pair, "--over", "room=1..2", "--measure", "rate")
-    assert done.out.splitlines()[0].split() == ["mechanism", "room", "rate", "unit", "efficiency", "method"]
+    assert done.out.splitlines()[0].split() == [
+        "mechanism",
+        "room",
+        "rate",
+        "unit",
+        "efficiency",
+        "method",
+    ]

@@ -28,29 +28,60 @@ def files(tmp_path: Path) -> list[str]:
 
 
 def test_a_crossing(files: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    """M/M/1 of rate 1.6 and M/M/2 of rates 1 hold equally many at the load 2 - 2 sqrt(0.4); the ends are written with their units."""
+    """M/M/1 of rate 1.6 and M/M/2 of rates 1 hold equally many at the load 2 - 2 sqrt(0.4); the
+    ends are written with their units.
+    """
     common = ["compare", *files[:2], "--measure", "wait", "--crossing", "load=6/min..1.2/s"]
     assert main(common) == 0
     out = capsys.readouterr().out
-    assert "the curves of wait cross once" in out and "load = 0.7350889359/s (exact): two is larger before, fast after" in out
+    assert (
+        "the curves of wait cross once" in out
+        and "load = 0.7350889359/s (exact): two is larger before, fast after" in out
+    )
     assert main([*common, "--json"]) == 0
     (found,) = json.loads(capsys.readouterr().out)["crossings"]
     assert found["at"] == pytest.approx(2 - 2 * math.sqrt(0.4), rel=1e-9)
     options = ["--method", "simulate", "--horizon", "50", "--replications", "8", "--seed", "1"]
     assert main([*common, *options]) == 0
     out = capsys.readouterr().out
-    assert "all of this holds together with 95 %" in out and "8 replications at each value with common random numbers, seed 1" in out
+    assert (
+        "all of this holds together with 95 %" in out
+        and "8 replications at each value with common random numbers, seed 1" in out
+    )
 
 
 def test_the_best(files: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    common = ["compare", *files, "--measure", "wait", "--best", "min", "--indifference", "80", "--horizon", "100", "--seed", "2"]
+    common = [
+        "compare",
+        *files,
+        "--measure",
+        "wait",
+        "--best",
+        "min",
+        "--indifference",
+        "80",
+        "--horizon",
+        "100",
+        "--seed",
+        "2",
+    ]
     assert main([*common, "-p", "load=1.2/s"]) == 0
     out = capsys.readouterr().out
-    assert "two has the smallest wait" in out and "at least 95 % if the best is better than every other by 80 ms or more" in out
+    assert (
+        "two has the smallest wait" in out
+        and "at least 95 % if the best is better than every other by 80 ms or more" in out
+    )
     assert main([*common, "--over", "load=0.2/s,1.2/s", "--json"]) == 0
     data = json.loads(capsys.readouterr().out)
-    assert data["best"] == "fast at load = 0.2/s" and len(data["candidates"]) == 6 and data["goal"] == "min"
-    assert main([*common[:-6], "--indifference", "1e-6", "--horizon", "100", "--max-seconds", "0.3"]) == 3
+    assert (
+        data["best"] == "fast at load = 0.2/s"
+        and len(data["candidates"]) == 6
+        and data["goal"] == "min"
+    )
+    assert (
+        main([*common[:-6], "--indifference", "1e-6", "--horizon", "100", "--max-seconds", "0.3"])
+        == 3
+    )
     assert "undecided: the smallest wait is that of one of" in capsys.readouterr().out
 
 

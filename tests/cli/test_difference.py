@@ -27,12 +27,29 @@ def files(tmp_path: Path) -> list[str]:
 
 
 def test_a_row_for_each_value(files: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    """M/D/1/k serves more than M/M/1/k; at room 1 (no queue) equally many, by Erlang's loss formula. M/M/1/2 at load 0.8 serves
-    0.8 (1 - 0.64 / 2.44) a second."""
-    common = ["compare", *files, "--measure", "rate", "--over", "room=1..3", "--difference", "--seed", "1", "--replications", "24"]
+    """M/D/1/k serves more than M/M/1/k; at room 1 (no queue) equally many, by Erlang's loss
+    formula. M/M/1/2 at load 0.8 serves 0.8 (1 - 0.64 / 2.44) a second.
+    """
+    common = [
+        "compare",
+        *files,
+        "--measure",
+        "rate",
+        "--over",
+        "room=1..3",
+        "--difference",
+        "--seed",
+        "1",
+        "--replications",
+        "24",
+    ]
     assert main([*common, "--horizon", "400", "--warmup", "20"]) == 0
     out = capsys.readouterr().out
-    assert "minus steady" in out and "24 replications with common random numbers, seed 1" in out and "gain" in out
+    assert (
+        "minus steady" in out
+        and "24 replications with common random numbers, seed 1" in out
+        and "gain" in out
+    )
     assert main([*common, "--horizon", "400", "--warmup", "20", "--json"]) == 0
     data = json.loads(capsys.readouterr().out)
     rows = [p["rows"][0] for p in data["points"]]
@@ -45,6 +62,12 @@ def test_a_row_for_each_value(files: list[str], capsys: pytest.CaptureFixture[st
 
 def test_what_a_difference_takes(files: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     common = ["compare", *files, "--measure", "rate", "--over", "room=1", "--difference"]
-    for wrong in ("", "--horizon 9 --csv", "--horizon 9 -o plot.svg", "--horizon 9 --warmup 10", "--horizon 9 --method ctmc"):
+    for wrong in (
+        "",
+        "--horizon 9 --csv",
+        "--horizon 9 -o plot.svg",
+        "--horizon 9 --warmup 10",
+        "--horizon 9 --method ctmc",
+    ):
         assert main([*common, *wrong.split()]) == 3
         assert "error[E0705]" in capsys.readouterr().err

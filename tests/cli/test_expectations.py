@@ -24,7 +24,13 @@ PASS, FAIL, OPEN = Outcome.PASS, Outcome.FAIL, Outcome.UNDECIDED
 
 
 def expectation(op: str = "==", tolerance: float = 0.01, absolute: bool = False) -> Expectation:
-    return Expectation(left=Throughput("t"), op=op, right=Number(Fraction(10)), tolerance=tolerance, absolute=absolute)
+    return Expectation(
+        left=Throughput("t"),
+        op=op,
+        right=Number(Fraction(10)),
+        tolerance=tolerance,
+        absolute=absolute,
+    )
 
 
 @pytest.mark.parametrize(
@@ -64,18 +70,26 @@ def test_no_equation_passes_for_being_vague(left: float, half_width: float) -> N
 
 
 @given(st.sampled_from(["<", "<=", ">", ">="]), st.floats(0, 20), st.floats(0, 10))
-def test_an_order_is_decided_only_where_the_interval_lies_well_on_one_side(op: str, left: float, half_width: float) -> None:
+def test_an_order_is_decided_only_where_the_interval_lies_well_on_one_side(
+    op: str, left: float, half_width: float
+) -> None:
     outcome = decide(expectation(op), left, 10.0, half_width)
-    assert (outcome is OPEN) == (abs(left - 10) < 2 * half_width) or abs(abs(left - 10) - 2 * half_width) < 1e-9
+    assert (outcome is OPEN) == (abs(left - 10) < 2 * half_width) or abs(
+        abs(left - 10) - 2 * half_width
+    ) < 1e-9
 
 
 def test_no_equation_fails_for_being_vague() -> None:
-    """Early in a run of `models/sgd/async_ps_turns.spn` with four workers: 6.6 ± 1.2 where 8.05 is right."""
+    """Early in a run of `models/sgd/async_ps_turns.spn` with four workers: 6.6 ± 1.2 where 8.05 is
+    right.
+    """
     assert decide(expectation(tolerance=0.01), 6.573, 8.089, 1.178) is OPEN
 
 
 class Estimator:
-    """A simulation of a value whose half-width shrinks from 10 by halves until it is told to stop, or ends at ``finest``."""
+    """A simulation of a value whose half-width shrinks from 10 by halves until it is told to stop,
+    or ends at ``finest``.
+    """
 
     def __init__(self, value: float, finest: float = 1e-3) -> None:
         self.value, self.finest, self.half_width = value, finest, 10.0
@@ -86,7 +100,10 @@ class Estimator:
         return Result(method="simulate", reason="", measures=self._measures(model))
 
     def _measures(self, model: Model) -> dict[str, Estimate]:
-        return {m.name: Estimate(value=self.value, half_width=self.half_width, confidence=CONFIDENCE) for m in model.measures}
+        return {
+            m.name: Estimate(value=self.value, half_width=self.half_width, confidence=CONFIDENCE)
+            for m in model.measures
+        }
 
 
 def _model(*expectations: Expectation) -> Model:
@@ -101,7 +118,9 @@ def _model(*expectations: Expectation) -> Model:
         (10.0, ">=", OPEN, 1e-3),
     ],
 )  # fmt: skip
-def test_a_run_goes_on_until_it_is_decided(value: float, op: str, outcome: Outcome, coarsest: float) -> None:
+def test_a_run_goes_on_until_it_is_decided(
+    value: float, op: str, outcome: Outcome, coarsest: float
+) -> None:
     run = Estimator(value)
     (verdict,) = judge(_model(expectation(op)), run)
     assert verdict.outcome is outcome
@@ -119,8 +138,15 @@ def test_sides_that_go_up_and_down_together_are_judged_by_their_difference() -> 
     both = Expectation(left=Throughput("s"), op="==", right=Throughput("t"), tolerance=1e-3)
 
     def answer(model: Model, _: object) -> Result:
-        values = {"left 0": Estimate(value=10.0, half_width=5.0), "right 0": Estimate(value=10.001, half_width=5.0)}
-        return Result(method="simulate", reason="", measures={**values, "gap 0": Estimate(value=-0.001, half_width=1e-3)})
+        values = {
+            "left 0": Estimate(value=10.0, half_width=5.0),
+            "right 0": Estimate(value=10.001, half_width=5.0),
+        }
+        return Result(
+            method="simulate",
+            reason="",
+            measures={**values, "gap 0": Estimate(value=-0.001, half_width=1e-3)},
+        )
 
     assert judge(_model(both), answer)[0].outcome is PASS
 
@@ -132,14 +158,23 @@ def test_a_file_that_expects_nothing_is_not_run() -> None:
     assert judge(_model(), never) == []
 
 
-# --- the command ------------------------------------------------------------------------------------------------------------------
+# --- the command ----------------------------------------------------------------------------------
 
 
 def test_a_file_that_keeps_its_word(spn: Run) -> None:
     done = spn("test", "mm1k.spn")
     assert (done.code, done.err) == (0, "")
     assert done.out.splitlines()[0] == "mm1k.spn: 1 passed"
-    assert done.out.splitlines()[-1].split() == ["pass", "ctmc", "0.428571/s", "rate", "==", "3/7/s", "within", "1e-9"]
+    assert done.out.splitlines()[-1].split() == [
+        "pass",
+        "ctmc",
+        "0.428571/s",
+        "rate",
+        "==",
+        "3/7/s",
+        "within",
+        "1e-9",
+    ]
 
 
 def test_an_expectation_that_fails_shows_both_sides(spn: Run) -> None:
@@ -184,7 +219,9 @@ expect P(#a == 1) <= {high}
 
 
 def test_estimates_are_judged_by_their_intervals(spn: Run) -> None:
-    """Half of the time in each place. Seeds are fixed; with a fresh one either of the first two would fail once in 1000 runs."""
+    """Half of the time in each place. Seeds are fixed; with a fresh one either of the first two
+    would fail once in 1000 runs.
+    """
     Path("cycle.spn").write_text(ESTIMATED.format(high=0.45))
     done = spn("test", "cycle.spn", "--method", "simulate", "--json")
     (record,) = json.loads(done.out)

@@ -26,11 +26,37 @@ def _trace(path: Path, steps: int = 6) -> None:
     for i in range(steps):
         start = 1000 * i
         events += [
-            {"ph": "X", "cat": "user_annotation", "name": f"ProfilerStep#{i}", "ts": start, "dur": 900 + i, "pid": 1, "tid": 1},
-            {"ph": "X", "cat": "cpu_op", "name": "aten::mm", "ts": start + 10, "dur": 400 + 10 * i, "pid": 1, "tid": 1},
-            {"ph": "X", "cat": "cpu_op", "name": "gloo:all_reduce", "ts": start + 500, "dur": 300, "pid": 1, "tid": 1},
+            {
+                "ph": "X",
+                "cat": "user_annotation",
+                "name": f"ProfilerStep#{i}",
+                "ts": start,
+                "dur": 900 + i,
+                "pid": 1,
+                "tid": 1,
+            },
+            {
+                "ph": "X",
+                "cat": "cpu_op",
+                "name": "aten::mm",
+                "ts": start + 10,
+                "dur": 400 + 10 * i,
+                "pid": 1,
+                "tid": 1,
+            },
+            {
+                "ph": "X",
+                "cat": "cpu_op",
+                "name": "gloo:all_reduce",
+                "ts": start + 500,
+                "dur": 300,
+                "pid": 1,
+                "tid": 1,
+            },
         ]
-    path.write_bytes(gzip.compress(json.dumps({"schemaVersion": 1, "traceEvents": events}).encode()))
+    path.write_bytes(
+        gzip.compress(json.dumps({"schemaVersion": 1, "traceEvents": events}).encode())
+    )
 
 
 @pytest.mark.usefixtures("durations")
@@ -54,7 +80,9 @@ def test_a_trace_lists_the_phases_of_its_steps_first(spn: Run) -> None:
     assert done.code == 0
     assert done.out.index("per training step:") < done.out.index("operations by total time:")
     phases = {p["name"]: p for p in json.loads(spn("fit", "trace.json.gz", "--json").out)["phases"]}
-    assert phases["compute"]["mean"] == pytest.approx(np.mean([400 + 10 * i for i in range(phases["compute"]["count"])]) * 1e-6, rel=0.05)
+    assert phases["compute"]["mean"] == pytest.approx(
+        np.mean([400 + 10 * i for i in range(phases["compute"]["count"])]) * 1e-6, rel=0.05
+    )
 
 
 def test_a_fit_is_told_as_model_text_with_its_rivals(spn: Run, durations: list[float]) -> None:
@@ -64,7 +92,9 @@ def test_a_fit_is_told_as_model_text_with_its_rivals(spn: Run, durations: list[f
     assert lines[0].startswith("duration in steps.csv: 300 durations, mean ")
     assert lines[2].startswith("  gamma(")
     assert "Kolmogorov-Smirnov distance" in done.out
-    mean = json.loads(spn("fit", "steps.csv", "--name", "duration", "--family", "gamma", "--json").out)["distribution_mean"]
+    mean = json.loads(
+        spn("fit", "steps.csv", "--name", "duration", "--family", "gamma", "--json").out
+    )["distribution_mean"]
     assert mean == pytest.approx(np.mean(durations) / 1000, rel=1e-3)
 
 
@@ -101,7 +131,13 @@ def test_mistakes(arguments: list[str], said: str, spn: Run) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "content"), [("empty.csv", b""), ("cut.json", b'{"traceEv'), ("cut.json.gz", b"\x1f\x8b\x08\x00"), ("x.json", b"[]")]
+    ("name", "content"),
+    [
+        ("empty.csv", b""),
+        ("cut.json", b'{"traceEv'),
+        ("cut.json.gz", b"\x1f\x8b\x08\x00"),
+        ("x.json", b"[]"),
+    ],
 )
 def test_broken_files_are_told(name: str, content: bytes, spn: Run) -> None:
     Path(name).write_bytes(content)
@@ -125,11 +161,27 @@ measure steps = throughput(absorb)
 
 
 def test_a_trace_gives_the_distributions_of_a_model_unless_they_are_set(spn: Run) -> None:
-    """One worker alone: the throughput is the reciprocal of the mean computation (that of the trace) and update (1 s, or as set)."""
+    """One worker alone: the throughput is the reciprocal of the mean computation (that of the
+    trace) and update (1 s, or as set).
+    """
     Path("train.spn").write_text(CALIBRATED)
     _trace(Path("trace.json.gz"))
-    compute = json.loads(spn("fit", "trace.json.gz", "--name", "compute", "--json").out)["distribution_mean"]
-    done = spn("simulate", "train.spn", "--trace", "trace.json.gz", "-p", "apply=det(1 ms)", "--seed", "1", "--precision", "1%", "--json")
+    compute = json.loads(spn("fit", "trace.json.gz", "--name", "compute", "--json").out)[
+        "distribution_mean"
+    ]
+    done = spn(
+        "simulate",
+        "train.spn",
+        "--trace",
+        "trace.json.gz",
+        "-p",
+        "apply=det(1 ms)",
+        "--seed",
+        "1",
+        "--precision",
+        "1%",
+        "--json",
+    )
     assert done.code == 0
     assert "calibrated: step: " in done.err
     steps = json.loads(done.out)["measures"]["steps"]["value"]
@@ -137,6 +189,8 @@ def test_a_trace_gives_the_distributions_of_a_model_unless_they_are_set(spn: Run
 
 
 def test_a_trace_that_is_missing_is_told(spn: Run) -> None:
-    done = spn("compare", "mm1k.spn", "--over", "room=1..2", "--measure", "rate", "--trace", "none.json")
+    done = spn(
+        "compare", "mm1k.spn", "--over", "room=1..2", "--measure", "rate", "--trace", "none.json"
+    )
     assert (done.code, done.out) == (2, "")
     assert "there is no file none.json" in done.err

@@ -31,7 +31,11 @@ def test_check_shows_the_difference(spn: Run) -> None:
     Path("m.spn").write_text(UGLY)
     done = spn("format", "--check", "m.spn")
     assert done.code == 1
-    assert "+++ m.spn (formatted)" in done.out and "+place a = 1  // x" in done.out and "1 file would change" in done.err
+    assert (
+        "+++ m.spn (formatted)" in done.out
+        and "+place a = 1  // x" in done.out
+        and "1 file would change" in done.err
+    )
     assert Path("m.spn").read_text() == UGLY
     Path("m.spn").write_text(TIDY)
     assert spn("format", "--check", "m.spn").code == 0
@@ -77,7 +81,9 @@ def test_unroll_prints_a_flat_model(spn: Run) -> None:
     assert Path("mm1k.spn").read_text() == MM1K
 
 
-@pytest.mark.parametrize("options", [("-p", "room=5"), ("--unroll", "--check"), ("--unroll", "--freeze")])
+@pytest.mark.parametrize(
+    "options", [("-p", "room=5"), ("--unroll", "--check"), ("--unroll", "--freeze")]
+)
 def test_options_that_do_not_go_together(spn: Run, options: tuple[str, ...]) -> None:
     done = spn("format", "mm1k.spn", *options)
     assert done.code == 2 and "error[E0905]" in done.err

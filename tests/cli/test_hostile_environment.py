@@ -31,7 +31,13 @@ expect throughput(go) == 0.5/s within 5 %
 def shell(command: str, folder: Path) -> subprocess.CompletedProcess[str]:
     (folder / "mm1k.spn").write_text(MM1K)
     spn = f'"{sys.executable}" -m spn.cli'
-    return subprocess.run(["bash", "-c", command.replace("spn ", spn + " ", 1)], capture_output=True, text=True, cwd=folder, check=False)
+    return subprocess.run(
+        ["bash", "-c", command.replace("spn ", spn + " ", 1)],
+        capture_output=True,
+        text=True,
+        cwd=folder,
+        check=False,
+    )
 
 
 @pytest.mark.parametrize(
@@ -55,7 +61,9 @@ def test_answers_reach_stdout_where_stderr_is_closed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", ["nosuch/x.json", ".", "mm1k.spn/x.json"])
-def test_an_output_that_cannot_be_written_is_said_before_the_work(path: str, spn: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_output_that_cannot_be_written_is_said_before_the_work(
+    path: str, spn: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def work(*_: object, **__: object) -> Result:
         raise AssertionError("it was begun")
 
@@ -98,16 +106,24 @@ def test_drawing_what_is_no_file_speaks_of_the_file(spn: Run) -> None:
     assert "is a folder" in spn("draw", ".").err
 
 
-# --- Ctrl-C -----------------------------------------------------------------------------------------------------------------------
+# --- Ctrl-C ---------------------------------------------------------------------------------------
 
 
-def test_an_interrupted_test_ends_there_and_prints_what_it_has(spn: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_test_ends_there_and_prints_what_it_has(
+    spn: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for name in ("one", "two"):
         Path(f"{name}.spn").write_text(SIMULATED)
 
     def cut_short(*_: Any, **__: Any) -> Result:
         measures = {"left 0": Estimate(value=0.5, half_width=0.4)}
-        return Result(method="simulate", reason="", measures=measures, converged=False, details={"interrupted": True})
+        return Result(
+            method="simulate",
+            reason="",
+            measures=measures,
+            converged=False,
+            details={"interrupted": True},
+        )
 
     monkeypatch.setattr("spn.simulation.simulate", cut_short)
     done = spn("test", "one.spn", "two.spn", "--method", "simulate", "--json")
@@ -117,8 +133,13 @@ def test_an_interrupted_test_ends_there_and_prints_what_it_has(spn: Run, monkeyp
     assert "interrupted: 1 of 2 files" in done.err
 
 
-def test_a_test_interrupted_before_its_first_estimate(spn: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    Path("one.spn").write_text(SIMULATED + "place more = 2\ntimed other : more -> more ~ det(3 s) servers 2  when #a + #b == 1\n")
+def test_a_test_interrupted_before_its_first_estimate(
+    spn: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("one.spn").write_text(
+        SIMULATED
+        + "place more = 2\ntimed other : more -> more ~ det(3 s) servers 2  when #a + #b == 1\n"
+    )
 
     def at_once(*_: Any, **__: Any) -> Result:
         raise KeyboardInterrupt
@@ -131,11 +152,25 @@ def test_a_test_interrupted_before_its_first_estimate(spn: Run, monkeypatch: pyt
 
 @pytest.mark.skipif(os.name != "posix", reason="sends a signal")
 def test_a_real_signal_prints_the_estimates(tmp_path: Path) -> None:
-    """The command has far more time than it needs; how fast it ends is not judged. The signal is reset first, for a shell that runs the
-    tests in the background may have it ignored; and the kernels are compiled before, for the compiler may swallow it."""
+    """The command has far more time than it needs; how fast it ends is not judged. The signal is
+    reset first, for a shell that runs the tests in the background may have it ignored; and the
+    kernels are compiled before, for the compiler may swallow it.
+    """
     simulate(load("basics/md1k.spn"), seed=1, precision=0.1, engine="compiled")
     (tmp_path / "cycle.spn").write_text(SIMULATED + "measure rate = throughput(go)\n")
-    command = [sys.executable, "-m", "spn.cli", "simulate", "cycle.spn", "--precision", "1e-9", "--seed", "1", "--max-seconds", "600"]
+    command = [
+        sys.executable,
+        "-m",
+        "spn.cli",
+        "simulate",
+        "cycle.spn",
+        "--precision",
+        "1e-9",
+        "--seed",
+        "1",
+        "--max-seconds",
+        "600",
+    ]
     reset = functools.partial(signal.signal, signal.SIGINT, signal.SIG_DFL)
     pipes: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
     with subprocess.Popen(command, cwd=tmp_path, preexec_fn=reset, **pipes) as running:  # noqa: PLW1509

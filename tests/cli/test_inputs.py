@@ -13,7 +13,11 @@ from spn.core.errors import ModelError
 
 
 def test_settings_keep_their_values_as_written() -> None:
-    assert settings(["workers=8", " nic = 10 Gbit/s ", "größe=a=b"]) == {"workers": "8", "nic": "10 Gbit/s", "größe": "a=b"}
+    assert settings(["workers=8", " nic = 10 Gbit/s ", "größe=a=b"]) == {
+        "workers": "8",
+        "nic": "10 Gbit/s",
+        "größe": "a=b",
+    }
 
 
 @pytest.mark.parametrize("text", ["", "workers", "=8", "workers=", "8=workers"])
@@ -35,7 +39,17 @@ def test_sweeps(text: str, name: str, values: list[int | str]) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["workers", "workers=", "workers=1..", "workers=..4", "workers=4..1", "workers=1,,2", "workers=0.5..2", "n=0..999999999999"]
+    "text",
+    [
+        "workers",
+        "workers=",
+        "workers=1..",
+        "workers=..4",
+        "workers=4..1",
+        "workers=1,,2",
+        "workers=0.5..2",
+        "n=0..999999999999",
+    ],
 )
 def test_sweeps_that_are_none(text: str) -> None:
     with pytest.raises(ModelError):
@@ -48,7 +62,10 @@ def test_a_range_holds_both_its_ends(first: int, length: int) -> None:
     assert values == list(range(first, first + length + 1))
 
 
-@pytest.mark.parametrize(("text", "value"), [("90", 90), ("1.5 s", 1.5), ("10min", 600), ("2 h", 7200), ("250 ms", 0.25), ("1e3", 1000)])
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [("90", 90), ("1.5 s", 1.5), ("10min", 600), ("2 h", 7200), ("250 ms", 0.25), ("1e3", 1000)],
+)
 def test_durations(text: str, value: float) -> None:
     assert seconds(text) == value
 
@@ -59,7 +76,9 @@ def test_durations_that_are_none(text: str) -> None:
         seconds(text)
 
 
-@pytest.mark.parametrize(("text", "value"), [("0.01", 0.01), ("1%", 0.01), ("0.5 %", 0.005), ("99.99%", 0.9999)])
+@pytest.mark.parametrize(
+    ("text", "value"), [("0.01", 0.01), ("1%", 0.01), ("0.5 %", 0.005), ("99.99%", 0.9999)]
+)
 def test_shares(text: str, value: float) -> None:
     assert share(text) == value
 

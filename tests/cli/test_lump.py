@@ -29,13 +29,19 @@ def file(tmp_path: Path) -> str:
 def test_lumped_and_not(file: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["solve", file, "--method", "ctmc"]) == 0
     out = capsys.readouterr().out
-    assert "a[2] breaks the symmetry of a: measure y (line 7)" in out and "6 states" in out and "for 8 unlumped" in out
+    assert (
+        "a[2] breaks the symmetry of a: measure y (line 7)" in out
+        and "6 states" in out
+        and "for 8 unlumped" in out
+    )
     assert main(["solve", file, "--method", "ctmc", "--lump", "off"]) == 0
     out = capsys.readouterr().out
     assert "8 states" in out and "symmetry" not in out
 
 
-def test_lump_is_an_option_of_the_exact_method(file: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_lump_is_an_option_of_the_exact_method(
+    file: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["solve", file, "--lump", "off", "--method", "simulate"]) != 0
     assert "lump is no option of method simulate" in capsys.readouterr().err
     with pytest.raises(SystemExit):
@@ -51,6 +57,10 @@ def test_mean_field(file: str, capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_mean_field_refuses(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "guarded.spn"
-    path.write_text("units none place a = 9 timed t : a -> a ~ exp(rate = 1) when #a > 3 measure x = throughput(t)", encoding="utf-8")
+    path.write_text(
+        "units none place a = 9 timed t : a -> a ~ exp(rate = 1) when #a > 3 measure x = "
+        "throughput(t)",
+        encoding="utf-8",
+    )
     assert main(["solve", str(path), "--method", "meanfield"]) == 3
     assert "E0650" in capsys.readouterr().err

@@ -33,7 +33,9 @@ MODES = {
     "trace": ["times.csv"],
     "fit": ["times.csv --family gamma"],
     "calibrate": ["times.csv"],
-    "sgd build": [f"{shlex.quote(str(TRACE))} --bandwidth '1 Gbit/s' --detail coarse --distributions det"],
+    "sgd build": [
+        f"{shlex.quote(str(TRACE))} --bandwidth '1 Gbit/s' --detail coarse --distributions det"
+    ],
     "sgd trace": ["mm1k.spn --horizon 5 -o run.json"],
     "compare": [
         f"{COMPARE} --over room=1,2",
@@ -85,7 +87,9 @@ def test_repeated_and_empty_values_are_rejected(spn, command):
                 assert "only once" in spn(*command.split(), *spell(action), *spell(action)).err
 
 
-@pytest.mark.parametrize(("command", "mode"), [(c, mode) for c, modes in MODES.items() for mode in modes])
+@pytest.mark.parametrize(
+    ("command", "mode"), [(c, mode) for c, modes in MODES.items() for mode in modes]
+)
 def test_every_option_is_read_or_rejected(spn, command, mode):
     read = set()
 
@@ -96,7 +100,11 @@ def test_every_option_is_read_or_rejected(spn, command, mode):
 
     words = shlex.split(f"{command} {mode}")
     import_module(f"spn.cli.{words[0]}").run(Recorder(**vars(parse(words))))
-    ignored = [a.dest for a in OPTIONS[command] if a.dest not in read and spn(*words, *spell(a)).code not in (2, 3)]
+    ignored = [
+        a.dest
+        for a in OPTIONS[command]
+        if a.dest not in read and spn(*words, *spell(a)).code not in (2, 3)
+    ]
     assert not ignored
 
 
@@ -118,7 +126,9 @@ def test_values_without_effect_are_rejected(spn, line, code):
 
 def test_repeated_traces_are_pooled(spn):
     Path("more.csv").write_text("name,duration_ms\ncompute,41\n")
-    Path("loop.spn").write_text("dist step = det(1 s)\nplace p = 1\ntimed t : p -> p ~ step\nmeasure x = throughput(t)")
+    Path("loop.spn").write_text(
+        "dist step = det(1 s)\nplace p = 1\ntimed t : p -> p ~ step\nmeasure x = throughput(t)"
+    )
     done = spn("solve", "loop.spn", "--trace", "times.csv", "--trace", "more.csv", "--json")
     assert json.loads(done.out)["measures"]["x"]["value"] == pytest.approx(4 / 0.080)
 
@@ -131,4 +141,6 @@ def test_a_file_without_expectations_does_not_pass(spn):
 
 def test_the_only_column_is_fitted(spn):
     Path("one.csv").write_text("duration_ms\n10\n12\n17\n")
-    assert json.loads(spn("fit", "one.csv", "--family", "gamma", "--json").out)["distribution_mean"] == pytest.approx(0.013)
+    assert json.loads(spn("fit", "one.csv", "--family", "gamma", "--json").out)[
+        "distribution_mean"
+    ] == pytest.approx(0.013)

@@ -34,7 +34,24 @@ def test_properties_are_printed_with_the_way_to_where_they_fail(machine: Run) ->
     assert (done.code, done.err) == (0, "")
     lines = [line.split() for line in done.out.splitlines()]
     assert ["mttf", "65", "h"] in lines
-    assert ["safe", "always", "#up", "+", "#down", "==", "n", "holds", "by", "the", "structure:", "up", "+", "down", "=", "2"] in lines
+    assert [
+        "safe",
+        "always",
+        "#up",
+        "+",
+        "#down",
+        "==",
+        "n",
+        "holds",
+        "by",
+        "the",
+        "structure:",
+        "up",
+        "+",
+        "down",
+        "=",
+        "2",
+    ] in lines
     assert "note: never fails in marking 2*down, reached by fail, fail" in done.out
 
 
@@ -79,8 +96,13 @@ def test_a_sweep_as_json(machine: Run) -> None:
 
 
 def test_parameters_that_are_set_are_not_swept(machine: Run) -> None:
-    assert [line.split()[0] for line in machine("solve", "swept.spn", "-p", "n=2").out.splitlines()[:1]] == ["mend"]
-    assert ["mttf", "40", "h"] in [line.split() for line in machine("solve", "swept.spn", "-p", "n=2", "-p", "mend=2 h").out.splitlines()]
+    assert [
+        line.split()[0] for line in machine("solve", "swept.spn", "-p", "n=2").out.splitlines()[:1]
+    ] == ["mend"]
+    assert ["mttf", "40", "h"] in [
+        line.split()
+        for line in machine("solve", "swept.spn", "-p", "n=2", "-p", "mend=2 h").out.splitlines()
+    ]
 
 
 def test_what_no_method_answers_points_at_its_line(machine: Run) -> None:
@@ -91,7 +113,7 @@ def test_what_no_method_answers_points_at_its_line(machine: Run) -> None:
         assert "delay.spn:9:13: error[E0621]" in done.err and "^^^^^^^^^^^^^" in done.err
 
 
-# --- spn test -------------------------------------------------------------------------------------------------------------------------
+# --- spn test -------------------------------------------------------------------------------------
 
 
 def test_expectations_of_other_parameters(machine: Run) -> None:
@@ -107,23 +129,37 @@ def test_expectations_of_other_parameters(machine: Run) -> None:
     done = machine("test", "where.spn", "--json")
     (record,) = json.loads(done.out)
     assert [e["outcome"] for e in record["expectations"]] == ["pass", "pass", "pass", "fail"]
-    assert record["expectations"][2]["text"] == "mttf == 115 h within 1e-9 where mend = 30 min, n = 2"
-    assert [(p["name"], p["outcome"]) for p in record["properties"]] == [("safe", "pass"), ("never", "fail")]
+    assert (
+        record["expectations"][2]["text"] == "mttf == 115 h within 1e-9 where mend = 30 min, n = 2"
+    )
+    assert [(p["name"], p["outcome"]) for p in record["properties"]] == [
+        ("safe", "pass"),
+        ("never", "fail"),
+    ]
     assert done.code == 1
-    assert machine("test", "where.spn", "-p", "mend=30 min").out.splitlines()[0] == "where.spn: 3 passed, 3 FAILED"
+    assert (
+        machine("test", "where.spn", "-p", "mend=30 min").out.splitlines()[0]
+        == "where.spn: 3 passed, 3 FAILED"
+    )
 
 
-def test_a_property_that_fails_is_a_failure_and_one_that_is_open_is_not_passed(machine: Run) -> None:
+def test_a_property_that_fails_is_a_failure_and_one_that_is_open_is_not_passed(
+    machine: Run,
+) -> None:
     done = machine("test", "machine.spn")
     assert done.code == 1 and done.out.splitlines()[0] == "machine.spn: 1 passed, 1 FAILED"
     assert "reached by fail, fail" in done.out
-    Path("open.spn").write_text("place q timed t : -> q ~ exp(mean = 1 s) property r : reversible\n")
+    Path("open.spn").write_text(
+        "place q timed t : -> q ~ exp(mean = 1 s) property r : reversible\n"
+    )
     done = machine("test", "open.spn")
     assert done.code == 3 and "1 undecided" in done.out and "unbounded" in done.out
 
 
 def test_estimates_at_times_are_judged_by_their_intervals(machine: Run) -> None:
-    """det(1 s) races uniform(0 s, 2 s): each wins half of the time. A clock beside them goes on, so that the net is not semi-Markov."""
+    """det(1 s) races uniform(0 s, 2 s): each wins half of the time. A clock beside them goes on, so
+    that the net is not semi-Markov.
+    """
     Path("race.spn").write_text(
         """
         place a = 1, b, c, d = 1
@@ -138,11 +174,16 @@ def test_estimates_at_times_are_judged_by_their_intervals(machine: Run) -> None:
     done = machine("test", "race.spn", "--json")
     (record,) = json.loads(done.out)
     assert [e["outcome"] for e in record["expectations"]] == ["pass", "pass", "pass", "fail"]
-    assert [e["method"] for e in record["expectations"]] == ["simulate", "simulate", "state-classes", "simulate"]
+    assert [e["method"] for e in record["expectations"]] == [
+        "simulate",
+        "simulate",
+        "state-classes",
+        "simulate",
+    ]
     assert all(e["half_width"] > 0 for e in record["expectations"] if e["method"] == "simulate")
 
 
-# --- the pages on codes ---------------------------------------------------------------------------------------------------------------
+# --- the pages on codes ---------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("text", ["E0108", "e0108", "[E0108]"])
@@ -151,7 +192,9 @@ def test_a_code_is_explained(spn: Run, text: str) -> None:
     assert done.code == 0 and done.out.startswith("# E0108: ")
 
 
-@pytest.mark.parametrize(("text", "near"), [("E108", "E0108"), ("0303", "E0303"), ("W303", "W0303"), ("E0109x", "E0109")])
+@pytest.mark.parametrize(
+    ("text", "near"), [("E108", "E0108"), ("0303", "E0303"), ("W303", "W0303"), ("E0109x", "E0109")]
+)
 def test_an_unknown_code_proposes_the_nearest(spn: Run, text: str, near: str) -> None:
     done = spn("check", "--explain", text)
     assert done.code == 2 and f"did you mean {near}?" in done.err

@@ -28,7 +28,24 @@ def test_the_model_is_printed(files, capsys):
 
 def test_the_model_is_written_with_a_summary(files, tmp_path, capsys):
     path = tmp_path / "model.spn"
-    assert main(["sgd", "build", *files, "--mechanism", "sync-ps", "--shards", "2", "--placement", "balanced", "-o", str(path)]) == 0
+    assert (
+        main(
+            [
+                "sgd",
+                "build",
+                *files,
+                "--mechanism",
+                "sync-ps",
+                "--shards",
+                "2",
+                "--placement",
+                "balanced",
+                "-o",
+                str(path),
+            ]
+        )
+        == 0
+    )
     printed = capsys.readouterr()
     assert "bounds for 8 workers:" in printed.out
     assert "6 steps of" in printed.out

@@ -33,9 +33,24 @@ def test_a_rare_event_with_its_thresholds(spn: Run, rare: str) -> None:
 
 
 def test_a_rare_event_as_json_at_thresholds_that_are_given(spn: Run, rare: str) -> None:
-    done = spn("simulate", rare, "--splitting", "--levels", "-6,-4,-2", "--seed", "1", "--precision", "20%", "--json")
+    done = spn(
+        "simulate",
+        rare,
+        "--splitting",
+        "--levels",
+        "-6,-4,-2",
+        "--seed",
+        "1",
+        "--precision",
+        "20%",
+        "--json",
+    )
     data = json.loads(done.out)
-    assert done.code == 0 and [row["importance"] for row in data["details"]["levels"]] == [-6, -4, -2]
+    assert done.code == 0 and [row["importance"] for row in data["details"]["levels"]] == [
+        -6,
+        -4,
+        -2,
+    ]
     assert data["measures"]["full"]["value"] == pytest.approx(EXACT, rel=0.4)
 
 

@@ -53,25 +53,38 @@ def test_bounds(spn: Run) -> None:
     done = spn("bounds", "mm1k.spn", "-t", "serve")
     assert done.code == 0
     (row,) = [line.split() for line in done.out.splitlines() if line.startswith("serve")]
-    assert row[:4] == ["serve", "0.333333", "0.5", "/s"] and " ".join(row[4:]) == "the servers of arrive"
+    assert (
+        row[:4] == ["serve", "0.333333", "0.5", "/s"]
+        and " ".join(row[4:]) == "the servers of arrive"
+    )
     data = json.loads(spn("bounds", "mm1k.spn", "--json").out)
     assert [b["transition"] for b in data["bounds"]] == ["arrive", "serve"]
     wrong = spn("bounds", "mm1k.spn", "-t", "servee")
     assert wrong.code == 3 and "did you mean serve?" in wrong.err
 
 
-@pytest.mark.parametrize("command", ["check", "solve", "simulate", "structure", "bounds", "draw", "test"])
+@pytest.mark.parametrize(
+    "command", ["check", "solve", "simulate", "structure", "bounds", "draw", "test"]
+)
 def test_every_command_takes_pnml(pnml: Run, command: str) -> None:
-    more = {"simulate": ["--seed", "1", "--precision", "20%"], "draw": ["-o", "ring.svg"]}.get(command, [])
+    more = {"simulate": ["--seed", "1", "--precision", "20%"], "draw": ["-o", "ring.svg"]}.get(
+        command, []
+    )
     done = pnml(command, "ring.pnml", *more)
-    assert done.code == (2 if command == "test" else 0) and "Traceback" not in done.err  # it has nothing to test
+    # it has nothing to test
+    assert done.code == (2 if command == "test" else 0) and "Traceback" not in done.err
 
 
 def test_a_solved_pnml_net_says_that_it_has_no_times(pnml: Run) -> None:
     assert "W0501" in pnml("solve", "ring.pnml").err
     assert "W0501" in pnml("check", "ring.pnml").err
-    values = {line.split()[0]: line.split()[-1] for line in pnml("solve", "ring.pnml").out.splitlines() if line.startswith("throughput")}
-    assert values == {"throughput(t)": "0.75", "throughput(u)": "0.75"}  # 3 jobs in a ring of two equal servers: 3/(3 + 1)
+    values = {
+        line.split()[0]: line.split()[-1]
+        for line in pnml("solve", "ring.pnml").out.splitlines()
+        if line.startswith("throughput")
+    }
+    # 3 jobs in a ring of two equal servers: 3/(3 + 1)
+    assert values == {"throughput(t)": "0.75", "throughput(u)": "0.75"}
 
 
 def test_markup_in_names_is_escaped(pnml: Run) -> None:

@@ -24,27 +24,51 @@ measure rate = throughput(w[1].backward) + throughput(w[2].backward)
 def test_a_run_is_written_and_read_back(spn: Run) -> None:
     Path("m.spn").write_text(MODEL)
     done = spn("simulate", "m.spn", "--timeline", "run.json.gz", "--horizon", "1 s", "--seed", "1")
-    assert done.code == 0 and "run.json.gz: " in done.out and "up to 1 s (the horizon), seed 1" in done.out
+    assert (
+        done.code == 0
+        and "run.json.gz: " in done.out
+        and "up to 1 s (the horizon), seed 1" in done.out
+    )
     found = json.loads(spn("trace", "run.json.gz", "--json").out)
-    assert found["problems"] == [] and found["steps"]["count"] > 100 and sorted(found["nodes"]) == ["steps", "w[1]", "w[2]"]
+    assert (
+        found["problems"] == []
+        and found["steps"]["count"] > 100
+        and sorted(found["nodes"]) == ["steps", "w[1]", "w[2]"]
+    )
 
 
 def test_trace_reads_what_is_there_and_writes_what_is_not(spn: Run) -> None:
     Path("m.spn").write_text(MODEL)
     done = spn("simulate", "m.spn", "--trace", "new.json", "--max-firings", "100", "--seed", "1")
-    assert done.code == 3 and "no new.json to take parameters from: the run is written to it" in done.err  # ended by the limit
+    # ended by the limit
+    assert (
+        done.code == 3
+        and "no new.json to take parameters from: the run is written to it" in done.err
+    )
     written = Path("new.json").read_text()
     assert json.loads(written)["otherData"]["seed"] == 1
     again = spn("simulate", "m.spn", "--trace", "new.json", "--horizon", "2 s", "--seed", "2")
-    assert again.code == 3 and "error[E0705]" in again.err and "--timeline new.json writes it anew" in again.err
+    assert (
+        again.code == 3
+        and "error[E0705]" in again.err
+        and "--timeline new.json writes it anew" in again.err
+    )
     assert Path("new.json").read_text() == written
-    assert spn("simulate", "m.spn", "--timeline", "new.json", "--horizon", "2 s", "--seed", "2").code == 0
+    assert (
+        spn("simulate", "m.spn", "--timeline", "new.json", "--horizon", "2 s", "--seed", "2").code
+        == 0
+    )
 
 
 def test_sgd_trace_writes_the_same(spn: Run) -> None:
     Path("m.spn").write_text(MODEL)
-    assert spn("sgd", "trace", "m.spn", "-o", "one.json", "--horizon", "1 s", "--seed", "7").code == 0
-    assert spn("simulate", "m.spn", "--timeline", "two.json", "--horizon", "1 s", "--seed", "7").code == 0
+    assert (
+        spn("sgd", "trace", "m.spn", "-o", "one.json", "--horizon", "1 s", "--seed", "7").code == 0
+    )
+    assert (
+        spn("simulate", "m.spn", "--timeline", "two.json", "--horizon", "1 s", "--seed", "7").code
+        == 0
+    )
     assert Path("one.json").read_bytes() == Path("two.json").read_bytes()
 
 

@@ -13,7 +13,9 @@ from tests.cli.conftest import Run
 
 
 def _worker(path: str, rank: int) -> None:
-    """Three steps of 100 us on a device: a kernel of 40 us, and a collective for which rank 0 waits 10 us longer."""
+    """Three steps of 100 us on a device: a kernel of 40 us, and a collective for which rank 0 waits
+    10 us longer.
+    """
     events: list[dict[str, Any]] = []
     for i in range(3):
         at, early = 100 * i, 10 * (1 - rank)
@@ -25,7 +27,9 @@ def _worker(path: str, rank: int) -> None:
             {"ph": "X", "cat": "kernel", "name": "ncclKernel_AllReduce", "ts": at + 60 - early, "dur": 20 + early, "pid": 0, "tid": 9,
              "args": {"correlation": i, "In msg nelems": 250, "dtype": "Float"}},
         ]  # fmt: skip
-    Path(path).write_text(json.dumps({"schemaVersion": 1, "distributedInfo": {"rank": rank}, "traceEvents": events}))
+    Path(path).write_text(
+        json.dumps({"schemaVersion": 1, "distributedInfo": {"rank": rank}, "traceEvents": events})
+    )
 
 
 @pytest.fixture

@@ -48,8 +48,14 @@ def _branches(nodes: st.SearchStrategy[Node]) -> st.SearchStrategy[Node]:
         st.builds(Binary, st.sampled_from(BinaryOp), nodes, nodes),
         st.builds(Unary, st.sampled_from(UnaryOp), nodes),
         st.builds(Conditional, nodes, nodes, nodes),
-        st.builds(Call, st.sampled_from(sorted(several)), st.lists(nodes, min_size=2, max_size=4).map(tuple)),
-        st.builds(Call, st.sampled_from(sorted(set(Function) - several)), nodes.map(lambda n: (n,))),
+        st.builds(
+            Call,
+            st.sampled_from(sorted(several)),
+            st.lists(nodes, min_size=2, max_size=4).map(tuple),
+        ),
+        st.builds(
+            Call, st.sampled_from(sorted(set(Function) - several)), nodes.map(lambda n: (n,))
+        ),
     )
 
 
@@ -64,7 +70,13 @@ def test_the_text_of_a_tree_reads_back_as_the_tree(tree: Node) -> None:
 
 @given(st.fractions(-100, 100), st.integers(0, 5))
 def test_constants_that_no_decimal_states_keep_their_value(value: Fraction, n: int) -> None:
-    for tree in (value * a, a - value, a / (value + 1) if value != -1 else a, Number(value) ** 2, -(value + a)):
+    for tree in (
+        value * a,
+        a - value,
+        a / (value + 1) if value != -1 else a,
+        Number(value) ** 2,
+        -(value + a),
+    ):
         marking = {"a": n}
         try:
             expected = evaluate(as_node(tree), marking)

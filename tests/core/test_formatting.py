@@ -10,12 +10,26 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
-from spn.core.formatting import common_unit, count, duration, estimate, is_short, number, percent, quantity, with_unit
+from spn.core.formatting import (
+    common_unit,
+    count,
+    duration,
+    estimate,
+    is_short,
+    number,
+    percent,
+    quantity,
+    with_unit,
+)
 
 UNITS = {
     TIME: {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1, "min": 60, "h": 3600, "d": 86400},
     RATE: {"/s": 1, "/min": 1 / 60, "/h": 1 / 3600, "/d": 1 / 86400},
-    DATA: {"B": 1, **{f"{p}B": 1000**k for k, p in enumerate("kMGT", 1)}, **{f"{p}iB": 1024**k for k, p in enumerate("KMGT", 1)}},
+    DATA: {
+        "B": 1,
+        **{f"{p}B": 1000**k for k, p in enumerate("kMGT", 1)},
+        **{f"{p}iB": 1024**k for k, p in enumerate("KMGT", 1)},
+    },
 }
 
 
@@ -26,11 +40,17 @@ UNITS = {
         (0.00012345678, "0.000123457"), (999999.9999, "1000000"), (100, "100"), (math.nan, "nan"), (math.inf, "inf"), (-math.inf, "-inf"),
     ],
 )  # fmt: skip
-def test_numbers_have_six_significant_digits_and_no_trailing_noughts(value: float, text: str) -> None:
+def test_numbers_have_six_significant_digits_and_no_trailing_noughts(
+    value: float, text: str
+) -> None:
     assert number(value) == text
 
 
-@given(st.floats(allow_nan=False, allow_infinity=False, min_value=-1e300, max_value=1e300).filter(lambda x: x == 0 or abs(x) > 1e-290))
+@given(
+    st.floats(allow_nan=False, allow_infinity=False, min_value=-1e300, max_value=1e300).filter(
+        lambda x: x == 0 or abs(x) > 1e-290
+    )
+)
 def test_a_number_reads_back_to_six_digits(value: float) -> None:
     assert float(number(value)) == pytest.approx(value, rel=5.1e-6)
 
@@ -43,12 +63,16 @@ def test_a_number_reads_back_to_six_digits(value: float) -> None:
         (1e-12, 1e-14, ("1e-12", "1e-14")), (0.0999, 0.00999, ("0.0999", "0.0100")),
     ],
 )  # fmt: skip
-def test_an_estimate_has_the_digits_that_its_interval_supports(value: float, half_width: float | None, texts: tuple[str, str]) -> None:
+def test_an_estimate_has_the_digits_that_its_interval_supports(
+    value: float, half_width: float | None, texts: tuple[str, str]
+) -> None:
     assert estimate(value, half_width) == texts
 
 
 @given(st.floats(1e-6, 1e6), st.floats(1e-6, 1e3))
-def test_rounding_moves_an_estimate_by_less_than_a_tenth_of_its_half_width(value: float, half_width: float) -> None:
+def test_rounding_moves_an_estimate_by_less_than_a_tenth_of_its_half_width(
+    value: float, half_width: float
+) -> None:
     shown, half = estimate(value, half_width)
     assert abs(float(shown) - value) <= 0.1 * half_width
     assert float(half) == pytest.approx(half_width, rel=0.051)
@@ -68,15 +92,22 @@ def test_rounding_moves_an_estimate_by_less_than_a_tenth_of_its_half_width(value
         (2.5, Dimension(time=Fraction(2)), "2.5 s^2"),
     ],
 )  # fmt: skip
-def test_inputs_get_the_unit_in_which_they_are_shortest(value: Fraction | float, dimension: Dimension, text: str) -> None:
+def test_inputs_get_the_unit_in_which_they_are_shortest(
+    value: Fraction | float, dimension: Dimension, text: str
+) -> None:
     assert quantity(value, dimension) == text
 
 
-@given(st.sampled_from(sorted(UNITS, key=str)), st.fractions(Fraction(1, 10**9), 10**12, max_denominator=10**9))
+@given(
+    st.sampled_from(sorted(UNITS, key=str)),
+    st.fractions(Fraction(1, 10**9), 10**12, max_denominator=10**9),
+)
 def test_a_quantity_reads_back(dimension: Dimension, value: Fraction) -> None:
     text = quantity(value, dimension)
     digits = text.rstrip("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ/ ")
-    assert float(digits) * UNITS[dimension][text[len(digits) :].strip()] == pytest.approx(float(value), rel=6e-6)
+    assert float(digits) * UNITS[dimension][text[len(digits) :].strip()] == pytest.approx(
+        float(value), rel=6e-6
+    )
 
 
 @given(st.integers(1, 999), st.sampled_from(["ms", "s", "us"]))
@@ -88,14 +119,26 @@ def test_short_quantities_are_exact(n: int, unit: str) -> None:
 
 @pytest.mark.parametrize(
     ("seconds", "text"),
-    [(0.0004, "0.4 ms"), (0.5, "500 ms"), (0.9997, "1.0 s"), (3, "3.0 s"), (59.96, "1 min 0 s"), (65, "1 min 5 s"), (4000, "1 h 6 min")],
+    [
+        (0.0004, "0.4 ms"),
+        (0.5, "500 ms"),
+        (0.9997, "1.0 s"),
+        (3, "3.0 s"),
+        (59.96, "1 min 0 s"),
+        (65, "1 min 5 s"),
+        (4000, "1 h 6 min"),
+    ],
 )
 def test_durations(seconds: float, text: str) -> None:
     assert duration(seconds) == text
 
 
 def test_words_around_numbers() -> None:
-    assert (count(1, "place"), count(1771, "marking"), count(2, "class", "classes")) == ("1 place", "1,771 markings", "2 classes")
+    assert (count(1, "place"), count(1771, "marking"), count(2, "class", "classes")) == (
+        "1 place",
+        "1,771 markings",
+        "2 classes",
+    )
     assert (percent(0.745), percent(0.745, 2)) == ("74.5 %", "74 %")
     assert [with_unit("4", u) for u in ("1/s", "/s", "ms", "")] == ["4/s", "4/s", "4 ms", "4"]
 
@@ -108,5 +151,7 @@ def test_words_around_numbers() -> None:
         ([2.5], Dimension(time=Fraction(2)), "s^2", 1),
     ],
 )  # fmt: skip
-def test_values_of_a_sweep_share_a_unit(values: list[float], dimension: Dimension, unit: str, size: float) -> None:
+def test_values_of_a_sweep_share_a_unit(
+    values: list[float], dimension: Dimension, unit: str, size: float
+) -> None:
     assert common_unit(values, dimension) == (unit, pytest.approx(size))

@@ -28,10 +28,23 @@ RESULT = Result(
     reason="the distribution of train is not phase-type",
     measures={
         "steps": Estimate(value=8.26994, half_width=0.0123, confidence=0.95, unit="1/s"),
-        "latency": Estimate(value=0.18123, half_width=0.00042, confidence=0.95, unit="ms", unit_factor=0.001, note="from 4 runs"),
+        "latency": Estimate(
+            value=0.18123,
+            half_width=0.00042,
+            confidence=0.95,
+            unit="ms",
+            unit_factor=0.001,
+            note="from 4 runs",
+        ),
         "busy": Estimate(value=0.97, half_width=0.001, confidence=0.95),
     },
-    details={"firings": 123456, "replications": 1, "warmup": 12.5, "phases": {"t": 4}, "vanishing": 0},
+    details={
+        "firings": 123456,
+        "replications": 1,
+        "warmup": 12.5,
+        "phases": {"t": 4},
+        "vanishing": 0,
+    },
     seconds=0.0421,
     provenance=Provenance(version="0", model="async_ps", digest="", parameters={}, seed=7),
 )
@@ -54,7 +67,9 @@ def test_columns_meet_at_the_decimal_point_and_empty_ones_vanish() -> None:
 
 def test_wide_and_combining_characters_keep_columns_straight() -> None:
     assert [cells_wide(t) for t in ("abc", "漢字", "é")] == [3, 4, 1]
-    lines = format_table(Table((Column("名"), Column("x")), (("漢字", "1"), ("e\u0301", "2")))).split("\n")
+    lines = format_table(
+        Table((Column("名"), Column("x")), (("漢字", "1"), ("e\u0301", "2")))
+    ).split("\n")
     assert {cells_wide(line) for line in lines} == {7}
 
 
@@ -74,7 +89,11 @@ def test_results_show_value_half_width_and_unit() -> None:
 
 def test_exact_results_have_no_column_for_intervals() -> None:
     exact = replace(RESULT, measures={"m": Estimate(value=1 / 3)})
-    assert format_table(measures_grid(exact)).split("\n") == ["measure     value", "-------  --------", "m        0.333333"]
+    assert format_table(measures_grid(exact)).split("\n") == [
+        "measure     value",
+        "-------  --------",
+        "m        0.333333",
+    ]
 
 
 def test_classes_are_listed_by_probability_with_their_measures() -> None:
@@ -82,8 +101,16 @@ def test_classes_are_listed_by_probability_with_their_measures() -> None:
         RESULT,
         measures={"steps": Estimate(value=1.0, unit="1/min", unit_factor=1 / 60)},
         classes=(
-            RecurrentClass(probability=0.25, size=1, kind="dead", marking={"stuck": 2}, measures={"steps": 0.0}),
-            RecurrentClass(probability=0.75, size=1771, kind="recurrent", marking={"idle": 4}, measures={"steps": 4.0}),
+            RecurrentClass(
+                probability=0.25, size=1, kind="dead", marking={"stuck": 2}, measures={"steps": 0.0}
+            ),
+            RecurrentClass(
+                probability=0.75,
+                size=1771,
+                kind="recurrent",
+                marking={"idle": 4},
+                measures={"steps": 4.0},
+            ),
         ),
     )
     grid = classes_grid(two)
@@ -121,7 +148,11 @@ def test_a_result_that_did_not_converge_says_so() -> None:
     assert "NOT CONVERGED" in text and "note: look here" in text
     assert "NOT CONVERGED" not in result_text(RESULT)
     assert RESULT.provenance is not None
-    tight = replace(RESULT, converged=False, provenance=replace(RESULT.provenance, options={"precision": 0.0014}))
+    tight = replace(
+        RESULT,
+        converged=False,
+        provenance=replace(RESULT.provenance, options={"precision": 0.0014}),
+    )
     assert "NOT CONVERGED: steps, latency did not reach" in result_text(tight)
 
 
@@ -129,10 +160,12 @@ def test_a_measure_that_there_is_not_is_answered_with_those_that_there_are() -> 
     assert RESULT["busy"] == 0.97
     with pytest.raises(KeyError, match="no measure 'bsy'; there are steps, latency, busy"):
         RESULT["bsy"]
-    assert result_text(RESULT).startswith("async_ps, simulate: the distribution of train is not phase-type\n")
+    assert result_text(RESULT).startswith(
+        "async_ps, simulate: the distribution of train is not phase-type\n"
+    )
 
 
-# --- comparisons ------------------------------------------------------------------------------------------------------------------
+# --- comparisons ----------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
@@ -208,8 +241,12 @@ def test_a_comparison_that_was_interrupted_says_so() -> None:
     assert "interrupted" not in comparison_text(COMPARISON)
 
 
-@pytest.mark.parametrize(("suffix", "magic"), [("svg", b"<?xml"), ("png", b"\x89PNG"), ("pdf", b"%PDF")])
-def test_plots_are_written_in_every_format_and_repeat_to_the_byte(suffix: str, magic: bytes, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("suffix", "magic"), [("svg", b"<?xml"), ("png", b"\x89PNG"), ("pdf", b"%PDF")]
+)
+def test_plots_are_written_in_every_format_and_repeat_to_the_byte(
+    suffix: str, magic: bytes, tmp_path: Path
+) -> None:
     first, second = tmp_path / f"a.{suffix}", tmp_path / f"b.{suffix}"
     plot_comparison(COMPARISON, first)
     plot_comparison(COMPARISON, second)
@@ -233,13 +270,24 @@ def test_odd_comparisons_can_be_plotted(rows: tuple[Row, ...], tmp_path: Path) -
     assert comparison_text(odd)
 
 
-def test_a_plot_shows_every_mechanism_and_the_axes_with_units(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_plot_shows_every_mechanism_and_the_axes_with_units(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     from spn.viz import render_chart
 
     monkeypatch.setitem(render_chart._STYLE, "svg.fonttype", "none")
     plot_comparison(COMPARISON, tmp_path / "p.svg")
     svg = (tmp_path / "p.svg").read_text()
-    for text in ("ring", "async", "ideal scaling", "workers", "steps [1/s]", "exact", "simulated, 95 % interval", "saturation"):
+    for text in (
+        "ring",
+        "async",
+        "ideal scaling",
+        "workers",
+        "steps [1/s]",
+        "exact",
+        "simulated, 95 % interval",
+        "saturation",
+    ):
         assert f">{text}</text>" in svg
 
 
@@ -248,5 +296,11 @@ def test_a_fit_is_plotted_against_its_data(tmp_path: Path) -> None:
 
     distribution = Exponential(rate=10.0)
     for data in ([0.1, 0.2, 0.05, 0.3], [0.1], [0.1, 0.1]):
-        plot_fit(data, distribution.cdf, distribution.quantile, tmp_path / "fit.svg", title="a distribution")
+        plot_fit(
+            data,
+            distribution.cdf,
+            distribution.quantile,
+            tmp_path / "fit.svg",
+            title="a distribution",
+        )
         assert (tmp_path / "fit.svg").stat().st_size > 1000

@@ -1,7 +1,8 @@
-"""Runs the notebooks of examples/notebooks, and with ``python -m tests.examples.notebooks`` writes their outputs anew.
+"""Runs the notebooks of examples/notebooks, and with ``python -m tests.examples.notebooks`` writes
+their outputs anew.
 
-They are kept with outputs, so that they can be read where nothing runs them: on a page of the repository, in a review. What is large or
-live, such as a widget, is left out: its text stays.
+They are kept with outputs, so that they can be read where nothing runs them: on a page of the
+repository, in a review. What is large or live, such as a widget, is left out: its text stays.
 """
 
 from __future__ import annotations
@@ -23,7 +24,12 @@ TIMEOUT = 300  # seconds for a cell
 def executed(path: Path) -> Any:
     """The notebook with the outputs that its cells have now; an error of a cell is raised."""
     book = nbformat.read(path, as_version=4)
-    NotebookClient(book, timeout=TIMEOUT, kernel_name="python3", resources={"metadata": {"path": str(path.parent)}}).execute()
+    NotebookClient(
+        book,
+        timeout=TIMEOUT,
+        kernel_name="python3",
+        resources={"metadata": {"path": str(path.parent)}},
+    ).execute()
     book.metadata = {
         "kernelspec": {"display_name": "Python 3", "language": "python", "name": "python3"},
         "language_info": {"name": "python"},

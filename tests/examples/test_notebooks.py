@@ -15,12 +15,17 @@ pytest.importorskip("ipykernel")
 from tests.examples.notebooks import NOTEBOOKS, executed
 
 TIMES = re.compile(r"\d[\d.]* (ms|s|min)\b")  # how long something took
-ALTERNATIVES = re.compile(r"alternatives: [^)]*")  # what they would cost, as far as there was time to find out
+# what they would cost, as far as there was time to find out
+ALTERNATIVES = re.compile(r"alternatives: [^)]*")
 
 
 def texts(book: Any) -> list[str]:
     """What the cells print and return, as text, without the time that it took."""
-    found = [o.get("text") or o.get("data", {}).get("text/plain", "") for c in book.cells for o in c.get("outputs", ())]
+    found = [
+        o.get("text") or o.get("data", {}).get("text/plain", "")
+        for c in book.cells
+        for o in c.get("outputs", ())
+    ]
     return [TIMES.sub("…", ALTERNATIVES.sub("…", text)) for text in found]
 
 
@@ -29,7 +34,10 @@ def test_a_notebook_gives_what_it_shows(path: Path) -> None:
     kept = nbformat.read(path, as_version=4)
     now = executed(path)
     assert texts(now) == texts(kept)
-    pictures = [sum("<svg" in str(o.get("data", {})) for c in book.cells for o in c.get("outputs", ())) for book in (now, kept)]
+    pictures = [
+        sum("<svg" in str(o.get("data", {})) for c in book.cells for o in c.get("outputs", ()))
+        for book in (now, kept)
+    ]
     assert pictures[0] == pictures[1] > 0
 
 

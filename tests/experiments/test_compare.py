@@ -40,7 +40,16 @@ def test_exact_points_equal_mean_value_analysis():
 
 def test_simulated_points_are_the_same_for_any_number_of_threads():
     one, two = (
-        compare([SHARED_LINK], ("jobs", [1, 2, 3]), measure="rate", method="simulate", seed=7, precision=0.05, n_jobs=w) for w in (1, 2)
+        compare(
+            [SHARED_LINK],
+            ("jobs", [1, 2, 3]),
+            measure="rate",
+            method="simulate",
+            seed=7,
+            precision=0.05,
+            n_jobs=w,
+        )
+        for w in (1, 2)
     )
     assert [r.value for r in one.rows] == [r.value for r in two.rows]
     assert {r.method for r in one.rows} == {"simulate"}
@@ -49,16 +58,29 @@ def test_simulated_points_are_the_same_for_any_number_of_threads():
 
 def test_a_seed_is_reported_even_when_none_was_given():
     first = compare([SHARED_LINK], ("jobs", [2]), measure="rate", method="simulate", precision=0.05)
-    again = compare([SHARED_LINK], ("jobs", [2]), measure="rate", method="simulate", precision=0.05, seed=first.seed)
+    again = compare(
+        [SHARED_LINK],
+        ("jobs", [2]),
+        measure="rate",
+        method="simulate",
+        precision=0.05,
+        seed=first.seed,
+    )
     assert first.rows[0].value == again.rows[0].value
 
 
 def test_a_parameter_goes_to_the_models_that_have_it(tmp_path: Path):
     other = tmp_path / "other.spn"
-    text = CENTRAL.read_text().replace("param customers", "param think_time : number = 1\nparam customers")
+    text = CENTRAL.read_text().replace(
+        "param customers", "param think_time : number = 1\nparam customers"
+    )
     other.write_text(text.replace("exp(mean = 1)", "exp(mean = think_time)"))
-    found = compare([CENTRAL, other], ("customers", [4]), measure="rate", parameters={"think_time": 3})
-    assert [r.value for r in found.rows] == pytest.approx([mva(4, 1, 0.5), mva(4, 3, 0.5)], rel=1e-9)
+    found = compare(
+        [CENTRAL, other], ("customers", [4]), measure="rate", parameters={"think_time": 3}
+    )
+    assert [r.value for r in found.rows] == pytest.approx(
+        [mva(4, 1, 0.5), mva(4, 3, 0.5)], rel=1e-9
+    )
 
 
 def test_files_of_one_name_are_told_apart():
@@ -113,7 +135,9 @@ def test_an_interruption_before_the_first_point_is_an_error(monkeypatch: pytest.
 
 
 def test_an_interruption_does_not_wait_for_an_exact_solution(monkeypatch: pytest.MonkeyPatch):
-    """One job is interrupted while another, which cannot be stopped, goes on for as long as it is let."""
+    """One job is interrupted while another, which cannot be stopped, goes on for as long as it is
+    let.
+    """
     begun, released = Event(), Event()
 
     def solve(model, **options):
@@ -134,7 +158,12 @@ def test_an_interruption_does_not_wait_for_an_exact_solution(monkeypatch: pytest
 
 @pytest.mark.parametrize(
     ("models", "over"),
-    [(CENTRAL, ("customers", [1])), ([CENTRAL], "customers"), ([CENTRAL], ("customers", 3)), ([CENTRAL], {"customers": [1]})],
+    [
+        (CENTRAL, ("customers", [1])),
+        ([CENTRAL], "customers"),
+        ([CENTRAL], ("customers", 3)),
+        ([CENTRAL], {"customers": [1]}),
+    ],
 )
 def test_arguments_of_a_wrong_kind_are_named(models, over):
     with pytest.raises(TypeError, match=r"models|over"):
@@ -176,7 +205,11 @@ def test_a_point_that_kills_its_workers_does_not_end_the_others():
     found = compare([CENTRAL], ("customers", [1, 2, 3]), measure="rate", executor=Deadly(2))
     assert [r.at for r in found.rows] == [1, 3] and found.complete
     (lost,) = found.failures
-    assert lost.parameters == {"customers": 2} and lost.code == "E0726" and "lost with its worker 4 times" in lost.reason
+    assert (
+        lost.parameters == {"customers": 2}
+        and lost.code == "E0726"
+        and "lost with its worker 4 times" in lost.reason
+    )
     with pytest.raises(AnalysisError, match="lost with its worker"):
         compare([CENTRAL], ("customers", [2]), measure="rate", executor=Deadly(2))
 
@@ -186,18 +219,26 @@ SLOWED = {"step": "det(100 ms)", "apply": "det(1 ms)", "slowest": 3}
 
 
 def test_who_ignores_a_slow_worker_is_not_ranked():
-    """ring.spn has no parameter for it: its round is that of equal workers, and nobody is said to be behind it."""
+    """ring.spn has no parameter for it: its round is that of equal workers, and nobody is said to
+    be behind it.
+    """
     found = compare([RING, ROUNDS, TREE], ("workers", [2, 3]), parameters=SLOWED, method="schedule")
     assert found.uneven == ("ring",)
     assert found.of("ring")[0].value > 1.5 * found.of("tree")[0].value  # it seems to be ahead
     (told,) = leaders(found)
     assert "ring_rounds" in told and "ring at" not in told and "ring or" not in told
-    assert "ring*" in repr(found) and "ring* has no parameter slowest, so it is answered without, and not ranked" in found.notes
+    assert (
+        "ring*" in repr(found)
+        and "ring* has no parameter slowest, so it is answered without, and not ranked"
+        in found.notes
+    )
 
 
 def test_one_answer_for_all_needs_one_cluster_for_all():
     for ask in (
-        lambda: module.best_of([RING, TREE], parameters=SLOWED, goal="max", indifference=0.1, horizon=1.0),
+        lambda: module.best_of(
+            [RING, TREE], parameters=SLOWED, goal="max", indifference=0.1, horizon=1.0
+        ),
         lambda: module.contrast([RING, TREE], ("workers", [2]), parameters=SLOWED, horizon=1.0),
         lambda: module.crossing_of([RING, TREE], ("workers", 2, 3), parameters=SLOWED, horizon=1.0),
     ):
@@ -219,7 +260,9 @@ measure outage = sojourn(down)
 
 def test_a_parameter_with_a_unit_is_shown_in_it_and_has_no_efficiency(tmp_path: Path):
     (tmp_path / "repair.spn").write_text(REPAIR)
-    found = compare([tmp_path / "repair.spn"], ("pause", ["1 min", "90 s", "10 min"]), measure="repairs")
+    found = compare(
+        [tmp_path / "repair.spn"], ("pause", ["1 min", "90 s", "10 min"]), measure="repairs"
+    )
     assert (found.over_unit, found.over_factor, found.scaling) == ("min", 60, False)
     assert {r.efficiency for r in found.rows} == {None} and not found.saturation
     lines = repr(found).splitlines()
@@ -229,8 +272,12 @@ def test_a_parameter_with_a_unit_is_shown_in_it_and_has_no_efficiency(tmp_path: 
     assert "W0303" in found.notes[-1]
 
 
-@pytest.mark.parametrize(("over", "measure", "scaling"), [("machines", "repairs", True), ("machines", "outage", False)])
-def test_efficiency_is_one_of_rates_over_amounts(over: str, measure: str, scaling: bool, tmp_path: Path):
+@pytest.mark.parametrize(
+    ("over", "measure", "scaling"), [("machines", "repairs", True), ("machines", "outage", False)]
+)
+def test_efficiency_is_one_of_rates_over_amounts(
+    over: str, measure: str, scaling: bool, tmp_path: Path
+):
     (tmp_path / "repair.spn").write_text(REPAIR)
     assert compare([tmp_path / "repair.spn"], (over, [1, 2]), measure=measure).scaling is scaling
 
@@ -244,7 +291,8 @@ def test_the_model_that_lacks_the_parameter_is_named(tmp_path: Path):
 def test_json_gives_values_in_the_units_it_names(tmp_path: Path):
     file = tmp_path / "m.spn"
     file.write_text(
-        "param think : time = 1 min\nplace a = 1\ntimed t : a -> a ~ exp(mean = think)\nmeasure cycle in ms = 1 / throughput(t)\n"
+        "param think : time = 1 min\nplace a = 1\ntimed t : a -> a ~ exp(mean = think)\nmeasure "
+        "cycle in ms = 1 / throughput(t)\n"
     )
     found = compare([file], ("think", ["1 min", "2 min"]), measure="cycle")
     data = found.to_dict()

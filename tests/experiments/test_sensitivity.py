@@ -1,4 +1,6 @@
-"""Sensitivities of whole models: against closed forms, differences of whole solutions, and what must hold of all elasticities."""
+"""Sensitivities of whole models: against closed forms, differences of whole solutions, and what
+must hold of all elasticities.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +65,8 @@ def test_a_queue_against_its_closed_form() -> None:
     lost = top / below
     assert found["lost", "load"].derivative == pytest.approx(slope, rel=1e-12)
     assert found["lost", "load"].elasticity == pytest.approx(slope * rho / lost, rel=1e-12)
-    assert found["lost", "work"].elasticity == pytest.approx(slope * rho / lost, rel=1e-11)  # it depends on load * work alone
+    # it depends on load * work alone
+    assert found["lost", "work"].elasticity == pytest.approx(slope * rho / lost, rel=1e-11)
     assert found["served", "load"].derivative == pytest.approx(1 - lost - rho * slope, rel=1e-12)
     more = (rho**6 - rho**7) / (1 - rho**7)
     assert found["lost", "room"].kind == "difference"
@@ -74,7 +77,9 @@ def test_a_queue_against_its_closed_form() -> None:
 
 
 def test_every_way_a_parameter_enters_against_differences_of_solutions() -> None:
-    """Through a function, a phase-type distribution, weights of immediates, a size sent over a link, and the measure itself."""
+    """Through a function, a phase-type distribution, weights of immediates, a size sent over a
+    link, and the measure itself.
+    """
     model = spn.parse(MIXED)
     found = spn.sensitivity(model)
     h = 1e-3
@@ -88,10 +93,14 @@ def test_every_way_a_parameter_enters_against_differences_of_solutions() -> None
 
 
 def test_elasticities_to_all_speeds_add_up() -> None:
-    """All twice as fast is the same in half the time: throughputs have degree 1, times -1, averages and shares 0."""
+    """All twice as fast is the same in half the time: throughputs have degree 1, times -1, averages
+    and shares 0.
+    """
     found = spn.sensitivity(spn.parse(MIXED))
     for measure, degree in {"x": 1, "y": -1, "z": 0, "w": 0}.items():
-        assert math.fsum(s.elasticity for s in found.speeds if s.measure == measure) == pytest.approx(degree, abs=1e-11)
+        assert math.fsum(
+            s.elasticity for s in found.speeds if s.measure == measure
+        ) == pytest.approx(degree, abs=1e-11)
 
 
 def test_what_does_not_matter_is_exactly_nothing() -> None:
@@ -99,7 +108,10 @@ def test_what_does_not_matter_is_exactly_nothing() -> None:
 
 
 def test_the_bottleneck_is_named() -> None:
-    net = "place a = 4 place b timed slow : a -> b ~ exp(mean = 10 s) timed quick : b -> a ~ exp(mean = 1 s) measure x = throughput(slow)"
+    net = (
+        "place a = 4 place b timed slow : a -> b ~ exp(mean = 10 s) timed quick : b -> a ~ "
+        "exp(mean = 1 s) measure x = throughput(slow)"
+    )
     found = spn.sensitivity(spn.parse(net))
     assert found.bottleneck == {"x": "slow"}
     assert "slow" in repr(found)
@@ -127,15 +139,24 @@ def test_a_parameter_that_changes_the_states_is_named() -> None:
 
 
 def test_refusals() -> None:
-    split = "place a = 1 place b place c timed t : a -> b ~ exp(mean = 1 s) timed u : a -> c ~ exp(mean = 1 s) measure x = P(#b == 1)"
-    for text, measures, code in ((split, None, "E0641"), (QUEUE, ["late"], "E0642"), (QUEUE, ["lots"], "E0642")):
+    split = (
+        "place a = 1 place b place c timed t : a -> b ~ exp(mean = 1 s) timed u : a -> c ~ "
+        "exp(mean = 1 s) measure x = P(#b == 1)"
+    )
+    for text, measures, code in (
+        (split, None, "E0641"),
+        (QUEUE, ["late"], "E0642"),
+        (QUEUE, ["lots"], "E0642"),
+    ):
         with pytest.raises(spn.AnalysisError) as caught:
             spn.sensitivity(spn.parse(text), measures)
         assert caught.value.diagnostics[0].code == code
 
 
 def test_a_difference_that_is_0_has_no_elasticity_and_constants_no_bottleneck() -> None:
-    """The flows into and out of a place are equal, the tokens of a closed net constant: what rounding leaves of either says nothing."""
+    """The flows into and out of a place are equal, the tokens of a closed net constant: what
+    rounding leaves of either says nothing.
+    """
     text = """
     place a = 2, q
     timed t : a -> q ~ exp(rate = 2/s) servers inf
@@ -145,7 +166,10 @@ def test_a_difference_that_is_0_has_no_elasticity_and_constants_no_bottleneck() 
     measure x = throughput(u)
     """
     found = spn.sensitivity(spn.parse(text))
-    assert all(math.isnan(found["y", t].elasticity) and found["y", t].note == "the measure is 0" for t in ("t", "u"))
+    assert all(
+        math.isnan(found["y", t].elasticity) and found["y", t].note == "the measure is 0"
+        for t in ("t", "u")
+    )
     assert list(found.bottleneck) == ["x"]
 
 
@@ -173,7 +197,9 @@ def test_numbers_near_the_end_of_their_range_give_no_warning() -> None:
 
 
 def test_classes_that_differ_in_a_suspended_phase_alone_are_one() -> None:
-    """The work stops for ever in one of three phases; what goes on after it is a cycle of two rates, a / (a + 1) of the time in right."""
+    """The work stops for ever in one of three phases; what goes on after it is a cycle of two
+    rates, a / (a + 1) of the time in right.
+    """
     text = """units none
 param a : number = 3
 place on = 1, left, right
@@ -210,9 +236,15 @@ measure z = throughput(left) / throughput(go)
 
 
 @pytest.mark.parametrize(("name", "value"), [("a", 0.7), ("b", 1.3), ("w", 2.0)])
-def test_marking_dependent_rates_and_weights_match_central_differences(name: str, value: float) -> None:
+def test_marking_dependent_rates_and_weights_match_central_differences(
+    name: str, value: float
+) -> None:
     model = spn.parse(MARKING_DEPENDENT)
     derivatives = spn.sensitivity(model)
-    low, high = (spn.solve(model.variant({name: value + step}), method="ctmc") for step in (-1e-4, 1e-4))
+    low, high = (
+        spn.solve(model.variant({name: value + step}), method="ctmc") for step in (-1e-4, 1e-4)
+    )
     for measure in low.measures:
-        assert derivatives[measure, name].derivative == pytest.approx((high[measure] - low[measure]) / 2e-4, abs=1e-6)
+        assert derivatives[measure, name].derivative == pytest.approx(
+            (high[measure] - low[measure]) / 2e-4, abs=1e-6
+        )

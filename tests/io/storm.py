@@ -36,7 +36,10 @@ def of_explicit(tra: Path, rewards: Path) -> Any:
     bare = rewards.with_suffix(".bare")
     bare.write_text("\n".join(rewards.read_text().splitlines()[1:]) + "\n")
     labels = [line.partition(":") for line in tra.with_suffix(".lab").read_text().splitlines()[1:]]
-    words = [f"{state} {' '.join(('init', 'deadlock')[int(k)] for k in numbers.split())}" for state, _, numbers in labels]
+    words = [
+        f"{state} {' '.join(('init', 'deadlock')[int(k)] for k in numbers.split())}"
+        for state, _, numbers in labels
+    ]
     named = tra.with_suffix(".names")
     named.write_text("\n".join(["#DECLARATION", "init deadlock", "#END", *words]) + "\n")
     return stormpy.build_model_from_explicit(str(storm), str(named), state_rewards=str(bare))
@@ -51,4 +54,7 @@ def of_jani(path: Path, names: Iterable[str]) -> list[float]:
     program, properties = stormpy.parse_jani_model(str(path))
     asked = {p.get_name(): p for p in properties}
     model = stormpy.build_model(program, [asked[n].get_raw_formula() for n in names])
-    return [float(stormpy.model_checking(model, asked[n].get_raw_formula())[model.initial_states[0]]) for n in names]
+    return [
+        float(stormpy.model_checking(model, asked[n].get_raw_formula())[model.initial_states[0]])
+        for n in names
+    ]

@@ -1,4 +1,6 @@
-"""What is written is what was meant: chains, PNML, and the command; with Storm as the other engine where it is installed."""
+"""What is written is what was meant: chains, PNML, and the command; with Storm as the other engine
+where it is installed.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +53,12 @@ def test_the_explicit_files() -> None:
     written = write_prism(parse(QUEUE))
     tra, sta, lab = (written.files[k].splitlines() for k in ("", ".sta", ".lab"))
     n, m = map(int, tra[0].split())
-    assert len(tra) == m + 1 and len(sta) == n + 1 and lab[0] == '0="init" 1="deadlock"' and len(lab) == 2
+    assert (
+        len(tra) == m + 1
+        and len(sta) == n + 1
+        and lab[0] == '0="init" 1="deadlock"'
+        and len(lab) == 2
+    )
     assert sta[0].startswith("(free,waiting,busy,") and sta[1].startswith("0:(4,0,0,")
     said = " ".join(w.message for w in written.warnings)
     assert "left out: w" in said and "capacity" in said and "bound" in said
@@ -100,15 +107,23 @@ def test_no_chain(lines: str) -> None:
 
 def test_identifiers() -> None:
     found = identifiers(["a", "w[1].a", "w_1_a", "1", "ä", "", "class"], taken=["class"])
-    assert found["a"] == "a" and found["w_1_a"] == "w_1_a" and len(set(found.values())) == len(found)
-    assert "class" not in found.values() and all(x.isascii() and x.isidentifier() for x in found.values())
+    assert (
+        found["a"] == "a" and found["w_1_a"] == "w_1_a" and len(set(found.values())) == len(found)
+    )
+    assert "class" not in found.values() and all(
+        x.isascii() and x.isidentifier() for x in found.values()
+    )
 
 
-# --- PNML ------------------------------------------------------------------------------------------------------------------------------
+# --- PNML -----------------------------------------------------------------------------------------
 
 
 def test_pnml_round_trip() -> None:
-    text = GSPN.replace("timed odd : done -> idle ~ exp(rate = 0.1 * #idle)\n", "").replace(" servers 2", "").replace("1/3", "0.25")
+    text = (
+        GSPN.replace("timed odd : done -> idle ~ exp(rate = 0.1 * #idle)\n", "")
+        .replace(" servers 2", "")
+        .replace("1/3", "0.25")
+    )
     model = parse(text)
     written = write_pnml(model)
     assert not written.warnings
@@ -120,29 +135,46 @@ def test_pnml_round_trip() -> None:
 
 
 def test_pnml_without_times() -> None:
-    written = write_pnml(parse("units none\nplace p = 1, `a<b>&`\ntimed t : p -> `a<b>&` ~ det(2)\n"))
+    written = write_pnml(
+        parse("units none\nplace p = 1, `a<b>&`\ntimed t : p -> `a<b>&` ~ det(2)\n")
+    )
     assert "times or weights of t are left out" in written.warnings[0].message
     assert parse(written.files[""]).net.places[1].name == "a<b>&"
 
 
 def test_pnml_keeps_immediates() -> None:
-    written = write_pnml(parse("units none\nplace p = 1, q\nimmediate i : p -> q weight #p\ntimed t : q -> p ~ exp(rate = 1)\n"))
+    written = write_pnml(
+        parse(
+            "units none\nplace p = 1, q\nimmediate i : p -> q weight #p\ntimed t : q -> p ~ "
+            "exp(rate = 1)\n"
+        )
+    )
     assert "weights of i are left out" in written.warnings[0].message
     assert isinstance(parse(written.files[""]).net.transitions[0], Immediate)
 
 
-# --- the command -----------------------------------------------------------------------------------------------------------------------
+# --- the command ----------------------------------------------------------------------------------
 
 
 def test_the_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "q.spn").write_text(QUEUE)
     source = str(tmp_path / "q.spn")
-    assert main(["export", source, "-p", "capacity=2", "--to", "tra", "-o", str(tmp_path / "c.tra")]) == 0
+    assert (
+        main(["export", source, "-p", "capacity=2", "--to", "tra", "-o", str(tmp_path / "c.tra")])
+        == 0
+    )
     assert {f.name for f in tmp_path.glob("c*")} >= {"c.tra", "c.sta", "c.lab", "c.q.srew"}
     assert "W0504" in capsys.readouterr().err
-    assert main(["export", source, "-o", str(tmp_path / "net.doc")]) == Code.USAGE and "E0850" in capsys.readouterr().err
-    assert main(["export", source, "--to", "prsm", "-o", "-"]) == Code.USAGE and "formats" in capsys.readouterr().err
-    assert main(["export", source, "--to", "prism", "-o", "-"]) == Code.USAGE  # an Erlang distribution
+    assert (
+        main(["export", source, "-o", str(tmp_path / "net.doc")]) == Code.USAGE
+        and "E0850" in capsys.readouterr().err
+    )
+    assert (
+        main(["export", source, "--to", "prsm", "-o", "-"]) == Code.USAGE
+        and "formats" in capsys.readouterr().err
+    )
+    # an Erlang distribution
+    assert main(["export", source, "--to", "prism", "-o", "-"]) == Code.USAGE
     assert main(["export", source, "--to", "tra", "-o", "-"]) == 0
     out = capsys.readouterr()
     assert re.match(r"\d+ \d+\n0 ", out.out) and ".sta" in out.err
@@ -153,7 +185,7 @@ def test_the_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None
     assert found["E(#idle)"] == pytest.approx(right["E(#idle)"], rel=1e-10)
 
 
-# --- by Storm --------------------------------------------------------------------------------------------------------------------------
+# --- by Storm -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("text", [QUEUE, GSPN], ids=["queue", "gspn"])
@@ -161,10 +193,16 @@ def test_storm_solves_the_chain(text: str, tmp_path: Path) -> None:
     storm = pytest.importorskip("tests.io.storm")
     model = parse(text)
     right = solve(model if model.measures else asked(model))
-    names = {"q": "q", "full": "full", "x": "x"} if model.measures else {"idle": "E(#idle)", "done": "E(#done)"}
+    names = (
+        {"q": "q", "full": "full", "x": "x"}
+        if model.measures
+        else {"idle": "E(#idle)", "done": "E(#done)"}
+    )
     file = tmp_path / "chain.drn"
     file.write_text(write_drn(model).files[""])
-    assert storm.long_run_rewards(storm.of_drn(file), names) == pytest.approx([right[m] for m in names.values()], rel=1e-6)
+    assert storm.long_run_rewards(storm.of_drn(file), names) == pytest.approx(
+        [right[m] for m in names.values()], rel=1e-6
+    )
     for suffix, content in write_prism(model).files.items():
         (tmp_path / "chain.tra").with_suffix(suffix or ".tra").write_text(content)
     for name, measure in names.items():
@@ -195,7 +233,9 @@ def test_storm_solves_the_program(tmp_path: Path) -> None:
     file = tmp_path / "net.prism"
     file.write_text(written.files[""])
     right, built = solve(model), storm.of_prism(file)
-    assert storm.long_run_rewards(built, ["m", "p", "x"]) == pytest.approx([right[n] for n in ("m", "p", "x")], rel=1e-5)
+    assert storm.long_run_rewards(built, ["m", "p", "x"]) == pytest.approx(
+        [right[n] for n in ("m", "p", "x")], rel=1e-5
+    )
     assert storm.values(built, ['R{"time"}=? [F "t"]']) == pytest.approx([right["t"]], rel=1e-5)
 
 
@@ -210,14 +250,19 @@ def test_storm_solves_jani(tmp_path: Path) -> None:
 
 def test_the_program() -> None:
     written = write_language(
-        parse("units none\nplace p = 2, q\ntimed t : p -> q ~ exp(rate = 1/3)\ntimed u : q -> p ~ exp(rate = 2) servers inf\n")
+        parse(
+            "units none\nplace p = 2, q\ntimed t : p -> q ~ exp(rate = 1/3)\ntimed u : q -> p ~ "
+            "exp(rate = 2) servers inf\n"
+        )
     )
     assert "p : [0..2] init 2;" in written.files[""]
     assert "[t] p >= 1 -> (1/3) : (p'=(p - 1)) & (q'=(q + 1));" in written.files[""]
     assert "[u] q >= 1 -> (2 * q) : " in written.files[""]
 
 
-@pytest.mark.parametrize("line", ["immediate i : p -> q", "timed t : p -> q ~ erlang(k = 2, rate = 1)"])
+@pytest.mark.parametrize(
+    "line", ["immediate i : p -> q", "timed t : p -> q ~ erlang(k = 2, rate = 1)"]
+)
 def test_no_program(line: str) -> None:
     with pytest.raises(ModelError) as caught:
         write_language(parse(f"units none\nplace p = 1, q\n{line}\n"))

@@ -1,4 +1,6 @@
-"""GreatSPN projects: what each attribute means, what is refused and where, the shared cases, and the round trip."""
+"""GreatSPN projects: what each attribute means, what is refused and where, the shared cases, and
+the round trip.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,8 @@ from spn.solvers import solve
 
 SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases"
 PUBLISHED = SHARED / "spn" / "greatspn-dspn-dspn1" / "MRNPs.PNPRO"
-# Their net.json, and so their values, take every arc of the older spelling (type=, multiplicity=) for a plain one of multiplicity 1.
+# Their net.json, and so their values, take every arc of the older spelling (type=, multiplicity=)
+# for a plain one of multiplicity 1.
 MISREAD = {"greatspn-faulttolerant3", "greatspn-faulttolerant4"}
 RING = (
     '<place name="p" marking="N"/><place name="q"/>{more}'
@@ -34,9 +37,14 @@ ARCS = (
 )
 
 
-def project(u: str = 'nservers="1" delay="1"', more: str = "", arcs: str = ARCS, nodes: str = RING) -> str:
+def project(
+    u: str = 'nservers="1" delay="1"', more: str = "", arcs: str = ARCS, nodes: str = RING
+) -> str:
     inside = f"<nodes>{nodes.format(u=u, more=more)}</nodes>\n<edges>{arcs}</edges>"
-    return f'<?xml version="1.0"?>\n<project name="x" version="121">\n<gspn name="g">{inside}</gspn></project>'
+    return (
+        '<?xml version="1.0"?>\n<project name="x" version="121">\n<gspn '
+        f'name="g">{inside}</gspn></project>'
+    )
 
 
 def asked(model: Model) -> Model:
@@ -47,15 +55,22 @@ def asked(model: Model) -> Model:
 
 def test_a_net() -> None:
     model = parse(project(), mu=0.5)
-    assert model.name == "g" and model.unitless and {p.name: float(p.value) for p in model.parameters} == {"N": 3, "mu": 0.5}
+    assert (
+        model.name == "g"
+        and model.unitless
+        and {p.name: float(p.value) for p in model.parameters} == {"N": 3, "mu": 0.5}
+    )
     t, u = model.net.transitions
-    assert isinstance(t, Timed) and t.distribution == Exponential(rate=1.0) and t.servers == "inf"  # nservers missing
+    # nservers missing
+    assert isinstance(t, Timed) and t.distribution == Exponential(rate=1.0) and t.servers == "inf"
     assert isinstance(u, Timed) and u.servers == 1
     assert [p.initial for p in model.net.places] == [3, 0]
 
 
 def test_machines_and_a_repairman() -> None:
-    """N machines that fail at rate 1/2 each, one repairman at rate 1: P(k down) ~ N!/(N-k)! / 2^k; with N = 3: 1, 3/2, 3/2, 3/4."""
+    """N machines that fail at rate 1/2 each, one repairman at rate 1: P(k down) ~ N!/(N-k)! / 2^k;
+    with N = 3: 1, 3/2, 3/2, 3/4.
+    """
     model = parse(project(), mu=0.25)
     result = solve(asked(model))
     assert result["E(#q)"] == pytest.approx((1.5 + 3 + 2.25) / 4.75, rel=1e-9)
@@ -82,7 +97,10 @@ def test_general_distributions(delay: str, distribution: object) -> None:
 def test_marking_dependent_rate_is_the_whole_rate() -> None:
     """u at rate min(#q, 2): two servers, said by the rate."""
     model = parse(project('type="EXP" delay="min(#q,2)"'), mu=0.5)
-    assert "u depends on the marking" in model.warnings[0].message and model.warnings[0].code == "W0503"
+    assert (
+        "u depends on the marking" in model.warnings[0].message
+        and model.warnings[0].code == "W0503"
+    )
     same = parse(project('type="EXP" nservers="2" delay="1"'), mu=0.5)
     assert solve(asked(model))["E(#q)"] == pytest.approx(solve(asked(same))["E(#q)"], rel=1e-12)
 
@@ -127,7 +145,12 @@ def test_the_older_spelling_of_arcs() -> None:
 
 
 def test_parameters() -> None:
-    for given, code in (({}, "E0833"), ({"mu": 1, "nu": 2}, "E0828"), ({"mu": "x"}, "E0831"), ({"mu": 1, "N": 1.5}, "E0831")):
+    for given, code in (
+        ({}, "E0833"),
+        ({"mu": 1, "nu": 2}, "E0828"),
+        ({"mu": "x"}, "E0831"),
+        ({"mu": 1, "N": 1.5}, "E0831"),
+    ):
         with pytest.raises(ModelError) as caught:
             parse(project(), params=given)
         assert caught.value.diagnostics[0].code == code
@@ -135,7 +158,9 @@ def test_parameters() -> None:
 
 def test_several_nets(tmp_path: Path) -> None:
     file = tmp_path / "two.PNPRO"
-    both = project(nodes='<place name="a" marking="1"/>', arcs="").replace("</project>", '<gspn name="h"><nodes/></gspn></project>')
+    both = project(nodes='<place name="a" marking="1"/>', arcs="").replace(
+        "</project>", '<gspn name="h"><nodes/></gspn></project>'
+    )
     file.write_text(both)
     assert load(f"{file}#g").net.places[0].name == "a" and load(f"{file}#h").net.places == ()
     assert overridable_names(f"{file}#g") == ()
@@ -145,7 +170,7 @@ def test_several_nets(tmp_path: Path) -> None:
         assert caught.value.diagnostics[0].code == "E0830"
 
 
-# --- out ------------------------------------------------------------------------------------------------------------------------------
+# --- out ------------------------------------------------------------------------------------------
 
 TEXT = """units none
 place a = 2, b capacity 2, `c d`
@@ -160,15 +185,21 @@ immediate skip : 3*a -> a weight 2 priority 3
 def test_round_trip() -> None:
     model = parse(TEXT)
     written = write(model)
-    assert [w.code for w in written.warnings] == ["W0504"] and "c d as c_d" in written.warnings[0].message
+    assert [w.code for w in written.warnings] == ["W0504"] and "c d as c_d" in written.warnings[
+        0
+    ].message
     again = parse(written.files[""])
     go, _, _, once, skip = again.net.transitions
-    assert isinstance(go, Timed) and go.distribution == Exponential(rate=1 / 3) and go.servers == "inf"
+    assert (
+        isinstance(go, Timed) and go.distribution == Exponential(rate=1 / 3) and go.servers == "inf"
+    )
     assert isinstance(once, Timed) and once.distribution == Deterministic(value=1.5)
     assert isinstance(skip, Immediate) and skip.priority == 3
     assert write(again).files == written.files  # nothing more is lost
     exact = parse(TEXT.replace("det(1.5)", "exp(rate = 1.5)"))
-    assert solve(asked(parse(write(exact).files[""])))["E(#a)"] == pytest.approx(solve(asked(exact))["E(#a)"], rel=1e-10)
+    assert solve(asked(parse(write(exact).files[""])))["E(#a)"] == pytest.approx(
+        solve(asked(exact))["E(#a)"], rel=1e-10
+    )
 
 
 @pytest.mark.parametrize(
@@ -189,13 +220,15 @@ def test_what_the_format_cannot_say(line: str) -> None:
     assert caught.value.diagnostics[0].code == "E0851"
 
 
-# --- shared cases ------------------------------------------------------------------------------------------------------------------
+# --- shared cases ---------------------------------------------------------------------------------
 
 
 def cases() -> list[tuple[str, Path]]:
     """Every file of GreatSPN, and of PIPE (PNML), with long-run values, the flattened ones too."""
     found = []
-    for file in sorted([*(SHARED / "spn").glob("*/*.PNPRO"), *(SHARED / "spn").glob("pipe-*/*.xml")]):
+    for file in sorted(
+        [*(SHARED / "spn").glob("*/*.PNPRO"), *(SHARED / "spn").glob("pipe-*/*.xml")]
+    ):
         expected = json.loads((file.parent / "expected.json").read_text())["expected"]
         misread = file.name == "model.PNPRO" and file.parent.name in MISREAD
         if file != PUBLISHED and "mean_tokens" in expected and not misread:
@@ -211,18 +244,33 @@ def test_shared_values(file: Path) -> None:
     known = overridable_names(file)
     model = load(file, params={k: v for k, v in notes if k in known})
     want: dict[str, Any] = case["expected"]
-    ids = {x.doc.removeprefix("id ") or x.name: x.name for x in (*model.net.places, *model.net.transitions)}  # PIPE has names beside ids
-    questions: dict[str, tuple[Node, float]] = {f"E({p})": (Average(tokens(ids[p])), v) for p, v in want["mean_tokens"].items()}
+    # PIPE has names beside ids
+    ids = {
+        x.doc.removeprefix("id ") or x.name: x.name
+        for x in (*model.net.places, *model.net.transitions)
+    }
+    questions: dict[str, tuple[Node, float]] = {
+        f"E({p})": (Average(tokens(ids[p])), v) for p, v in want["mean_tokens"].items()
+    }
     questions |= {f"X({t})": (Throughput(ids[t]), v) for t, v in want.get("throughput", {}).items()}
     measures = tuple(Measure(name=n, body=b) for n, (b, _) in questions.items())
-    result = solve(Model(name="case", net=model.net, measures=measures, unitless=True), method="ctmc")
-    assert {n: result[n] for n in questions} == pytest.approx({n: v for n, (_, v) in questions.items()}, rel=1e-6, abs=1e-10)
+    result = solve(
+        Model(name="case", net=model.net, measures=measures, unitless=True), method="ctmc"
+    )
+    assert {n: result[n] for n in questions} == pytest.approx(
+        {n: v for n, (_, v) in questions.items()}, rel=1e-6, abs=1e-10
+    )
 
 
 @pytest.mark.skipif(not PUBLISHED.exists(), reason="the shared cases are not beside this checkout")
-@pytest.mark.parametrize(("name", "right"), [("MRNP1", {"p11": 0.5211688, "p12": 1.478831, "p13": 0.2848087, "p14": 0.158102})])
+@pytest.mark.parametrize(
+    ("name", "right"),
+    [("MRNP1", {"p11": 0.5211688, "p12": 1.478831, "p13": 0.2848087, "p14": 0.158102})],
+)
 def test_published_values(name: str, right: dict[str, float]) -> None:
-    """Means that GreatSPN's own solver left in the project, seven digits, of a net with two constant delays."""
+    """Means that GreatSPN's own solver left in the project, seven digits, of a net with two
+    constant delays.
+    """
     result = solve(asked(load(f"{PUBLISHED}#{name}")))
     assert {p: result[f"E(#{p})"] for p in right} == pytest.approx(right, rel=2e-5)
 

@@ -1,4 +1,6 @@
-"""GreatSPN's older files: each field, parameters, what stands in the .def, and refusals with their place."""
+"""GreatSPN's older files: each field, parameters, what stands in the .def, and refusals with their
+place.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +18,35 @@ from spn.solvers import solve
 HEAD = "|0|\n\n\n|\n"
 
 
-def net(rows: str, markings: int = 0, places: int = 0, rates: int = 0, transitions: int = 0, groups: int = 0) -> str:
+def net(
+    rows: str,
+    markings: int = 0,
+    places: int = 0,
+    rates: int = 0,
+    transitions: int = 0,
+    groups: int = 0,
+) -> str:
     return f"{HEAD}f   {markings}   {places}   {rates}   {transitions}   {groups}   0   0\n{rows}"
 
 
 def t(name: str, rate: str, servers: int, group: int, arcs: str) -> str:
-    """Arcs: numbers of places taken from, given to, inhibiting, as in "1;2;"; 2*1 for multiplicity 2."""
+    """Arcs: numbers of places taken from, given to, inhibiting, as in "1;2;"; 2*1 for multiplicity
+    2.
+    """
     rows = []
     for kind in arcs.split(";"):
         ends = kind.split()
-        rows.append(f"   {len(ends)}\n" + "".join(f"   {e.replace('*', ' ') if '*' in e else f'1 {e}'} 1 0\n1.5 2.5\n" for e in ends))
+        rows.append(
+            f"   {len(ends)}\n"
+            + "".join(
+                f"   {e.replace('*', ' ') if '*' in e else f'1 {e}'} 1 0\n1.5 2.5\n" for e in ends
+            )
+        )
     first = rows[0].lstrip().partition("\n")
-    return f"{name}  {rate}  {servers}  {group}  {first[0]} 0 1.0 1.0 1.1 1.1 1.2 1.2 0\n{first[2]}{rows[1]}{rows[2]}"
+    return (
+        f"{name}  {rate}  {servers}  {group}  {first[0]} 0 1.0 1.0 1.1 1.1 1.2 1.2 0\n{first[2]}"
+        f"{rows[1]}{rows[2]}"
+    )
 
 
 P = "{} {} 1.0 1.0 1.1 1.1 0\n".format
@@ -48,20 +67,36 @@ def test_every_field() -> None:
     model = parse(net(RING, 1, 3, 1, 4, 1))
     assert {p.name: p.initial for p in model.net.places} == {"p": 3, "q": 0, "r": 0}
     a, i, b, d = model.net.transitions
-    assert isinstance(a, Timed) and a.distribution == Exponential(rate=2.5) and a.servers == INFINITE
+    assert (
+        isinstance(a, Timed) and a.distribution == Exponential(rate=2.5) and a.servers == INFINITE
+    )
     assert isinstance(i, Immediate) and i.priority == 2 and float(i.weight.value) == 3  # type: ignore[union-attr]
     assert [(x.kind, x.place, float(x.multiplicity.value)) for x in i.arcs] == [  # type: ignore[union-attr]
         ("input", "q", 1),
         ("output", "r", 1),
         ("inhibitor", "r", 3),
     ]
-    assert isinstance(b, Timed) and b.servers == 2 and isinstance(d, Timed) and isinstance(d.distribution, Deterministic)
+    assert (
+        isinstance(b, Timed)
+        and b.servers == 2
+        and isinstance(d, Timed)
+        and isinstance(d.distribution, Deterministic)
+    )
 
 
 def test_parameters_and_the_def(tmp_path: Path) -> None:
-    """Two places, total rate mu * #p one way and 2 back: each token is in p for a share 2 / (2 + mu) of the time."""
+    """Two places, total rate mu * #p one way and 2 back: each token is in p for a share 2 / (2 +
+    mu) of the time.
+    """
     file = tmp_path / "x.net"
-    rows = "N 4 0 0 0\n" + P("p", -1) + P("q", 0) + "mu -7134.0 0 0 0\n" + t("a", "-510.0", 1, 0, "1;2;") + t("b", "2", 0, 0, "2;1;")
+    rows = (
+        "N 4 0 0 0\n"
+        + P("p", -1)
+        + P("q", 0)
+        + "mu -7134.0 0 0 0\n"
+        + t("a", "-510.0", 1, 0, "1;2;")
+        + t("b", "2", 0, 0, "2;1;")
+    )
     file.write_text(net(rows, 1, 2, 1, 2))
     assert overridable_names(file) == ("N", "mu")
     with pytest.raises(ModelError, match="-p mu=1"):

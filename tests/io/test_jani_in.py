@@ -1,4 +1,6 @@
-"""JANI models read as nets: what was written reads back to the same values; automata, locations, synchronisation, and refusals."""
+"""JANI models read as nets: what was written reads back to the same values; automata, locations,
+synchronisation, and refusals.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +45,9 @@ def test_round_trip(text: str) -> None:
 
 
 def test_storm_solves_the_markov_automaton(tmp_path: Path) -> None:
-    """Averages and throughputs of immediates; Storm counts other rewards of edges whole where several edges have a rate."""
+    """Averages and throughputs of immediates; Storm counts other rewards of edges whole where
+    several edges have a rate.
+    """
     storm = pytest.importorskip("tests.io.storm")
     model = parse(IMMEDIATES)
     file = tmp_path / "net.jani"
@@ -53,29 +57,53 @@ def test_storm_solves_the_markov_automaton(tmp_path: Path) -> None:
 
 
 def variable(name: str, low: int, high: int, initial: Any) -> dict[str, Any]:
-    return {"name": name, "type": {"kind": "bounded", "base": "int", "lower-bound": low, "upper-bound": high}, "initial-value": initial}
+    return {
+        "name": name,
+        "type": {"kind": "bounded", "base": "int", "lower-bound": low, "upper-bound": high},
+        "initial-value": initial,
+    }
 
 
-def edge(at: str, to: str, rate: Any, action: str = "", guard: Any = True, **assigned: Any) -> dict[str, Any]:
+def edge(
+    at: str, to: str, rate: Any, action: str = "", guard: Any = True, **assigned: Any
+) -> dict[str, Any]:
     changes = [{"ref": k, "value": v} for k, v in assigned.items()]
-    found = {"location": at, "guard": {"exp": guard}, "destinations": [{"location": to, "assignments": changes}]}
-    return found | ({"rate": {"exp": rate}} if rate is not None else {}) | ({"action": action} if action else {})
+    found = {
+        "location": at,
+        "guard": {"exp": guard},
+        "destinations": [{"location": to, "assignments": changes}],
+    }
+    return (
+        found
+        | ({"rate": {"exp": rate}} if rate is not None else {})
+        | ({"action": action} if action else {})
+    )
 
 
 def automaton(name: str, locations: str, *edges: dict[str, Any]) -> dict[str, Any]:
-    return {"name": name, "locations": [{"name": x} for x in locations], "initial-locations": [locations[0]], "edges": list(edges)}
+    return {
+        "name": name,
+        "locations": [{"name": x} for x in locations],
+        "initial-locations": [locations[0]],
+        "edges": list(edges),
+    }
 
 
 def jani(*automata: dict[str, Any], **more: Any) -> str:
-    return json.dumps({"jani-version": 1, "name": "x", "type": "ctmc", "automata": list(automata), **more})
+    return json.dumps(
+        {"jani-version": 1, "name": "x", "type": "ctmc", "automata": list(automata), **more}
+    )
 
 
 def test_automata_that_synchronise() -> None:
-    """A machine that fails at rate 0.2 and one repairman who also rests; both take part in a repair, at the product of their rates: a chain
-    of four states, solved by linear algebra."""
+    """A machine that fails at rate 0.2 and one repairman who also rests; both take part in a
+    repair, at the product of their rates: a chain of four states, solved by linear algebra.
+    """
     machine = automaton("m", "ud", edge("u", "d", 0.2), edge("d", "u", "mu", "repair"))
     crew = automaton("c", "wr", edge("w", "w", 2, "repair"), edge("w", "r", 0.5), edge("r", "w", 1))
-    text = jani(machine, crew, constants=[{"name": "mu", "type": "real"}, {"name": "T", "type": "real"}])
+    text = jani(
+        machine, crew, constants=[{"name": "mu", "type": "real"}, {"name": "T", "type": "real"}]
+    )
     with pytest.raises(ModelError, match="-p mu=1"):
         parse(text)
     model = parse(text, mu="3/2")
@@ -88,7 +116,15 @@ def test_automata_that_synchronise() -> None:
 def _up() -> float:
     """Up or down, the crew at work or resting."""
     q = np.zeros((4, 4))  # up, down; up, down while resting
-    for i, j, rate in ((0, 1, 0.2), (1, 0, 3.0), (0, 2, 0.5), (1, 3, 0.5), (2, 0, 1.0), (3, 1, 1.0), (2, 3, 0.2)):
+    for i, j, rate in (
+        (0, 1, 0.2),
+        (1, 0, 3.0),
+        (0, 2, 0.5),
+        (1, 3, 0.5),
+        (2, 0, 1.0),
+        (3, 1, 1.0),
+        (2, 3, 0.2),
+    ):
         q[i, j] += rate
         q[i, i] -= rate
     pi = np.linalg.lstsq(np.vstack([q.T, np.ones(4)]), np.array([0, 0, 0, 0, 1.0]), rcond=None)[0]
@@ -96,17 +132,36 @@ def _up() -> float:
 
 
 def test_assignments_and_bounds() -> None:
-    """x goes from -2 to 3 in a circle, set back by an assignment that is no step; functions are written out."""
+    """x goes from -2 to 3 in a circle, set back by an assignment that is no step; functions are
+    written out.
+    """
     text = jani(
         automaton(
             "a",
             "l",
-            edge("l", "l", 1, guard={"op": "<", "left": "x", "right": 3}, x={"op": "+", "left": 1, "right": "x"}),
-            edge("l", "l", {"op": "call", "function": "twice", "args": [2]}, guard={"op": "=", "left": "x", "right": 3}, x=-2),
+            edge(
+                "l",
+                "l",
+                1,
+                guard={"op": "<", "left": "x", "right": 3},
+                x={"op": "+", "left": 1, "right": "x"},
+            ),
+            edge(
+                "l",
+                "l",
+                {"op": "call", "function": "twice", "args": [2]},
+                guard={"op": "=", "left": "x", "right": 3},
+                x=-2,
+            ),
         ),
         variables=[variable("x", -2, 3, -2)],
         functions=[
-            {"name": "twice", "type": "int", "parameters": [{"name": "k", "type": "int"}], "body": {"op": "*", "left": 2, "right": "k"}}
+            {
+                "name": "twice",
+                "type": "int",
+                "parameters": [{"name": "k", "type": "int"}],
+                "body": {"op": "*", "left": 2, "right": "k"},
+            }
         ],
         properties=[
             {
@@ -123,7 +178,14 @@ def test_assignments_and_bounds() -> None:
                 "expression": {
                     "op": "filter",
                     "fun": "max",
-                    "values": {"op": "Pmax", "exp": {"op": "F", "exp": {"op": "≥", "left": "x", "right": -1}, "time-bounds": {"upper": 2}}},
+                    "values": {
+                        "op": "Pmax",
+                        "exp": {
+                            "op": "F",
+                            "exp": {"op": "≥", "left": "x", "right": -1},
+                            "time-bounds": {"upper": 2},
+                        },
+                    },
                     "states": {"op": "initial"},
                 },
             },
@@ -147,7 +209,13 @@ def test_open_choices_are_told() -> None:
 
 def test_constants(tmp_path: Path) -> None:
     file = tmp_path / "x.jani"
-    file.write_text(jani(automaton("a", "l"), constants=[{"name": "n", "type": "int", "value": 3}], variables=[variable("x", 0, 9, "n")]))
+    file.write_text(
+        jani(
+            automaton("a", "l"),
+            constants=[{"name": "n", "type": "int", "value": 3}],
+            variables=[variable("x", 0, 9, "n")],
+        )
+    )
     assert overridable_names(file) == ("n",)
     assert load(file, n=5).net.places[0].initial == 5
     with pytest.raises(ModelError, match="there are n"):
@@ -166,12 +234,28 @@ def test_constants(tmp_path: Path) -> None:
         (jani(automaton("a", "l", edge("l", "l", "y"))), "E0832", "y is no constant"),
         (jani(automaton("a", "l", edge("l", "l", -1))), "E0825", "-1"),
         (jani(automaton("a", "lm", edge("l", "z", 1))), "E0832", "z, which is no location"),
-        (jani(automaton("a", "l"), variables=[variable("x", 0, 3, None)]), "E0832", "no initial value"),
-        (jani(automaton("a", "l"), variables=[{"name": "r", "type": "real", "initial-value": 1}]), "E0832", "neither int nor bool"),
+        (
+            jani(automaton("a", "l"), variables=[variable("x", 0, 3, None)]),
+            "E0832",
+            "no initial value",
+        ),
+        (
+            jani(
+                automaton("a", "l"), variables=[{"name": "r", "type": "real", "initial-value": 1}]
+            ),
+            "E0832",
+            "neither int nor bool",
+        ),
         (
             jani(
                 automaton("a", "l", edge("l", "l", {"op": "call", "function": "f", "args": []})),
-                functions=[{"name": "f", "parameters": [], "body": {"op": "call", "function": "f", "args": []}}],
+                functions=[
+                    {
+                        "name": "f",
+                        "parameters": [],
+                        "body": {"op": "call", "function": "f", "args": []},
+                    }
+                ],
             ),
             "E0832",
             "calls itself",

@@ -1,4 +1,6 @@
-"""Petri nets of JMT: what each part means, what is refused, and results that JMT published for one of its own examples."""
+"""Petri nets of JMT: what each part means, what is refused, and results that JMT published for one
+of its own examples.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,10 @@ EXP = '<subParameter classPath="jmt.engine.random.Exponential" name="Exponential
 
 
 def array(name: str, *entries: str) -> str:
-    inner = "".join(f'<subParameter name="x"><value>{e}</value></subParameter>' if "<" not in e else e for e in entries)
+    inner = "".join(
+        f'<subParameter name="x"><value>{e}</value></subParameter>' if "<" not in e else e
+        for e in entries
+    )
     return f'<parameter array="true" name="{name}">{inner}</parameter>'
 
 
@@ -22,25 +27,49 @@ def vectors(*arcs: tuple[str, dict[str, int]]) -> str:
     """A condition or outcome: a number for each station and class."""
     found = ""
     for station, numbers in arcs:
-        entries = "".join(f"<refClass>{c}</refClass><subParameter><value>{n}</value></subParameter>" for c, n in numbers.items())
+        entries = "".join(
+            f"<refClass>{c}</refClass><subParameter><value>{n}</value></subParameter>"
+            for c, n in numbers.items()
+        )
         where = f'<subParameter name="stationName"><value>{station}</value></subParameter>'
-        found += f'<subParameter name="vector">{where}<subParameter array="true" name="entries">{entries}</subParameter></subParameter>'
-    return f'<subParameter name="condition"><subParameter array="true" name="vectors">{found}</subParameter></subParameter>'
+        found += (
+            f'<subParameter name="vector">{where}<subParameter array="true" '
+            f'name="entries">{entries}</subParameter></subParameter>'
+        )
+    return (
+        '<subParameter name="condition"><subParameter array="true" '
+        f'name="vectors">{found}</subParameter></subParameter>'
+    )
 
 
 def times(family: str, **parameters: float) -> str:
-    given = "".join(f'<subParameter name="{k}"><value>{v}</value></subParameter>' for k, v in parameters.items())
+    given = "".join(
+        f'<subParameter name="{k}"><value>{v}</value></subParameter>' for k, v in parameters.items()
+    )
     kind = f'<subParameter classPath="jmt.engine.random.{family}" name="{family}"/>'
-    distribution = f'{kind}<subParameter classPath="jmt.engine.random.{family}Par" name="distrPar">{given}</subParameter>'
-    return f'<subParameter classPath="jmt.engine.NetStrategies.ServiceStrategies.ServiceTimeStrategy" name="s">{distribution}</subParameter>'
+    distribution = (
+        f'{kind}<subParameter classPath="jmt.engine.random.{family}Par" '
+        f'name="distrPar">{given}</subParameter>'
+    )
+    return (
+        "<subParameter "
+        'classPath="jmt.engine.NetStrategies.ServiceStrategies.ServiceTimeStrategy" '
+        f'name="s">{distribution}</subParameter>'
+    )
 
 
-ZERO = '<subParameter classPath="jmt.engine.NetStrategies.ServiceStrategies.ZeroServiceTimeStrategy" name="s"/>'
+ZERO = (
+    "<subParameter "
+    'classPath="jmt.engine.NetStrategies.ServiceStrategies.ZeroServiceTimeStrategy" name="s"/>'
+)
 
 
 def place(name: str, capacity: int = -1) -> str:
     inside = f'<parameter name="totalCapacity"><value>{capacity}</value></parameter>'
-    return f'<node name="{name}"><section className="Storage">{inside}</section><section className="Linkage"/></node>'
+    return (
+        f'<node name="{name}"><section className="Storage">{inside}</section><section '
+        'className="Linkage"/></node>'
+    )
 
 
 def transition(name: str, *modes: tuple[str, str, str, str, int, int]) -> str:
@@ -55,10 +84,15 @@ def transition(name: str, *modes: tuple[str, str, str, str, int, int]) -> str:
         + array("firingWeights", *("1.0" for _ in modes))
     )
     sections = {"Enabling": enabling, "Timing": timing, "Firing": array("firingOutcomes", *given)}
-    return f'<node name="{name}">{"".join(f"<section className={k!r}>{v}</section>" for k, v in sections.items())}</node>'
+    return (
+        "<node "
+        f'name="{name}">{"".join(f"<section className={k!r}>{v}</section>" for k, v in sections.items())}</node>'
+    )
 
 
-def file(*nodes: str, held: dict[str, dict[str, int]], classes: tuple[str, ...] = ("C",), more: str = "") -> str:
+def file(
+    *nodes: str, held: dict[str, dict[str, int]], classes: tuple[str, ...] = ("C",), more: str = ""
+) -> str:
     users = "".join(f'<userClass name="{c}" type="closed"/>' for c in classes)
     populations = "".join(
         f'<stationPopulations stationName="{s}">'
@@ -66,23 +100,60 @@ def file(*nodes: str, held: dict[str, dict[str, int]], classes: tuple[str, ...] 
         + "</stationPopulations>"
         for s, of in held.items()
     )
-    return f'<?xml version="1.0"?><archive name="x"><sim>{users}{"".join(nodes)}{more}<preload>{populations}</preload></sim></archive>'
+    return (
+        f'<?xml version="1.0"?><archive name="x"><sim>{users}{"".join(nodes)}'
+        f"{more}<preload>{populations}</preload></sim></archive>"
+    )
 
 
 def measure(kind: str, node: str, of: str) -> str:
-    return f'<measure name="{node} {of}" type="{kind}" referenceNode="{node}" referenceUserClass="{of}"/>'
+    return (
+        f'<measure name="{node} {of}" type="{kind}" referenceNode="{node}" '
+        f'referenceUserClass="{of}"/>'
+    )
 
 
 def test_results_that_jmt_published() -> None:
-    """simple_gspn of JMT's examples, written again, against the 99 % intervals that are saved in that file
-    (github.com/Java-Modelling-Tools/jmt, examples/jsim/pn_models)."""
+    """simple_gspn of JMT's examples, written again, against the 99 % intervals that are saved in
+    that file (github.com/Java-Modelling-Tools/jmt, examples/jsim/pn_models).
+    """
     none = vectors(("P", {"C": 0}))
     text = file(
         place("P"),
         place("Q"),
-        transition("a", (vectors(("P", {"C": 5})), none, vectors(("Q", {"C": 5})), times("Exponential", **{"lambda": 1.0}), 4, -1)),
-        transition("b", (vectors(("P", {"C": 2})), none, vectors(("Q", {"C": 2})), times("Exponential", **{"lambda": 1.0}), 6, -1)),
-        transition("c", (vectors(("Q", {"C": 1})), none, vectors(("P", {"C": 1})), times("Exponential", **{"lambda": 2.0}), -1, -1)),
+        transition(
+            "a",
+            (
+                vectors(("P", {"C": 5})),
+                none,
+                vectors(("Q", {"C": 5})),
+                times("Exponential", **{"lambda": 1.0}),
+                4,
+                -1,
+            ),
+        ),
+        transition(
+            "b",
+            (
+                vectors(("P", {"C": 2})),
+                none,
+                vectors(("Q", {"C": 2})),
+                times("Exponential", **{"lambda": 1.0}),
+                6,
+                -1,
+            ),
+        ),
+        transition(
+            "c",
+            (
+                vectors(("Q", {"C": 1})),
+                none,
+                vectors(("P", {"C": 1})),
+                times("Exponential", **{"lambda": 2.0}),
+                -1,
+                -1,
+            ),
+        ),
         held={"P": {"C": 30}},
         more="".join(
             [
@@ -95,7 +166,12 @@ def test_results_that_jmt_published() -> None:
     model = parse(text)
     assert "left out: P C" in model.warnings[0].message
     found = solve(model)
-    intervals = {"P C": (16.405, 17.181), "a M1": (2.862, 2.965), "b M1": (5.710, 5.935), "c M1": (25.925, 27.125)}
+    intervals = {
+        "P C": (16.405, 17.181),
+        "a M1": (2.862, 2.965),
+        "b M1": (5.710, 5.935),
+        "c M1": (25.925, 27.125),
+    }
     for name, (low, high) in intervals.items():
         assert low < found[name] < high
     assert found["c M1"] == pytest.approx(5 * found["a M1"] + 2 * found["b M1"], rel=1e-9)
@@ -110,7 +186,14 @@ def test_modes_classes_and_kinds() -> None:
             "t",
             (taken, vectors(("Q", {"A": 3, "B": 0})), vectors(("Q", {"A": 1})), ZERO, 1, 2),
             (taken, none, vectors(("Q", {"B": 1})), times("Erlang", alpha=6.0, r=3), 2, -1),
-            (vectors(("Q", {"A": 1})), none, vectors(("P", {"A": 1})), times("DeterministicDistr", t=0.5), -1, -1),
+            (
+                vectors(("Q", {"A": 1})),
+                none,
+                vectors(("P", {"A": 1})),
+                times("DeterministicDistr", t=0.5),
+                -1,
+                -1,
+            ),
         ),
         held={"P": {"A": 2, "B": 4}},
         classes=("A", "B"),
@@ -125,14 +208,32 @@ def test_modes_classes_and_kinds() -> None:
         ("inhibitor", "Q.A", 3),
         ("output", "Q.A", 1),
     ]
-    assert isinstance(second, Timed) and second.distribution == Erlang(k=3, rate=6.0) and second.servers == 2
-    assert isinstance(third, Timed) and isinstance(third.distribution, Deterministic) and third.servers == INFINITE
+    assert (
+        isinstance(second, Timed)
+        and second.distribution == Erlang(k=3, rate=6.0)
+        and second.servers == 2
+    )
+    assert (
+        isinstance(third, Timed)
+        and isinstance(third.distribution, Deterministic)
+        and third.servers == INFINITE
+    )
 
 
 def test_an_open_net() -> None:
     """M/M/1: arrivals of a source, and a sink."""
-    arrive = f'<parameter array="true" name="ServiceStrategy"><refClass>C</refClass>{times("Exponential", **{"lambda": 0.5})}</parameter>'
-    serve = (vectors(("Q", {"C": 1})), vectors(("Q", {"C": 0})), vectors(("out", {"C": 1})), times("Exponential", **{"lambda": 1.0}), 1, -1)
+    arrive = (
+        '<parameter array="true" '
+        f'name="ServiceStrategy"><refClass>C</refClass>{times("Exponential", **{"lambda": 0.5})}</parameter>'
+    )
+    serve = (
+        vectors(("Q", {"C": 1})),
+        vectors(("Q", {"C": 0})),
+        vectors(("out", {"C": 1})),
+        times("Exponential", **{"lambda": 1.0}),
+        1,
+        -1,
+    )
     text = file(
         f'<node name="in"><section className="RandomSource">{arrive}</section></node>',
         place("Q"),
@@ -143,23 +244,41 @@ def test_an_open_net() -> None:
     )
     model = parse(text)
     assert [t.name for t in model.net.transitions] == ["in", "t"]
-    assert solve(model, method="simulate", seed=3, precision=0.05)["Q C"] == pytest.approx(1.0, rel=0.2)  # load 0.5: 1 customer
+    # load 0.5: 1 customer
+    assert solve(model, method="simulate", seed=3, precision=0.05)["Q C"] == pytest.approx(
+        1.0, rel=0.2
+    )
 
 
 @pytest.mark.parametrize(
     ("text", "code", "says"),
     [
         ("<archive/>", "E0822", "no model"),
-        (file('<node name="q"><section className="Queue"/></node>', held={}), "E0832", "q is no place"),
+        (
+            file('<node name="q"><section className="Queue"/></node>', held={}),
+            "E0832",
+            "q is no place",
+        ),
         (file(place("p", 3), held={}), "E0832", "capacity"),
         (file(place("p"), held={"p": {"C": -1}}), "E0402", "never negative"),
         (
-            file(place("p"), transition("t", (vectors(("p", {"C": 1})), vectors(), vectors(), times("Pareto", k=1), 1, -1)), held={}),
+            file(
+                place("p"),
+                transition(
+                    "t",
+                    (vectors(("p", {"C": 1})), vectors(), vectors(), times("Pareto", k=1), 1, -1),
+                ),
+                held={},
+            ),
             "E0832",
             "Pareto",
         ),
         (
-            file(place("p"), transition("t", (vectors(("z", {"C": 1})), vectors(), vectors(), ZERO, 1, 0)), held={}),
+            file(
+                place("p"),
+                transition("t", (vectors(("z", {"C": 1})), vectors(), vectors(), ZERO, 1, 0)),
+                held={},
+            ),
             "E0832",
             "z, which is no place",
         ),

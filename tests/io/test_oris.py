@@ -13,17 +13,24 @@ from spn.solvers import solve
 
 
 def place(name: str, tokens: int = 0, uuid: str = "") -> str:
-    inside = f'<property id="0.default.name" name="{name}" satellite-x="1"/><property id="default.marking" marking="{tokens}"/>'
+    inside = (
+        f'<property id="0.default.name" name="{name}" satellite-x="1"/><property '
+        f'id="default.marking" marking="{tokens}"/>'
+    )
     return f'<place uuid="{uuid or name}" x="1" y="2"><properties>{inside}</properties></place>'
 
 
 def transition(name: str, kind: str, more: str = "", **attributes: object) -> str:
     given = " ".join(f'{k}="{v}"' for k, v in attributes.items())
     inside = (
-        f'<property id="0.default.name" name="{name}"/><property id="transition.stochastic" property-data-type="{kind}" {given}/>{more}'
+        f'<property id="0.default.name" name="{name}"/><property id="transition.stochastic" '
+        f'property-data-type="{kind}" {given}/>{more}'
     )
     features = '<features><feature id="transition.stochastic"/></features>'
-    return f'<transition uuid="{name}" rotation-angle="0.0">{features}<properties>{inside}</properties></transition>'
+    return (
+        f'<transition uuid="{name}" '
+        f'rotation-angle="0.0">{features}<properties>{inside}</properties></transition>'
+    )
 
 
 def arcs(*ends: str, kind: str = "arc") -> str:
@@ -31,14 +38,22 @@ def arcs(*ends: str, kind: str = "arc") -> str:
 
 
 def net(*parts: str) -> str:
-    return f'<?xml version="1.0"?><tpn-editor xmlns="http://www.oris-tool.org"><tpn-entities>{"".join(parts)}</tpn-entities></tpn-editor>'
+    return (
+        '<?xml version="1.0"?><tpn-editor '
+        f'xmlns="http://www.oris-tool.org"><tpn-entities>{"".join(parts)}</tpn-entities></tpn-editor>'
+    )
 
 
-GUARD = '<property id="10.default.enablingFunction" enabling-function="(on&gt;0)&amp;&amp;((off&gt;1)||(on&gt;=3))"/>'
+GUARD = (
+    '<property id="10.default.enablingFunction" '
+    'enabling-function="(on&gt;0)&amp;&amp;((off&gt;1)||(on&gt;=3))"/>'
+)
 
 
 def test_a_queue_has_the_values_of_its_closed_form() -> None:
-    """M/M/1/3 with rates 1 and 2: P(n) = 8/15, 4/15, 2/15, 1/15; the place `free` through a joint."""
+    """M/M/1/3 with rates 1 and 2: P(n) = 8/15, 4/15, 2/15, 1/15; the place `free` through a
+    joint.
+    """
     text = net(
         place("free", 3, uuid="a1"),
         place("queue"),
@@ -59,7 +74,13 @@ def test_what_transitions_may_have() -> None:
         place("off"),
         transition("u", "1.type.uniform", eft=1, lft=2.5),
         transition("d", "2.type.deterministic", GUARD, value=4),
-        transition("e", "4.type.erlang", '<property id="12.default.resetTransitions" reset-transitions="u;d"/>', k=5, **{"lambda": 0.5}),
+        transition(
+            "e",
+            "4.type.erlang",
+            '<property id="12.default.resetTransitions" reset-transitions="u;d"/>',
+            k=5,
+            **{"lambda": 0.5},
+        ),
         transition("i", "0.type.immediate", priority=2, weight=3),
         arcs("on>u", "on>u", "u>off", "on>d", "on>e", "off>i", "i>on", "i>on"),
         arcs("off>d", kind="inhibitor-arc"),
@@ -73,7 +94,9 @@ def test_what_transitions_may_have() -> None:
     ]
     assert isinstance(d, Timed) and d.distribution == Deterministic(value=4) and d.guard is not None
     assert [a.kind for a in d.arcs] == [ArcKind.INPUT, ArcKind.INHIBITOR]
-    assert isinstance(e, Timed) and e.distribution == Erlang(k=5, rate=0.5) and e.resets == ("u", "d")
+    assert (
+        isinstance(e, Timed) and e.distribution == Erlang(k=5, rate=0.5) and e.resets == ("u", "d")
+    )
     assert isinstance(i, Immediate) and i.priority == 3
 
 
@@ -81,13 +104,26 @@ def test_what_transitions_may_have() -> None:
     ("parts", "code"),
     [
         ([place("p"), transition("t", "5.type.expolynomial", expressions="x")], "E0832"),
-        ([place("p"), transition("t", "0.type.immediate", '<property id="11.default.markingUpdate" marking-update="p=2"/>')], "E0832"),
+        (
+            [
+                place("p"),
+                transition(
+                    "t",
+                    "0.type.immediate",
+                    '<property id="11.default.markingUpdate" marking-update="p=2"/>',
+                ),
+            ],
+            "E0832",
+        ),
         ([place("p"), '<transition uuid="t"/>'], "E0832"),
         ([place("p"), transition("t", "3.type.exponential", **{"lambda": "q"})], "E0831"),
         ([place("p", uuid="x"), place("q", uuid="x")], "E0824"),
         ([place("p"), place("q"), arcs("p>q")], "E0826"),
         ([place("p"), arcs("p>nowhere")], "E0826"),
-        ([place("p"), transition("t", "0.type.immediate"), '<joint uuid="j"/>', arcs("p>j")], "E0826"),
+        (
+            [place("p"), transition("t", "0.type.immediate"), '<joint uuid="j"/>', arcs("p>j")],
+            "E0826",
+        ),
     ],
 )
 def test_what_is_refused(parts: list[str], code: str) -> None:

@@ -1,4 +1,6 @@
-"""PNML: small nets in its dialects, what is refused and where, and the shared cases beside the checkout."""
+"""PNML: small nets in its dialects, what is refused and where, and the shared cases beside the
+checkout.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,11 @@ from spn.statespace.graph import explore_graph
 
 SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases"
 MALFORMED = sorted(p.parent for p in (SHARED / "malformed").glob("*/model.pnml"))
-BANK = sorted(p.parent for p in (SHARED / "pnml").glob("*/expected.json") if (p.parent / "model.pnml").exists())
+BANK = sorted(
+    p.parent
+    for p in (SHARED / "pnml").glob("*/expected.json")
+    if (p.parent / "model.pnml").exists()
+)
 TINY = SHARED / "pnml" / "bddbench-mcnet-tiny"
 FEW = 10_000  # states explored in this test; the rest in tests/verify
 LARGE = 150_000  # bytes
@@ -34,7 +40,10 @@ def document(inside: str, head: str = HEAD) -> str:
     return f"{head}\n{NET}\n{inside}\n</page></net></pnml>"
 
 
-MARKED = '<place id="p"><name><text>p</text></name><initialMarking><text>2</text></initialMarking></place>'
+MARKED = (
+    "<place "
+    'id="p"><name><text>p</text></name><initialMarking><text>2</text></initialMarking></place>'
+)
 P = MARKED + '\n<place id="q"/>\n<transition id="t"/>\n'
 FLOW = '<arc id="a" source="p" target="t"/><arc id="b" source="t" target="q"/>'
 
@@ -45,8 +54,14 @@ def states(net: Net) -> int:
 
 def test_a_net() -> None:
     model = parse(document(P + FLOW))
-    assert [(p.name, p.initial, p.capacity) for p in model.net.places] == [("p", 2, None), ("q", 0, None)]
-    assert [(a.kind, a.place) for a in model.net.transitions[0].arcs] == [(ArcKind.INPUT, "p"), (ArcKind.OUTPUT, "q")]
+    assert [(p.name, p.initial, p.capacity) for p in model.net.places] == [
+        ("p", 2, None),
+        ("q", 0, None),
+    ]
+    assert [(a.kind, a.place) for a in model.net.transitions[0].arcs] == [
+        (ArcKind.INPUT, "p"),
+        (ArcKind.OUTPUT, "q"),
+    ]
     assert states(model.net) == 3 and model.unitless
     (warning,) = model.warnings
     assert warning.code == "W0501" and warning.severity is Severity.WARNING and warning.span
@@ -58,7 +73,8 @@ def test_a_net() -> None:
     [
         "<pnml>",
         '<pnml xmlns="http://www.informatik.hu-berlin.de/top/pnml/ptNetb">',
-        '<?xml version="1.0" encoding="UTF-8"?><!-- a tool --><pnml xmlns="http://www.pnml.org/version-2009/grammar/pnml">',
+        '<?xml version="1.0" encoding="UTF-8"?><!-- a tool --><pnml '
+        'xmlns="http://www.pnml.org/version-2009/grammar/pnml">',
     ],
 )
 def test_namespaces_and_none(head: str) -> None:
@@ -87,7 +103,13 @@ def test_rates_weights_and_servers_as_pipe_writes_them() -> None:
     model = parse(document(text))
     t, u, v = model.net.transitions
     assert isinstance(t, Timed) and isinstance(u, Immediate) and isinstance(v, Timed)
-    assert (t.distribution.mean(), t.servers, v.servers, u.weight, u.priority) == (0.4, "inf", 1, Number(Fraction(3)), 2)
+    assert (t.distribution.mean(), t.servers, v.servers, u.weight, u.priority) == (
+        0.4,
+        "inf",
+        1,
+        Number(Fraction(3)),
+        2,
+    )
     assert model.warnings == ()
     with pytest.raises(ModelError, match=r"E0825.*rate of t"):
         parse(document(text.replace("2.5", "nan")))
@@ -101,7 +123,10 @@ def test_rates_weights_and_servers_as_pipe_writes_them() -> None:
     [
         (ArcKind.INHIBITOR, '<arc id="c" source="q" target="t" type="inhibitor"/>'),
         (ArcKind.INHIBITOR, '<arc id="c" source="q" target="t"><type value="inhibitor"/></arc>'),
-        (ArcKind.INHIBITOR, '<arc id="c" source="q" target="t"><arctype><text>inhibitor</text></arctype></arc>'),
+        (
+            ArcKind.INHIBITOR,
+            '<arc id="c" source="q" target="t"><arctype><text>inhibitor</text></arctype></arc>',
+        ),
         (ArcKind.TEST, '<arc id="c" source="q" target="t" type="test"/>'),
         (ArcKind.TEST, '<arc id="c" source="q" target="t"><type value="read"/></arc>'),
         (ArcKind.FLUSH, '<arc id="c" source="q" target="t" type="reset"/>'),
@@ -114,7 +139,11 @@ def test_kinds_of_arcs(kind: ArcKind, arc: str) -> None:
 def test_parallel_arcs_add_and_names_stay_apart() -> None:
     net = parse(document(P + FLOW + '<arc id="c" source="p" target="t"/>')).net
     assert states(net) == 2
-    model = parse(document(P.replace('<place id="q"/>', '<place id="q"><name><text>p</text></name></place>') + FLOW))
+    model = parse(
+        document(
+            P.replace('<place id="q"/>', '<place id="q"><name><text>p</text></name></place>') + FLOW
+        )
+    )
     assert [(p.name, p.doc) for p in model.net.places] == [("p (p)", "id p"), ("p (q)", "id q")]
     assert [w.code for w in model.warnings] == ["W0501", "W0502"]
 
@@ -144,21 +173,67 @@ def test_pages_references_and_what_tools_add() -> None:
         ('<?xml version="1.0"?>\n<!DOCTYPE pnml [<!ENTITY x "y">]>\n<pnml/>', "E0821", 2),
         ('<!DOCTYPE pnml SYSTEM "http://example.org/pnml.dtd"><pnml/>', "E0821", 1),
         ("<pnml>" + "<page>" * 300, "E0821", 1),
-        (HEAD + '\n<net id="n" type="http://www.pnml.org/version-2009/grammar/symmetricnet"/></pnml>', "E0823", 3),
+        (
+            HEAD
+            + '\n<net id="n" type="http://www.pnml.org/version-2009/grammar/symmetricnet"/></pnml>',
+            "E0823",
+            3,
+        ),
         (document(P + '<arc id="a" target="t"/>'), "E0824", 7),
         (document(P + '<arc id="a" source="pp" target="t"/>'), "E0824", 7),
         (document(P + '<place id="p"/>'), "E0824", 7),
         (document("<place/>"), "E0824", 4),
         (document(P + '<arc id="a" source="p" target="q"/>'), "E0826", 7),
         (document(P + '<arc id="a" source="t" target="p" type="inhibitor"/>'), "E0826", 7),
-        (document(P + '<referencePlace id="r" ref="r"/>\n<arc id="a" source="r" target="t"/>'), "E0826", 7),
+        (
+            document(P + '<referencePlace id="r" ref="r"/>\n<arc id="a" source="r" target="t"/>'),
+            "E0826",
+            7,
+        ),
         (document(P + '<arc id="a" source="p" target="t" type="transport"/>'), "E0827", 7),
-        (document(P + '<arc id="a" source="p" target="t"><inscription><text>[0,inf)</text></inscription></arc>'), "E0825", 7),
-        (document(P + '<arc id="a" source="p" target="t"><inscription><text>0</text></inscription></arc>'), "E0404", 7),
-        (document('<place id="p"><initialMarking><text>1.5</text></initialMarking></place>'), "E0825", 4),
-        (document(f'<place id="p"><initialMarking><text>{2**63}</text></initialMarking></place>'), "E0825", 4),
-        (document(f'<place id="p"><initialMarking><text>{"9" * 5000}</text></initialMarking></place>'), "E0825", 4),
-        (document('<place id="p"><initialMarking><text>3</text></initialMarking><capacity><text>2</text></capacity></place>'), "E0403", 4),
+        (
+            document(
+                P + '<arc id="a" source="p" '
+                'target="t"><inscription><text>[0,inf)</text></inscription></arc>'
+            ),
+            "E0825",
+            7,
+        ),
+        (
+            document(
+                P + '<arc id="a" source="p" '
+                'target="t"><inscription><text>0</text></inscription></arc>'
+            ),
+            "E0404",
+            7,
+        ),
+        (
+            document('<place id="p"><initialMarking><text>1.5</text></initialMarking></place>'),
+            "E0825",
+            4,
+        ),
+        (
+            document(
+                f'<place id="p"><initialMarking><text>{2**63}</text></initialMarking></place>'
+            ),
+            "E0825",
+            4,
+        ),
+        (
+            document(
+                f'<place id="p"><initialMarking><text>{"9" * 5000}</text></initialMarking></place>'
+            ),
+            "E0825",
+            4,
+        ),
+        (
+            document(
+                "<place "
+                'id="p"><initialMarking><text>3</text></initialMarking><capacity><text>2</text></capacity></place>'
+            ),
+            "E0403",
+            4,
+        ),
     ],
 )
 def test_what_is_refused_and_where(text: str, code: str, line: int | None) -> None:
@@ -187,18 +262,24 @@ def test_content_decides_and_suffixes_help(tmp_path: Path) -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "iso-8859-1", "windows-1252"])
 def test_encodings(tmp_path: Path, encoding: str) -> None:
     declared = "utf-8" if encoding == "utf-8-sig" else encoding
-    text = document(P.replace("<text>p</text>", "<text>Größe</text>") + FLOW, HEAD.replace('"1.0"', f'"1.0" encoding="{declared}"'))
+    text = document(
+        P.replace("<text>p</text>", "<text>Größe</text>") + FLOW,
+        HEAD.replace('"1.0"', f'"1.0" encoding="{declared}"'),
+    )
     file = tmp_path / "net.pnml"
     file.write_bytes(text.encode(encoding))
     assert load(file).net.places[0].name == "Größe"
 
 
 def test_a_text_has_no_encoding_but_its_own() -> None:
-    text = document(P.replace("<text>p</text>", "<text>Größe</text>") + FLOW, HEAD.replace('"1.0"', '"1.0" encoding="ISO-8859-1"'))
+    text = document(
+        P.replace("<text>p</text>", "<text>Größe</text>") + FLOW,
+        HEAD.replace('"1.0"', '"1.0" encoding="ISO-8859-1"'),
+    )
     assert parse(text).net.places[0].name == "Größe"
 
 
-# --- cases beside the checkout ----------------------------------------------------------------------------------------------------------
+# --- cases beside the checkout --------------------------------------------------------------------
 
 
 def ids(nodes: Any) -> list[str]:
@@ -224,12 +305,22 @@ def test_malformed(folder: Path) -> None:
         assert [p.name for p in model.net.places] == expected["place_names"]
     if expected.get("bounded", True):
         graph = explore_graph(model.net, Limits())
-        found = {"states": len(graph.markings), "states_if_summed": len(graph.markings), "places": len(model.net.places)}
+        found = {
+            "states": len(graph.markings),
+            "states_if_summed": len(graph.markings),
+            "places": len(model.net.places),
+        }
         found["arcs"] = len(graph.source)
-        assert {k: v for k, v in expected.items() if k in found} == {k: v for k, v in found.items() if k in expected}
+        assert {k: v for k, v in expected.items() if k in found} == {
+            k: v for k, v in found.items() if k in expected
+        }
 
 
-@pytest.mark.parametrize("folder", [f for f in BANK if (f / "model.pnml").stat().st_size < 1_000_000], ids=lambda f: f.name)
+@pytest.mark.parametrize(
+    "folder",
+    [f for f in BANK if (f / "model.pnml").stat().st_size < 1_000_000],
+    ids=lambda f: f.name,
+)
 def test_bank(folder: Path) -> None:
     from spn.structural.bounds import place_bounds
     from spn.structural.incidence import incidence
@@ -240,12 +331,17 @@ def test_bank(folder: Path) -> None:
     net = load(folder / "model.pnml").net
     right = expected.get("structure", {})
     matrix = incidence(net)
-    for kind, nodes, search in (("p", net.places, place_semiflows), ("t", net.transitions, transition_semiflows)):
+    for kind, nodes, search in (
+        ("p", net.places, place_semiflows),
+        ("t", net.transitions, transition_semiflows),
+    ):
         wanted = right.get(f"minimal_{kind}_semiflow_list")
         if wanted is not None:
             names = ids(nodes)
             found = [{names[k]: v for k, v in y.items()} for y in search(matrix, Search()).vectors]
-            assert sorted(sorted(y.items()) for y in found) == sorted(sorted(y.items()) for y in wanted)
+            assert sorted(sorted(y.items()) for y in found) == sorted(
+                sorted(y.items()) for y in wanted
+            )
         elif f"minimal_{kind}_semiflows" in right:
             assert len(search(matrix, Search()).vectors) == right[f"minimal_{kind}_semiflows"]
     if len(net.transitions) < 1_000:
@@ -270,7 +366,10 @@ def test_what_the_structure_proves_of_the_bank_is_so(folder: Path) -> None:
     found = structure(net, seconds=0.25)
     right = expected.get("structure", {})
     if found.rank is not None and "incidence_rank" in right:
-        assert (found.rank, found.p_flows.dimension) == (right["incidence_rank"], right["p_flow_dimension"])
+        assert (found.rank, found.p_flows.dimension) == (
+            right["incidence_rank"],
+            right["p_flow_dimension"],
+        )
         if not any("inhibitor" in r for r in found.remarks):
             assert found.t_flows.dimension == right["t_flow_dimension"]
     if found.commoner.deadlock_free:
@@ -286,7 +385,10 @@ def test_tiny(file: Path) -> None:
     net = load(file).net
     if right.get("bounded", True):
         graph = explore_graph(net, Limits())
-        assert (len(graph.markings), graph.markings.most().max(initial=0)) == (right["states"], right["max_token_in_place"])
+        assert (len(graph.markings), graph.markings.most().max(initial=0)) == (
+            right["states"],
+            right["max_token_in_place"],
+        )
     else:
         with pytest.raises(SpnError, match="E060"):
             explore_graph(net, Limits())

@@ -1,7 +1,9 @@
-"""Components and replication: every construct makes the very net that one writes out by hand, and wrong uses say what is wrong.
+"""Components and replication: every construct makes the very net that one writes out by hand, and
+wrong uses say what is wrong.
 
-Golden messages: golden/components.spn and golden/components.txt. After a change on purpose: ``python -m tests.lang.test_components``
-writes the answers anew, to be read before they are committed.
+Golden messages: golden/components.spn and golden/components.txt. After a change on purpose:
+``python -m tests.lang.test_components`` writes the answers anew, to be read before they are
+committed.
 """
 
 from __future__ import annotations
@@ -31,7 +33,8 @@ place a = 1, b
 # What is composed, and the same written out.
 PAIRS = {
     "component": (
-        "component c { place p = 2, q timed t : p -> q ~ exp(rate = mu) immediate u : q -> p when #p < 2 } use c x use c y",
+        "component c { place p = 2, q timed t : p -> q ~ exp(rate = mu) immediate u : q -> p "
+"when #p < 2 } use c x use c y",
         """place `x.p` = 2, `x.q` timed `x.t` : `x.p` -> `x.q` ~ exp(rate = mu) immediate `x.u` : `x.q` -> `x.p` when #`x.p` < 2
         place `y.p` = 2, `y.q` timed `y.t` : `y.p` -> `y.q` ~ exp(rate = mu) immediate `y.u` : `y.q` -> `y.p` when #`y.p` < 2""",
     ),
@@ -68,7 +71,8 @@ PAIRS = {
         "place `x.p` = 4",
     ),
     "array of instances": (
-        "component c(k : count, p : place) { place q = k timed t : q -> p ~ exp(rate = mu * k) } use c w[i in 1..n](i^2, a)",
+        "component c(k : count, p : place) { place q = k timed t : q -> p ~ exp(rate = mu * k) "
+"} use c w[i in 1..n](i^2, a)",
         """place `w[1].q` = 1 timed `w[1].t` : `w[1].q` -> a ~ exp(rate = mu)
         place `w[2].q` = 4 timed `w[2].t` : `w[2].q` -> a ~ exp(rate = mu * 4)
         place `w[3].q` = 9 timed `w[3].t` : `w[3].q` -> a ~ exp(rate = mu * 9)""",
@@ -86,7 +90,8 @@ PAIRS = {
         immediate `u[2]` : `q[0,2]` -> `p[1]` weight 2""",
     ),
     "for": (
-        "place p[i in 1..n] for i in 1..n { timed t[i] : p[i] -> p[i mod n + 1] ~ exp(rate = i * mu) }",
+        "place p[i in 1..n] for i in 1..n { timed t[i] : p[i] -> p[i mod n + 1] ~ exp(rate = i "
+"* mu) }",
         """place `p[1]`, `p[2]`, `p[3]` timed `t[1]` : `p[1]` -> `p[2]` ~ exp(rate = mu)
         timed `t[2]` : `p[2]` -> `p[3]` ~ exp(rate = 2 * mu) timed `t[3]` : `p[3]` -> `p[1]` ~ exp(rate = 3 * mu)""",
     ),
@@ -96,11 +101,14 @@ PAIRS = {
         place `p[2,2]` = 4 immediate `t[2,2]` : `p[2,2]` ->""",
     ),
     "use and if in for": (
-        "component c(p : place) { timed t : p -> ~ exp(rate = mu) } for i in 1..3 { if i mod 2 == 1 { place p[i] use c x[i](p[i]) } }",
-        "place `p[1]` timed `x[1].t` : `p[1]` -> ~ exp(rate = mu) place `p[3]` timed `x[3].t` : `p[3]` -> ~ exp(rate = mu)",
+        "component c(p : place) { timed t : p -> ~ exp(rate = mu) } for i in 1..3 { if i mod 2 "
+"== 1 { place p[i] use c x[i](p[i]) } }",
+        "place `p[1]` timed `x[1].t` : `p[1]` -> ~ exp(rate = mu) place `p[3]` timed `x[3].t` : "
+"`p[3]` -> ~ exp(rate = mu)",
     ),
     "if": (
-        "if n > 2 { place x = 1 dist distribution = det(1 s) } else { place x = 2 dist distribution = det(2 s) } timed t : x -> ~ distribution",
+        "if n > 2 { place x = 1 dist distribution = det(1 s) } else { place x = 2 dist "
+"distribution = det(2 s) } timed t : x -> ~ distribution",
         "place x = 1 timed t : x -> ~ det(1 s)",
     ),
     "else": (
@@ -167,7 +175,8 @@ PAIRS = {
         timed `x[2].u` : -> ~ mix(0.5: scale(det(2 MB), 2), 0.5: det(2 MB)) over `x[2].own`""",
     ),
     "a size for a distribution": (
-        "component c(message : dist) { timed t : -> ~ message over l link l(capacity = 1 MB/s) } use c x(size)",
+        "component c(message : dist) { timed t : -> ~ message over l link l(capacity = 1 MB/s) "
+"} use c x(size)",
         "timed `x.t` : -> ~ size over `x.l` link `x.l`(capacity = 1 MB/s)",
     ),
     "nothing over an empty range": (
@@ -185,18 +194,26 @@ def test_composed_equals_written_out(title: str) -> None:
 
 
 def test_measures_and_expectations_over_an_index() -> None:
-    one = "component c { place p = 1 timed t : p -> p ~ exp(rate = mu) } use c w[i in 1..2] link l[i in 1..2](capacity = 1 MB/s)"
-    two = " ".join(f"place `w[{i}].p` = 1 timed `w[{i}].t` : `w[{i}].p` -> `w[{i}].p` ~ exp(rate = mu)" for i in (1, 2))
+    one = (
+        "component c { place p = 1 timed t : p -> p ~ exp(rate = mu) } use c w[i in 1..2] link "
+        "l[i in 1..2](capacity = 1 MB/s)"
+    )
+    two = " ".join(
+        f"place `w[{i}].p` = 1 timed `w[{i}].t` : `w[{i}].p` -> `w[{i}].p` ~ exp(rate = mu)"
+        for i in (1, 2)
+    )
     two += " link `l[1]`(capacity = 1 MB/s) link `l[2]`(capacity = 1 MB/s)"
     composed = parse(
         HEAD + one + " timed send : a -> a ~ size over l[2]"
-        " measure m = sum(throughput(w[i].t) for i in 1..2) measure e = E(max(#w[i].p for i in 1..2) | w[2].t)"
+        " measure m = sum(throughput(w[i].t) for i in 1..2) measure e = E(max(#w[i].p for i in "
+        "1..2) | w[2].t)"
         " measure u = utilisation(l[2]) + utilisation(w[1].t) measure q = sojourn(w[2].p)"
         " expect m == sum(i * mu for i in 1..2) within 1 %"
     )
     written = parse(
         HEAD + two + " timed send : a -> a ~ size over `l[2]`"
-        " measure m = throughput(`w[1].t`) + throughput(`w[2].t`) measure e = E(max(#`w[1].p`, #`w[2].p`) | `w[2].t`)"
+        " measure m = throughput(`w[1].t`) + throughput(`w[2].t`) measure e = E(max(#`w[1].p`, "
+        "#`w[2].p`) | `w[2].t`)"
         " measure u = utilisation(`l[2]`) + utilisation(`w[1].t`) measure q = sojourn(`w[2].p`)"
         " expect m == 3 * mu within 1 %"
     )
@@ -207,11 +224,13 @@ def test_measures_and_expectations_over_an_index() -> None:
 def test_sums_are_grouped_as_the_parser_groups_them(many: int) -> None:
     places = f"place p[i in 1..{many}] place q = 1 "
     composed = parse(places + f"immediate t : q -> when sum(#p[i] for i in 1..{many}) > 0")
-    written = parse(places + f"immediate t : q -> when {' + '.join(f'#p[{i}]' for i in range(1, many + 1))} > 0")
+    written = parse(
+        places + f"immediate t : q -> when {' + '.join(f'#p[{i}]' for i in range(1, many + 1))} > 0"
+    )
     assert composed.net == written.net
 
 
-# --- replicas -------------------------------------------------------------------------------------------------------------------------
+# --- replicas -------------------------------------------------------------------------------------
 
 
 def test_replicas_survive_into_the_net() -> None:
@@ -227,16 +246,27 @@ def test_replicas_survive_into_the_net() -> None:
     assert found["w"] == Replicas(
         name="w",
         members=tuple(
-            Member(index=(i,), places=(f"w[{i}].q[1]", f"w[{i}].q[2]"), links=(f"w[{i}].l",), transitions=(f"w[{i}].t",)) for i in (1, 2)
+            Member(
+                index=(i,),
+                places=(f"w[{i}].q[1]", f"w[{i}].q[2]"),
+                links=(f"w[{i}].l",),
+                transitions=(f"w[{i}].t",),
+            )
+            for i in (1, 2)
         ),
     )
-    assert found["ring"].members == (Member(index=(1,), places=("ring[1]",)), Member(index=(2,), places=("ring[2]",)))
+    assert found["ring"].members == (
+        Member(index=(1,), places=("ring[1]",)),
+        Member(index=(2,), places=("ring[2]",)),
+    )
     assert found["relay"].shifted and not found["ring"].shifted and not found["w"].shifted
 
 
 def test_replicas_take_no_part_in_equality() -> None:
     assert parse("place p[i in 1..2]").net == parse("place `p[1]`, `p[2]`").net
-    assert parse("place p[i in 1..2]").net.replicas and not parse("place `p[1]`, `p[2]`").net.replicas
+    assert (
+        parse("place p[i in 1..2]").net.replicas and not parse("place `p[1]`, `p[2]`").net.replicas
+    )
 
 
 @settings(max_examples=60, deadline=None, derandomize=True)
@@ -244,21 +274,31 @@ def test_replicas_take_no_part_in_equality() -> None:
 def test_any_number_of_replicas(many: int, first: int, branch: bool) -> None:
     last = first + many - 1
     composed = parse(
-        f"param many : count = {many} component c(k : number) {{ place p = abs(k) if {str(branch).lower()} {{ place q = many }} }}"
+        f"param many : count = {many} component c(k : number) "
+        f"{{ place p = abs(k) if {str(branch).lower()} {{ place q = many }} }}"
         f" use c w[i in {first}..{last}](i) place all = sum(abs(i) for i in {first}..{last})"
         f" immediate t : all -> w[*].p"
     )
     indices = range(first, last + 1)
-    written = "".join(f"place `w[{i}].p` = {abs(i)} " + (f"place `w[{i}].q` = {many} " if branch else "") for i in indices)
-    written += f"place all = {sum(map(abs, indices))} immediate t : all -> {', '.join(f'`w[{i}].p`' for i in indices)}"
+    written = "".join(
+        f"place `w[{i}].p` = {abs(i)} " + (f"place `w[{i}].q` = {many} " if branch else "")
+        for i in indices
+    )
+    written += (
+        f"place all = {sum(map(abs, indices))} immediate t : all -> "
+        f"{', '.join(f'`w[{i}].p`' for i in indices)}"
+    )
     assert composed.net == parse(written).net
 
 
-# --- values and warnings --------------------------------------------------------------------------------------------------------------
+# --- values and warnings --------------------------------------------------------------------------
 
 
 def test_given_values_reach_components() -> None:
-    text = "param n : count = 2 in 1..9 dist ruling = det(1 s) component c(distribution : dist) { place p = n timed t : p -> ~ distribution } "
+    text = (
+        "param n : count = 2 in 1..9 dist ruling = det(1 s) component c(distribution : dist) { "
+        "place p = n timed t : p -> ~ distribution } "
+    )
     text += "use c w[i in 1..n](ruling)"
     model = parse(text, n=4, ruling="det(3 s)")
     assert [p.initial for p in model.net.places] == [4] * 4
@@ -266,12 +306,18 @@ def test_given_values_reach_components() -> None:
 
 
 def test_warnings_are_not_repeated_for_replicas() -> None:
-    model = parse("component c(k : count) { place p, q timed t : p -> p ~ normal(mean = 1 s, sd = 1 s) } use c w[i in 1..9](i)")
+    model = parse(
+        "component c(k : count) { place p, q timed t : p -> p ~ normal(mean = 1 s, sd = 1 s) } "
+        "use c w[i in 1..9](i)"
+    )
     assert [w.code for w in model.warnings if w.code in ("W0201", "W0401")] == ["W0201", "W0401"]
 
 
 def test_what_is_not_used() -> None:
-    model = parse("component c(k : count, out : place) { place p = 1 immediate t : p -> out } component e { } place a use c x(1, a)")
+    model = parse(
+        "component c(k : count, out : place) { place p = 1 immediate t : p -> out } component e "
+        "{ } place a use c x(1, a)"
+    )
     assert [w.message for w in model.warnings if w.code == "W0202"] == [
         "parameter k of component c is not used",
         "component e is not used",
@@ -279,13 +325,18 @@ def test_what_is_not_used() -> None:
 
 
 def test_a_distribution_given_to_all_is_fitted_once(tmp_path: Path) -> None:
-    (tmp_path / "t.csv").write_text("duration\n" + "\n".join(str(0.5 + i % 7 / 10) for i in range(50)))
-    text = 'component c(distribution : dist) { place p = 1 timed t : p -> p ~ distribution } use c w[i in 1..3](fit("t.csv", column="duration", unit="s"))'
+    (tmp_path / "t.csv").write_text(
+        "duration\n" + "\n".join(str(0.5 + i % 7 / 10) for i in range(50))
+    )
+    text = (
+        "component c(distribution : dist) { place p = 1 timed t : p -> p ~ distribution } use c "
+        'w[i in 1..3](fit("t.csv", column="duration", unit="s"))'
+    )
     model = parse(text, base=tmp_path)
     assert len(model.fits) == 1 and len({t.distribution for t in model.net.transitions}) == 1  # type: ignore[union-attr]
 
 
-# --- imports ----------------------------------------------------------------------------------------------------------------------------
+# --- imports --------------------------------------------------------------------------------------
 
 
 def _files(folder: Path, **texts: str) -> Path:
@@ -294,22 +345,43 @@ def _files(folder: Path, **texts: str) -> Path:
     return folder / "main.spn"
 
 
-LIBRARY = "param k : count = 2 component c(p : place) { place q = k timed t : q -> p ~ exp(rate = 1/s) } place unseen = 1"
+LIBRARY = (
+    "param k : count = 2 component c(p : place) { place q = k timed t : q -> p ~ exp(rate = "
+    "1/s) } place unseen = 1"
+)
 
 
 def test_import_gives_the_components_of_a_file(tmp_path: Path) -> None:
-    main = _files(tmp_path, lib=LIBRARY, main='import "lib.spn" as L param k : count = 7 place a = k use L.c w[i in 1..2](a)')
+    main = _files(
+        tmp_path,
+        lib=LIBRARY,
+        main='import "lib.spn" as L param k : count = 7 place a = k use L.c w[i in 1..2](a)',
+    )
     names = ["a", "w[1].q", "w[2].q"]
-    assert [(p.name, p.initial) for p in load(main).net.places] == list(zip(names, (7, 2, 2), strict=True))
+    assert [(p.name, p.initial) for p in load(main).net.places] == list(
+        zip(names, (7, 2, 2), strict=True)
+    )
 
 
-def test_imports_are_looked_for_beside_the_file_that_imports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_imports_are_looked_for_beside_the_file_that_imports(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "parts").mkdir()
-    _files(tmp_path / "parts", one='import "two.spn" as T component d(p : place) { use T.c x(p) }', two=LIBRARY)
-    main = _files(tmp_path, main='import "parts/one.spn" as O import "parts/two.spn" as T place a use O.d y(a) use T.c z(a)')
+    _files(
+        tmp_path / "parts",
+        one='import "two.spn" as T component d(p : place) { use T.c x(p) }',
+        two=LIBRARY,
+    )
+    main = _files(
+        tmp_path,
+        main='import "parts/one.spn" as O import "parts/two.spn" as T place a use O.d y(a) use '
+        "T.c z(a)",
+    )
     assert [p.name for p in load(main).net.places] == ["a", "y.x.q", "z.q"]
     monkeypatch.chdir(tmp_path)
-    assert [p.name for p in parse('import "parts/two.spn" as T place a use T.c z(a)').net.places] == ["a", "z.q"]
+    assert [
+        p.name for p in parse('import "parts/two.spn" as T place a use T.c z(a)').net.places
+    ] == ["a", "z.q"]
 
 
 def test_imports_of_the_shipped_library(tmp_path: Path) -> None:
@@ -325,54 +397,104 @@ def _refused(main: Path) -> str:
 
 
 def test_a_cycle_of_imports_shows_both_places(tmp_path: Path) -> None:
-    main = _files(tmp_path, main='import "one.spn" as O', one='\nimport "two.spn" as T', two='\n\nimport "one.spn" as O')
+    main = _files(
+        tmp_path,
+        main='import "one.spn" as O',
+        one='\nimport "two.spn" as T',
+        two='\n\nimport "one.spn" as O',
+    )
     text = _refused(main)
-    assert "two.spn:3:1: error[E0234]: one.spn imports itself: one.spn -> two.spn -> one.spn" in text
+    assert (
+        "two.spn:3:1: error[E0234]: one.spn imports itself: one.spn -> two.spn -> one.spn" in text
+    )
     assert "one.spn:2 imports two.spn" in text
     itself = _refused(_files(tmp_path, main='import "main.spn" as M'))
     assert "main.spn imports itself: main.spn -> main.spn" in itself
 
 
 def test_two_imports_of_one_name_show_both_places(tmp_path: Path) -> None:
-    text = _refused(_files(tmp_path, one="", two="", main='import "one.spn" as L\nimport "two.spn" as L'))
-    assert "main.spn:2:21: error[E0234]: two imports are called L" in text and 'main.spn:1 imports "one.spn" under that name' in text
+    text = _refused(
+        _files(tmp_path, one="", two="", main='import "one.spn" as L\nimport "two.spn" as L')
+    )
+    assert (
+        "main.spn:2:21: error[E0234]: two imports are called L" in text
+        and 'main.spn:1 imports "one.spn" under that name' in text
+    )
 
 
 def test_errors_in_an_imported_file_point_into_it(tmp_path: Path) -> None:
-    text = _refused(_files(tmp_path, lib="component c { place p, }\nplace q r", main='import "lib.spn" as L use L.c x'))
+    text = _refused(
+        _files(
+            tmp_path,
+            lib="component c { place p, }\nplace q r",
+            main='import "lib.spn" as L use L.c x',
+        )
+    )
     assert "lib.spn:1:22: error[E0109]" in text and "lib.spn:2:9: error[E0109]" in text
-    text = _refused(_files(tmp_path, lib="component c { place p timed t : pp -> ~ det(1 s) }", main='import "lib.spn" as L use L.c x'))
-    assert "lib.spn:1:33: error[E0201]: place pp is not declared" in text and "did you mean p?" in text
+    text = _refused(
+        _files(
+            tmp_path,
+            lib="component c { place p timed t : pp -> ~ det(1 s) }",
+            main='import "lib.spn" as L use L.c x',
+        )
+    )
+    assert (
+        "lib.spn:1:33: error[E0201]: place pp is not declared" in text and "did you mean p?" in text
+    )
     lib = "component c(k : number) { place p = k }"
-    text = _refused(_files(tmp_path, lib=lib, main='import "lib.spn" as L use L.c w[i in 0..9](i - 5)'))
-    assert text.count("error[") == 1 and "lib.spn:1:37: error[E0402]" in text and "in w[0], used in line 1" in text
+    text = _refused(
+        _files(tmp_path, lib=lib, main='import "lib.spn" as L use L.c w[i in 0..9](i - 5)')
+    )
+    assert (
+        text.count("error[") == 1
+        and "lib.spn:1:37: error[E0402]" in text
+        and "in w[0], used in line 1" in text
+    )
 
 
 def test_imports_that_cannot_be_read(tmp_path: Path) -> None:
     text = _refused(_files(tmp_path, library="", main='import "libary.spn" as L'))
-    assert "main.spn:1:8: error[E0801]: there is no file libary.spn" in text and "did you mean library.spn?" in text
+    assert (
+        "main.spn:1:8: error[E0801]: there is no file libary.spn" in text
+        and "did you mean library.spn?" in text
+    )
     with pytest.raises((ModelError, DataError), match="is not UTF-8"):
         (tmp_path / "bin.spn").write_bytes(b"\xff\xfe")
         load(_files(tmp_path, main='import "bin.spn" as L'))
 
 
 def test_parameters_of_an_imported_file_need_defaults(tmp_path: Path) -> None:
-    text = _refused(_files(tmp_path, lib="param k : count component c { place p = k }", main='import "lib.spn" as L use L.c x'))
+    text = _refused(
+        _files(
+            tmp_path,
+            lib="param k : count component c { place p = k }",
+            main='import "lib.spn" as L use L.c x',
+        )
+    )
     assert "lib.spn:1:7: error[E0411]: parameter k has no default" in text
 
 
 def test_units_agree_across_an_import(tmp_path: Path) -> None:
-    text = _refused(_files(tmp_path, lib="units none component c { place p }", main='import "lib.spn" as L use L.c x'))
+    text = _refused(
+        _files(
+            tmp_path,
+            lib="units none component c { place p }",
+            main='import "lib.spn" as L use L.c x',
+        )
+    )
     assert "error[E0234]: lib.spn has `units none`, this file has units" in text
 
 
-# --- models -----------------------------------------------------------------------------------------------------------------------------
+# --- models ---------------------------------------------------------------------------------------
 
 EXPONENTIAL = {"step": "exp(mean = 180 ms)", "message": "exp(mean = 97.5 MiB)"}
 
 
 def test_workers_by_name_and_as_tokens_agree_without_barrier() -> None:
-    tokens, named = (solve(load(f"sgd/{name}.spn", **EXPONENTIAL), method="ctmc") for name in ("async_ps", "async_ps_workers"))
+    tokens, named = (
+        solve(load(f"sgd/{name}.spn", **EXPONENTIAL), method="ctmc")
+        for name in ("async_ps", "async_ps_workers")
+    )
     for measure in ("steps", "training", "uplink", "server"):
         assert named[measure] == pytest.approx(tokens[measure], rel=1e-9)
 
@@ -384,7 +506,7 @@ def test_workers_by_name_and_as_tokens_agree_with_barrier() -> None:
         assert named[measure] == pytest.approx(tokens[measure], rel=1e-9)
 
 
-# --- wrong uses -------------------------------------------------------------------------------------------------------------------------
+# --- wrong uses -----------------------------------------------------------------------------------
 
 GOLDEN = Path(__file__).parent / "golden"
 
@@ -413,12 +535,15 @@ def test_no_answer_is_left_over() -> None:
     assert list(_entries("components.txt")) == list(WRONG)
 
 
-# --- bounds -----------------------------------------------------------------------------------------------------------------------------
+# --- bounds ---------------------------------------------------------------------------------------
 
-CHAIN = "".join(f"component k{i}(n : count) {{ use k{i + 1} x[i in 1..10](n) }} " for i in range(12))
+CHAIN = "".join(
+    f"component k{i}(n : count) {{ use k{i + 1} x[i in 1..10](n) }} " for i in range(12)
+)
 CHAIN += "component k12(n : count) { place a }"
 TENS, ONES, TWOS = (
-    "".join(f"component k{i} {{ use k{i + 1} {x} }} " for i in range(n)) + f"component k{n} {{ }} use k0 z"
+    "".join(f"component k{i} {{ use k{i + 1} {x} }} " for i in range(n))
+    + f"component k{n} {{ }} use k0 z"
     for x, n in (("x[i in 1..10]", 30), ("x", 2000), ("x[i in 1..2]", 2000))
 )
 BOMBS = {
@@ -429,10 +554,12 @@ BOMBS = {
     "an empty loop": "for i in 1..10^9 { }",
     "loops in loops": "for i in 1..1000 { for j in 1..1000 { for k in 1..1000 { } } }",
     "components in components": TENS,
-    "given numbers of replicas": "component c(n : count) { place p[i in 1..n] } use c w[i in 1..10](10^9)",
+    "given numbers of replicas": "component c(n : count) { place p[i in 1..n] } use c w[i in "
+"1..10](10^9)",
     "a chain of components": CHAIN + " use k0 z(1)",
     "a sum": "place a measure m = E(sum(#a for i in 1..10^9))",
-    "sums in sums": "param x : number = sum(sum(sum(1 for i in 1..1000) for j in 1..1000) for k in 1..1000)",
+    "sums in sums": "param x : number = sum(sum(sum(1 for i in 1..1000) for j in 1..1000) for k "
+"in 1..1000)",
     "a deep chain": ONES,
     "a deep chain of arrays": TWOS,
 }  # fmt: skip
@@ -446,9 +573,13 @@ def test_too_many_replicas_are_refused(title: str) -> None:
 
 
 def test_a_model_of_some_size_passes() -> None:
-    model = parse("component c { place p = 1 timed t : p -> p ~ exp(rate = 1/s) } use c w[i in 1..500]")
+    model = parse(
+        "component c { place p = 1 timed t : p -> p ~ exp(rate = 1/s) } use c w[i in 1..500]"
+    )
     assert len(model.net.transitions) == 500 < MAX_STATEMENTS
 
 
 if __name__ == "__main__":
-    (GOLDEN / "components.txt").write_text("".join(f"//// {t}\n{answer(m)}" for t, m in WRONG.items()), encoding="utf-8")
+    (GOLDEN / "components.txt").write_text(
+        "".join(f"//// {t}\n{answer(m)}" for t, m in WRONG.items()), encoding="utf-8"
+    )

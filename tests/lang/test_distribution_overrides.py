@@ -41,11 +41,17 @@ def test_a_replaced_distribution_leaves_no_warning_about_the_parameters_it_used(
     ("given", "message"),
     [
         ({"work": 3}, r"work is a distribution, given 3"),
-        ({"work": "exp(mean = 3 MB)"}, r"a distribution of a time is due, this is one of a size|time.*size|bytes"),
+        (
+            {"work": "exp(mean = 3 MB)"},
+            r"a distribution of a time is due, this is one of a size|time.*size|bytes",
+        ),
         ({"work": "exp(mean = )"}, r"<work>:1:12"),
         ({"work": "expo(mean = 3 s)"}, r"there is no distribution expo"),
         ({"mean": Exponential(rate=1.0)}, r"mean is a parameter, not a distribution"),
-        ({"wrk": "exp(mean = 3 s)"}, r"there is no parameter or distribution wrk[\s\S]*did you mean work"),
+        (
+            {"wrk": "exp(mean = 3 s)"},
+            r"there is no parameter or distribution wrk[\s\S]*did you mean work",
+        ),
     ],
 )
 def test_wrong_distributions_are_refused(given, message):

@@ -1,4 +1,6 @@
-"""Every example of docs/language.md is a model, and the page names every reserved word, unit, clause and distribution there is."""
+"""Every example of docs/language.md is a model, and the page names every reserved word, unit,
+clause and distribution there is.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +28,20 @@ def test_the_page_has_examples() -> None:
     assert len(EXAMPLES) >= 8
 
 
-@pytest.mark.parametrize("words", [RESERVED, AFTER_ARCS, FUNCTIONS, MEASURES, COMBINATORS, UNITS, FAMILIES], ids=min)
+@pytest.mark.parametrize(
+    "words", [RESERVED, AFTER_ARCS, FUNCTIONS, MEASURES, COMBINATORS, UNITS, FAMILIES], ids=min
+)
 def test_the_page_names_them_all(words: frozenset[str]) -> None:
     assert [w for w in words if not re.search(rf"(?<!\w){re.escape(w)}(?!\w)", PAGE)] == []
 
 
 @pytest.mark.parametrize("name", FAMILIES)
 def test_the_page_names_the_parameters_of_every_distribution(name: str) -> None:
-    (line,) = [line for line in PAGE.splitlines() if re.match(rf"\| `{name}\b", line) and '"file"' not in line]
+    (line,) = [
+        line
+        for line in PAGE.splitlines()
+        if re.match(rf"\| `{name}\b", line) and '"file"' not in line
+    ]
     listed = set(re.findall(r"(\w+)=", line))
     known = {p.name: p.positional for form in FAMILIES[name].forms for p in form.parameters}
     assert listed <= set(known)

@@ -1,6 +1,8 @@
-"""Errors of names, dimensions and values: every entry of golden/errors.spn with what is said about it in golden/errors.txt.
+"""Errors of names, dimensions and values: every entry of golden/errors.spn with what is said about
+it in golden/errors.txt.
 
-After a change on purpose: ``python tests/lang/test_errors.py`` writes the answers anew, to be read before they are committed.
+After a change on purpose: ``python tests/lang/test_errors.py`` writes the answers anew, to be read
+before they are committed.
 """
 
 from __future__ import annotations
@@ -40,4 +42,6 @@ def test_no_answer_is_left_over() -> None:
 
 
 if __name__ == "__main__":
-    (GOLDEN / "errors.txt").write_text("".join(f"//// {t}\n{answer(m)}" for t, m in MODELS.items()), encoding="utf-8")
+    (GOLDEN / "errors.txt").write_text(
+        "".join(f"//// {t}\n{answer(m)}" for t, m in MODELS.items()), encoding="utf-8"
+    )

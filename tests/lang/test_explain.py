@@ -1,7 +1,8 @@
-"""Every code that the package can show has a page, and the examples of the pages give that code, and not once they are mended.
+"""Every code that the package can show has a page, and the examples of the pages give that code,
+and not once they are mended.
 
-A block marked ``spn`` is a model to check; ``spn solve``, ``spn simulate`` and ``spn splitting`` one to answer so, and
-``spn M`` one to answer by the method M.
+A block marked ``spn`` is a model to check; ``spn solve``, ``spn simulate`` and ``spn splitting``
+one to answer so, and ``spn M`` one to answer by the method M.
 """
 
 from __future__ import annotations
@@ -18,17 +19,24 @@ from spn.simulation.splitting import splitting
 from spn.solvers import solve
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = {p.stem: p.read_text(encoding="utf-8") for p in sorted((ROOT / "docs" / "errors").glob("*.md"))}
+PAGES = {
+    p.stem: p.read_text(encoding="utf-8") for p in sorted((ROOT / "docs" / "errors").glob("*.md"))
+}
 CODE = re.compile(r"""["']([EW]0\d{3})["']""")
 BLOCK = re.compile(r"^```(spn(?: [\w-]+)?)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-USED = {code for path in (ROOT / "spn").rglob("*.py") for code in CODE.findall(path.read_text(encoding="utf-8"))}
+USED = {
+    code
+    for path in (ROOT / "spn").rglob("*.py")
+    for code in CODE.findall(path.read_text(encoding="utf-8"))
+}
 EXAMPLES = [
     pytest.param(code, how, text, bool(k), id=f"{code}{' mended' if k else ''}")
     for code, page in PAGES.items()
     for k, (how, text) in enumerate(BLOCK.findall(page))
 ]
 LANGUAGE = re.compile(r"E0[1-4]|W0[23]")
-ONLY_BUILT = {"E0405", "E0406", "E0212", "E0415"}  # of nets built in Python, and of what a caller gives
+# of nets built in Python, and of what a caller gives
+ONLY_BUILT = {"E0405", "E0406", "E0212", "E0415"}
 
 
 def found(how: str, text: str) -> set[str]:

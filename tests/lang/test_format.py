@@ -26,7 +26,10 @@ from .trees import files
 
 ROOT = Path(__file__).resolve().parents[2]
 MODELS = sorted(ROOT.glob("models/**/*.spn")) + sorted(ROOT.glob("tests/cases/nets/*.spn"))
-TEXTS = {**{str(p.relative_to(ROOT)): p.read_text(encoding="utf-8") for p in MODELS}, "everything": EVERYTHING}
+TEXTS = {
+    **{str(p.relative_to(ROOT)): p.read_text(encoding="utf-8") for p in MODELS},
+    "everything": EVERYTHING,
+}
 TEXTS |= {f"docs/language.md {i}": text for i, text in enumerate(EXAMPLES)}
 GOLDEN = Path(__file__).parent / "golden" / "format"
 
@@ -59,7 +62,9 @@ def test_models_keep_their_meaning(name: str) -> None:
     assert_same(TEXTS[name])
 
 
-@pytest.mark.parametrize("path", [p for p in MODELS if p.is_relative_to(ROOT / "models")], ids=lambda p: p.name)
+@pytest.mark.parametrize(
+    "path", [p for p in MODELS if p.is_relative_to(ROOT / "models")], ids=lambda p: p.name
+)
 def test_shipped_models_are_formatted(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
     assert tidy(text) == text
@@ -72,11 +77,15 @@ def test_golden(path: Path) -> None:
     assert tidy(expected) == expected
 
 
-# --- trees --------------------------------------------------------------------------------------------------------------------------
+# --- trees ----------------------------------------------------------------------------------------
 
 
 def test_every_kind_of_node_has_a_rule() -> None:
-    nodes = {c for _, c in inspect.getmembers(ast, inspect.isclass) if dataclasses.is_dataclass(c) and c.__module__ == ast.__name__}
+    nodes = {
+        c
+        for _, c in inspect.getmembers(ast, inspect.isclass)
+        if dataclasses.is_dataclass(c) and c.__module__ == ast.__name__
+    }
     assert nodes - {ast.Statement} == set(RULES)
 
 
@@ -90,7 +99,7 @@ def test_trees_survive(file: ast.File) -> None:
     assert tidy(text) == text
 
 
-# --- comments anywhere --------------------------------------------------------------------------------------------------------------
+# --- comments anywhere ----------------------------------------------------------------------------
 
 NOTES = ["// a", "/* b */", "/// c", "/* d\n   e */", "//", "/**/", "// f /* g", "/*\n/// h */"]
 BETWEEN = ["", " ", "\n", "\n\n\n", "\t", "\r\n"[1:]]
@@ -104,7 +113,11 @@ def scattered(rng: random.Random, text: str) -> str:
             continue
         for _ in range(rng.choice([0, 0, 0, 0, 1, 1, 2])):
             note = rng.choice(NOTES)
-            found += [rng.choice(["", " ", "\n", "\n\n"]), note, "\n" if note.startswith("//") else rng.choice(BETWEEN)]
+            found += [
+                rng.choice(["", " ", "\n", "\n\n"]),
+                note,
+                "\n" if note.startswith("//") else rng.choice(BETWEEN),
+            ]
         found += [rng.choice(BETWEEN) or " ", p.text]
     return "".join(found) + rng.choice(["", "\n", " // end", "\n/* end */"])
 
@@ -142,19 +155,28 @@ def test_other_widths_are_stable_too(text: str, width: int, data: st.DataObject)
         module.WIDTH = before
 
 
-# --- what it does -------------------------------------------------------------------------------------------------------------------
+# --- what it does ---------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
         ("place a=2 capacity 10,b  place  c", "place a = 2 capacity 10, b\nplace c\n"),
-        ("timed t:2 * a,? b,! (3+n)* c->~exp( rate=2 / s )", "timed t : 2*a, ?b, !(3 + n)*c -> ~ exp(rate = 2/s)\n"),
+        (
+            "timed t:2 * a,? b,! (3+n)* c->~exp( rate=2 / s )",
+            "timed t : 2*a, ?b, !(3 + n)*c -> ~ exp(rate = 2/s)\n",
+        ),
         ("measure m=-a-- b+2^-c*-(d)", "measure m = -a - -b + 2^-c * -(d)\n"),
-        ("measure m=8 / 3+x/s+3 s/2+1/2 s+bytes/s", "measure m = 8/3 + x / s + 3 s / 2 + 1 / 2 s + bytes/s\n"),
+        (
+            "measure m=8 / 3+x/s+3 s/2+1/2 s+bytes/s",
+            "measure m = 8/3 + x / s + 3 s / 2 + 1 / 2 s + bytes/s\n",
+        ),
         ("param r:bytes * s^2/ s=1 in 0 .. 3", "param r : bytes*s^2/s = 1 in 0..3\n"),
         ("dist d=mix(90 %:a,0.1 : b)", "dist d = mix(90 %: a, 0.1: b)\n"),
-        ("measure m in bytes / s=E(#a|t)\n\n\n\nplace a", "measure m in bytes/s = E(#a | t)\n\nplace a\n"),
+        (
+            "measure m in bytes / s=E(#a|t)\n\n\n\nplace a",
+            "measure m in bytes/s = E(#a | t)\n\nplace a\n",
+        ),
         ("param p : bool = not(a and not b)", "param p : bool = not (a and not b)\n"),
         ("place a /* x */ place b // y\n// z", "place a\n/* x */ place b  // y\n// z\n"),
         ("", ""),
@@ -174,22 +196,32 @@ def test_spacing(text: str, expected: str) -> None:
 
 def test_the_first_example_of_the_manual_is_canonical_but_for_its_wide_gaps() -> None:
     found = tidy(EXAMPLES[0])
-    assert [line.split() for line in found.splitlines()] == [line.split() for line in EXAMPLES[0].splitlines()]
+    assert [line.split() for line in found.splitlines()] == [
+        line.split() for line in EXAMPLES[0].splitlines()
+    ]
     assert "timed pull    : idle     -> fetched  ~ size over up" not in found
     assert "timed compute : fetched  -> computed ~ step            servers inf" in found
 
 
 def test_long_statements_are_broken_at_the_width() -> None:
     arcs = ", ".join(f"{i}*place_{i}" for i in range(40))
-    found = assert_same(f"timed t : {arcs} -> {arcs} ~ exp(rate = {' + '.join(f'#place_{i}' for i in range(40))} + 1/s) servers 3")
+    found = assert_same(
+        f"timed t : {arcs} -> {arcs} ~ exp(rate = {' + '.join(f'#place_{i}' for i in range(40))} "
+        "+ 1/s) servers 3"
+    )
     assert max(map(len, found.splitlines())) <= WIDTH
     assert all(line.startswith("          ") for line in found.splitlines()[1:])
 
 
 def test_a_long_statement_among_short_ones_lines_up_by_its_head() -> None:
     long = "timed c_long : " + ", ".join(f"place_{i}" for i in range(20)) + " -> b ~ det(1 s)"
-    found = assert_same(f"timed a : x -> yy ~ det(1 s)\n{long}\ntimed bb : xx -> y ~ det(1 s)").splitlines()
-    assert found[0] == "timed a      : x  -> yy ~ det(1 s)" and found[-1] == "timed bb     : xx -> y  ~ det(1 s)"
+    found = assert_same(
+        f"timed a : x -> yy ~ det(1 s)\n{long}\ntimed bb : xx -> y ~ det(1 s)"
+    ).splitlines()
+    assert (
+        found[0] == "timed a      : x  -> yy ~ det(1 s)"
+        and found[-1] == "timed bb     : xx -> y  ~ det(1 s)"
+    )
 
 
 def test_syntax_errors_are_reported() -> None:

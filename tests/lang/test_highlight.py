@@ -15,13 +15,17 @@ from spn.lang.units import UNITS
 
 from .test_format import TEXTS
 
-pygments = pytest.importorskip("pygments", reason="Pygments is not installed: pip install 'spn[test]'")
+pygments = pytest.importorskip(
+    "pygments", reason="Pygments is not installed: pip install 'spn[test]'"
+)
 from pygments.token import Error, Keyword, Name, Operator, Text  # noqa: E402
 
 from spn.lang.highlight import CALLED, SpnLexer  # noqa: E402
 
 ROOT = Path(__file__).resolve().parents[2]
-TEXTMATE: dict[str, Any] = json.loads((ROOT / "grammar/editors/vscode/syntaxes/spn.tmLanguage.json").read_text(encoding="utf-8"))
+TEXTMATE: dict[str, Any] = json.loads(
+    (ROOT / "grammar/editors/vscode/syntaxes/spn.tmLanguage.json").read_text(encoding="utf-8")
+)
 
 
 def grammar_words() -> set[str]:
@@ -61,7 +65,14 @@ def test_pygments_reads_every_model(name: str) -> None:
 
 @pytest.mark.parametrize(
     ("text", "kind"),
-    [("if(", Name.Builtin), ("exp(", Name.Builtin), ("exponent(", Name), ("Gbit", Name), ("place1", Name), ("`place`", Name)],
+    [
+        ("if(", Name.Builtin),
+        ("exp(", Name.Builtin),
+        ("exponent(", Name),
+        ("Gbit", Name),
+        ("place1", Name),
+        ("`place`", Name),
+    ],
 )
 def test_pygments_tells_words_apart(text: str, kind: Any) -> None:
     assert tokens(text)[0][0] is kind

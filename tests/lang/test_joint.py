@@ -31,7 +31,9 @@ use worker own(joint(forward = [1 ms], backward = [2 ms]), slow = 2)
 def columns(text: str, base: Path | None = None) -> dict[str, Column]:
     """The distributions of the transitions that are columns, bare."""
     net = parse(text, base=base).net
-    return {t.name: t.distribution for t in timed_transitions(net) if isinstance(t.distribution, Column)}
+    return {
+        t.name: t.distribution for t in timed_transitions(net) if isinstance(t.distribution, Column)
+    }
 
 
 def test_every_instance_has_a_row_of_its_own_from_one_table() -> None:
@@ -42,12 +44,19 @@ def test_every_instance_has_a_row_of_its_own_from_one_table() -> None:
         "own.backward": "own.step",
     }
     assert found["w[1].backward"].values is found["w[2].backward"].values
-    assert found["w[1].backward"].values == (Fraction(21, 1000), Fraction(64, 1000), Fraction(25, 1000))
+    assert found["w[1].backward"].values == (
+        Fraction(21, 1000),
+        Fraction(64, 1000),
+        Fraction(25, 1000),
+    )
     assert found["own.backward"].values == (Fraction(2, 1000),)
 
 
 def test_another_name_of_a_table_is_another_row() -> None:
-    found = columns("dist x = joint(a = [1 ms], b = [2 ms]) dist y = x place p = 1 timed t : p -> p ~ x.a timed u : p -> p ~ y.b")
+    found = columns(
+        "dist x = joint(a = [1 ms], b = [2 ms]) dist y = x place p = 1 timed t : p -> p ~ x.a "
+        "timed u : p -> p ~ y.b"
+    )
     assert (found["t"].row, found["u"].row) == ("x", "y")
 
 
@@ -69,7 +78,10 @@ def test_unrolled_and_written_nets_are_the_same_net() -> None:
 
 def test_a_csv_has_a_column_for_each_operation(tmp_path: Path) -> None:
     (tmp_path / "steps.csv").write_text("step,forward_ms,backward [us]\n0,10,20.5\n1,0,40\n")
-    text = 'dist step = joint("steps.csv") place a = 1 timed f : a -> a ~ step.forward timed b : a -> a ~ step.backward'
+    text = (
+        'dist step = joint("steps.csv") place a = 1 timed f : a -> a ~ step.forward timed b : a '
+        "-> a ~ step.backward"
+    )
     found = columns(text, tmp_path)
     assert found["f"].values == (Fraction(1, 100), Fraction(0))
     assert found["b"].values == (Fraction(41, 2_000_000), Fraction(1, 25_000))
@@ -77,8 +89,13 @@ def test_a_csv_has_a_column_for_each_operation(tmp_path: Path) -> None:
 
 def test_a_unit_serves_the_columns_that_name_none(tmp_path: Path) -> None:
     (tmp_path / "steps.csv").write_text("forward,backward_s\n10,1\n12,2\n")
-    text = 'dist step = joint("steps.csv", unit = ms) place a = 1 timed f : a -> a ~ step.forward timed b : a -> a ~ step.backward'
-    assert {name: distribution.mean() for name, distribution in columns(text, tmp_path).items()} == {"f": 0.011, "b": 1.5}
+    text = (
+        'dist step = joint("steps.csv", unit = ms) place a = 1 timed f : a -> a ~ step.forward '
+        "timed b : a -> a ~ step.backward"
+    )
+    assert {
+        name: distribution.mean() for name, distribution in columns(text, tmp_path).items()
+    } == {"f": 0.011, "b": 1.5}
 
 
 def test_columns_of_sizes_go_over_links() -> None:
@@ -91,11 +108,23 @@ def test_columns_of_sizes_go_over_links() -> None:
     ("text", "code", "said"),
     [
         ("dist x = joint(a = [1 ms]) timed t : p -> p ~ x", "E0416", "x.a"),
-        ("dist x = joint(forward = [1 ms]) timed t : p -> p ~ x.forwrd", "E0416", "did you mean forward?"),
+        (
+            "dist x = joint(forward = [1 ms]) timed t : p -> p ~ x.forwrd",
+            "E0416",
+            "did you mean forward?",
+        ),
         ("dist x = exp(mean = 1 ms) timed t : p -> p ~ x.a", "E0416", "one distribution"),
         ("timed t : p -> p ~ joint(a = [1 ms])", "E0416", "several distributions"),
-        ("dist x = joint(a = [1 ms]) timed t : p -> p ~ mix(0.5: x, 0.5: det(1 ms))", "E0416", "x.a"),
-        ("dist x = joint(a = [1 ms], b = [1 ms, 2 ms]) timed t : p -> p ~ x.a", "E0410", "differ in length"),
+        (
+            "dist x = joint(a = [1 ms]) timed t : p -> p ~ mix(0.5: x, 0.5: det(1 ms))",
+            "E0416",
+            "x.a",
+        ),
+        (
+            "dist x = joint(a = [1 ms], b = [1 ms, 2 ms]) timed t : p -> p ~ x.a",
+            "E0410",
+            "differ in length",
+        ),
         ("dist x = joint(a = []) timed t : p -> p ~ x.a", "E0410", "at least one row"),
         ("dist x = joint(a = [1 ms], a = [2 ms]) timed t : p -> p ~ x.a", "E0207", "each once"),
         ("dist x = joint(a = [1 ms, 2 MB]) timed t : p -> p ~ x.a", "E0303", "a time is due"),
@@ -103,9 +132,23 @@ def test_columns_of_sizes_go_over_links() -> None:
         ("dist x = joint(a = [1, 2]) timed t : p -> p ~ x.a", "E0303", "unit"),
         ("dist x = joint(a = [-1 ms]) timed t : p -> p ~ x.a", "E0410", "negative"),
         ('dist x = joint("none.csv") timed t : p -> p ~ x.a', "E0801", "none.csv"),
-        ('dist x = joint("none.csv", column = "a") timed t : p -> p ~ x.a', "E0207", "options are mark, unit"),
-        ("component c(step : dist) { place a = 1 timed t : a -> a ~ step.x } use c i(exp(mean = 1 ms))", "E0416", "table"),
-        ("component c(step : dist) { place a = 1 timed t : a -> a ~ step.x } use c i(joint(y = [1 ms]))", "E0416", "it has y"),
+        (
+            'dist x = joint("none.csv", column = "a") timed t : p -> p ~ x.a',
+            "E0207",
+            "options are mark, unit",
+        ),
+        (
+            "component c(step : dist) { place a = 1 timed t : a -> a ~ step.x } use c "
+            "i(exp(mean = 1 ms))",
+            "E0416",
+            "table",
+        ),
+        (
+            "component c(step : dist) { place a = 1 timed t : a -> a ~ step.x } use c i(joint(y "
+            "= [1 ms]))",
+            "E0416",
+            "it has y",
+        ),
         ("dist x = joint(a = [1 ms]) measure m = x.a", "E0204", "no value"),
         ("dist x = joint(a = [1 ms]) timed t : p -> p ~ x.a.b", "E0416", "TABLE.COLUMN"),
         ("timed t : p -> p ~ nothing.a", "E0204", "no value"),
@@ -119,18 +162,27 @@ def test_mistakes(text: str, code: str, said: str) -> None:
     assert said in f"{first.message} {first.help} {' '.join(first.notes)}"
 
 
-@pytest.mark.parametrize(("row", "code"), [("1,2", "E0806"), ("x,2", "E0807"), ("-1,2", "E0807"), ("nan,2", "E0807"), ("", "E0803")])
+@pytest.mark.parametrize(
+    ("row", "code"),
+    [("1,2", "E0806"), ("x,2", "E0807"), ("-1,2", "E0807"), ("nan,2", "E0807"), ("", "E0803")],
+)
 def test_wrong_tables(tmp_path: Path, row: str, code: str) -> None:
     header = "forward,backward_ms" if code == "E0806" else "forward_ms,backward_ms"
     (tmp_path / "steps.csv").write_text(f"{header}\n{row}\n")
     with pytest.raises(ModelError) as caught:
-        parse('dist step = joint("steps.csv") place a = 1 timed t : a -> a ~ step.backward', base=tmp_path)
+        parse(
+            'dist step = joint("steps.csv") place a = 1 timed t : a -> a ~ step.backward',
+            base=tmp_path,
+        )
     assert [d.code for d in caught.value.diagnostics] == [code]
 
 
 def test_the_caller_gives_another_table(tmp_path: Path) -> None:
     path = tmp_path / "m.spn"
-    path.write_text("dist step = joint(a = [1 ms], b = [2 ms]) place p = 1 timed t : p -> p ~ step.a timed u : p -> p ~ step.b")
+    path.write_text(
+        "dist step = joint(a = [1 ms], b = [2 ms]) place p = 1 timed t : p -> p ~ step.a timed "
+        "u : p -> p ~ step.b"
+    )
     model = load(path, step="joint(a = [3 ms, 5 ms], b = [1 ms, 1 ms])")
     t = model.net.transitions[0]
     assert isinstance(t, Timed) and t.distribution.mean() == 0.004
@@ -140,5 +192,9 @@ def test_the_caller_gives_another_table(tmp_path: Path) -> None:
 
 def test_names_of_tables_are_found_where_columns_are_drawn() -> None:
     text = "dist step = joint(a = [1 ms]) place p = 1 timed t : p -> p ~ scale(step.a, 2)"
-    found = [o.span.text for o in names_of(tree_of(Source("m", text))).occurrences if o.symbol.name == "step"]
+    found = [
+        o.span.text
+        for o in names_of(tree_of(Source("m", text))).occurrences
+        if o.symbol.name == "step"
+    ]
     assert found == ["step", "step"]

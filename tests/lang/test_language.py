@@ -6,11 +6,30 @@ from fractions import Fraction
 
 import pytest
 
-from spn.core.distributions.families import Deterministic, Erlang, Exponential, Lognormal, Mixture, Scaled, Shifted, Uniform
+from spn.core.distributions.families import (
+    Deterministic,
+    Erlang,
+    Exponential,
+    Lognormal,
+    Mixture,
+    Scaled,
+    Shifted,
+    Uniform,
+)
 from spn.core.errors import ModelError
 from spn.core.expr.dimensions import BANDWIDTH, NUMBER, RATE, TIME
 from spn.core.expr.evaluate import evaluate
-from spn.core.expr.nodes import ONE, Binary, BinaryOp, Number, Tokens, call, conditional, equal, tokens
+from spn.core.expr.nodes import (
+    ONE,
+    Binary,
+    BinaryOp,
+    Number,
+    Tokens,
+    call,
+    conditional,
+    equal,
+    tokens,
+)
 from spn.core.measure import Average, Sojourn, Throughput, Utilisation
 from spn.core.model import Model
 from spn.core.net.builder import NetBuilder
@@ -39,7 +58,7 @@ def value(expression: str, kind: str = "number", before: str = "") -> Fraction |
     return loading.parse(f"{before} param result : {kind} = {expression}").parameters[-1].value
 
 
-# --- the first model of the language page -------------------------------------------------------------------------------------------
+# --- the first model of the language page ---------------------------------------------------------
 
 SGD = """
 /// Asynchronous SGD with one parameter server: four stations, the workers are tokens.
@@ -78,7 +97,9 @@ def test_first_model_is_the_net_that_a_builder_makes() -> None:
     for name in ("fetched", "computed", "received"):
         b.place(name)
     size = Deterministic(value=F(975, 10) * 2**20)
-    step = loading.parse("dist step = lognormal(mean = 180 ms, cv = 0.08) place a=1 timed t : a -> a ~ step").net.transitions[0]
+    step = loading.parse(
+        "dist step = lognormal(mean = 180 ms, cv = 0.08) place a=1 timed t : a -> a ~ step"
+    ).net.transitions[0]
     b.timed("pull", "idle", "fetched", size, over="down")
     b.timed("compute", "fetched", "computed", step.distribution, servers="inf")
     b.timed("push", "computed", "received", size, over="up")
@@ -95,12 +116,18 @@ def test_first_model_has_its_measures() -> None:
     assert bodies["latency"] == (Number(F(4)) - Average(tokens("idle"))) / Throughput("update")
     assert [m.dimension for m in model.measures] == [RATE, RATE, NUMBER, TIME]
     (e,) = model.expectations
-    assert (e.left, e.op, e.right, e.tolerance, e.absolute) == (Throughput("update"), "==", Number(F(827, 100)), F(1, 100), False)
+    assert (e.left, e.op, e.right, e.tolerance, e.absolute) == (
+        Throughput("update"),
+        "==",
+        Number(F(827, 100)),
+        F(1, 100),
+        False,
+    )
     assert model.doc.startswith("Asynchronous SGD") and model.parameters[0].doc == ""
     assert model.warnings == ()
 
 
-# --- words and expressions -----------------------------------------------------------------------------------------------------------
+# --- words and expressions ------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -163,7 +190,9 @@ def test_units(text: str, kind: str, expected: Fraction) -> None:
 
 
 def test_decimal_constants_are_exact() -> None:
-    assert timed("param t0 : time = 0.1 s  timed t : a -> a ~ det(t0 * 3)").distribution == Deterministic(value=F(3, 10))
+    assert timed(
+        "param t0 : time = 0.1 s  timed t : a -> a ~ det(t0 * 3)"
+    ).distribution == Deterministic(value=F(3, 10))
 
 
 def test_later_parameters_use_earlier_ones() -> None:
@@ -172,32 +201,62 @@ def test_later_parameters_use_earlier_ones() -> None:
 
 def test_comments_and_new_lines_do_not_matter() -> None:
     plain = loading.parse("place a = 1 place b timed t : a -> b ~ exp(rate = 2/s) servers 3")
-    spread = loading.parse("place /* here */ a\n=\n1 // tokens\nplace b\ntimed t\n : a ->\n b ~ exp(rate = 2 /* twice */ /s)\nservers\n3")
+    spread = loading.parse(
+        "place /* here */ a\n=\n1 // tokens\nplace b\ntimed t\n : a ->\n b ~ exp(rate = 2 /* "
+        "twice */ /s)\nservers\n3"
+    )
     assert plain.net == spread.net
 
 
 def test_documentation_goes_to_what_follows() -> None:
-    model = loading.parse("/// The file.\n/// Two lines.\n\n/// Waiting.\nplace a = 1\nplace b\n/// Serves.\ntimed t : a -> b ~ det(1 s)\n")
+    model = loading.parse(
+        "/// The file.\n/// Two lines.\n\n/// Waiting.\nplace a = 1\nplace b\n/// Serves.\n"
+        "timed t : a -> b ~ det(1 s)\n"
+    )
     assert model.doc == "The file.\nTwo lines."
     assert [p.doc for p in model.net.places] == ["Waiting.", ""]
     assert model.net.transitions[0].doc == "Serves."
 
 
-KEYWORDS_ELSEWHERE = "capacity servers memory speed scaled over share cap latency within abs inf none P E exp at time restart auto"
+KEYWORDS_ELSEWHERE = (
+    "capacity servers memory speed scaled over share cap latency within abs inf none P E exp at "
+    "time restart auto"
+)
 
 
 def test_words_that_are_keywords_elsewhere_may_be_names() -> None:
     words = KEYWORDS_ELSEWHERE.split()
-    text = "".join(f"param {w} : number = {i}\nplace {w} = {w} capacity {w} + 1\n" for i, w in enumerate(words))
+    text = "".join(
+        f"param {w} : number = {i}\nplace {w} = {w} capacity {w} + 1\n" for i, w in enumerate(words)
+    )
     text += "".join(f"immediate {w} : {w}*{w} -> {w} when #{w} > 50 + {w}\n" for w in words[1:])
     model = loading.parse(text)
     assert [p.initial for p in model.net.places] == list(range(len(words)))
-    assert model.net.transitions[3].arcs[0] == Arc(kind=ArcKind.INPUT, place=words[4], multiplicity=Number(F(4)))
+    assert model.net.transitions[3].arcs[0] == Arc(
+        kind=ArcKind.INPUT, place=words[4], multiplicity=Number(F(4))
+    )
 
 
-# --- names (reports D01) -------------------------------------------------------------------------------------------------------------
+# --- names (reports D01) --------------------------------------------------------------------------
 
-NAMES = ["ma", "rate", "exp", "place", "net", "in", "inf", "e1", "1e3", "P-1", "t.1", "worker 1", "größe", "P1", "p1", "T1"]
+NAMES = [
+    "ma",
+    "rate",
+    "exp",
+    "place",
+    "net",
+    "in",
+    "inf",
+    "e1",
+    "1e3",
+    "P-1",
+    "t.1",
+    "worker 1",
+    "größe",
+    "P1",
+    "p1",
+    "T1",
+]
 BARE = ["ma", "rate", "exp", "net", "inf", "e1", "größe", "P1", "p1", "T1"]
 DECLARED = [
     "place {0} = 1 timed t : {0} -> {0} ~ det(1 s)",
@@ -214,7 +273,9 @@ def test_every_name_is_accepted_in_backquotes_and_given_back(name: str, declarat
 
 @pytest.mark.parametrize("declaration", DECLARED)
 @pytest.mark.parametrize("name", NAMES)
-def test_bare_names_are_accepted_or_refused_with_the_way_to_write_them(name: str, declaration: str) -> None:
+def test_bare_names_are_accepted_or_refused_with_the_way_to_write_them(
+    name: str, declaration: str
+) -> None:
     text = declaration.format(name)
     if name in BARE:
         assert name in _names(loading.parse(text))
@@ -223,7 +284,11 @@ def test_bare_names_are_accepted_or_refused_with_the_way_to_write_them(name: str
         loading.parse(text)
     (problem, *_) = e.value.diagnostics
     assert problem.span is not None and problem.span.text == name
-    assert f"`{name}`" in problem.message and f"`{name}`" in problem.help and "backquotes" in problem.help
+    assert (
+        f"`{name}`" in problem.message
+        and f"`{name}`" in problem.help
+        and "backquotes" in problem.help
+    )
 
 
 def _names(model: Model) -> list[str]:
@@ -236,14 +301,26 @@ def test_case_tells_names_apart() -> None:
 
 
 def test_place_transition_and_parameter_may_share_a_name() -> None:
-    model = loading.parse("param x : count = 3  place x = x  timed x : x*x -> x ~ det(1 s)  measure y = throughput(x) + E(#x)/s")
+    model = loading.parse(
+        "param x : count = 3  place x = x  timed x : x*x -> x ~ det(1 s)  measure y = "
+        "throughput(x) + E(#x)/s"
+    )
     assert model.net.places == (Place(name="x", initial=3),)
-    assert model.net.transitions[0].arcs[0] == Arc(kind=ArcKind.INPUT, place="x", multiplicity=Number(F(3)))
+    assert model.net.transitions[0].arcs[0] == Arc(
+        kind=ArcKind.INPUT, place="x", multiplicity=Number(F(3))
+    )
 
 
 def test_places_transitions_and_links_may_be_called_as_units() -> None:
-    net = loading.parse("link h(capacity = 1 kB/s) place s = 1, ms timed min : s, 2*ms -> s ~ 3 s*kB/s over h when #s > 0").net
-    assert [p.name for p in net.places] == ["s", "ms"] and net.links[0].name == "h" and net.transitions[0].name == "min"
+    net = loading.parse(
+        "link h(capacity = 1 kB/s) place s = 1, ms timed min : s, 2*ms -> s ~ 3 s*kB/s over h "
+        "when #s > 0"
+    ).net
+    assert (
+        [p.name for p in net.places] == ["s", "ms"]
+        and net.links[0].name == "h"
+        and net.transitions[0].name == "min"
+    )
 
 
 def test_the_two_encodings_of_an_accent_are_one_name() -> None:
@@ -251,12 +328,18 @@ def test_the_two_encodings_of_an_accent_are_one_name() -> None:
     assert net.places[0].name == "gr\u00f6ße"
 
 
-# --- places, links, transitions ------------------------------------------------------------------------------------------------------
+# --- places, links, transitions -------------------------------------------------------------------
 
 
 def test_places() -> None:
-    net = loading.parse("param n : count = 3 place a = 2*n capacity 10, b, c capacity n immediate t : a, b, c ->").net
-    assert net.places == (Place(name="a", initial=6, capacity=10), Place(name="b"), Place(name="c", capacity=3))
+    net = loading.parse(
+        "param n : count = 3 place a = 2*n capacity 10, b, c capacity n immediate t : a, b, c ->"
+    ).net
+    assert net.places == (
+        Place(name="a", initial=6, capacity=10),
+        Place(name="b"),
+        Place(name="c", capacity=3),
+    )
 
 
 def test_everything_a_timed_transition_can_say() -> None:
@@ -328,33 +411,49 @@ def test_multiplicities(text: str, expected: Number) -> None:
 
 
 def test_either_side_may_be_empty() -> None:
-    net = loading.parse("place q timed arrive : -> q ~ exp(rate = 0.9/s) timed serve : q -> ~ exp(mean = 1 s)").net
-    assert [[a.kind for a in t.arcs] for t in net.transitions] == [[ArcKind.OUTPUT], [ArcKind.INPUT]]
+    net = loading.parse(
+        "place q timed arrive : -> q ~ exp(rate = 0.9/s) timed serve : q -> ~ exp(mean = 1 s)"
+    ).net
+    assert [[a.kind for a in t.arcs] for t in net.transitions] == [
+        [ArcKind.OUTPUT],
+        [ArcKind.INPUT],
+    ]
 
 
 def test_servers_by_default() -> None:
     assert timed("timed t : a -> b ~ det(1 s)").servers == 1
     assert timed("link up(capacity = 1 MB/s) timed t : a -> b ~ 1 MB over up").servers == INFINITE
-    assert timed("link up(capacity = 1 MB/s) timed t : a -> b ~ 1 MB over up servers 1").servers == 1
+    assert (
+        timed("link up(capacity = 1 MB/s) timed t : a -> b ~ 1 MB over up servers 1").servers == 1
+    )
     assert timed("timed t : a -> b ~ det(1 s) servers inf").servers == INFINITE
 
 
 def test_transfers() -> None:
     t = timed(
         "timed s : a -> b  ~ size over up, nic  share 2  cap 1 Gbit/s  latency 1 ms",
-        AROUND + "param size : bytes = 1 MB link up(capacity = 1 GB/s) link nic(capacity = 2 GB/s) ",
+        AROUND
+        + "param size : bytes = 1 MB link up(capacity = 1 GB/s) link nic(capacity = 2 GB/s) ",
     )
-    assert t.transfer == Transfer(links=("up", "nic"), share=Number(F(2)), cap=F(10**9, 8), latency=F(1, 1000))
+    assert t.transfer == Transfer(
+        links=("up", "nic"), share=Number(F(2)), cap=F(10**9, 8), latency=F(1, 1000)
+    )
     assert t.distribution == Deterministic(value=F(10**6))
-    assert t.transfer.span is not None and t.transfer.span.text == "up, nic  share 2  cap 1 Gbit/s  latency 1 ms"
+    assert (
+        t.transfer.span is not None
+        and t.transfer.span.text == "up, nic  share 2  cap 1 Gbit/s  latency 1 ms"
+    )
 
 
 def test_a_distribution_of_sizes_over_a_link() -> None:
-    t = timed("dist message = exp(mean = 2 MB) link up(capacity = 1 MB/s) timed t : a -> b ~ message over up")
+    t = timed(
+        "dist message = exp(mean = 2 MB) link up(capacity = 1 MB/s) timed t : a -> b ~ message "
+        "over up"
+    )
     assert t.distribution == Exponential(rate=1 / 2e6)
 
 
-# --- distributions ----------------------------------------------------------------------------------------------------------------------------
+# --- distributions --------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -369,8 +468,14 @@ def test_a_distribution_of_sizes_over_a_link() -> None:
         ("erlang(4, mean = 2 s)", Erlang(k=4, rate=2.0)),
         ("erlang(k = 4, rate = 2/s)", Erlang(k=4, rate=2.0)),
         ("lognormal(mu = 0, sigma = 1)", Lognormal(mu=0.0, sigma=1.0)),
-        ("mix(0.9: det(1 s), 10 %: exp(rate = 2/s))", Mixture(parts=((0.9, Deterministic(value=F(1))), (0.1, Exponential(rate=2.0))))),
-        ("shift(exp(rate = 2/s), 3 ms)", Shifted(distribution=Exponential(rate=2.0), by=F(3, 1000))),
+        (
+            "mix(0.9: det(1 s), 10 %: exp(rate = 2/s))",
+            Mixture(parts=((0.9, Deterministic(value=F(1))), (0.1, Exponential(rate=2.0)))),
+        ),
+        (
+            "shift(exp(rate = 2/s), 3 ms)",
+            Shifted(distribution=Exponential(rate=2.0), by=F(3, 1000)),
+        ),
         ("scale(exp(rate = 2/s), 1.5)", Scaled(distribution=Exponential(rate=2.0), by=F(3, 2))),
     ],
 )
@@ -409,7 +514,9 @@ def test_every_family_of_the_table_is_tried_above() -> None:
 
     texts = {test_every_family_has_a_spelling: 0}
     marks = [m for f in texts for m in f.pytestmark] + test_distributions.pytestmark  # type: ignore[attr-defined]
-    tried = {(p if isinstance(p, str) else p[0]).partition("(")[0] for m in marks for p in m.args[1]}
+    tried = {
+        (p if isinstance(p, str) else p[0]).partition("(")[0] for m in marks for p in m.args[1]
+    }
     assert set(FAMILIES) <= tried
 
 
@@ -431,9 +538,12 @@ def test_a_normal_cut_at_zero_reports_its_mean() -> None:
     assert w.code == "W0401" and "1.28" in w.message  # 1 + phi(1)/Phi(1) = 1.2876
 
 
-# --- measures and expectations --------------------------------------------------------------------------------------------------------
+# --- measures and expectations --------------------------------------------------------------------
 
-CYCLE = "place a = 1, b  link up(capacity = 1 MB/s)  timed t : a -> b ~ det(1 s)  timed u : b -> a ~ 1 MB over up  "
+CYCLE = (
+    "place a = 1, b  link up(capacity = 1 MB/s)  timed t : a -> b ~ det(1 s)  timed u : b -> a "
+    "~ 1 MB over up  "
+)
 
 
 @pytest.mark.parametrize(
@@ -457,14 +567,24 @@ def test_measures(text: str, body: object) -> None:
 
 
 def test_measures_use_earlier_ones_and_parameters() -> None:
-    x, y = loading.parse(f"{CYCLE} param n : count = 2 measure x = throughput(t) measure y = n / x").measures
+    x, y = loading.parse(
+        f"{CYCLE} param n : count = 2 measure x = throughput(t) measure y = n / x"
+    ).measures
     assert y.body == Number(F(2)) / x.body and y.dimension == TIME
 
 
 def test_units_of_measures() -> None:
-    text = "measure x in ms = sojourn(b)  measure y in 1/min = throughput(t)  measure z in % = P(#a > 0)"
+    text = (
+        "measure x in ms = sojourn(b)  measure y in 1/min = throughput(t)  measure z in % = "
+        "P(#a > 0)"
+    )
     found = loading.parse(f"{CYCLE} {text} measure w in Mbit/s = 1 MB * throughput(t)").measures
-    assert [(m.unit, m.unit_factor) for m in found] == [("ms", F(1, 1000)), ("1/min", F(1, 60)), ("%", F(1, 100)), ("Mbit/s", 125000)]
+    assert [(m.unit, m.unit_factor) for m in found] == [
+        ("ms", F(1, 1000)),
+        ("1/min", F(1, 60)),
+        ("%", F(1, 100)),
+        ("Mbit/s", 125000),
+    ]
     assert found[3].dimension == BANDWIDTH
 
 
@@ -482,15 +602,23 @@ def test_units_of_measures() -> None:
 )
 def test_expectations(text: str, op: str, right: int, tolerance: Fraction, absolute: bool) -> None:
     (e,) = loading.parse(f"{CYCLE} measure x = throughput(t) expect {text}").expectations
-    assert (e.left, e.op, e.right, e.tolerance, e.absolute) == (Throughput("t"), op, Number(F(right)), tolerance, absolute)
+    assert (e.left, e.op, e.right, e.tolerance, e.absolute) == (
+        Throughput("t"),
+        op,
+        Number(F(right)),
+        tolerance,
+        absolute,
+    )
 
 
 def test_after_within_abs_is_always_the_word() -> None:
-    (e,) = loading.parse(f"{CYCLE} param abs : number = 3 expect P(#a > 0) == 0.5 within abs abs").expectations
+    (e,) = loading.parse(
+        f"{CYCLE} param abs : number = 3 expect P(#a > 0) == 0.5 within abs abs"
+    ).expectations
     assert e.absolute and e.tolerance == 3
 
 
-# --- units none -----------------------------------------------------------------------------------------------------------------------
+# --- units none -----------------------------------------------------------------------------------
 
 
 def test_units_none() -> None:
@@ -505,26 +633,44 @@ def test_units_none() -> None:
     assert model.net.transitions[1].transfer == Transfer(links=("up",), latency=F(1, 2))
 
 
-# --- spans ----------------------------------------------------------------------------------------------------------------------------
+# --- spans ----------------------------------------------------------------------------------------
 
 
 def test_everything_points_at_its_text() -> None:
-    net = loading.parse("place a = 1 capacity 3, b  timed t : 2*a -> (#a + 1)*b ~ exp(mean = 1 s) when #a > 1 servers 2").net
+    net = loading.parse(
+        "place a = 1 capacity 3, b  timed t : 2*a -> (#a + 1)*b ~ exp(mean = 1 s) when #a > 1 "
+        "servers 2"
+    ).net
     (t,) = net.transitions
     assert isinstance(t, Timed)
     assert [p.span.text for p in net.places if p.span] == ["a = 1 capacity 3", "b"]
-    assert t.span is not None and t.span.text == "timed t : 2*a -> (#a + 1)*b ~ exp(mean = 1 s) when #a > 1 servers 2"
+    assert (
+        t.span is not None
+        and t.span.text == "timed t : 2*a -> (#a + 1)*b ~ exp(mean = 1 s) when #a > 1 servers 2"
+    )
     assert t.distribution_span is not None and t.distribution_span.text == "exp(mean = 1 s)"
     assert [a.span.text for a in t.arcs if a.span] == ["2*a", "(#a + 1)*b"]
-    assert isinstance(t.guard, Binary) and t.guard.op is BinaryOp.GT and t.guard.span is not None and t.guard.span.text == "#a > 1"
-    assert t.guard.left == Tokens("a") and t.guard.left.span is not None and t.guard.left.span.text == "#a"
+    assert (
+        isinstance(t.guard, Binary)
+        and t.guard.op is BinaryOp.GT
+        and t.guard.span is not None
+        and t.guard.span.text == "#a > 1"
+    )
+    assert (
+        t.guard.left == Tokens("a")
+        and t.guard.left.span is not None
+        and t.guard.left.span.text == "#a"
+    )
 
 
-# --- warnings -------------------------------------------------------------------------------------------------------------------------
+# --- warnings -------------------------------------------------------------------------------------
 
 
 def test_what_is_not_used_is_warned_about() -> None:
-    text = "param n : count = 3\ndist work = det(1 s)\nlink up(capacity = 1 MB/s)\nplace a = 1, unused\ntimed t : a -> a ~ det(1 s)"
+    text = (
+        "param n : count = 3\ndist work = det(1 s)\nlink up(capacity = 1 MB/s)\nplace a = 1, "
+        "unused\ntimed t : a -> a ~ det(1 s)"
+    )
     found = [(w.code, w.span.text) for w in loading.parse(text).warnings if w.span]
     assert found == [("W0201", "unused"), ("W0202", "n"), ("W0202", "work"), ("W0202", "up")]
 

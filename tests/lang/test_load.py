@@ -38,12 +38,18 @@ def _value(model: Model, name: str) -> Exact:
     return next(p.value for p in model.parameters if p.name == name)
 
 
-# --- parameters -----------------------------------------------------------------------------------------------------------------------
+# --- parameters -----------------------------------------------------------------------------------
 
 
 def test_defaults() -> None:
     model = parse(TEXT)
-    assert [_value(model, n) for n in ("workers", "nic", "half", "on", "p")] == [4, Fraction(10**10, 8), Fraction(1, 4), 1, Fraction(1, 2)]
+    assert [_value(model, n) for n in ("workers", "nic", "half", "on", "p")] == [
+        4,
+        Fraction(10**10, 8),
+        Fraction(1, 4),
+        1,
+        Fraction(1, 2),
+    ]
     assert [p.kind for p in model.parameters] == ["count", "bytes/s", "time", "bool", "probability"]
     assert [p.dimension for p in model.parameters] == [NUMBER, BANDWIDTH, TIME, NUMBER, NUMBER]
     assert not any(p.given for p in model.parameters)
@@ -129,11 +135,14 @@ def test_a_parameter_without_default_must_be_given() -> None:
 
 
 def test_parameters_named_like_the_arguments_of_parse() -> None:
-    text = "param name : count = 1 param base : count = 1 param params : count = 1 place a = name + base + params immediate t : a ->"
+    text = (
+        "param name : count = 1 param base : count = 1 param params : count = 1 place a = name "
+        "+ base + params immediate t : a ->"
+    )
     assert parse(text, params={"name": 2, "base": 3, "params": 4}).net.places[0].initial == 9
 
 
-# --- files ----------------------------------------------------------------------------------------------------------------------------
+# --- files ----------------------------------------------------------------------------------------
 
 
 def test_a_file_is_named_after_itself(tmp_path: Path) -> None:
@@ -147,7 +156,9 @@ def test_a_file_is_named_after_itself(tmp_path: Path) -> None:
 @pytest.mark.parametrize("breaks", ["\n", "\r\n", "\r"])
 def test_line_breaks_of_every_system(tmp_path: Path, breaks: str) -> None:
     file = tmp_path / "m.spn"
-    file.write_bytes(breaks.join(["// first", "place a = 1 // tokens", "timed t : a -> b ~ det(1 s)"]).encode())
+    file.write_bytes(
+        breaks.join(["// first", "place a = 1 // tokens", "timed t : a -> b ~ det(1 s)"]).encode()
+    )
     with pytest.raises(ModelError, match=r"m\.spn:3:16"):
         load(file)
 
@@ -195,7 +206,7 @@ def test_files_out_of_reach(tmp_path: Path) -> None:
         load(file)
 
 
-# --- distributions from files ------------------------------------------------------------------------------------------------------------------
+# --- distributions from files ---------------------------------------------------------------------
 
 
 class FakeFiles:
@@ -208,7 +219,11 @@ class FakeFiles:
         self.asked.append(("fit", file, dict(options)))
         if file == "missing.csv":
             raise make_error(DataError, "E0801", "there is no file missing.csv")
-        return Fitted(distribution=Exponential(rate=2.0), description="exp from 10 durations", warnings=("few durations",))
+        return Fitted(
+            distribution=Exponential(rate=2.0),
+            description="exp from 10 durations",
+            warnings=("few durations",),
+        )
 
     def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:
         self.asked.append(("samples", file, dict(options)))
@@ -223,12 +238,15 @@ def test_fits_and_samples_are_asked_of_the_resolver() -> None:
     files = FakeFiles()
     model = _elaborated(
         'dist step = fit("t.json.gz", name = "aten::mm", family = auto, criterion = bic)\n'
-        'place a = 1\ntimed t : a -> a ~ step\ntimed u : a -> a ~ empirical("d.csv", column = "took", unit = ms)',
+        'place a = 1\ntimed t : a -> a ~ step\ntimed u : a -> a ~ empirical("d.csv", column = '
+        '"took", unit = ms)',
         files,
     )
     t, u = model.net.transitions
     assert isinstance(t, Timed) and isinstance(u, Timed)
-    assert t.distribution == Exponential(rate=2.0) and u.distribution == Empirical(values=(Fraction(1), Fraction(2)))
+    assert t.distribution == Exponential(rate=2.0) and u.distribution == Empirical(
+        values=(Fraction(1), Fraction(2))
+    )
     assert files.asked == [
         ("fit", "t.json.gz", {"name": "aten::mm", "family": "auto", "criterion": "bic"}),
         ("samples", "d.csv", {"column": "took", "unit": "ms"}),
@@ -239,20 +257,34 @@ def test_fits_and_samples_are_asked_of_the_resolver() -> None:
 
 def test_a_file_that_cannot_be_read_is_reported_where_it_is_named() -> None:
     with pytest.raises(ModelError) as e:
-        _elaborated('place a = 1 timed t : a -> a ~ fit("missing.csv") timed u : b -> a ~ det(1 s)', FakeFiles())
+        _elaborated(
+            'place a = 1 timed t : a -> a ~ fit("missing.csv") timed u : b -> a ~ det(1 s)',
+            FakeFiles(),
+        )
     first, second = e.value.diagnostics
-    assert first.code == "E0801" and first.span is not None and first.span.text == 'fit("missing.csv")'
+    assert (
+        first.code == "E0801" and first.span is not None and first.span.text == 'fit("missing.csv")'
+    )
     assert second.code == "E0201"
 
 
 def test_fit_reads_files_beside_the_model(tmp_path: Path) -> None:
     pytest.importorskip("spn.traces.fitting")
-    (tmp_path / "d.csv").write_text("step_ms\n" + "".join(f"{10 + (7 * i) % 11}\n" for i in range(60)))
+    (tmp_path / "d.csv").write_text(
+        "step_ms\n" + "".join(f"{10 + (7 * i) % 11}\n" for i in range(60))
+    )
     file = tmp_path / "m.spn"
-    file.write_text('place a = 1\ntimed t : a -> a ~ fit("d.csv", family = lognormal)\ntimed u : a -> a ~ empirical("d.csv")')
+    file.write_text(
+        'place a = 1\ntimed t : a -> a ~ fit("d.csv", family = lognormal)\ntimed u : a -> a ~ '
+        'empirical("d.csv")'
+    )
     model = load(file)
     t, u = model.net.transitions
-    assert isinstance(t, Timed) and isinstance(t.distribution, Lognormal) and 0.010 < t.distribution.mean() < 0.020
+    assert (
+        isinstance(t, Timed)
+        and isinstance(t.distribution, Lognormal)
+        and 0.010 < t.distribution.mean() < 0.020
+    )
     assert isinstance(u, Timed) and isinstance(u.distribution, Empirical)
     assert set(u.distribution.values) == {Fraction(10 + k, 1000) for k in range(11)}
     assert len(model.fits) == 1 and "d.csv" in model.fits[0]
@@ -260,7 +292,12 @@ def test_fit_reads_files_beside_the_model(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("data", "kind"),
-    [(b'{"traceEvents": []}', "JSON"), (b" \n[1]", "JSON"), (b"\x1f\x8b\x08\x00", "a gzip archive"), (b"\x89PNG\r\n\x1a\n", "a picture")],
+    [
+        (b'{"traceEvents": []}', "JSON"),
+        (b" \n[1]", "JSON"),
+        (b"\x1f\x8b\x08\x00", "a gzip archive"),
+        (b"\x89PNG\r\n\x1a\n", "a picture"),
+    ],
 )
 def test_other_files_are_called_what_they_are(data: bytes, kind: str, tmp_path: Path) -> None:
     (tmp_path / "x.spn").write_bytes(data)
@@ -270,7 +307,10 @@ def test_other_files_are_called_what_they_are(data: bytes, kind: str, tmp_path: 
 
 
 def test_a_given_value_that_makes_an_expected_one_0_is_no_mistake() -> None:
-    text = "param p : number = 1 place a = 1 timed t : a -> a ~ exp(rate = 1/s) expect E(#a) == p within 1 %"
+    text = (
+        "param p : number = 1 place a = 1 timed t : a -> a ~ exp(rate = 1/s) expect E(#a) == p "
+        "within 1 %"
+    )
     assert parse(text, p=0).expectations[0].tolerance == Fraction(1, 100)
     with pytest.raises(ModelError, match="relative to 0"):
         parse(text.replace("= 1 place", "= 0 place"))

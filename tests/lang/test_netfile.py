@@ -1,4 +1,6 @@
-"""Nets as text: what hypothesis builds, and what the models hold, loads again as the very same net."""
+"""Nets as text: what hypothesis builds, and what the models hold, loads again as the very same
+net.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,17 @@ from hypothesis import strategies as st
 
 from spn.core.distributions.base import Distribution
 from spn.core.errors import ModelError
-from spn.core.expr.nodes import COMPARISONS, Binary, BinaryOp, Number, Unary, UnaryOp, call, conditional, tokens
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    Binary,
+    BinaryOp,
+    Number,
+    Unary,
+    UnaryOp,
+    call,
+    conditional,
+    tokens,
+)
 from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Memory, Net
 from spn.core.source import Source
@@ -31,12 +43,22 @@ markings = st.sampled_from(PLACES).map(tokens)
 arithmetic = st.recursive(
     st.one_of(numbers, markings),
     lambda below: st.one_of(
-        st.builds(Binary, st.sampled_from([BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.MOD, BinaryOp.IDIV]), below, below),
+        st.builds(
+            Binary,
+            st.sampled_from(
+                [BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.MOD, BinaryOp.IDIV]
+            ),
+            below,
+            below,
+        ),
         st.builds(lambda x: Unary(UnaryOp.NEGATE, x), below),
         st.builds(call, st.sampled_from(["abs", "floor", "ceil", "sqrt"]), below),
         st.builds(lambda x, y: call("max", x, y), below, below),
         st.builds(
-            lambda p, x, y: conditional(Binary(BinaryOp.GT, tokens(p), Number(Fraction(1))), x, y), st.sampled_from(PLACES), below, below
+            lambda p, x, y: conditional(Binary(BinaryOp.GT, tokens(p), Number(Fraction(1))), x, y),
+            st.sampled_from(PLACES),
+            below,
+            below,
         ),
     ),
     max_leaves=5,
@@ -50,7 +72,9 @@ conditions = st.recursive(
     max_leaves=4,
 )
 arcs = st.dictionaries(
-    st.sampled_from(PLACES), st.one_of(st.integers(1, 3), st.builds(lambda p: 1 + tokens(p), st.sampled_from(PLACES))), max_size=2
+    st.sampled_from(PLACES),
+    st.one_of(st.integers(1, 3), st.builds(lambda p: 1 + tokens(p), st.sampled_from(PLACES))),
+    max_size=2,
 )
 common: dict[str, st.SearchStrategy[Any]] = {
     "inputs": arcs,
@@ -60,7 +84,9 @@ common: dict[str, st.SearchStrategy[Any]] = {
     "flushes": st.lists(st.sampled_from(PLACES), max_size=1),
     "when": st.one_of(st.none(), conditions),
     "priority": st.integers(1, 3),
-    "weight": st.one_of(st.just(1), st.builds(lambda p, w: tokens(p) + w, st.sampled_from(PLACES), positive)),
+    "weight": st.one_of(
+        st.just(1), st.builds(lambda p, w: tokens(p) + w, st.sampled_from(PLACES), positive)
+    ),
 }
 
 
@@ -75,7 +101,10 @@ def nets(draw: Any) -> Net:
     for k in range(draw(st.integers(0, 2))):
         b.immediate(f"i{k}", **draw(st.fixed_dictionaries(common)))
     for k in range(draw(st.integers(1, 3))):
-        more: dict[str, Any] = {"memory": draw(st.sampled_from(Memory)), "servers": draw(st.sampled_from([None, "inf", 1, 3]))}
+        more: dict[str, Any] = {
+            "memory": draw(st.sampled_from(Memory)),
+            "servers": draw(st.sampled_from([None, "inf", 1, 3])),
+        }
         if draw(st.booleans()):
             more |= {
                 "over": draw(st.sampled_from([("up",), ("up", "over")])),
@@ -85,8 +114,18 @@ def nets(draw: Any) -> Net:
         if draw(st.booleans()):
             more |= {"distribution": draw(st.sampled_from(ALL))}
         else:
-            more |= {"rate": draw(st.one_of(positive, st.builds(lambda p, x: tokens(p) * x, st.sampled_from(PLACES), positive)))}
-        more |= {"speed": draw(st.sampled_from([1, 2, tokens("a")])), "resets": draw(st.sampled_from([(), ("t0",)]))}
+            more |= {
+                "rate": draw(
+                    st.one_of(
+                        positive,
+                        st.builds(lambda p, x: tokens(p) * x, st.sampled_from(PLACES), positive),
+                    )
+                )
+            }
+        more |= {
+            "speed": draw(st.sampled_from([1, 2, tokens("a")])),
+            "resets": draw(st.sampled_from([(), ("t0",)])),
+        }
         b.timed(f"t{k}", **draw(st.fixed_dictionaries(common)), **more)
     try:
         return b.build()
@@ -101,7 +140,8 @@ def test_nets_survive(net: Net) -> None:
     text = net_text(net)
     try:
         found = parse(text, name="made.spn").net
-    except ModelError as error:  # the language refuses what the builder does not look at, such as a root of -1
+    # the language refuses what the builder does not look at, such as a root of -1
+    except ModelError as error:
         assume(any(d.code != "E0408" for d in error.diagnostics))
         raise
     assert found == net, text
@@ -110,7 +150,9 @@ def test_nets_survive(net: Net) -> None:
 
 @pytest.mark.parametrize("distribution", ALL, ids=identify)
 def test_distributions_survive(distribution: Distribution) -> None:
-    found = parse(f"units none place a = 1 timed t : a -> a ~ {distribution_text(distribution)}").net.transitions[0]
+    found = parse(
+        f"units none place a = 1 timed t : a -> a ~ {distribution_text(distribution)}"
+    ).net.transitions[0]
     assert getattr(found, "distribution", None) == distribution
 
 

@@ -41,7 +41,10 @@ A, B = Average(Tokens("a")), Average(Binary(BinaryOp.GT, Tokens("b"), Number(Fra
         ("P(#b > 0) at (2 * pace)", Horizon(B, None, Fraction(2))),
         ("E(#a) over 0 s..1 min", Horizon(A, Fraction(0), Fraction(60))),
         ("E(#a) total over pace..(3 s)", Horizon(A, Fraction(1), Fraction(3), True)),
-        ("throughput(t) total over 0 s..1 s", Horizon(Throughput("t"), Fraction(0), Fraction(1), True)),
+        (
+            "throughput(t) total over 0 s..1 s",
+            Horizon(Throughput("t"), Fraction(0), Fraction(1), True),
+        ),
         ("E(time until #b > 0)", Passage(B.value)),
         ("P(time until #b > 0 <= 5 s)", Passage(B.value, within=Fraction(5))),
         ("P(time until (#b > 0) <= 5 s)", Passage(B.value, within=Fraction(5))),
@@ -152,7 +155,7 @@ def test_what_is_refused(text: str, code: str) -> None:
     assert code in codes(text)
 
 
-# --- properties and sweeps ------------------------------------------------------------------------------------------------------------
+# --- properties and sweeps ------------------------------------------------------------------------
 
 
 def test_properties() -> None:
@@ -181,8 +184,22 @@ def test_a_sweep_is_the_product_and_its_last_axis_changes_fastest() -> None:
 
 def test_an_axis_may_depend_on_those_before_it() -> None:
     assert points("sweep k in [2, 4], half in 1..half") == [(2, 1), (4, 1), (4, 2)]
-    assert points("sweep k in 1..3, half in [k, 2 * k]") == [(1, 1), (1, 2), (2, 2), (2, 4), (3, 3), (3, 6)]
-    assert points("sweep k in [2, 4], half in 1..half", half=3) == [(2, 1), (2, 2), (2, 3), (4, 1), (4, 2), (4, 3)]
+    assert points("sweep k in 1..3, half in [k, 2 * k]") == [
+        (1, 1),
+        (1, 2),
+        (2, 2),
+        (2, 4),
+        (3, 3),
+        (3, 6),
+    ]
+    assert points("sweep k in [2, 4], half in 1..half", half=3) == [
+        (2, 1),
+        (2, 2),
+        (2, 3),
+        (4, 1),
+        (4, 2),
+        (4, 3),
+    ]
 
 
 def test_to_be_swept_is_no_use() -> None:
@@ -190,7 +207,7 @@ def test_to_be_swept_is_no_use() -> None:
     assert "idle" in [w.span.text for w in model.warnings if w.code == "W0202" and w.span]
 
 
-# --- variants -------------------------------------------------------------------------------------------------------------------------
+# --- variants -------------------------------------------------------------------------------------
 
 
 def test_a_variant_is_the_model_with_other_values(tmp_path: Path) -> None:
@@ -201,7 +218,9 @@ def test_a_variant_is_the_model_with_other_values(tmp_path: Path) -> None:
         other = model.variant({"k": Fraction(5)})
         assert [float(p.value) for p in other.parameters] == [5, 2, 3, 0]
         assert other.net.places[0].initial == 5 and model.net.places[0].initial == 2
-        assert other.variant is not None and other.variant({"k": Fraction(1)}) == model.variant({"k": Fraction(1)})
+        assert other.variant is not None and other.variant({"k": Fraction(1)}) == model.variant(
+            {"k": Fraction(1)}
+        )
     with pytest.raises(ModelError):
         model.variant({"k": Fraction(50)})
 

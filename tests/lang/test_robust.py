@@ -69,7 +69,14 @@ sweep n in 1..3, half in [1, n], t0 in [1 s, 1 ms]
 expect m1 == 12.345 within abs 1e-6 where n = 8, t0 = 1 min
 """
 MODELS = Path(__file__).resolve().parents[2] / "models"
-TEXTS = [SGD, EVERYTHING, ASKED, COMPOSED, COMPOSED, *(p.read_text(encoding="utf-8") for p in sorted(MODELS.rglob("*.spn"))[:12])]
+TEXTS = [
+    SGD,
+    EVERYTHING,
+    ASKED,
+    COMPOSED,
+    COMPOSED,
+    *(p.read_text(encoding="utf-8") for p in sorted(MODELS.rglob("*.spn"))[:12]),
+]
 PIECES = [
     *"()[]{},:=~#?!|*/^%+-<>.`\"'\\\x00\n\t",
     "->", "..", "==", "/*", "*/", "//", "///", "1e999999", "10^10^10", "0", "-1", "1e-400", "s", "MiB", "%",
@@ -102,7 +109,11 @@ def mutated(rng: random.Random, text: str) -> str:
                 text = text[: one.start] + " " + rng.choice(PIECES) + " " + text[one.start :]
             case 5:
                 at = rng.randrange(len(text))
-                text = text[:at] if rng.random() < 0.2 else text[:at] + rng.choice(PIECES) + text[at + 1 :]
+                text = (
+                    text[:at]
+                    if rng.random() < 0.2
+                    else text[:at] + rng.choice(PIECES) + text[at + 1 :]
+                )
     return text
 
 
@@ -132,7 +143,10 @@ def test_a_hundred_mutated_files(seed: int) -> None:
 
 
 @settings(max_examples=200, deadline=None, derandomize=True)
-@given(st.lists(st.sampled_from([*PIECES, "1", "2", "=", "a", " "]), max_size=30), st.sampled_from(["", " "]))
+@given(
+    st.lists(st.sampled_from([*PIECES, "1", "2", "=", "a", " "]), max_size=30),
+    st.sampled_from(["", " "]),
+)
 def test_any_soup_of_pieces(pieces: list[str], between: str) -> None:
     answered(between.join(pieces))
 
@@ -149,18 +163,26 @@ def test_any_name_in_backquotes(name: str) -> None:
     answered(f"place `{name}` = 1 timed `{name}` : `{name}` -> `{name}` ~ det(1 s)")
 
 
-# --- size and depth --------------------------------------------------------------------------------------------------------------------
+# --- size and depth -------------------------------------------------------------------------------
 
 DEEP = [
     ("parentheses", "param x : number = " + "(" * 2_000 + "1" + ")" * 2_000, None),
-    ("very many parentheses", "param x : number = " + "(" * 3_000_000 + "1" + ")" * 3_000_000, "E0103"),
+    (
+        "very many parentheses",
+        "param x : number = " + "(" * 3_000_000 + "1" + ")" * 3_000_000,
+        "E0103",
+    ),
     ("signs", "param x : number = " + "-" * 50_000 + "1", "E0103"),
     ("negations", "param x : bool = " + "not " * 50_000 + "true", "E0103"),
     ("powers", "param x : number = " + "1^" * 50_000 + "1", "E0103"),
     ("conditionals", "param x : number = " + "if(true, " * 5_000 + "1" + ", 2)" * 5_000, "E0103"),
     ("calls", "param x : number = " + "abs(" * 5_000 + "1" + ")" * 5_000, "E0103"),
     ("distributions", "dist x = " + "scale(" * 5_000 + "det(1 s)" + ", 2)" * 5_000, "E0103"),
-    ("distributions within the limit of expressions", "dist x = " + "scale(" * 60 + "det(1 s)" + ", 2)" * 60, "E0409"),
+    (
+        "distributions within the limit of expressions",
+        "dist x = " + "scale(" * 60 + "det(1 s)" + ", 2)" * 60,
+        "E0409",
+    ),
     ("lists", "dist x = empirical(" + "[" * 5_000 + "1 s" + "]" * 5_000 + ")", "E0103"),
     ("unclosed parentheses", "param x : number = " + "(" * 2_000, "E0105"),
     ("loops", "for i in 1..2 { " * 5_000 + "}" * 5_000, "E0103"),
@@ -170,13 +192,23 @@ DEEP = [
     ("closing braces", "}" * 5_000, "E0105"),
     ("steps of a path", "immediate t : " + "w[1]." * 20_000 + "p ->", "E0201"),
     ("indices in indices", "immediate t : " + "w[" * 5_000 + "1" + "]" * 5_000 + " ->", "E0103"),
-    ("sums in sums", "param x : number = " + "sum(" * 5_000 + "1" + " for i in 1..2)" * 5_000, "E0103"),
+    (
+        "sums in sums",
+        "param x : number = " + "sum(" * 5_000 + "1" + " for i in 1..2)" * 5_000,
+        "E0103",
+    ),
     ("recursion", "component a { use b x } component b { use a x[i in 1..10^9] } use a y", "E0230"),
-    ("mixed operators", "param x : number = " + " ".join("1 + 2 * 3 ^ 2 -" for _ in range(3000)) + " 1", None),
+    (
+        "mixed operators",
+        "param x : number = " + " ".join("1 + 2 * 3 ^ 2 -" for _ in range(3000)) + " 1",
+        None,
+    ),
 ]
 
 
-@pytest.mark.parametrize(("text", "code"), [(t, c) for _, t, c in DEEP], ids=[n for n, _, _ in DEEP])
+@pytest.mark.parametrize(
+    ("text", "code"), [(t, c) for _, t, c in DEEP], ids=[n for n, _, _ in DEEP]
+)
 def test_deep_nesting(text: str, code: str | None) -> None:
     if code is None:
         assert parse(text).source is not None
@@ -196,12 +228,17 @@ def test_the_deepest_expressions_pass(depth: int) -> None:
 @pytest.mark.parametrize("joined", [" + ", " * ", " - "])
 def test_long_chains_are_not_deep(joined: str) -> None:
     places = [f"p{i}" for i in range(3000)]
-    text = f"place {', '.join(places)} timed t : p0 -> p0 ~ exp(rate = 1/s) speed {joined.join('#' + p for p in places)}"
+    text = (
+        f"place {', '.join(places)} timed t : p0 -> p0 ~ exp(rate = 1/s) speed "
+        f"{joined.join('#' + p for p in places)}"
+    )
     assert len(parse(text).net.places) == 3000
 
 
 def test_long_conditions_are_not_deep() -> None:
-    text = f"place a = 1 immediate t : a -> when {' or '.join(f'#a == {i}' for i in range(2, 3000))}"
+    text = (
+        f"place a = 1 immediate t : a -> when {' or '.join(f'#a == {i}' for i in range(2, 3000))}"
+    )
     assert parse(text).net.transitions[0].guard is not None
 
 
@@ -232,7 +269,9 @@ def test_numbers_out_of_range(text: str, code: str) -> None:
 
 
 def test_numbers_that_would_double_in_length_stay_bounded() -> None:
-    lines = ["param x0 : number = 1 + 1 / 3^10"] + [f"param x{i} : number = x{i - 1} * x{i - 1}" for i in range(1, 17)]
+    lines = ["param x0 : number = 1 + 1 / 3^10"] + [
+        f"param x{i} : number = x{i - 1} * x{i - 1}" for i in range(1, 17)
+    ]
     lines += [f"param y{i} : number = x16 * {f'y{i - 1}' if i else '0'}" for i in range(60)]
     value = next(p.value for p in parse("\n".join(lines)).parameters if p.name == "x16")
     assert float(value) == pytest.approx(math.exp(2**16 * math.log1p(3.0**-10)), rel=1e-9)

@@ -1,6 +1,8 @@
-"""The table of syntax mistakes: every entry of golden/mistakes.spn with what is said about it in golden/mistakes.txt.
+"""The table of syntax mistakes: every entry of golden/mistakes.spn with what is said about it in
+golden/mistakes.txt.
 
-After a change on purpose: ``python tests/lang/test_syntax_errors.py`` writes the answers anew, to be read before they are committed.
+After a change on purpose: ``python tests/lang/test_syntax_errors.py`` writes the answers anew, to
+be read before they are committed.
 """
 
 from __future__ import annotations
@@ -41,4 +43,6 @@ def test_no_answer_is_left_over() -> None:
 
 
 if __name__ == "__main__":
-    (GOLDEN / "mistakes.txt").write_text("".join(f"//// {t}\n{answer(m)}" for t, m in MODELS.items()), encoding="utf-8")
+    (GOLDEN / "mistakes.txt").write_text(
+        "".join(f"//// {t}\n{answer(m)}" for t, m in MODELS.items()), encoding="utf-8"
+    )

@@ -93,12 +93,22 @@ def test_values_are_written_exactly() -> None:
     assert decimal(Fraction(42, 10**10)) == "4.2e-9"
     assert decimal(Fraction(2119332158, 10**10)) == "0.2119332158"
     assert Fraction(decimal(0.1)) == Fraction(0.1)
-    for value in (Fraction(0), Fraction(1, 1024), Fraction(10**30 + 1), Fraction(7, 10**6), 1e-300, 1e300, 3e-7):
+    for value in (
+        Fraction(0),
+        Fraction(1, 1024),
+        Fraction(10**30 + 1),
+        Fraction(7, 10**6),
+        1e-300,
+        1e300,
+        3e-7,
+    ):
         assert Fraction(decimal(value)) == value
 
 
 def test_freezing_a_fit(tmp_path: Path) -> None:
-    (tmp_path / "d.csv").write_text("duration_s\n" + "\n".join(str(1 + k % 7 / 10) for k in range(60)))
+    (tmp_path / "d.csv").write_text(
+        "duration_s\n" + "\n".join(str(1 + k % 7 / 10) for k in range(60))
+    )
     path = tmp_path / "m.spn"
     path.write_text(
         "/// File.\nplace a = 1\n/// A step.\n"
@@ -106,15 +116,24 @@ def test_freezing_a_fit(tmp_path: Path) -> None:
         'timed t : a -> a ~ fit("d.csv", family = "gamma") servers 1\nmeasure m = throughput(t)\n'
     )
     source, text = format_model(path, freeze=True)
-    assert not [n for n in nodes(tree(Source("m", text))) if isinstance(n, ast.Call) and n.function.text == "fit"]
+    assert not [
+        n
+        for n in nodes(tree(Source("m", text)))
+        if isinstance(n, ast.Call) and n.function.text == "fit"
+    ]
     before, after = parse(source.text, base=tmp_path), parse(text)
     for old, new in zip(before.net.transitions, after.net.transitions, strict=True):
         assert isinstance(old, Timed) and isinstance(new, Timed)
-        assert type(new.distribution) is type(old.distribution) and old.distribution.cv() == pytest.approx(new.distribution.cv(), rel=1e-12)
+        assert type(new.distribution) is type(
+            old.distribution
+        ) and old.distribution.cv() == pytest.approx(new.distribution.cv(), rel=1e-12)
         assert old.distribution.mean() == pytest.approx(new.distribution.mean(), rel=1e-12)
     assert not after.fits and len(before.fits) == 2
     lines = text.splitlines()
-    assert lines[2].startswith('// fit("d.csv", family = lognormal): lognormal(') and "60 durations" in text
+    assert (
+        lines[2].startswith('// fit("d.csv", family = lognormal): lognormal(')
+        and "60 durations" in text
+    )
     step = next(k for k, line in enumerate(lines) if line.startswith("dist step"))
     assert lines[step - 1] == "/// A step." and lines[step].endswith("// note")
     assert tree(Source("m", text)).statements[1].doc == "A step."

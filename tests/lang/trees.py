@@ -21,11 +21,18 @@ QUOTED = ("worker 1", "in", "t.1", "//", "/* x", "é", "{", "1", "P", "param")
 UNITS = ("s", "ms", "Gbit", "MiB", "%")
 
 names = st.one_of(
-    st.sampled_from(BARE).map(lambda t: ast.Name(t, SPAN)), st.sampled_from(QUOTED).map(lambda t: ast.Name(t, SPAN, in_quotes=True))
+    st.sampled_from(BARE).map(lambda t: ast.Name(t, SPAN)),
+    st.sampled_from(QUOTED).map(lambda t: ast.Name(t, SPAN, in_quotes=True)),
 )
-numbers = st.builds(lambda n, d: ast.Number(Fraction(n, 10**d), SPAN), st.integers(0, 10**9), st.integers(0, 12))
-quantities = st.builds(lambda n, u: ast.Quantity(n.value, ast.Name(u, SPAN), SPAN), numbers, st.sampled_from(UNITS))
-texts = st.text(st.characters(exclude_characters='"\n\r', exclude_categories=["Cs", "Cc"]), max_size=8).map(lambda t: ast.Text(t, SPAN))
+numbers = st.builds(
+    lambda n, d: ast.Number(Fraction(n, 10**d), SPAN), st.integers(0, 10**9), st.integers(0, 12)
+)
+quantities = st.builds(
+    lambda n, u: ast.Quantity(n.value, ast.Name(u, SPAN), SPAN), numbers, st.sampled_from(UNITS)
+)
+texts = st.text(
+    st.characters(exclude_characters='"\n\r', exclude_categories=["Cs", "Cc"]), max_size=8
+).map(lambda t: ast.Text(t, SPAN))
 
 
 def path(steps: list[tuple[ast.Name, list[Any]]]) -> ast.Name:
@@ -42,7 +49,15 @@ def path(steps: list[tuple[ast.Name, list[Any]]]) -> ast.Name:
 @st.composite
 def _paths(draw: Any, expressions: st.SearchStrategy[Any]) -> ast.Name:
     indices = st.lists(st.one_of(expressions, st.just(ast.Star(SPAN))), max_size=2)
-    found = path(draw(st.lists(st.tuples(st.sampled_from(BARE).map(lambda t: ast.Name(t, SPAN)), indices), min_size=1, max_size=3)))
+    found = path(
+        draw(
+            st.lists(
+                st.tuples(st.sampled_from(BARE).map(lambda t: ast.Name(t, SPAN)), indices),
+                min_size=1,
+                max_size=3,
+            )
+        )
+    )
     return found
 
 
@@ -52,21 +67,41 @@ def _deeper(below: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
     named = st.builds(lambda v, n: ast.Argument(v, SPAN, name=n), below, names)
     weighed = st.builds(lambda v, w: ast.Argument(v, SPAN, weight=w), below, below)
     given = st.builds(lambda v, t: ast.Argument(v, SPAN, given=t), below, _paths(small))
-    until = st.builds(lambda c, o, b: ast.Until(c, o, b, SPAN), comparisons(below), st.just(BinaryOp.LE), below)
+    until = st.builds(
+        lambda c, o, b: ast.Until(c, o, b, SPAN), comparisons(below), st.just(BinaryOp.LE), below
+    )
     waiting = st.one_of(
         until,
         below.filter(lambda c: not _bounds(c)).map(lambda c: ast.Until(c, None, None, SPAN)),
         st.builds(lambda a, b: ast.FromTo(a, b, None, None, SPAN), _paths(small), _paths(small)),
-        st.builds(lambda a, b, x: ast.FromTo(a, b, BinaryOp.LE, x, SPAN), _paths(small), _paths(small), below),
+        st.builds(
+            lambda a, b, x: ast.FromTo(a, b, BinaryOp.LE, x, SPAN),
+            _paths(small),
+            _paths(small),
+            below,
+        ),
     )
     asked = waiting.map(lambda w: ast.Argument(w, SPAN))
-    arguments = st.lists(st.one_of(below.map(lambda v: ast.Argument(v, SPAN)), named, weighed, given, asked), max_size=3).map(tuple)
+    arguments = st.lists(
+        st.one_of(below.map(lambda v: ast.Argument(v, SPAN)), named, weighed, given, asked),
+        max_size=3,
+    ).map(tuple)
     plain_calls = st.builds(lambda f, a: ast.Call(f, a, SPAN), names, arguments)
-    measured = st.builds(lambda f, a: ast.Call(ast.Name(f, SPAN), a, SPAN), st.sampled_from(("P", "E", "throughput")), arguments)
-    ranges = st.lists(st.builds(lambda v, a, b: ast.Range(v, a, b, SPAN), names, below, below), min_size=1, max_size=2).map(tuple)
+    measured = st.builds(
+        lambda f, a: ast.Call(ast.Name(f, SPAN), a, SPAN),
+        st.sampled_from(("P", "E", "throughput")),
+        arguments,
+    )
+    ranges = st.lists(
+        st.builds(lambda v, a, b: ast.Range(v, a, b, SPAN), names, below, below),
+        min_size=1,
+        max_size=2,
+    ).map(tuple)
     return st.one_of(
         st.builds(lambda o, x: ast.Unary(o, x, SPAN), st.sampled_from(UnaryOp), below),
-        st.builds(lambda o, a, b: ast.Binary(o, a, b, SPAN), st.sampled_from(BinaryOp), below, below),
+        st.builds(
+            lambda o, a, b: ast.Binary(o, a, b, SPAN), st.sampled_from(BinaryOp), below, below
+        ),
         st.builds(lambda c, a, b: ast.Conditional(c, a, b, SPAN), below, below, below),
         st.lists(below, max_size=3).map(lambda items: ast.ListOf(tuple(items), SPAN)),
         plain_calls,
@@ -90,15 +125,24 @@ def _bounds(e: ast.Expr) -> bool:
 
 
 def comparisons(below: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
-    return st.builds(lambda o, a, b: ast.Binary(o, a, b, SPAN), st.sampled_from(sorted(COMPARISONS)), below, below)
+    return st.builds(
+        lambda o, a, b: ast.Binary(o, a, b, SPAN),
+        st.sampled_from(sorted(COMPARISONS)),
+        below,
+        below,
+    )
 
 
 expressions = st.recursive(
-    st.one_of(names, numbers, quantities, texts, st.booleans().map(lambda v: ast.Truth(v, SPAN))), _deeper, max_leaves=8
+    st.one_of(names, numbers, quantities, texts, st.booleans().map(lambda v: ast.Truth(v, SPAN))),
+    _deeper,
+    max_leaves=8,
 )
 few = st.recursive(st.one_of(names, numbers, quantities), _deeper, max_leaves=3)
 docs = st.sampled_from(["", "", "what it is", "two\nlines", "a\n\nb", "// and /* more"])
-indices = st.lists(st.one_of(few, st.builds(lambda v, a, b: ast.Range(v, a, b, SPAN), names, few, few)), max_size=2).map(tuple)
+indices = st.lists(
+    st.one_of(few, st.builds(lambda v, a, b: ast.Range(v, a, b, SPAN), names, few, few)), max_size=2
+).map(tuple)
 optional = st.one_of(st.none(), few)
 
 
@@ -113,8 +157,15 @@ inputs = made(
     place=_paths(few),
 )
 flushes = made(ast.ArcItem, kind=st.just(ArcKind.FLUSH), factors=st.just(()), place=_paths(few))
-outputs = made(ast.ArcItem, kind=st.just(ArcKind.OUTPUT), factors=st.lists(few, max_size=2).map(tuple), place=_paths(few))
-arcs = st.tuples(st.lists(st.one_of(inputs, flushes), max_size=3), st.lists(outputs, max_size=2)).map(lambda t: (*t[0], *t[1]))
+outputs = made(
+    ast.ArcItem,
+    kind=st.just(ArcKind.OUTPUT),
+    factors=st.lists(few, max_size=2).map(tuple),
+    place=_paths(few),
+)
+arcs = st.tuples(
+    st.lists(st.one_of(inputs, flushes), max_size=3), st.lists(outputs, max_size=2)
+).map(lambda t: (*t[0], *t[1]))
 targets = st.lists(_paths(few), min_size=1, max_size=2).map(tuple)
 choices = st.one_of(
     made(ast.Clause, word=st.sampled_from(["when", "priority", "weight"]), value=few),
@@ -125,7 +176,9 @@ clauses = st.one_of(
     choices,
     made(ast.Clause, word=st.just("servers"), value=st.one_of(st.none(), not_inf)),
     made(ast.Clause, word=st.just("memory"), names=names.map(lambda n: (n,))),
-    made(ast.Clause, word=st.sampled_from(["speed", "scaled", "share", "cap", "latency"]), value=few),
+    made(
+        ast.Clause, word=st.sampled_from(["speed", "scaled", "share", "cap", "latency"]), value=few
+    ),
 )
 places = made(ast.Place, name=names, index=indices, initial=optional, capacity=optional)
 settings_ = st.lists(made(ast.Setting, name=names, value=few), max_size=2).map(tuple)
@@ -175,14 +228,21 @@ simple = st.one_of(
     made(ast.Import, doc=docs, file=texts, name=names),
 )  # fmt: skip
 kinds = st.one_of(few, st.sampled_from(["dist", "place", "link"]).map(lambda w: ast.Name(w, SPAN)))
-formals = st.lists(made(ast.Formal, name=names, type=kinds, default=optional), max_size=2).map(tuple)
+formals = st.lists(made(ast.Formal, name=names, type=kinds, default=optional), max_size=2).map(
+    tuple
+)
 
 
 def _nested(below: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
     body = st.lists(below, max_size=3).map(tuple)
     return st.one_of(
         made(ast.Component, doc=docs, name=names, formals=formals, body=body),
-        made(ast.For, doc=docs, range=st.builds(lambda v, a, b: ast.Range(v, a, b, SPAN), names, few, few), body=body),
+        made(
+            ast.For,
+            doc=docs,
+            range=st.builds(lambda v, a, b: ast.Range(v, a, b, SPAN), names, few, few),
+            body=body,
+        ),
         made(ast.If, doc=docs, test=few, then=body, otherwise=body),
     )
 

@@ -1,6 +1,8 @@
-"""A slow, independent oracle for Markov chains: exact rational arithmetic on dictionaries, nothing shared with the product.
+"""A slow, independent oracle for Markov chains: exact rational arithmetic on dictionaries, nothing
+shared with the product.
 
-A chain is given by a function from a state to its ``(rate, next state)`` pairs; immediate choices by the test that writes it.
+A chain is given by a function from a state to its ``(rate, next state)`` pairs; immediate choices
+by the test that writes it.
 """
 
 from __future__ import annotations
@@ -25,7 +27,9 @@ def reachable(start: S, moves: Moves[S]) -> list[S]:
 
 
 def stationary(start: S, moves: Moves[S]) -> dict[S, Fraction]:
-    """Stationary probabilities of a chain that is irreducible from ``start``, by Gaussian elimination over the rationals."""
+    """Stationary probabilities of a chain that is irreducible from ``start``, by Gaussian
+    elimination over the rationals.
+    """
     states = reachable(start, moves)
     index = {s: k for k, s in enumerate(states)}
     n = len(states)

@@ -1,8 +1,10 @@
-"""Deterministic training of a cluster, event by event: an independent simulator of the operation graph of a step, without any net.
+"""Deterministic training of a cluster, event by event: an independent simulator of the operation
+graph of a step, without any net.
 
-Operations start when all they wait for is there. A connection between a worker and a server sends one tensor at a time in either
-direction, in order (of gradients the first that is there); all connections that send share the links by max-min fairness (progressive
-filling). A server applies one update at a time, in the order in which they came.
+Operations start when all they wait for is there. A connection between a worker and a server sends
+one tensor at a time in either direction, in order (of gradients the first that is there); all
+connections that send share the links by max-min fairness (progressive filling). A server applies
+one update at a time, in the order in which they came.
 """
 
 from __future__ import annotations
@@ -13,8 +15,10 @@ from dataclasses import dataclass, field
 
 @dataclass
 class Step:
-    """What one worker does in a step, with constant times: an operation is (seconds, operations, downloads), a download its bytes and
-    server, an upload its bytes, server and operations; a job its seconds, server and uploads."""
+    """What one worker does in a step, with constant times: an operation is (seconds, operations,
+    downloads), a download its bytes and server, an upload its bytes, server and operations; a job
+    its seconds, server and uploads.
+    """
 
     begin: float
     operations: list[tuple[float, tuple[int, ...], tuple[int, ...]]]
@@ -36,11 +40,13 @@ class _Worker:
 
 
 class Cluster:
-    """``sync``: a round of all workers has one update of every job. ``down`` and ``up``: bytes/s of every link; with several servers
-    the workers' own links have these capacities too.
+    """``sync``: a round of all workers has one update of every job. ``down`` and ``up``: bytes/s of
+    every link; with several servers the workers' own links have these capacities too.
 
-    ``first``: an update takes whole gradients, of so many workers, the first to be done; the others go on meanwhile, or with ``drop`` lose
-    what they were doing, and all begin anew. The last worker computes ``slowest`` times as long."""
+    ``first``: an update takes whole gradients, of so many workers, the first to be done; the others
+    go on meanwhile, or with ``drop`` lose what they were doing, and all begin anew. The last worker
+    computes ``slowest`` times as long.
+    """
 
     def __init__(
         self,
@@ -62,8 +68,10 @@ class Cluster:
         self.capacity = {True: up, False: down}
         self.workers = [_Worker() for _ in range(workers)]
         self.clocks: dict[tuple[object, ...], float] = {}  # what runs, by the time at which it ends
-        self.lines: dict[tuple[int, int, bool], tuple[int, float]] = {}  # (worker, server, up) -> (tensor, bytes left)
-        self.queue: list[list[tuple[int, int]]] = [[] for _ in range(servers)]  # (worker or -1, job)
+        # (worker, server, up) -> (tensor, bytes left)
+        self.lines: dict[tuple[int, int, bool], tuple[int, float]] = {}
+        # (worker or -1, job)
+        self.queue: list[list[tuple[int, int]]] = [[] for _ in range(servers)]
         self.serving: list[tuple[int, int] | None] = [None] * servers
         self.came: dict[int, int] = {}  # of a round: arrivals of each job's uploads
         self.round_jobs = 0
@@ -98,7 +106,11 @@ class Cluster:
             if not own.begun:
                 continue
             for i, (time, after, needs) in enumerate(self.step.operations):
-                if i not in own.started and own.done.issuperset(after) and own.here.issuperset(needs):
+                if (
+                    i not in own.started
+                    and own.done.issuperset(after)
+                    and own.here.issuperset(needs)
+                ):
                     own.started.add(i)
                     self.clocks["op", w, i] = self.now + time * self.pace[w]
             for s in range(self.servers):
@@ -121,8 +133,13 @@ class Cluster:
                 return
 
     def _rates(self) -> dict[tuple[int, int, bool], float]:
-        """Max-min fair rates by progressive filling over the links of servers and, with several of these, workers."""
-        paths = {k: [("server", k[1], k[2])] + ([("worker", k[0], k[2])] if self.servers > 1 else []) for k in self.lines}
+        """Max-min fair rates by progressive filling over the links of servers and, with several of
+        these, workers.
+        """
+        paths = {
+            k: [("server", k[1], k[2])] + ([("worker", k[0], k[2])] if self.servers > 1 else [])
+            for k in self.lines
+        }
         rates: dict[tuple[int, int, bool], float] = {}
         links = {link for path in paths.values() for link in path}
         room = {link: self.capacity[link[2]] for link in links}
@@ -172,7 +189,11 @@ class Cluster:
 
     def _finish(self, w: int) -> None:
         own, step = self.workers[w], self.step
-        whole = len(own.done) == len(step.operations) and len(own.here) == len(step.downloads) and len(own.sent) == len(step.uploads)
+        whole = (
+            len(own.done) == len(step.operations)
+            and len(own.here) == len(step.downloads)
+            and len(own.sent) == len(step.uploads)
+        )
         if not whole or own.waiting:
             return
         if self.first:

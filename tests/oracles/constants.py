@@ -1,4 +1,6 @@
-"""Closed networks of one chain in 50 digits, whose exponents have no bound: normalising constants by Buzen's algorithm."""
+"""Closed networks of one chain in 50 digits, whose exponents have no bound: normalising constants
+by Buzen's algorithm.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +10,9 @@ from decimal import Context, Decimal, localcontext
 DIGITS = 50
 
 
-def network(tokens: int, delay: float, demands: Sequence[float]) -> tuple[float, list[float], list[float]]:
+def network(
+    tokens: int, delay: float, demands: Sequence[float]
+) -> tuple[float, list[float], list[float]]:
     """Throughput, mean tokens and P(none) at single servers with these demands, beside a delay."""
     with localcontext(Context(prec=DIGITS, Emax=10**12, Emin=-(10**12))):
         g = [Decimal(1)]

@@ -1,6 +1,8 @@
-"""A slow, independent elimination of vanishing markings: exact rational linear algebra on the markings that the semantics reaches.
+"""A slow, independent elimination of vanishing markings: exact rational linear algebra on the
+markings that the semantics reaches.
 
-Only :mod:`spn.core.net.semantics` is shared with the product: it is the definition. Nets have exponential distributions of constant rate.
+Only :mod:`spn.core.net.semantics` is shared with the product: it is the definition. Nets have
+exponential distributions of constant rate.
 """
 
 from __future__ import annotations
@@ -19,7 +21,9 @@ Row = dict[Marking, Fraction]
 
 @dataclass(frozen=True)
 class Chain:
-    """Tangible markings: rates between them (self-loops left out), firings per second of every transition, and the initial distribution."""
+    """Tangible markings: rates between them (self-loops left out), firings per second of every
+    transition, and the initial distribution.
+    """
 
     rates: Mapping[Marking, Row]
     firings: Mapping[Marking, Mapping[int, Fraction]]
@@ -31,7 +35,9 @@ class Trap(Exception):
 
 
 def steps(r: Rules, m: Marking) -> tuple[bool, list[tuple[int, Fraction, Marking]]]:
-    """Whether a marking vanishes, and its firings: transition, weight or total rate, next marking."""
+    """Whether a marking vanishes, and its firings: transition, weight or total rate, next
+    marking.
+    """
     immediates = semantics.enabled_immediates(r, m)
     if immediates:
         return True, [(t, Fraction(w), semantics.fire(r, t, m)) for t, w in immediates]
@@ -41,7 +47,13 @@ def steps(r: Rules, m: Marking) -> tuple[bool, list[tuple[int, Fraction, Marking
         transition = r.net.transitions[t]
         assert isinstance(transition, Timed)
         if k:
-            found.append((t, k * Fraction(transition.distribution.rate) * Fraction(semantics.speed(r, t, m)), semantics.fire(r, t, m)))
+            found.append(
+                (
+                    t,
+                    k * Fraction(transition.distribution.rate) * Fraction(semantics.speed(r, t, m)),
+                    semantics.fire(r, t, m),
+                )
+            )
     return False, [step for step in found if step[1]]
 
 
@@ -51,7 +63,11 @@ def chain(net: Net) -> Chain:
     markings, known = [start], {}
     for m in markings:
         known[m] = steps(r, m)
-        markings.extend(after for after in dict.fromkeys(s[2] for s in known[m][1]) if after not in known and after not in markings)
+        markings.extend(
+            after
+            for after in dict.fromkeys(s[2] for s in known[m][1])
+            if after not in known and after not in markings
+        )
     passing, fired = passages([m for m in markings if known[m][0]], known, len(net.transitions))
     rates: dict[Marking, Row] = {}
     firings: dict[Marking, dict[int, Fraction]] = {}
@@ -64,21 +80,34 @@ def chain(net: Net) -> Chain:
             for to, p in passing.get(after, {after: Fraction(1)}).items():
                 if to != m and p:
                     rates[m][to] = rates[m].get(to, Fraction(0)) + rate * p
-    return Chain(rates, firings, {m: p for m, p in passing.get(start, {start: Fraction(1)}).items() if p})
+    return Chain(
+        rates, firings, {m: p for m, p in passing.get(start, {start: Fraction(1)}).items() if p}
+    )
 
 
 def passages(
-    vanishing: list[Marking], known: Mapping[Marking, tuple[bool, list[tuple[int, Fraction, Marking]]]], transitions: int
+    vanishing: list[Marking],
+    known: Mapping[Marking, tuple[bool, list[tuple[int, Fraction, Marking]]]],
+    transitions: int,
 ) -> tuple[dict[Marking, Row], dict[Marking, dict[int, Fraction]]]:
-    """From each vanishing marking: where it ends, and how often each immediate fires on the way, by (I - P) x = b for each."""
+    """From each vanishing marking: where it ends, and how often each immediate fires on the way, by
+    (I - P) x = b for each.
+    """
     index = {m: k for k, m in enumerate(vanishing)}
-    share = {m: [(t, w / sum(s[1] for s in known[m][1]), after) for t, w, after in known[m][1]] for m in vanishing}
-    targets = dict.fromkeys(after for m in vanishing for _, _, after in share[m] if after not in index)
+    share = {
+        m: [(t, w / sum(s[1] for s in known[m][1]), after) for t, w, after in known[m][1]]
+        for m in vanishing
+    }
+    targets = dict.fromkeys(
+        after for m in vanishing for _, _, after in share[m] if after not in index
+    )
 
     def unknown(right: dict[Marking, Fraction]) -> list[Fraction]:
         rows = []
         for m in vanishing:
-            row = [Fraction(int(k == index[m])) for k in range(len(vanishing))] + [right.get(m, Fraction(0))]
+            row = [Fraction(int(k == index[m])) for k in range(len(vanishing))] + [
+                right.get(m, Fraction(0))
+            ]
             for _, p, after in share[m]:
                 if after in index:
                     row[index[after]] -= p
@@ -90,9 +119,17 @@ def passages(
 
     if not vanishing:
         return {}, {}
-    ends = {to: unknown({m: sum((p for _, p, after in share[m] if after == to), Fraction(0)) for m in vanishing}) for to in targets}
+    ends = {
+        to: unknown(
+            {m: sum((p for _, p, after in share[m] if after == to), Fraction(0)) for m in vanishing}
+        )
+        for to in targets
+    }
     if not ends:
         raise Trap
-    fired = {t: unknown({m: sum((p for u, p, _ in share[m] if u == t), Fraction(0)) for m in vanishing}) for t in range(transitions)}
+    fired = {
+        t: unknown({m: sum((p for u, p, _ in share[m] if u == t), Fraction(0)) for m in vanishing})
+        for t in range(transitions)
+    }
     passing = {m: {to: ends[to][k] for to in targets if ends[to][k]} for m, k in index.items()}
     return passing, {m: {t: fired[t][k] for t in fired if fired[t][k]} for m, k in index.items()}

@@ -1,5 +1,6 @@
-"""Laplace transforms of distributions by closed forms and plain quadrature, and a renewal process over time: nothing shared with the product but, in
-the latter, the distribution functions."""
+"""Laplace transforms of distributions by closed forms and plain quadrature, and a renewal process
+over time: nothing shared with the product but, in the latter, the distribution functions.
+"""
 
 from __future__ import annotations
 
@@ -44,22 +45,48 @@ def transform(distribution: Distribution, s: float) -> float:
         case f.Weibull(shape=k, scale=b):
             if k < 1:
                 return _mean(lambda y: math.exp(-y - s * b * y ** (1 / k)), 0, 1, 5, 40)
-            return _mean(lambda x: k / b * (x / b) ** (k - 1) * math.exp(-((x / b) ** k) - s * x), 0, b, 4 * b, 40 * b)
+            return _mean(
+                lambda x: k / b * (x / b) ** (k - 1) * math.exp(-((x / b) ** k) - s * x),
+                0,
+                b,
+                4 * b,
+                40 * b,
+            )
         case f.Lognormal(mu=mu, sigma=sigma):
-            return _mean(lambda z: math.exp(-z * z / 2 - s * math.exp(mu + sigma * z)) / math.sqrt(2 * math.pi), -12, -3, 0, 3, 12)
+            return _mean(
+                lambda z: (
+                    math.exp(-z * z / 2 - s * math.exp(mu + sigma * z)) / math.sqrt(2 * math.pi)
+                ),
+                -12,
+                -3,
+                0,
+                3,
+                12,
+            )
         case f.Pareto(alpha=alpha, scale=b):
-            return _mean(lambda v: alpha * v ** (alpha - 1) * math.exp(-s * b / v) if v > 0 else 0.0, 0, 0.1, 1)
+            return _mean(
+                lambda v: alpha * v ** (alpha - 1) * math.exp(-s * b / v) if v > 0 else 0.0,
+                0,
+                0.1,
+                1,
+            )
         case f.TruncatedNormal(mu=mu, sigma=sigma):
-            return math.exp(sigma**2 * s**2 / 2 - mu * s) * float(ndtr(mu / sigma - sigma * s) / ndtr(mu / sigma))
+            return math.exp(sigma**2 * s**2 / 2 - mu * s) * float(
+                ndtr(mu / sigma - sigma * s) / ndtr(mu / sigma)
+            )
         case f.Triangular(low=a, mode=c, high=b):
             top = 2 / (b - a)
             up = _mean(lambda x: top * (x - a) / (c - a) * math.exp(-s * x), a, c) if c > a else 0.0
-            return up + (_mean(lambda x: top * (b - x) / (b - c) * math.exp(-s * x), c, b) if b > c else 0.0)
+            return up + (
+                _mean(lambda x: top * (b - x) / (b - c) * math.exp(-s * x), c, b) if b > c else 0.0
+            )
         case f.Beta(alpha=p, beta=q, low=a, high=b):
             return math.exp(-s * a) * float(hyp1f1(p, p + q, -s * (b - a)))
         case f.Empirical(values=values, weights=weights):
             w = weights or (1,) * len(values)
-            return math.fsum(k * math.exp(-s * v) for v, k in zip(values, w, strict=True)) / math.fsum(w)
+            return math.fsum(
+                k * math.exp(-s * v) for v, k in zip(values, w, strict=True)
+            ) / math.fsum(w)
         case f.Mixture(parts=parts):
             return math.fsum(p * transform(part, s) for p, part in parts)
         case f.Scaled(distribution=inner, by=by):
@@ -70,14 +97,19 @@ def transform(distribution: Distribution, s: float) -> float:
 
 
 def _mean(g: Callable[[float], float], *cuts: float) -> float:
-    return math.fsum(quad(g, a, b, epsabs=1e-14, epsrel=1e-13, limit=200)[0] for a, b in pairwise(cuts))
+    return math.fsum(
+        quad(g, a, b, epsabs=1e-14, epsrel=1e-13, limit=200)[0] for a, b in pairwise(cuts)
+    )
 
 
 def resting(distribution: Distribution, end: float, steps: int) -> tuple[float, float]:
-    """Work of ``distribution`` and rest of exp(rate = 1) by turns, beginning with work: P(rest at ``end``), and an estimate of its error.
+    """Work of ``distribution`` and rest of exp(rate = 1) by turns, beginning with work: P(rest at
+    ``end``), and an estimate of its error.
 
-    b, the flow into work, solves b = F - the integral of b(u) (1 - F(t - u)) over u from 0 to t: in trapezoids of ``steps`` cells, of half
-    and of quarter the width, extrapolated (L. F. Richardson, 1911). Jumps of F lie on the coarsest grid."""
+    b, the flow into work, solves b = F - the integral of b(u) (1 - F(t - u)) over u from 0 to t: in
+    trapezoids of ``steps`` cells, of half and of quarter the width, extrapolated (L. F. Richardson,
+    1911). Jumps of F lie on the coarsest grid.
+    """
     first, second, third = (_rest(distribution, end, steps * k) for k in (1, 2, 4))
     coarse, fine = second + (second - first) / 3, third + (third - second) / 3
     return fine + (fine - coarse) / 15, abs(fine - coarse)
@@ -85,7 +117,10 @@ def resting(distribution: Distribution, end: float, steps: int) -> tuple[float, 
 
 def _rest(distribution: Distribution, end: float, steps: int) -> float:
     h, grid = end / steps, np.linspace(0, end, steps + 1)
-    before, after = np.asarray(distribution.cdf(grid * (1 - 1e-12))), np.asarray(distribution.cdf(grid * (1 + 1e-12)))
+    before, after = (
+        np.asarray(distribution.cdf(grid * (1 - 1e-12))),
+        np.asarray(distribution.cdf(grid * (1 + 1e-12))),
+    )
     alive_before, alive_after = 1 - before, 1 - after
     left, right = np.zeros(steps + 1), np.zeros(steps + 1)  # b on both sides of each point
     right[0] = after[0]

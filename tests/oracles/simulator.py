@@ -55,14 +55,23 @@ def simulate(net: Net, horizon: float, rng: random.Random) -> list[float]:
                 clocks.append(waiting.pop(rng.randrange(len(waiting))) if waiting else t.draw(rng))
             if t.link is not None:
                 transfers[t.link] += len(clocks)
-        speeds = [1.0 if t.link is None else net.capacities[t.link] / max(1, transfers[t.link]) for t in net.transitions]
+        speeds = [
+            1.0 if t.link is None else net.capacities[t.link] / max(1, transfers[t.link])
+            for t in net.transitions
+        ]
         delays = {i: min(clocks) / speeds[i] for i, clocks in enumerate(running) if clocks}
         step = min(delays.values())
-        areas = [area + tokens * min(step, horizon - time) for area, tokens in zip(areas, marking, strict=True)]
+        areas = [
+            area + tokens * min(step, horizon - time)
+            for area, tokens in zip(areas, marking, strict=True)
+        ]
         time += step
         if time > horizon:
             return [total / horizon for total in firings + areas]
-        running = [[work - speed * step for work in clocks] for clocks, speed in zip(running, speeds, strict=True)]
+        running = [
+            [work - speed * step for work in clocks]
+            for clocks, speed in zip(running, speeds, strict=True)
+        ]
         expired = [i for i, delay in delays.items() if delay <= step + TIE]
         winner = max(expired, key=lambda i: (net.transitions[i].priority, rng.random()))
         running[winner].remove(min(running[winner]))

@@ -22,10 +22,42 @@ from spn.solvers.properties import check_properties
 from spn.statespace.properties import Verdict
 from spn.statespace.space import Limits
 
-CLAIMS = ("always #p1 < 2", "deadlock_free", "bounded", "live", "reversible", "home(#p2 > 0)", "leads(#p1 > 0, #p2 > 0)")
-DISCRETE = ("det(1 s)", "det(1 s)", "det(2 s)", "det(3 s)", "det(0 s)", "empirical([1 s, 3 s])", "1 MB over net")
-CONTINUOUS = ("uniform(1 s, 2 s)", "uniform(0 s, 4 s)", "uniform(3 s, 4 s)", "exp(mean = 2 s)", "exp(mean = 2 s)")
-OPTIONS = ("", "", "", "memory resume", "memory repeat", "servers inf", "priority 2", "resets t0", "speed #p0")
+CLAIMS = (
+    "always #p1 < 2",
+    "deadlock_free",
+    "bounded",
+    "live",
+    "reversible",
+    "home(#p2 > 0)",
+    "leads(#p1 > 0, #p2 > 0)",
+)
+DISCRETE = (
+    "det(1 s)",
+    "det(1 s)",
+    "det(2 s)",
+    "det(3 s)",
+    "det(0 s)",
+    "empirical([1 s, 3 s])",
+    "1 MB over net",
+)
+CONTINUOUS = (
+    "uniform(1 s, 2 s)",
+    "uniform(0 s, 4 s)",
+    "uniform(3 s, 4 s)",
+    "exp(mean = 2 s)",
+    "exp(mean = 2 s)",
+)
+OPTIONS = (
+    "",
+    "",
+    "",
+    "memory resume",
+    "memory repeat",
+    "servers inf",
+    "priority 2",
+    "resets t0",
+    "speed #p0",
+)
 Run = list[tuple[str, Marking]]
 
 
@@ -36,12 +68,18 @@ def random_net(seed: int) -> str:
     lines = [f"place p0 = {rng.randint(1, 3)}, p1, p2", "link net(capacity = 1 MB/s)"]
     for i in range(rng.randint(3, 5)):
         source, target = (i, (i + 1) % 3) if i < 3 else (rng.randrange(3), rng.randrange(3))
-        inputs = f"p{source}" + rng.choice(["", "", "", "", f", !p{(source + 1) % 3}", f", ?p{(source + 2) % 3}"])
-        outputs = f"p{target}" if i < 3 else rng.choice([f"p{target}", f"p{target}", f"2*p{target}", ""])
+        inputs = f"p{source}" + rng.choice(
+            ["", "", "", "", f", !p{(source + 1) % 3}", f", ?p{(source + 2) % 3}"]
+        )
+        outputs = (
+            f"p{target}" if i < 3 else rng.choice([f"p{target}", f"p{target}", f"2*p{target}", ""])
+        )
         if source and rng.random() < 0.15:
             lines.append(f"immediate t{i} : {inputs} -> {outputs}")
         else:
-            lines.append(f"timed t{i} : {inputs} -> {outputs} ~ {rng.choice(delays)} {rng.choice(OPTIONS)}")
+            lines.append(
+                f"timed t{i} : {inputs} -> {outputs} ~ {rng.choice(delays)} {rng.choice(OPTIONS)}"
+            )
     return "\n".join(lines)
 
 
@@ -94,7 +132,10 @@ def cross_check(seed: int, runs: int = 4, firings: int = 400) -> list[bool | Non
         if verdict.holds is False:
             if verdict.marking is not None:
                 replay_witness(net, verdict)
-            more = (violations(net, simulate_run(net, 20_000 + k, firings), firings)[i] for k in range(300))
+            more = (
+                violations(net, simulate_run(net, 20_000 + k, firings), firings)[i]
+                for k in range(300)
+            )
             assert observed[:, i].any() or any(more), context
         elif i < 2:
             assert not observed[:, i].any(), context
@@ -102,5 +143,7 @@ def cross_check(seed: int, runs: int = 4, firings: int = 400) -> list[bool | Non
             assert max(sum(m) for run in sample for _, m in run) < 30, context
         elif verdict.holds:
             for k in np.flatnonzero(observed[:, i]).tolist():
-                assert not violations(net, simulate_run(net, 10_000 + k, 50 * firings), 50 * firings)[i], context
+                assert not violations(
+                    net, simulate_run(net, 10_000 + k, 50 * firings), 50 * firings
+                )[i], context
     return [v.holds for v in verdicts]

@@ -1,7 +1,7 @@
 """Closed forms against published right values, other formulas and simple chains.
 
-Right values named T01 to T15 are exact figures of small cases distilled from users' reports, our own derivation: fractions, 20-digit
-quadrature, linear systems.
+Right values named T01 to T15 are exact figures of small cases distilled from users' reports, our
+own derivation: fractions, 20-digit quadrature, linear systems.
 """
 
 from __future__ import annotations
@@ -49,7 +49,9 @@ def test_reachable_from_the_package():
 
 
 def test_harmonic_numbers_by_sum_and_series():
-    assert harmonic(0) == 0 and harmonic(1) == 1 and harmonic(4) == pytest.approx(25 / 12, rel=1e-15)
+    assert (
+        harmonic(0) == 0 and harmonic(1) == 1 and harmonic(4) == pytest.approx(25 / 12, rel=1e-15)
+    )
     for n in (99, 100, 101, 1000):
         assert harmonic(n) == pytest.approx(math.fsum(1 / k for k in range(1, n + 1)), rel=4e-16)
 
@@ -70,20 +72,27 @@ def test_waiting_for_the_slowest(n, exponential, shifted, lognormal):
     late = spn.distribution("exp", mean=0.2)
     assert order_statistic(EXPONENTIAL, n, n) == pytest.approx(exponential, rel=1e-9)
     assert 0.8 + order_statistic(late, n, n) == pytest.approx(shifted, rel=1e-9)
-    assert order_statistic(spn.distribution("lognormal", mean=1, cv=0.3), n, n) == pytest.approx(lognormal, rel=1e-9)
+    assert order_statistic(spn.distribution("lognormal", mean=1, cv=0.3), n, n) == pytest.approx(
+        lognormal, rel=1e-9
+    )
 
 
 def test_unequal_workers():
     slow = spn.distribution("exp", mean=2)
     assert barrier([EXPONENTIAL] * 3 + [slow]) == pytest.approx(2.747619047619, rel=1e-12)  # T05
-    assert barrier([spn.distribution("det", 1)] * 7 + [spn.distribution("det", 2)]) == 2  # T05: 8/2 = 4 gradients per second
+    # T05: 8/2 = 4 gradients per second
+    assert barrier([spn.distribution("det", 1)] * 7 + [spn.distribution("det", 2)]) == 2
     assert barrier([EXPONENTIAL]) == 1
 
 
 @pytest.mark.parametrize(("k", "n"), [(1, 1), (1, 8), (7, 8), (15, 16), (32, 64), (999, 1000)])
 def test_order_statistics_of_exponential_and_uniform_times(k, n):
-    assert order_statistic(spn.distribution("exp", mean=3), k, n) == pytest.approx(3 * (harmonic(n) - harmonic(n - k)), rel=1e-10)
-    assert order_statistic(spn.distribution("uniform", 2, 5), k, n) == pytest.approx(2 + 3 * k / (n + 1), rel=1e-10)
+    assert order_statistic(spn.distribution("exp", mean=3), k, n) == pytest.approx(
+        3 * (harmonic(n) - harmonic(n - k)), rel=1e-10
+    )
+    assert order_statistic(spn.distribution("uniform", 2, 5), k, n) == pytest.approx(
+        2 + 3 * k / (n + 1), rel=1e-10
+    )
 
 
 def test_order_statistics_of_values_with_chances():
@@ -120,7 +129,9 @@ def test_order_statistics_of_n_add_up_to_n_means(n, cv):
 def test_one_parameter_server_saturates(n, rate, busy, response):
     found = machine_repairman(n, 1, 0.25)
     assert found.throughput == pytest.approx(rate, abs=1e-10)
-    assert found.busy == pytest.approx(busy, abs=1e-8) and found.response == pytest.approx(response, abs=1e-8)
+    assert found.busy == pytest.approx(busy, abs=1e-8) and found.response == pytest.approx(
+        response, abs=1e-8
+    )
     assert mean_value_analysis(n, 1, [0.25]) == pytest.approx(found.throughput, rel=1e-12)
     assert asynchronous_limit(n, 1, 0.25) == min(n / 1.25, 4)
 
@@ -144,11 +155,16 @@ def test_as_many_servers_as_workers_never_queue():
 
 @pytest.mark.parametrize("bound", range(6))
 def test_bounded_staleness_of_two_equal_workers(bound):
-    assert stale_synchronous(bound, 3) == pytest.approx(3 * 4 * (bound + 1) / (2 * bound + 3), rel=1e-14)
+    assert stale_synchronous(bound, 3) == pytest.approx(
+        3 * 4 * (bound + 1) / (2 * bound + 3), rel=1e-14
+    )
     assert stale_synchronous(bound, 1) == pytest.approx(2 - 2 / (2 * bound + 3), rel=1e-14)  # T07
 
 
-@pytest.mark.parametrize(("bound", "rate"), [(0, 0.857142857143), (1, 0.967741935484), (2, 0.992125984252), (5, 0.999877914785), (20, 1.0)])
+@pytest.mark.parametrize(
+    ("bound", "rate"),
+    [(0, 0.857142857143), (1, 0.967741935484), (2, 0.992125984252), (5, 0.999877914785), (20, 1.0)],
+)
 def test_bounded_staleness_of_unequal_workers(bound, rate):  # T07
     assert stale_synchronous(bound, 1, 0.5) == pytest.approx(rate, abs=1e-12)
     assert stale_synchronous(bound, 0.5, 1) == pytest.approx(rate, abs=1e-12)
@@ -184,17 +200,34 @@ def test_bus_bandwidth():
 
 
 def test_collectives_agree_where_they_are_the_same():
-    assert ring(1e6, 2, 1e9, 1e-3) == tree(1e6, 2, 1e9, 1e-3) / 2 + 1e-3 == halving_doubling(1e6, 2, 1e9, 1e-3)
+    assert (
+        ring(1e6, 2, 1e9, 1e-3)
+        == tree(1e6, 2, 1e9, 1e-3) / 2 + 1e-3
+        == halving_doubling(1e6, 2, 1e9, 1e-3)
+    )
     for workers in (4, 8, 64):
-        assert halving_doubling(1e6, workers, 1e9) == pytest.approx(ring(1e6, workers, 1e9), rel=1e-14)
-        assert hierarchical(1e6, workers, 1, 1e9, 1e10, 1e-3) == pytest.approx(ring(1e6, workers, 1e9, 1e-3), rel=1e-14)
-        assert hierarchical(1e6, 1, workers, 1e9, 1e10, hop=1e-3) == pytest.approx(ring(1e6, workers, 1e10, 1e-3), rel=1e-14)
+        assert halving_doubling(1e6, workers, 1e9) == pytest.approx(
+            ring(1e6, workers, 1e9), rel=1e-14
+        )
+        assert hierarchical(1e6, workers, 1, 1e9, 1e10, 1e-3) == pytest.approx(
+            ring(1e6, workers, 1e9, 1e-3), rel=1e-14
+        )
+        assert hierarchical(1e6, 1, workers, 1e9, 1e10, hop=1e-3) == pytest.approx(
+            ring(1e6, workers, 1e10, 1e-3), rel=1e-14
+        )
     assert ring(1, 1, 1) == tree(1, 1, 1) == halving_doubling(1, 1, 1) == 0
 
 
 def test_rounds_of_collectives():
     """With messages of no size only the start-ups are left."""
-    for workers, expected in ((2, (2, 2, 2)), (3, (4, 4, 4)), (4, (6, 4, 4)), (5, (8, 6, 6)), (8, (14, 6, 6)), (9, (16, 8, 8))):
+    for workers, expected in (
+        (2, (2, 2, 2)),
+        (3, (4, 4, 4)),
+        (4, (6, 4, 4)),
+        (5, (8, 6, 6)),
+        (8, (14, 6, 6)),
+        (9, (16, 8, 8)),
+    ):
         assert tuple(f(0, workers, 1, 1) for f in (ring, tree, halving_doubling)) == expected
 
 
@@ -216,33 +249,47 @@ def test_rounds_of_collectives():
     ],
 )
 def test_buckets(bandwidth, bucket, step):
-    assert bucket_step(100e6, bucket, 0.05, 0.1, lambda b: ring(b, 8, bandwidth, 50e-6)) == pytest.approx(step, rel=1e-12)
+    assert bucket_step(
+        100e6, bucket, 0.05, 0.1, lambda b: ring(b, 8, bandwidth, 50e-6)
+    ) == pytest.approx(step, rel=1e-12)
 
 
 def test_the_last_bucket_may_be_small():
     assert bucket_step(10, 4, 0, 0, lambda b: b) == 10
-    assert bucket_step(10, 4, 0, 10, lambda b: b) == 14  # from 4 to 8, to 12, and the last, ready at 10, to 14
+    # from 4 to 8, to 12, and the last, ready at 10, to 14
+    assert bucket_step(10, 4, 0, 10, lambda b: b) == 14
 
 
 # --- parameter servers
 
 
-@pytest.mark.parametrize(("shards", "step"), [(1, 1.78), (2, 1.14), (4, 0.82), (8, 0.66), (16, 0.66)])
+@pytest.mark.parametrize(
+    ("shards", "step"), [(1, 1.78), (2, 1.14), (4, 0.82), (8, 0.66), (16, 0.66)]
+)
 def test_how_many_servers(shards, step):  # T02
-    assert 0.5 + 2 * parameter_server(100e6, 8, 1.25e9, shards=shards) == pytest.approx(step, rel=1e-12)
+    assert 0.5 + 2 * parameter_server(100e6, 8, 1.25e9, shards=shards) == pytest.approx(
+        step, rel=1e-12
+    )
 
 
 def test_how_fast_and_how_busy_with_servers():  # T02
-    steps = {shards: 1 / (0.5 + 2 * parameter_server(100e6, 8, 1.25e9, shards=shards)) for shards in range(1, 17)}
-    assert [steps[n] for n in (1, 2, 4, 8, 16)] == pytest.approx([0.561798, 0.877193, 1.219512, 1.515152, 1.515152], abs=5e-7)
+    steps = {
+        shards: 1 / (0.5 + 2 * parameter_server(100e6, 8, 1.25e9, shards=shards))
+        for shards in range(1, 17)
+    }
+    assert [steps[n] for n in (1, 2, 4, 8, 16)] == pytest.approx(
+        [0.561798, 0.877193, 1.219512, 1.515152, 1.515152], abs=5e-7
+    )
     busy = [efficiency(8 * steps[n], 8, 1 / 0.5) for n in (1, 2, 4, 8)]
     assert busy == pytest.approx([0.280899, 0.438596, 0.609756, 0.757576], abs=5e-7)
     assert min(n for n in steps if steps[n] == max(steps.values())) == 8
 
 
 def test_what_a_card_must_carry_without_servers_and_with_eight():  # T02
-    """Gbit/s through the busiest card of 10 workers that exchange 250 million parameters each, once a second: sent to all others, which is
-    what a worker with all of the parameters beside it receives; or to 8 servers, whose cards carry more than those of the workers."""
+    """Gbit/s through the busiest card of 10 workers that exchange 250 million parameters each, once
+    a second: sent to all others, which is what a worker with all of the parameters beside it
+    receives; or to 8 servers, whose cards carry more than those of the workers.
+    """
     gradient, gbit = 4 * 250e6, 1e9 / 8
     assert parameter_server(gradient, 10, gbit, colocated=True) == pytest.approx(72)
     assert parameter_server(gradient, 10, gbit, shards=8) == pytest.approx(10)
@@ -254,7 +301,9 @@ def test_shards_beside_workers():  # T02
     assert 0.5 + 2 * beside == pytest.approx(0.64, rel=1e-12)
     assert efficiency(8 / (0.5 + 2 * beside), 8, 1 / 0.5) == pytest.approx(0.78125)
     assert 2 * beside == pytest.approx(ring(100e6, 8, 1.25e9), rel=1e-12)
-    assert parameter_server(100e6, 8, 1.25e9, shards=2, colocated=True) == pytest.approx(0.28, rel=1e-12)
+    assert parameter_server(100e6, 8, 1.25e9, shards=2, colocated=True) == pytest.approx(
+        0.28, rel=1e-12
+    )
     assert parameter_server(100e6, 1, 1.25e9, shards=2, colocated=True, startup=1) == 0
 
 
@@ -276,7 +325,8 @@ def test_placement_of_tensors():
 def test_what_speed_up_and_efficiency_mean():  # T15
     assert speedup(4 * 4.588 * 32, 5.105 * 32) == pytest.approx(3.59490695397, rel=1e-11)
     assert efficiency(4 * 4.588 * 32, 4, 5.105 * 32) == pytest.approx(0.898726738492, rel=1e-11)
-    assert speedup(9, 5) == 1.8 and efficiency(9, 4, 5) == 0.45  # strong scaling: the batch of all together is fixed
+    # strong scaling: the batch of all together is fixed
+    assert speedup(9, 5) == 1.8 and efficiency(9, 4, 5) == 0.45
     assert mean_rate([100, 100], [10, 40]) == 16
 
 

@@ -16,7 +16,11 @@ from tests.bench.resnet_trace import Layer, step, write_trace
 
 SHARED = Path(__file__).resolve().parents[3] / "shared/traces"
 needs_shared = pytest.mark.skipif(not SHARED.is_dir(), reason="the recorded traces are not here")
-LAYERS = [Layer("a", (400_000, 1000), 3.0), Layer("b", (900_000,), 1.0), Layer("c", (200_000, 5000), 2.0)]
+LAYERS = [
+    Layer("a", (400_000, 1000), 3.0),
+    Layer("b", (900_000,), 1.0),
+    Layer("c", (200_000, 5000), 2.0),
+]
 RATE = 1e7
 
 
@@ -25,11 +29,23 @@ def folder_of(tmp_path: Path, steps: int = 5, **more: float) -> list[Path]:
 
 
 def chrome(tmp_path: Path, steps: list[float]) -> Path:
-    """Pull for 80 ms, compute, push for 40 ms, an update of 10 ms at the server, one step after another."""
+    """Pull for 80 ms, compute, push for 40 ms, an update of 10 ms at the server, one step after
+    another.
+    """
     events, at = [], 0.0
 
     def add(process: str, name: str, begin: float, end: float, **arguments: int) -> None:
-        events.append({"ph": "X", "name": name, "pid": process, "tid": 1, "ts": begin * 1e6, "dur": (end - begin) * 1e6, "args": arguments})
+        events.append(
+            {
+                "ph": "X",
+                "name": name,
+                "pid": process,
+                "tid": 1,
+                "ts": begin * 1e6,
+                "dur": (end - begin) * 1e6,
+                "args": arguments,
+            }
+        )
 
     for compute in steps:
         add("worker", "pull", at, at + 0.08, bytes=2_000_000)
@@ -44,26 +60,40 @@ def chrome(tmp_path: Path, steps: list[float]) -> Path:
 
 
 def test_every_step_of_a_parameter_server_is_given_back_exactly(tmp_path):
-    """The course with the times of one step ends when that step did: operations, tensors, their order and the updates are all found."""
+    """The course with the times of one step ends when that step did: operations, tensors, their
+    order and the updates are all found.
+    """
     rng = np.random.default_rng(1)
     options = {"compute": 0.3, "rate": RATE, "cv": 0.3, "update": 0.01}
     expected = [step(LAYERS, rng, **options).seconds for _ in range(5)]
     graph = step_graph(read(folder_of(tmp_path, cv=0.3, update=0.01)))
     assert not graph.notes
     assert graph.steps == pytest.approx(expected, abs=1e-8)
-    assert [course(graph, RATE, RATE, step=i).end for i in range(5)] == pytest.approx(expected, abs=1e-6)
+    assert [course(graph, RATE, RATE, step=i).end for i in range(5)] == pytest.approx(
+        expected, abs=1e-6
+    )
     assert [m.name for m in graph.downloads] == ["a/p0", "a/p1", "b/p0", "c/p0", "c/p1"]
-    assert [m.name for m in graph.uploads] == [f"gradients/{t}" for t in ("c/p0", "c/p1", "b/p0", "a/p0", "a/p1")]
+    assert [m.name for m in graph.uploads] == [
+        f"gradients/{t}" for t in ("c/p0", "c/p1", "b/p0", "a/p0", "a/p1")
+    ]
     assert [m.size for m in graph.uploads] == [200_000, 5000, 900_000, 400_000, 1000]
     assert [j.uploads for j in graph.jobs] == [(0,), (1,), (2,), (3,), (4,)]
 
 
 def test_tensors_release_the_operations_that_name_them(tmp_path):
     graph = step_graph(read(folder_of(tmp_path)))
-    needs = {o.name: {graph.downloads[k].name for k in o.needs} for o in graph.operations if o.needs}
-    assert needs == {"a/forward": {"a/p0", "a/p1"}, "b/forward": {"b/p0"}, "c/forward": {"c/p0", "c/p1"}}
+    needs = {
+        o.name: {graph.downloads[k].name for k in o.needs} for o in graph.operations if o.needs
+    }
+    assert needs == {
+        "a/forward": {"a/p0", "a/p1"},
+        "b/forward": {"b/p0"},
+        "c/forward": {"c/p0", "c/p1"},
+    }
     merged = contract(graph, 0.01)
-    assert {o.name for o in merged.operations} == {f"{x}/forward" for x in "abc"} | {f"gradients/{x}/backward" for x in "abc"}
+    assert {o.name for o in merged.operations} == {f"{x}/forward" for x in "abc"} | {
+        f"gradients/{x}/backward" for x in "abc"
+    }
     made = {m.name: merged.operations[m.made[0]].name for m in merged.uploads}
     assert made["gradients/b/p0"] == "gradients/b/backward"
 
@@ -115,7 +145,11 @@ def test_a_recorded_parameter_server():
     assert graph.varied
     merged = contract(graph, 0.01)
     slept = {f"fw{i}": 0.010 for i in range(4)} | {f"bw{i}": 0.020 for i in range(4)}
-    means = {o.name.rpartition("/")[2]: o.mean for o in merged.operations if o.name.rpartition("/")[2] in slept}
+    means = {
+        o.name.rpartition("/")[2]: o.mean
+        for o in merged.operations
+        if o.name.rpartition("/")[2] in slept
+    }
     assert set(means) == set(slept)
     assert all(means[name] == pytest.approx(mean, rel=0.2) for name, mean in slept.items())
     assert merged.work == pytest.approx(graph.work, rel=1e-12)
@@ -126,8 +160,13 @@ def test_a_recorded_parameter_server():
 @pytest.mark.parametrize(
     ("path", "sizes", "within"),
     [
-        ("kineto/hta_ddp_resnet50_2gpu_rank0_sizes.json.gz", [8196000, 31502336, 26255360, 26550272, 9724160], 0.01),
-        ("selfmade/ddp_gloo_rank0_kineto.json.gz", [4264000, 1052672], 0.35),  # its collectives wait for the other rank
+        (
+            "kineto/hta_ddp_resnet50_2gpu_rank0_sizes.json.gz",
+            [8196000, 31502336, 26255360, 26550272, 9724160],
+            0.01,
+        ),
+        # its collectives wait for the other rank
+        ("selfmade/ddp_gloo_rank0_kineto.json.gz", [4264000, 1052672], 0.35),
     ],
 )
 def test_recorded_collectives(path, sizes, within):

@@ -22,7 +22,9 @@ def test_a_file_gives_the_model_the_very_distributions(tmp_path: Path):
     file.write_text(written(found))
     model = load(ROOT / "models/sgd/async_ps.spn", params=settings(file))
     distributions = {t.name: t.distribution for t in model.net.transitions if isinstance(t, Timed)}
-    assert distributions["train"].mean() == pytest.approx(found.distributions["step"].distribution.mean(), rel=1e-12)
+    assert distributions["train"].mean() == pytest.approx(
+        found.distributions["step"].distribution.mean(), rel=1e-12
+    )
     assert distributions["push"].mean() == found.size
 
 

@@ -1,4 +1,6 @@
-"""Replicates of calibrated parameters: their spread against theory, blocks of steps, and the file beside a parameter file."""
+"""Replicates of calibrated parameters: their spread against theory, blocks of steps, and the file
+beside a parameter file.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +25,20 @@ def trace(path: Path, compute: np.ndarray, size: int = 1000) -> Path:
     """Steps of a pull of 100 us and a computation (in microseconds)."""
     rows, at = [], 0.0
     for duration in compute.tolist():
-        rows.append({"name": "pull", "ph": "X", "pid": "w", "tid": 0, "ts": at, "dur": 100.0, "args": {"bytes": size}})
-        rows.append({"name": "compute", "ph": "X", "pid": "w", "tid": 0, "ts": at + 100, "dur": duration})
+        rows.append(
+            {
+                "name": "pull",
+                "ph": "X",
+                "pid": "w",
+                "tid": 0,
+                "ts": at,
+                "dur": 100.0,
+                "args": {"bytes": size},
+            }
+        )
+        rows.append(
+            {"name": "compute", "ph": "X", "pid": "w", "tid": 0, "ts": at + 100, "dur": duration}
+        )
         at += 100 + duration + 5
     path.write_text(json.dumps(rows))
     return path
@@ -51,7 +65,9 @@ def test_means_spread_as_the_theory_says(independent: Calibration):
 
 
 def test_correlated_steps_are_drawn_in_blocks(tmp_path: Path):
-    """An autoregression of order one with 0.7: the variance of a mean is (1 + 0.7) / (1 - 0.7) = 5.7 times that of independent ones."""
+    """An autoregression of order one with 0.7: the variance of a mean is (1 + 0.7) / (1 - 0.7) =
+    5.7 times that of independent ones.
+    """
     generator, n = np.random.default_rng(2), 600
     noise, series = generator.normal(0, 100, n), np.zeros(n)
     for i in range(1, n):
@@ -60,7 +76,8 @@ def test_correlated_steps_are_drawn_in_blocks(tmp_path: Path):
     assert 8 <= block_length(found) <= 25
     means = seconds(bootstrap(found, 100, seed=1), "compute")
     independent = series.std() * 1e-6 / np.sqrt(n)
-    assert 1.6 < means.std() / independent < 3.2  # 2.4 in the limit; blocks know a little less, and of 100 one tells 7 %
+    # 2.4 in the limit; blocks know a little less, and of 100 one tells 7 %
+    assert 1.6 < means.std() / independent < 3.2
 
 
 def test_durations_without_steps_are_drawn_in_blocks_too(tmp_path: Path):
@@ -72,17 +89,35 @@ def test_durations_without_steps_are_drawn_in_blocks_too(tmp_path: Path):
     file.write_text("step_ms\n" + "".join(f"{500 + x:.2f}\n" for x in series.tolist()))
     found = calibrate(file, phases={"step": "step"})
     drawn = bootstrap(found, 60, seed=1)
-    assert found.steps == 0 and drawn.block >= 6 and "durations with replacement, in blocks" in drawn.drawn
+    assert (
+        found.steps == 0
+        and drawn.block >= 6
+        and "durations with replacement, in blocks" in drawn.drawn
+    )
     assert seconds(drawn, "compute").std() > 1.5 * 1e-3 * series.std() / np.sqrt(n)
 
 
 def test_a_rare_mode_may_vanish_from_a_replicate(tmp_path: Path):
-    """Six steps of 100 are slow: a third of the replicates hold fewer than the five that a mixture is first fitted from."""
+    """Six steps of 100 are slow: a third of the replicates hold fewer than the five that a mixture
+    is first fitted from.
+    """
     generator = np.random.default_rng(8)
-    durations = np.concatenate([generator.lognormal(np.log(10_000), 0.05, 94), generator.lognormal(np.log(50_000), 0.05, 6)])
+    durations = np.concatenate(
+        [
+            generator.lognormal(np.log(10_000), 0.05, 94),
+            generator.lognormal(np.log(50_000), 0.05, 6),
+        ]
+    )
     found = calibrate(trace(tmp_path / "t.json", generator.permutation(durations)))
     assert found.distributions["step"].family == "mix_lognormal"
-    assert abs(seconds(bootstrap(found, 100, seed=1), "compute").std() / (durations.std() / 10 * 1e-6) - 1) < 0.25  # 3.5 standard errors
+    # 3.5 standard errors
+    assert (
+        abs(
+            seconds(bootstrap(found, 100, seed=1), "compute").std() / (durations.std() / 10 * 1e-6)
+            - 1
+        )
+        < 0.25
+    )
 
 
 def test_the_same_seed_gives_the_same_replicates(independent: Calibration):
@@ -106,13 +141,20 @@ def file(tmp_path: Path, independent: Calibration) -> Path:
 def test_the_file_gives_them_back(file: Path, independent: Calibration):
     found, notes = replicates_of(file)
     assert found == bootstrap(independent, 25, seed=5) and not notes
-    model = load(ROOT / "models/sgd/async_ps.spn", params={k: v for k, v in found.sets[0].items() if k != "delay"})
-    distribution = next(t.distribution for t in model.net.transitions if isinstance(t, Timed) and t.name == "train")
+    model = load(
+        ROOT / "models/sgd/async_ps.spn",
+        params={k: v for k, v in found.sets[0].items() if k != "delay"},
+    )
+    distribution = next(
+        t.distribution for t in model.net.transitions if isinstance(t, Timed) and t.name == "train"
+    )
     assert distribution.mean() == pytest.approx(seconds(found, "compute")[0], rel=1e-8)
 
 
 def test_a_value_that_was_edited_is_certain(file: Path):
-    file.write_text(file.read_text().replace("param size : bytes = 1000 B", "param size : bytes = 2 kB"))
+    file.write_text(
+        file.read_text().replace("param size : bytes = 1000 B", "param size : bytes = 2 kB")
+    )
     found, notes = replicates_of(file)
     assert "size" not in found.fitted and all("size" not in s for s in found.sets)
     assert len(notes) == 1 and "size was changed" in notes[0]
@@ -134,7 +176,9 @@ def test_durations_of_one_value_stay_constant(tmp_path: Path):
 
 
 def test_parameters_of_one_step_are_drawn_together(tmp_path: Path):
-    """Two operations of which the second takes twice the first: so do their means in every replicate."""
+    """Two operations of which the second takes twice the first: so do their means in every
+    replicate.
+    """
     rows, at = [], 0.0
     for duration in np.random.default_rng(4).gamma(4, 500, 60).tolist():
         for name, length in (("compute", duration), ("update", 2 * duration)):
@@ -144,6 +188,8 @@ def test_parameters_of_one_step_are_drawn_together(tmp_path: Path):
     file.write_text(json.dumps(rows))
     found = calibrate(file)
     drawn = bootstrap(found, 20)
-    same = fit(found.observed.distributions["step"].values, found.distributions["step"].family, samples=0).distribution.mean()
+    same = fit(
+        found.observed.distributions["step"].values, found.distributions["step"].family, samples=0
+    ).distribution.mean()
     assert seconds(drawn, "update") == pytest.approx(2 * seconds(drawn, "compute"), rel=1e-3)
     assert same == pytest.approx(found.distributions["step"].distribution.mean())

@@ -17,11 +17,22 @@ from tests.sgd.graphs import random_graph
 def chain(uses: list[tuple[int, ...]], sizes: list[int]) -> StepGraph:
     """Operations one after another, each waiting for some downloads too."""
     operations = tuple(
-        Operation(name=f"f{i}", samples=np.array([1.0]), after=(i - 1,) if i else (), needs=needs) for i, needs in enumerate(uses)
+        Operation(name=f"f{i}", samples=np.array([1.0]), after=(i - 1,) if i else (), needs=needs)
+        for i, needs in enumerate(uses)
     )
     downloads = tuple(Message(name=f"w{k}", size=s) for k, s in enumerate(sizes))
-    uploads = tuple(Message(name=f"w{k}_grad", size=s, made=(len(uses) - 1,)) for k, s in reversed(list(enumerate(sizes))))
-    return StepGraph(operations=operations, downloads=downloads, uploads=uploads, jobs=(), begin=np.zeros(1), steps=np.ones(1))
+    uploads = tuple(
+        Message(name=f"w{k}_grad", size=s, made=(len(uses) - 1,))
+        for k, s in reversed(list(enumerate(sizes)))
+    )
+    return StepGraph(
+        operations=operations,
+        downloads=downloads,
+        uploads=uploads,
+        jobs=(),
+        begin=np.zeros(1),
+        steps=np.ones(1),
+    )
 
 
 def names(graph: StepGraph) -> list[str]:
@@ -30,7 +41,9 @@ def names(graph: StepGraph) -> list[str]:
 
 def test_recorded_and_random_leave_the_order():
     graph = chain([(2,), (0,), (1,)], [1, 2, 3])
-    assert names(ordered(graph, "recorded")) == names(ordered(graph, "random")) == ["w0", "w1", "w2"]
+    assert (
+        names(ordered(graph, "recorded")) == names(ordered(graph, "random")) == ["w0", "w1", "w2"]
+    )
 
 
 def test_layer_order_is_that_of_use():
@@ -40,20 +53,31 @@ def test_layer_order_is_that_of_use():
 
 
 def test_tic_of_a_chain_is_the_order_of_use():
-    """Operation i needs i + 1 downloads in all: the impending load of download i is max(i + 1, 2), and w2 releases the first alone."""
+    """Operation i needs i + 1 downloads in all: the impending load of download i is max(i + 1, 2),
+    and w2 releases the first alone.
+    """
     graph = chain([(2,), (0,), (1,)], [1, 2, 3])
     assert [int(p) for p in tic(graph)] == [2, 3, 1]
     assert names(ordered(graph, "tic")) == ["w2", "w0", "w1"]
 
 
 def test_tic_sends_first_what_few_others_must_join():
-    """One operation needs three downloads, another one needs two: the two go first, though the other begins earlier in the record."""
+    """One operation needs three downloads, another one needs two: the two go first, though the
+    other begins earlier in the record.
+    """
     operations = (
         Operation(name="wide", samples=np.array([1.0]), needs=(0, 1, 2)),
         Operation(name="narrow", samples=np.array([1.0]), needs=(3, 4)),
     )
     downloads = tuple(Message(name=f"w{k}", size=1) for k in range(5))
-    graph = StepGraph(operations=operations, downloads=downloads, uploads=(), jobs=(), begin=np.zeros(1), steps=np.ones(1))
+    graph = StepGraph(
+        operations=operations,
+        downloads=downloads,
+        uploads=(),
+        jobs=(),
+        begin=np.zeros(1),
+        steps=np.ones(1),
+    )
     assert [int(p) for p in tic(graph)] == [3, 3, 3, 2, 2]
     assert names(ordered(graph, "tic")) == ["w3", "w4", "w0", "w1", "w2"]
 
@@ -63,7 +87,10 @@ def test_the_order_of_use_is_never_slower_for_a_chain():
     for _ in range(20):
         uses = [(int(k),) for k in rng.permutation(5)]
         graph = chain(uses, rng.integers(1, 9, size=5).tolist())
-        assert course(ordered(graph, "layer"), 1.0, 1.0).computed <= course(graph, 1.0, 1.0).computed + 1e-12
+        assert (
+            course(ordered(graph, "layer"), 1.0, 1.0).computed
+            <= course(graph, 1.0, 1.0).computed + 1e-12
+        )
 
 
 def test_round_robin_deals_out_and_keeps_a_gradient_with_its_parameter():
@@ -75,8 +102,16 @@ def test_round_robin_deals_out_and_keeps_a_gradient_with_its_parameter():
 
 def test_gradients_of_other_names_go_by_size_and_use():
     graph = chain([(0,), (1,)], [4, 4])
-    uploads = tuple(Message(name=f"grad {i}", size=4, made=(1,)) for i in range(2))  # the first one made is that of the last layer
-    graph = StepGraph(operations=graph.operations, downloads=graph.downloads, uploads=uploads, jobs=(), begin=np.zeros(1), steps=np.ones(1))
+    # the first one made is that of the last layer
+    uploads = tuple(Message(name=f"grad {i}", size=4, made=(1,)) for i in range(2))
+    graph = StepGraph(
+        operations=graph.operations,
+        downloads=graph.downloads,
+        uploads=uploads,
+        jobs=(),
+        begin=np.zeros(1),
+        steps=np.ones(1),
+    )
     found = placed(graph, 2)
     assert found["w0"] == found["grad 1"] != found["w1"] == found["grad 0"]
 
@@ -87,9 +122,14 @@ def test_balance_by_bytes_is_within_a_third_of_the_best():
         sizes = rng.integers(1, 100, size=7).tolist()
         graph = chain([(k,) for k in range(7)], sizes)
         found = placed(graph, 3, "balanced")
-        most = max(sum(s for k, s in enumerate(sizes) if found[f"w{k}"] == server) for server in range(3))
+        most = max(
+            sum(s for k, s in enumerate(sizes) if found[f"w{k}"] == server) for server in range(3)
+        )
         best = min(
-            max(sum(s for s, where in zip(sizes, choice, strict=True) if where == server) for server in range(3))
+            max(
+                sum(s for s, where in zip(sizes, choice, strict=True) if where == server)
+                for server in range(3)
+            )
             for choice in product(range(3), repeat=7)
         )
         assert most <= 4 / 3 * best
@@ -135,7 +175,8 @@ def test_tables_of_names_and_numbers(tmp_path):
 
 
 def test_buckets_are_filled_in_the_order_of_making():
-    graph = chain([(0,), (1,), (2,), (3,)], [10, 20, 30, 40])  # gradients of 40, 30, 20 and 10 bytes
+    # gradients of 40, 30, 20 and 10 bytes
+    graph = chain([(0,), (1,), (2,), (3,)], [10, 20, 30, 40])
     found = bucketed(replace(graph, jobs=(Job(name="u", samples=np.ones(1), uploads=(1, 3)),)), 50)
     assert [(m.name, m.size) for m in found.uploads] == [("w3_grad", 70), ("w1_grad", 30)]
     assert found.jobs[0].uploads == (0, 1)

@@ -7,11 +7,33 @@ from fractions import Fraction
 from hypothesis import strategies as st
 
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.families import Deterministic, Empirical, Erlang, Exponential, HyperExponential, Lognormal, Mixture, Uniform
+from spn.core.distributions.families import (
+    Deterministic,
+    Empirical,
+    Erlang,
+    Exponential,
+    HyperExponential,
+    Lognormal,
+    Mixture,
+    Uniform,
+)
 from spn.core.distributions.joint import joint
 from spn.core.expr.nodes import ONE, Node, Number, Operand, as_node, call, conditional, tokens
 from spn.core.measure import FiringRate, LinkRate, Primitive, RunningClocks, TimeAverage
-from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Link, Memory, Net, Place, Servers, Timed, Transfer, Transition
+from spn.core.net.model import (
+    INFINITE,
+    Arc,
+    ArcKind,
+    Immediate,
+    Link,
+    Memory,
+    Net,
+    Place,
+    Servers,
+    Timed,
+    Transfer,
+    Transition,
+)
 
 
 def takes(place: str, k: Operand = 1) -> Arc:
@@ -42,7 +64,7 @@ def det(value: str | int) -> Deterministic:
     return Deterministic(value=Fraction(value))
 
 
-# --- random nets ------------------------------------------------------------------------------------------------------------
+# --- random nets ----------------------------------------------------------------------------------
 
 PLACES = ("a", "b", "c", "d")
 LINKS = ("up", "down")
@@ -60,13 +82,25 @@ continuous_distributions = st.one_of(
     st.just(HyperExponential(probs=(0.3, 0.7), rates=(0.5, 3.0))),
 )
 tables = (
-    joint("one", {"x": [Fraction(1, 10), Fraction(3, 10), Fraction(1)], "y": [Fraction(2), Fraction(1, 2), Fraction(1, 10)]}),
+    joint(
+        "one",
+        {
+            "x": [Fraction(1, 10), Fraction(3, 10), Fraction(1)],
+            "y": [Fraction(2), Fraction(1, 2), Fraction(1, 10)],
+        },
+    ),
     joint("two", {"x": [0.25, 1 / 3], "y": [0.5, 1.5], "z": [0.0, 0.7]}),
 )
 columns = st.sampled_from([column for table in tables for column in table.values()])
-simple_distributions: st.SearchStrategy[Distribution] = st.one_of(discrete_distributions, continuous_distributions, columns)
-mixtures = st.tuples(simple_distributions, simple_distributions).map(lambda p: Mixture(parts=((0.25, p[0]), (0.75, p[1]))))
-distributions: st.SearchStrategy[Distribution] = st.one_of(simple_distributions, simple_distributions, mixtures)
+simple_distributions: st.SearchStrategy[Distribution] = st.one_of(
+    discrete_distributions, continuous_distributions, columns
+)
+mixtures = st.tuples(simple_distributions, simple_distributions).map(
+    lambda p: Mixture(parts=((0.25, p[0]), (0.75, p[1])))
+)
+distributions: st.SearchStrategy[Distribution] = st.one_of(
+    simple_distributions, simple_distributions, mixtures
+)
 
 
 def _quantity(low: Operand) -> st.SearchStrategy[Node]:
@@ -82,17 +116,29 @@ def _quantity(low: Operand) -> st.SearchStrategy[Node]:
 
 def _speeds() -> st.SearchStrategy[Node]:
     frozen = st.sampled_from(PLACES).map(lambda p: conditional(tokens(p) > 1, 0, 1))
-    return st.one_of(st.just(ONE), st.just(ONE), _quantity(Fraction(1, 2)), frozen, st.sampled_from(PLACES).map(lambda p: tokens(p) * 0.5))
+    return st.one_of(
+        st.just(ONE),
+        st.just(ONE),
+        _quantity(Fraction(1, 2)),
+        frozen,
+        st.sampled_from(PLACES).map(lambda p: tokens(p) * 0.5),
+    )
 
 
 @st.composite
 def arcs(draw: st.DrawFn, *, immediate: bool) -> tuple[Arc, ...]:
-    """One input at least, outputs that put back what was taken, so that nets stay small and mostly alive."""
+    """One input at least, outputs that put back what was taken, so that nets stay small and mostly
+    alive.
+    """
     source, target = draw(st.sampled_from(PLACES)), draw(st.sampled_from(PLACES))
     k = draw(st.sampled_from([1, 1, 1, 2]))
     found = [takes(source, k), gives(target, k)]
     match draw(
-        st.sampled_from(["", "", "", "test", "inhibitor", "flush", "variable", "through"] if not immediate else ["", "inhibitor", "test"])
+        st.sampled_from(
+            ["", "", "", "test", "inhibitor", "flush", "variable", "through"]
+            if not immediate
+            else ["", "inhibitor", "test"]
+        )
     ):
         case "test":
             found.append(checks(draw(st.sampled_from(PLACES))))
@@ -102,7 +148,10 @@ def arcs(draw: st.DrawFn, *, immediate: bool) -> tuple[Arc, ...]:
             other = draw(st.sampled_from(PLACES))
             found = [takes(source), gives(source), flushes(other), gives(target, tokens(other))]
         case "variable":
-            found = [takes(source, call("min", tokens(source), 2)), gives(target, call("min", tokens(source), 2))]
+            found = [
+                takes(source, call("min", tokens(source), 2)),
+                gives(target, call("min", tokens(source), 2)),
+            ]
         case "through":
             other = draw(st.sampled_from(PLACES))
             found += [takes(other), gives(other)]
@@ -125,7 +174,9 @@ def timed_transitions(draw: st.DrawFn, name: str, names: tuple[str, ...]) -> Tim
             links=tuple(draw(st.sets(st.sampled_from(LINKS), min_size=1))),
             share=draw(st.one_of(st.just(ONE), _quantity(1))),
             cap=draw(st.sampled_from([None, Fraction(1), Fraction(1, 2)])),
-            latency=draw(st.sampled_from([Fraction(0), Fraction(0), Fraction(1, 10), Fraction(1, 4)])),
+            latency=draw(
+                st.sampled_from([Fraction(0), Fraction(0), Fraction(1, 10), Fraction(1, 4)])
+            ),
         )
     servers: Servers = draw(st.sampled_from([1, 1, 2, 3, INFINITE]))
     return Timed(
@@ -140,7 +191,9 @@ def timed_transitions(draw: st.DrawFn, name: str, names: tuple[str, ...]) -> Tim
         transfer=transfer,
         priority=draw(st.sampled_from([1, 1, 2])),
         weight=draw(_quantity(1)),
-        resets=draw(st.one_of(st.just(()), st.just(()), st.sampled_from(names).map(lambda n: (n,)))),
+        resets=draw(
+            st.one_of(st.just(()), st.just(()), st.sampled_from(names).map(lambda n: (n,)))
+        ),
     )
 
 
@@ -162,10 +215,22 @@ def random_nets(draw: st.DrawFn) -> Net:
     count = draw(st.integers(2, 6))
     names = tuple(f"t{i}" for i in range(count))
     transitions: list[Transition] = [draw(timed_transitions(n, names)) for n in names]
-    transitions += [draw(immediate_transitions(f"i{k}", names)) for k in range(draw(st.integers(0, 2)))]
+    transitions += [
+        draw(immediate_transitions(f"i{k}", names)) for k in range(draw(st.integers(0, 2)))
+    ]
     return Net(
-        places=tuple(Place(name=p, initial=draw(st.integers(0, 3)), capacity=draw(st.sampled_from([None, None, 6]))) for p in PLACES),
-        links=tuple(Link(name=n, capacity=draw(st.sampled_from([Fraction(1), Fraction(3, 2)]))) for n in LINKS),
+        places=tuple(
+            Place(
+                name=p,
+                initial=draw(st.integers(0, 3)),
+                capacity=draw(st.sampled_from([None, None, 6])),
+            )
+            for p in PLACES
+        ),
+        links=tuple(
+            Link(name=n, capacity=draw(st.sampled_from([Fraction(1), Fraction(3, 2)])))
+            for n in LINKS
+        ),
         transitions=tuple(draw(st.permutations(transitions))),
     )
 

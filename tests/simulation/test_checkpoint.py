@@ -23,7 +23,9 @@ from spn.simulation.streams import Simulator
 
 @pytest.fixture(autouse=True, scope="module")
 def _kernels() -> None:
-    """Loaded before all runs: one that begins in plain Python may differ from another in the last bits."""
+    """Loaded before all runs: one that begins in plain Python may differ from another in the last
+    bits.
+    """
     load_kernels()
 
 
@@ -56,7 +58,17 @@ def goes_on(run: Callable[[Path], Result], files: list[bytes], path: Path, alone
     whole = run(path)
     assert told(whole) == told(alone)
     assert len(files) > 1
-    for k in sorted({0, 1, len(files) // 3, len(files) // 2, 2 * len(files) // 3, len(files) - 2, len(files) - 1}):
+    for k in sorted(
+        {
+            0,
+            1,
+            len(files) // 3,
+            len(files) // 2,
+            2 * len(files) // 3,
+            len(files) - 2,
+            len(files) - 1,
+        }
+    ):
         path.write_bytes(files[k])
         assert told(run(path)) == told(alone), f"file {k} of {len(files)}"
 
@@ -74,7 +86,8 @@ ASKED = {
     "passages": "measure m = E(time until #b == 2)\nmeasure q = quantile(0.9, time until #b == 2)",
     "times": "measure m = E(#a) at 3 s\nmeasure t = throughput(go) over 1 s..5 s",
     "quantiles": "measure q = quantile(0.9, #b)",
-    "several sorts": "measure l = E(#b)\nmeasure m = E(#a) at 3 s\nmeasure p = E(time until #b == 2)",
+    "several sorts": "measure l = E(#b)\nmeasure m = E(#a) at 3 s\nmeasure p = E(time until #b "
+    "== 2)",
 }
 
 SMALL = """
@@ -102,7 +115,9 @@ measure rate  = throughput(y_out)
 IN_PYTHON = ("batches", "clocks", "replications")
 
 
-@pytest.mark.parametrize(("case", "engine"), [*((c, "auto") for c in CASES), *((c, "python") for c in IN_PYTHON)])
+@pytest.mark.parametrize(
+    ("case", "engine"), [*((c, "auto") for c in CASES), *((c, "python") for c in IN_PYTHON)]
+)
 def test_every_kind_of_run(case: str, engine: Any, files: list[bytes], tmp_path: Path) -> None:
     name, options = CASES[case]
     model = spn.load(name)
@@ -114,7 +129,9 @@ def test_every_kind_of_run(case: str, engine: Any, files: list[bytes], tmp_path:
     goes_on(run, files, tmp_path / "run.ckpt", run(None))
 
 
-@pytest.mark.parametrize("case", ["passages", "times", "quantiles", "several sorts", "classes of unknown chances"])
+@pytest.mark.parametrize(
+    "case", ["passages", "times", "quantiles", "several sorts", "classes of unknown chances"]
+)
 def test_every_kind_of_question(case: str, files: list[bytes], tmp_path: Path) -> None:
     model = spn.parse(ENDS if case not in ASKED else SMALL + ASKED[case])
 
@@ -127,7 +144,12 @@ def test_every_kind_of_question(case: str, files: list[bytes], tmp_path: Path) -
 def test_nothing_is_simulated_twice(tmp_path: Path) -> None:
     """A run that is done is not run again: no trajectory takes a step."""
     model, path = spn.load("basics/mm1k.spn"), tmp_path / "run.ckpt"
-    options: dict[str, Any] = {"seed": 1, "precision": 0.1, "estimator": "batches", "checkpoint": path}
+    options: dict[str, Any] = {
+        "seed": 1,
+        "precision": 0.1,
+        "estimator": "batches",
+        "checkpoint": path,
+    }
     first = spn.simulate(model, **options)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Simulator, "run", None)
@@ -161,11 +183,15 @@ def test_histograms(files: list[bytes], tmp_path: Path) -> None:
 
 
 def test_limits_may_be_raised(tmp_path: Path) -> None:
-    """What was done under a lower limit on firings is used, and the answer is that of the higher limit."""
+    """What was done under a lower limit on firings is used, and the answer is that of the higher
+    limit.
+    """
     model, path = spn.load("basics/mm1k.spn"), tmp_path / "run.ckpt"
     options: dict[str, Any] = {"precision": 0.05, "seed": 9, "estimator": "batches"}
     assert not spn.simulate(model, checkpoint=path, max_firings=200_000, **options).converged
-    assert told(spn.simulate(model, checkpoint=path, **options)) == told(spn.simulate(model, **options))
+    assert told(spn.simulate(model, checkpoint=path, **options)) == told(
+        spn.simulate(model, **options)
+    )
 
 
 def test_killed_at_any_moment(tmp_path: Path) -> None:
@@ -180,7 +206,9 @@ print(spn.simulate(spn.load("basics/mm1k.spn"), checkpoint={str(path)!r}, **opti
 """
     kills = 0
     for seconds in (*(0.3 + 0.3 * k for k in range(4)), None):
-        process = subprocess.Popen([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True)
+        process = subprocess.Popen(
+            [sys.executable, "-c", script], stdout=subprocess.PIPE, text=True
+        )
         if seconds is None:
             out, _ = process.communicate(timeout=120)
             break
@@ -197,7 +225,7 @@ print(spn.simulate(spn.load("basics/mm1k.spn"), checkpoint={str(path)!r}, **opti
     assert out.strip() == str(alone.to_dict()["measures"])
 
 
-# --- files that are of no use -----------------------------------------------------------------------------------------------------
+# --- files that are of no use ---------------------------------------------------------------------
 
 MODEL = spn.parse(SMALL + "measure m = E(#a)")
 
@@ -223,9 +251,9 @@ def test_of_another_run(kept: Path) -> None:
     other = spn.parse(SMALL.replace("1/s", "2/s") + "measure m = E(#a)")
     assert "its model is" in refused(other, kept, **asked)
     assert "its model is" in refused(spn.parse(SMALL + "measure m = E(#b)"), kept, **asked)
-    assert "E0720" in refused(MODEL, kept, **{**asked, "seed": 2}) and "its seed is 1, not 2" in refused(
+    assert "E0720" in refused(
         MODEL, kept, **{**asked, "seed": 2}
-    )
+    ) and "its seed is 1, not 2" in refused(MODEL, kept, **{**asked, "seed": 2})
     assert "its precision is 0.2, not 0.1" in refused(MODEL, kept, **{**asked, "precision": 0.1})
     assert "its horizon is None, not 5.0" in refused(MODEL, kept, **asked, horizon=5.0)
     assert spn.simulate(MODEL, checkpoint=kept, n_jobs=1, max_seconds=7, **asked).converged
@@ -264,5 +292,7 @@ def test_a_full_disk_later_on(kept: Path, monkeypatch: pytest.MonkeyPatch) -> No
 
     monkeypatch.setattr(checkpoint, "_replace", full)
     result = spn.simulate(MODEL, seed=1, precision=0.2, checkpoint=kept)
-    assert result.converged and any("could not be written (No space left on device)" in n for n in result.notes)
+    assert result.converged and any(
+        "could not be written (No space left on device)" in n for n in result.notes
+    )
     assert kept.read_bytes() == before

@@ -1,4 +1,6 @@
-"""Runs with common random numbers: the kernel makes those of plain Python to the last bit; works that run out."""
+"""Runs with common random numbers: the kernel makes those of plain Python to the last bit; works
+that run out.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,13 @@ import spn.simulation.common_random_numbers as module
 from spn.core.compiled import compile_net
 from spn.core.model import Model
 from spn.simulation import load_kernels
-from spn.simulation.common_random_numbers import Key, PairedRuns, TimeWindow, Works, run_replications
+from spn.simulation.common_random_numbers import (
+    Key,
+    PairedRuns,
+    TimeWindow,
+    Works,
+    run_replications,
+)
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.recorded import FIRST, recordable
@@ -39,24 +47,37 @@ measure used = utilisation(line)
 def runs(model: Model, seed: int, horizon: float = 60.0) -> PairedRuns:
     span = TimeWindow(horizon=horizon, warmup=5.0, seed=seed)
     wanted = required_primitives([m.body for m in model.measures], model)
-    return PairedRuns(model, model.measures, wanted, span, Control(n_jobs=1, max_seconds=600, max_firings=math.inf))
+    return PairedRuns(
+        model,
+        model.measures,
+        wanted,
+        span,
+        Control(n_jobs=1, max_seconds=600, max_firings=math.inf),
+    )
 
 
 def test_the_kernel_makes_the_same_runs() -> None:
-    """Every distribution, a link with latency, choices, ties, memory: rows are equal up to rounding."""
+    """Every distribution, a link with latency, choices, ties, memory: rows are equal up to
+    rounding.
+    """
     load_kernels()
     model = spn.parse(MANY)
     compiled, python = runs(model, 1), runs(model, 1)
     python.simulator.engine, compiled.simulator.engine = "python", "compiled"
     for k in range(12):
-        assert python.row(k) == pytest.approx(compiled.row(k), rel=1e-12)  # integrals are summed in another order
+        # integrals are summed in another order
+        assert python.row(k) == pytest.approx(compiled.row(k), rel=1e-12)
     assert python.firings == compiled.firings > 3000
-    assert compiled._recorder is not None and max(compiled._recorder.counts.values()) > FIRST  # lists that were too short were made longer
+    # lists that were too short were made longer
+    assert compiled._recorder is not None and max(compiled._recorder.counts.values()) > FIRST
 
 
 def test_what_is_not_recorded() -> None:
     """A distribution of several parts goes to plain Python, even where the kernel is asked for."""
-    model = spn.parse("place p = 1\ntimed t : p -> p ~ mix(0.5: det(1 s), 0.5: exp(mean = 1 s))\nmeasure r = throughput(t)")
+    model = spn.parse(
+        "place p = 1\ntimed t : p -> p ~ mix(0.5: det(1 s), 0.5: exp(mean = 1 s))\nmeasure r = "
+        "throughput(t)"
+    )
     assert not recordable(model.net, compile_net(model.net))
     asked = runs(model, 2)
     asked.simulator.engine = "compiled"
@@ -64,19 +85,32 @@ def test_what_is_not_recorded() -> None:
 
 
 def test_streams_are_reproducible_and_differ_between_replications() -> None:
-    first, again, other = (Works((1, replication), "t", lambda u: u).next() for replication in (2, 2, 3))
+    first, again, other = (
+        Works((1, replication), "t", lambda u: u).next() for replication in (2, 2, 3)
+    )
     assert first == again != other
 
 
 def test_models_with_equal_names_get_equal_works() -> None:
-    """Of a distribution twice as long the works are twice as long: half as many of them in the same time, about."""
-    fast, slow = (spn.parse(f"place p = 1\ntimed t : p -> p ~ gamma(mean = {m} s, cv = 0.3)\nmeasure r = throughput(t)") for m in (1, 2))
+    """Of a distribution twice as long the works are twice as long: half as many of them in the same
+    time, about.
+    """
+    fast, slow = (
+        spn.parse(
+            f"place p = 1\ntimed t : p -> p ~ gamma(mean = {m} s, cv = 0.3)\nmeasure r = "
+            "throughput(t)"
+        )
+        for m in (1, 2)
+    )
     a, b = runs(fast, 4, horizon=500.0), runs(slow, 4, horizon=1000.0)
-    assert a.row(0)[0] * 495 == pytest.approx(b.row(0)[0] * 995, abs=8)  # the same works, but for the warm-up
+    # the same works, but for the warm-up
+    assert a.row(0)[0] * 495 == pytest.approx(b.row(0)[0] * 995, abs=8)
 
 
 def test_threads_make_the_same_runs_and_limits_end_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    """40 replications by two threads and by one are equal; an interruption in the midst keeps those before it."""
+    """40 replications by two threads and by one are equal; an interruption in the midst keeps those
+    before it.
+    """
     load_kernels()
     model = spn.parse(MANY)
     one, two = runs(model, 5, horizon=20.0), runs(model, 5, horizon=20.0)

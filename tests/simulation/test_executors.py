@@ -11,7 +11,13 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from concurrent.futures import BrokenExecutor, Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import (
+    BrokenExecutor,
+    Executor,
+    Future,
+    ProcessPoolExecutor,
+    ThreadPoolExecutor,
+)
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -95,9 +101,13 @@ def processes() -> Iterator[Executor]:
 @pytest.fixture(scope="module")
 def client() -> Iterator[Any]:
     """Two worker processes of a Dask cluster on the loopback device."""
-    distributed = pytest.importorskip("distributed", reason="Dask's distributed is not installed: pip install 'spn[cluster]'")
+    distributed = pytest.importorskip(
+        "distributed", reason="Dask's distributed is not installed: pip install 'spn[cluster]'"
+    )
     with (
-        distributed.LocalCluster(n_workers=2, threads_per_worker=1, processes=True, dashboard_address=None) as cluster,
+        distributed.LocalCluster(
+            n_workers=2, threads_per_worker=1, processes=True, dashboard_address=None
+        ) as cluster,
         distributed.Client(cluster) as client,
     ):
         yield client
@@ -123,7 +133,13 @@ def test_units_of_a_moment(threads: Executor, monkeypatch: pytest.MonkeyPatch) -
 
 def test_a_worker_killed_in_mid_run(client: Any) -> None:
     model = spn.load("basics/mm1k.spn")
-    options: dict[str, Any] = {"seed": 8, "replications": 60, "horizon": 100_000.0, "engine": "compiled", "max_seconds": 300}
+    options: dict[str, Any] = {
+        "seed": 8,
+        "replications": 60,
+        "horizon": 100_000.0,
+        "engine": "compiled",
+        "max_seconds": 300,
+    }
     killed: list[int] = []
 
     def kill(_: object) -> None:
@@ -138,12 +154,20 @@ def test_a_worker_killed_in_mid_run(client: Any) -> None:
 
 
 @pytest.mark.parametrize("kind", ["threads", "processes", "client"])
-def test_a_zero_time_loop_is_the_error_that_it_is_here(kind: str, request: pytest.FixtureRequest) -> None:
+def test_a_zero_time_loop_is_the_error_that_it_is_here(
+    kind: str, request: pytest.FixtureRequest
+) -> None:
     model = spn.parse(LOOP)
     with pytest.raises(SemanticsError) as here:
         spn.simulate(model, seed=1, engine="compiled", replications=10)
     with pytest.raises(SemanticsError) as there:
-        spn.simulate(model, seed=1, engine="compiled", replications=10, executor=request.getfixturevalue(kind))
+        spn.simulate(
+            model,
+            seed=1,
+            engine="compiled",
+            replications=10,
+            executor=request.getfixturevalue(kind),
+        )
     assert there.value.diagnostics[0].code == here.value.diagnostics[0].code == "E0701"
 
 
@@ -159,19 +183,47 @@ def test_sweeps_and_comparisons(kind: str, request: pytest.FixtureRequest) -> No
     executor = request.getfixturevalue(kind)
     swept = spn.parse(SWEPT)
     options: dict[str, Any] = {"seed": 2, "precision": 0.1}
-    here, there = sweep(swept, "simulate", **options), sweep(swept, "simulate", executor=executor, **options)
-    assert [told(r.result) for t in there for r in t.rows] == [told(r.result) for t in here for r in t.rows]
-    assert [r.parameters for t in there for r in t.rows] == [r.parameters for t in here for r in t.rows]
+    here, there = (
+        sweep(swept, "simulate", **options),
+        sweep(swept, "simulate", executor=executor, **options),
+    )
+    assert [told(r.result) for t in there for r in t.rows] == [
+        told(r.result) for t in here for r in t.rows
+    ]
+    assert [r.parameters for t in there for r in t.rows] == [
+        r.parameters for t in here for r in t.rows
+    ]
     files = [ROOT / "models/basics/mm1k.spn", ROOT / "models/basics/md1k.spn"]
     asked: dict[str, Any] = {"measure": "mean", "seed": 2, "precision": 0.1, "method": "simulate"}
-    rows = [compare(files, ("arrivals", ["0.5/s"]), **asked, **by).rows for by in ({}, {"executor": executor})]
+    rows = [
+        compare(files, ("arrivals", ["0.5/s"]), **asked, **by).rows
+        for by in ({}, {"executor": executor})
+    ]
     assert [replace(r, seconds=0.0) for r in rows[0]] == [replace(r, seconds=0.0) for r in rows[1]]
 
 
-def test_on_the_command_line(client: Any, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_on_the_command_line(
+    client: Any, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
     def asked(*more: str) -> dict[str, Any]:
         model = str(ROOT / "models/basics/md1k.spn")
-        assert main(["simulate", model, "--seed", "3", "--horizon", "2000", "--precision", "2%", "--json", *more]) == 0
+        assert (
+            main(
+                [
+                    "simulate",
+                    model,
+                    "--seed",
+                    "3",
+                    "--horizon",
+                    "2000",
+                    "--precision",
+                    "2%",
+                    "--json",
+                    *more,
+                ]
+            )
+            == 0
+        )
         data = json.loads(capsys.readouterr().out)
         del data["seconds"]
         return data
@@ -182,19 +234,28 @@ def test_on_the_command_line(client: Any, capsys: pytest.CaptureFixture[str], tm
 
 def test_an_mpi_pool(tmp_path: Path) -> None:
     pytest.importorskip("mpi4py", reason="mpi4py is not installed")
-    mpiexec = shutil.which("mpiexec", path=f"{Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}")
+    mpiexec = shutil.which(
+        "mpiexec", path=f"{Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}"
+    )
     if mpiexec is None:
         pytest.skip("there is no mpiexec")
     script = tmp_path / "by_mpi.py"
     script.write_text(BY_MPI)
     command = [mpiexec, "-n", "3", sys.executable, "-m", "mpi4py.futures", str(script)]
-    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=120, env={**os.environ, "PYTHONPATH": str(ROOT)})
+    done = subprocess.run(
+        command,
+        check=False,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+    )
     name, options = CASES["replications"]
     here = spn.simulate(spn.load(name), seed=3, engine="compiled", **options).to_dict()["measures"]
     assert json.loads(done.stdout) == json.loads(json.dumps(here)), done.stderr
 
 
-# --- what goes wrong --------------------------------------------------------------------------------------------------------------
+# --- what goes wrong ------------------------------------------------------------------------------
 
 
 class Breaking(Executor):
@@ -247,13 +308,20 @@ def double(x: int) -> int:
 
 def test_lost_units_are_done_again_and_counted_once() -> None:
     taken: list[tuple[int, int]] = []
-    run_units(make_backend(Forgetful(2)), [WorkUnit(double, (x,)) for x in range(9)], Patient(), lambda k, y: taken.append((k, y)))
+    run_units(
+        make_backend(Forgetful(2)),
+        [WorkUnit(double, (x,)) for x in range(9)],
+        Patient(),
+        lambda k, y: taken.append((k, y)),
+    )
     assert sorted(taken) == [(k, 2 * k) for k in range(9)]
 
 
 def test_what_is_lost_again_and_again_is_given_up() -> None:
     with pytest.raises(AnalysisError, match=r"E0726.*lost with its worker 4 times"):
-        run_units(make_backend(Forgetful(99)), [WorkUnit(double, (1,))], Patient(), lambda _k, _y: None)
+        run_units(
+            make_backend(Forgetful(99)), [WorkUnit(double, (1,))], Patient(), lambda _k, _y: None
+        )
 
 
 def fails(x: int) -> int:
@@ -261,7 +329,10 @@ def fails(x: int) -> int:
 
 
 def test_a_unit_that_fails() -> None:
-    with ThreadPoolExecutor(1) as pool, pytest.raises(AnalysisError, match=r"E0727.*No module named 'spn'"):
+    with (
+        ThreadPoolExecutor(1) as pool,
+        pytest.raises(AnalysisError, match=r"E0727.*No module named 'spn'"),
+    ):
         run_units(make_backend(pool), [WorkUnit(fails, (1,))], Patient(), lambda _k, _y: None)
 
 
@@ -278,14 +349,23 @@ def test_an_interruption_keeps_what_is_done(threads: Executor) -> None:
         if len(seen) > 3:
             raise KeyboardInterrupt
 
-    result = spn.simulate(spn.load("basics/mm1k.spn"), seed=1, precision=1e-6, engine="compiled", executor=threads, progress=interrupt)
+    result = spn.simulate(
+        spn.load("basics/mm1k.spn"),
+        seed=1,
+        precision=1e-6,
+        engine="compiled",
+        executor=threads,
+        progress=interrupt,
+    )
     assert result.details["interrupted"] and not result.converged
     assert result.measures["mean"].value == pytest.approx(2.97, rel=0.2)
 
 
 @pytest.mark.parametrize("address", ["tcp://127.0.0.1:9", "nonsense://x"])
 def test_nobody_there(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    pytest.importorskip("distributed", reason="Dask's distributed is not installed: pip install 'spn[cluster]'")
+    pytest.importorskip(
+        "distributed", reason="Dask's distributed is not installed: pip install 'spn[cluster]'"
+    )
     from spn.simulation import executors
 
     monkeypatch.setattr(executors, "REACH", 1.0)

@@ -1,4 +1,6 @@
-"""Whole trajectories: each firing follows from the one before, the averages are those of the simulation, files hold the same."""
+"""Whole trajectories: each firing follows from the one before, the averages are those of the
+simulation, files hold the same.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +42,9 @@ measure mean = E(#c)
 @pytest.mark.parametrize("text", [QUEUE, CHOICE])
 @pytest.mark.parametrize("engine", ["python", "compiled"])
 def test_a_path_is_the_trajectory(text: str, engine: str) -> None:
-    """Every marking is that of firing the transition in the marking before; the integral along the path is the simulation's."""
+    """Every marking is that of firing the transition in the marking before; the integral along the
+    path is the simulation's.
+    """
     model = spn.parse(text)
     found = spn.path(model, 50.0, seed=3, engine=engine)  # type: ignore[arg-type]
     same = trajectory(model, 50.0, 3)
@@ -53,17 +57,25 @@ def test_a_path_is_the_trajectory(text: str, engine: str) -> None:
         before = semantics.fire(r, t, before)
         assert before == tuple(after)
     times, tokens = found.tokens("queue" if text is QUEUE else "c")
-    assert float((np.diff(times) * tokens[:-1]).sum()) / 50 == pytest.approx(same.measures["mean"], rel=1e-12)
+    assert float((np.diff(times) * tokens[:-1]).sum()) / 50 == pytest.approx(
+        same.measures["mean"], rel=1e-12
+    )
     with pytest.raises(KeyError, match="nix"):
         found.tokens("nix")
 
 
 def test_a_path_that_ends() -> None:
-    """One firing, after which nothing happens; one that a limit ends; an initial marking that vanishes."""
+    """One firing, after which nothing happens; one that a limit ends; an initial marking that
+    vanishes.
+    """
     model = spn.parse("units none place s = 1, a, b immediate i : s -> a timed t : a -> b ~ det(2)")
     found = spn.path(model, 10.0, seed=1)
     assert (found.initial, found.ending, found.time) == ((0, 1, 0), StopReason.STILL, 10.0)
-    assert (found.times.tolist(), found.fired.tolist(), found.markings.tolist()) == ([2.0], [1], [[0, 0, 1]])
+    assert (found.times.tolist(), found.fired.tolist(), found.markings.tolist()) == (
+        [2.0],
+        [1],
+        [[0, 0, 1]],
+    )
     cut = spn.path(spn.parse(QUEUE), 1e9, seed=1, max_firings=5000)
     assert cut.ending is StopReason.FIRINGS and len(cut.times) == 5000 and cut.time == cut.times[-1]
     empty = spn.path(spn.parse("units none place a = 1, b timed t : a -> b ~ det(2)"), 1.0, seed=1)
@@ -90,7 +102,9 @@ def test_parquet(tmp_path: Path) -> None:
     written = spn.write_path(model, file, 300.0, seed=4)
     found = spn.path(model, 300.0, seed=4)
     table = parquet.read_table(file).to_pydict()
-    assert list(table) == ["time", "transition", "a", "b", "c", "d"] and written.firings == len(found.times)
+    assert list(table) == ["time", "transition", "a", "b", "c", "d"] and written.firings == len(
+        found.times
+    )
     assert table["time"] == [0.0, *found.times.tolist()]
     assert table["transition"] == [None, *(found.transitions[t] for t in found.fired)]
     assert table["c"] == [0, *found.markings[:, 2].tolist()]
@@ -121,6 +135,10 @@ def test_the_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None
     assert main([*common, str(file), "--horizon", "1000000", "--max-firings", "100"]) == 3
     assert "note: stopped after 100 firings" in capsys.readouterr().out
     assert len(file.read_text().splitlines()) == 102
-    for wrong in ([str(file)], [str(tmp_path / "run.txt"), "--horizon", "1"], [str(tmp_path / "no" / "run.csv"), "--horizon", "1"]):
+    for wrong in (
+        [str(file)],
+        [str(tmp_path / "run.txt"), "--horizon", "1"],
+        [str(tmp_path / "no" / "run.csv"), "--horizon", "1"],
+    ):
         assert main([*common, *wrong]) in (2, 3)
         assert "error[E0" in capsys.readouterr().err

@@ -1,4 +1,5 @@
-"""Joint distributions in simulation: the parts of a recorded step stay together, against closed forms; both engines draw the same.
+"""Joint distributions in simulation: the parts of a recorded step stay together, against closed
+forms; both engines draw the same.
 
 Tests that compare with a chance of failing state it; their seeds are fixed.
 """
@@ -22,7 +23,14 @@ from spn.core.net.model import Net, Place, Timed
 from spn.core.result import Estimate
 from spn.io.loading import parse
 from spn.simulation import simulate
-from spn.simulation.common_random_numbers import Synchronised, choice_name, choice_words, row_name, uniform_source, work_name
+from spn.simulation.common_random_numbers import (
+    Synchronised,
+    choice_name,
+    choice_words,
+    row_name,
+    uniform_source,
+    work_name,
+)
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
@@ -34,7 +42,10 @@ from tests.simulation.nets import gives, takes
 
 ROWS = [(10, 20), (30, 70), (12, 25), (11, 30)]  # ms
 FORWARD, BACKWARD = (tuple(Fraction(row[k], 1000) for row in ROWS) for k in (0, 1))
-STEP = f"dist step = joint(forward = [{', '.join(f'{a} ms' for a, _ in ROWS)}], backward = [{', '.join(f'{b} ms' for _, b in ROWS)}])"
+STEP = (
+    f"dist step = joint(forward = [{', '.join(f'{a} ms' for a, _ in ROWS)}], backward = "
+    f"[{', '.join(f'{b} ms' for _, b in ROWS)}])"
+)
 FAR = 4.9  # standard errors: one test in a million fails by chance
 
 
@@ -45,8 +56,16 @@ def chain(n: int = 1) -> Net:
         distribution = joint(f"w{i}", {"forward": FORWARD, "backward": BACKWARD})
         places += [Place(name=f"a{i}", initial=1), Place(name=f"b{i}")]
         transitions += [
-            Timed(name=f"f{i}", distribution=distribution["forward"], arcs=(takes(f"a{i}"), gives(f"b{i}"))),
-            Timed(name=f"b{i}", distribution=distribution["backward"], arcs=(takes(f"b{i}"), gives(f"a{i}"))),
+            Timed(
+                name=f"f{i}",
+                distribution=distribution["forward"],
+                arcs=(takes(f"a{i}"), gives(f"b{i}")),
+            ),
+            Timed(
+                name=f"b{i}",
+                distribution=distribution["backward"],
+                arcs=(takes(f"b{i}"), gives(f"a{i}")),
+            ),
         ]
     return Net(places=tuple(places), transitions=tuple(transitions))
 
@@ -62,7 +81,9 @@ def firing_times(engine: Trajectory | CompiledTrajectory, firings: int) -> np.nd
 def engines(net: Net, seed: int) -> tuple[CompiledTrajectory, Trajectory]:
     wanted = (FiringRate("f0"), TimeAverage(tokens("a0")))
     compiled = prepare(net, wanted)
-    return CompiledTrajectory(compiled, wanted, np.random.default_rng(seed)), Trajectory(compiled, wanted, np.random.default_rng(seed))
+    return CompiledTrajectory(compiled, wanted, np.random.default_rng(seed)), Trajectory(
+        compiled, wanted, np.random.default_rng(seed)
+    )
 
 
 def test_parts_of_a_step_are_those_of_one_recorded_step() -> None:
@@ -72,7 +93,8 @@ def test_parts_of_a_step_are_those_of_one_recorded_step() -> None:
     parts = np.diff(np.concatenate(([0.0], times))).reshape(-1, 2)
     found = {(round(a * 1000), round(b * 1000)) for a, b in parts}
     assert found == set(ROWS)
-    # Rows are drawn uniformly: counts of 2000 draws, chi-squared with 3 degrees of freedom, beyond 30.7 once in a million.
+    # Rows are drawn uniformly: counts of 2000 draws, chi-squared with 3 degrees of freedom, beyond
+    # 30.7 once in a million.
     counts = np.unique(np.round(parts[:, 0] * 1000), return_counts=True)[1]
     assert ((counts - 500) ** 2 / 500).sum() < 30.7
 
@@ -85,7 +107,9 @@ def test_variance_of_a_step_has_the_covariance_of_its_parts() -> None:
     assert abs(steps.mean() - sums.mean()) < FAR * math.sqrt(variance / n)
     fourth = ((sums - sums.mean()) ** 4).mean()
     assert abs(steps.var() - variance) < FAR * math.sqrt((fourth - variance**2) / n)
-    apart = np.array([float(v) for v in FORWARD]).var() + np.array([float(v) for v in BACKWARD]).var()
+    apart = (
+        np.array([float(v) for v in FORWARD]).var() + np.array([float(v) for v in BACKWARD]).var()
+    )
     assert variance > 1.5 * apart  # which independent parts would miss
 
 
@@ -109,12 +133,17 @@ measure rate = throughput(barrier)
 
 
 def test_workers_have_rows_of_their_own() -> None:
-    """The mean round is that of the larger of two independent steps, whose parts are correlated. False alarm: 1e-3 by the interval."""
+    """The mean round is that of the larger of two independent steps, whose parts are correlated.
+    False alarm: 1e-3 by the interval.
+    """
     sums = [a + b for a, b in ROWS]
     mean = sum(max(x, y) for x, y in product(sums, sums)) / len(sums) ** 2 / 1000
-    found = simulate(parse(STEP + BARRIER), seed=3, precision=0.005, confidence=0.999).measures["rate"]
+    found = simulate(parse(STEP + BARRIER), seed=3, precision=0.005, confidence=0.999).measures[
+        "rate"
+    ]
     assert inside(found, 1 / mean)
-    apart = [a + b for a, b in product(FORWARD, BACKWARD)]  # forward and backward of different steps
+    # forward and backward of different steps
+    apart = [a + b for a, b in product(FORWARD, BACKWARD)]
     other = float(sum(max(x, y) for x, y in product(apart, apart))) / len(apart) ** 2
     assert not inside(found, 1 / other)
 
@@ -130,22 +159,35 @@ measure rate = throughput(meet)
 
 
 def test_the_larger_of_two_parts_of_one_step() -> None:
-    """E max(X, Y) of correlated X, Y; here backward is always the larger. False alarm: 1e-3 by the interval."""
+    """E max(X, Y) of correlated X, Y; here backward is always the larger. False alarm: 1e-3 by the
+    interval.
+    """
     mean = sum(max(row) for row in ROWS) / len(ROWS) / 1000
-    found = simulate(parse(STEP + PARALLEL), seed=4, precision=0.005, confidence=0.999).measures["rate"]
+    found = simulate(parse(STEP + PARALLEL), seed=4, precision=0.005, confidence=0.999).measures[
+        "rate"
+    ]
     assert inside(found, 1 / mean)
 
 
 def test_one_column_alone_is_an_empirical_distribution() -> None:
-    text = STEP + " place a = 1, b timed t : a -> b ~ step.forward timed u : b -> a ~ exp(mean = 5 ms) measure rate = throughput(t)"
+    text = (
+        STEP
+        + " place a = 1, b timed t : a -> b ~ step.forward timed u : b -> a ~ exp(mean = 5 ms) "
+        "measure rate = throughput(t)"
+    )
     alone = text.replace("step.forward", f"empirical([{', '.join(f'{a} ms' for a, _ in ROWS)}])")
     for method in ("mrp", "semi-markov", "auto"):
-        assert solve(parse(text), method=method)["rate"] == pytest.approx(solve(parse(alone), method=method)["rate"], rel=1e-12)
+        assert solve(parse(text), method=method)["rate"] == pytest.approx(
+            solve(parse(alone), method=method)["rate"], rel=1e-12
+        )
     found = simulate(parse(text), seed=5, precision=0.01, confidence=0.999).measures["rate"]
     assert inside(found, 1 / (0.01575 + 0.005))
 
 
-@pytest.mark.parametrize("method", ["ctmc", "fork-join", "mrp", "semi-markov", "schedule", "phase-type", "max-plus", "meanfield"])
+@pytest.mark.parametrize(
+    "method",
+    ["ctmc", "fork-join", "mrp", "semi-markov", "schedule", "phase-type", "max-plus", "meanfield"],
+)
 def test_exact_methods_refuse_rows_by_name(method: str) -> None:
     with pytest.raises(AnalysisError) as caught:
         solve(parse(STEP + BARRIER), method=method)
@@ -160,14 +202,20 @@ def test_auto_simulates_and_bounds_take_no_mean() -> None:
 
 
 def test_an_aborted_step_begins_a_new_row() -> None:
-    """A step that is stopped half-way goes on with another recorded step, not with the rest of the first."""
+    """A step that is stopped half-way goes on with another recorded step, not with the rest of the
+    first.
+    """
     distribution = joint("w", {"forward": [1, 10], "backward": [1, 10]})
     net = Net(
         places=(Place(name="a", initial=1), Place(name="b")),
         transitions=(
             Timed(name="f0", distribution=distribution["forward"], arcs=(takes("a"), gives("b"))),
             Timed(name="b0", distribution=distribution["backward"], arcs=(takes("b"), gives("a"))),
-            Timed(name="abort", distribution=joint("x", {"y": [5]})["y"], arcs=(takes("b"), gives("a"))),
+            Timed(
+                name="abort",
+                distribution=joint("x", {"y": [5]})["y"],
+                arcs=(takes("b"), gives("a")),
+            ),
         ),
     )
     wanted = (FiringRate("f0"), TimeAverage(tokens("a")))
@@ -187,7 +235,12 @@ def test_rows_can_have_streams_of_their_own() -> None:
     streams = [(11, 12, 13, 14), (21, 22, 23, 24)]
     nothing = [(0, 0, 0, 1)] * len(net.transitions)
     fast.separate(nothing, nothing, streams)
-    slow.row_streams.update({row: Random(words) for row, words in zip(slow.compiled.clockwork.joint, streams, strict=True)})
+    slow.row_streams.update(
+        {
+            row: Random(words)
+            for row, words in zip(slow.compiled.clockwork.joint, streams, strict=True)
+        }
+    )
     assert firing_times(fast, 500).tolist() == firing_times(slow, 500).tolist()
 
 

@@ -19,23 +19,38 @@ measure lost in 1/ms = throughput(fail)
 
 
 def test_absolute_precision() -> None:
-    """0.99 firings a ms to ± 0.02 a ms, which takes so long that 0.01 is known to 3 %, but no better."""
+    """0.99 firings a ms to ± 0.02 a ms, which takes so long that 0.01 is known to 3 %, but no
+    better.
+    """
     found = simulate(parse(POOL), seed=1, absolute=0.02)
     assert found.converged
     widths = {n: (v.half_width or 0) / v.unit_factor for n, v in found.measures.items()}
     assert max(widths.values()) <= 0.02 and found.measures["lost"].unit_factor == 1000
     assert widths["bad"] > 0.01 * found["bad"]
     assert abs(found["bad"] - 0.01) < 2 * widths["bad"]
-    assert found.provenance is not None and found.provenance.options["absolute"] == 0.02 and "precision" not in found.provenance.options
+    assert (
+        found.provenance is not None
+        and found.provenance.options["absolute"] == 0.02
+        and "precision" not in found.provenance.options
+    )
 
 
 def test_either_precision_will_do() -> None:
-    """With both, each measure has to meet the one that it meets more easily: fewer firings than with either alone."""
+    """With both, each measure has to meet the one that it meets more easily: fewer firings than
+    with either alone.
+    """
     both = simulate(parse(POOL), seed=1, precision=0.01, absolute=0.001)
-    relative, absolute = simulate(parse(POOL), seed=1, precision=0.01), simulate(parse(POOL), seed=1, absolute=0.001)
-    assert both.converged and both.details["firings"] <= min(relative.details["firings"], absolute.details["firings"])
+    relative, absolute = (
+        simulate(parse(POOL), seed=1, precision=0.01),
+        simulate(parse(POOL), seed=1, absolute=0.001),
+    )
+    assert both.converged and both.details["firings"] <= min(
+        relative.details["firings"], absolute.details["firings"]
+    )
     for v in both.measures.values():
-        assert v.half_width is not None and v.half_width <= max(0.01 * v.value, 0.001 * v.unit_factor) * (1 + 1e-12)
+        assert v.half_width is not None and v.half_width <= max(
+            0.01 * v.value, 0.001 * v.unit_factor
+        ) * (1 + 1e-12)
 
 
 def test_precision_for_chosen_measures() -> None:
@@ -52,7 +67,9 @@ def test_chosen_measures_that_other_runs_answer() -> None:
     text = POOL + "measure first = E(time until #down == 1)"
     found = simulate(parse(text), seed=1, precision=0.05, precise_for=["first"])
     first = found.measures["first"]
-    assert found.converged and first.half_width is not None and first.half_width <= 0.05 * first.value
+    assert (
+        found.converged and first.half_width is not None and first.half_width <= 0.05 * first.value
+    )
     assert abs(first.value - 1e-3) < 2 * first.half_width
     assert found.measures["good"].half_width is not None
 
@@ -67,15 +84,21 @@ def test_absolute_is_above_0(options: dict[str, object]) -> None:
 def test_an_unknown_measure_proposes_the_nearest() -> None:
     with pytest.raises(AnalysisError) as e:
         simulate(parse(POOL), precise_for=["godo"])
-    assert (e.value.diagnostics[0].code, e.value.diagnostics[0].help) == ("E0201", "did you mean good?")
+    assert (e.value.diagnostics[0].code, e.value.diagnostics[0].help) == (
+        "E0201",
+        "did you mean good?",
+    )
     with pytest.raises(TypeError):
         simulate(parse(POOL), precise_for="good")
 
 
 def test_what_needs_no_precision_does_not_prolong_a_run() -> None:
-    """Workers that are hardly ever too far ahead: whether their waiting has settled does not matter to the steps. It took 11 million
-    firings until it had."""
+    """Workers that are hardly ever too far ahead: whether their waiting has settled does not matter
+    to the steps. It took 11 million firings until it had.
+    """
     model = load("models/sgd/stale_sync.spn", params={"workers": 15})
-    found = simulate(model, seed=4585032308844390387, precision=0.01, precise_for=["steps"], n_jobs=1)
+    found = simulate(
+        model, seed=4585032308844390387, precision=0.01, precise_for=["steps"], n_jobs=1
+    )
     assert found.measures["steps"].half_width <= 0.01 * found["steps"]
     assert found.details["firings"] < 3_000_000

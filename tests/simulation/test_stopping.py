@@ -1,4 +1,6 @@
-"""When a run has seen enough: values near 0, events that were never seen, undefined values, and classes in which runs end."""
+"""When a run has seen enough: values near 0, events that were never seen, undefined values, and
+classes in which runs end.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ RENEWAL = """
 """
 
 
-# --- the magnitude of terms -------------------------------------------------------------------------------------------------
+# --- the magnitude of terms -----------------------------------------------------------------------
 
 
 def test_magnitude_is_that_of_the_largest_term() -> None:
@@ -43,15 +45,22 @@ def test_magnitude_is_that_of_the_largest_term() -> None:
     assert magnitude(x) is None
     assert magnitude(2 * x / y) is None
     assert magnitude(x - y) == call("max", call("abs", x), call("abs", y))
-    assert magnitude(3 * (x - y)) == 3 * call("max", call("abs", x), call("abs", y)) or magnitude(3 * (x - y)) is not None
+    assert (
+        magnitude(3 * (x - y)) == 3 * call("max", call("abs", x), call("abs", y))
+        or magnitude(3 * (x - y)) is not None
+    )
 
 
 def test_time_averages_that_are_added_are_one_time_average() -> None:
-    """So 1 - P(up) is no difference of large terms, and a rare failure keeps its relative precision."""
+    """So 1 - P(up) is no difference of large terms, and a rare failure keeps its relative
+    precision.
+    """
     up = Average(tokens("up") > 0)
     assert magnitude(1 - up) == Average(call("abs", 1 - (tokens("up") > 0)))
     assert magnitude((Average(tokens("a")) - Average(tokens("b"))) / 2) is not None
-    assert magnitude(Average(tokens("a") - tokens("b"))) == Average(call("abs", tokens("a") - tokens("b")))
+    assert magnitude(Average(tokens("a") - tokens("b"))) == Average(
+        call("abs", tokens("a") - tokens("b"))
+    )
     assert magnitude(Average(tokens("a") - 1 > 0)) is None  # a condition is never negative
     assert magnitude(Average(tokens("a"), given="t")) is None
     assert magnitude(Utilisation("x") * Sojourn("p")) is None
@@ -76,8 +85,13 @@ def test_rounding_of_terms_that_cancel_is_nothing() -> None:
 
 def test_a_value_of_0_does_not_run_on() -> None:
     """Two equal renewal processes: the difference of their throughputs is 0."""
-    twice = RENEWAL + "place c = 1  place d  timed v : c -> d ~ uniform(0.5, 1.5)  timed w : d -> c ~ uniform(0.5, 1.5)"
-    model = spn.parse(twice + "measure gap = throughput(t) - throughput(v)  measure rate = throughput(t)")
+    twice = (
+        RENEWAL + "place c = 1  place d  timed v : c -> d ~ uniform(0.5, 1.5)  timed w : d -> c ~ "
+        "uniform(0.5, 1.5)"
+    )
+    model = spn.parse(
+        twice + "measure gap = throughput(t) - throughput(v)  measure rate = throughput(t)"
+    )
     result = simulate(model, seed=1, max_firings=3e7)
     gap = result.measures["gap"]
     assert result.converged
@@ -109,7 +123,7 @@ def test_staleness_of_a_single_worker_is_0_at_once() -> None:
     assert (staleness.value, staleness.half_width) == (0.0, 0.0)
 
 
-# --- what was never seen ----------------------------------------------------------------------------------------------------
+# --- what was never seen --------------------------------------------------------------------------
 
 
 NEVER = """
@@ -126,13 +140,16 @@ NEVER = """
 
 
 def test_what_was_never_seen_is_not_called_impossible() -> None:
-    """The second delay is longer than the first: its transition can fire by the marking, yet never does."""
+    """The second delay is longer than the first: its transition can fire by the marking, yet never
+    does.
+    """
     result = simulate(spn.parse(NEVER), seed=1)
     never, share, twice = (result.measures[n] for n in ("never", "share", "twice"))
     assert result.converged and result.details["firings"] >= FEW
     assert never.value == 0.0 and never.note
     exposure = result.details["firings"] / 2 * 2  # a cycle of two firings takes 2 s
-    assert never.half_width == pytest.approx(4 / exposure, rel=0.1)  # at 95 % the four streams weigh more than the rule of three
+    # at 95 % the four streams weigh more than the rule of three
+    assert never.half_width == pytest.approx(4 / exposure, rel=0.1)
     assert share.value == pytest.approx(1.0) and share.half_width == 0.0  # no marking has more
     assert math.isnan(twice.value)
     assert any("never" in note and "seen" in note for note in result.notes)
@@ -145,7 +162,9 @@ def test_the_rule_of_three() -> None:
 
 
 def test_a_time_average_that_never_varied_has_no_interval() -> None:
-    model = spn.parse(NEVER.replace("late : a -> b", "late : a -> b, c") + "place c  measure none = P(#c > 0)")
+    model = spn.parse(
+        NEVER.replace("late : a -> b", "late : a -> b, c") + "place c  measure none = P(#c > 0)"
+    )
     none = simulate(model, seed=1).measures["none"]
     assert (none.value, none.half_width) == (0.0, math.inf)
 
@@ -154,9 +173,14 @@ def test_expectations_of_what_never_happens(tmp_path: Path) -> None:
     """Decided as soon as the run is long enough to have seen it; not before."""
     file = tmp_path / "never.spn"
     file.write_text(NEVER + "expect never == 0 within abs 1e-4  expect never < 1e-3")
-    assert [v.outcome for v in judge(spn.load(file), by_method("simulate", 1))] == [Outcome.PASS, Outcome.PASS]
+    assert [v.outcome for v in judge(spn.load(file), by_method("simulate", 1))] == [
+        Outcome.PASS,
+        Outcome.PASS,
+    ]
     file.write_text(NEVER + "expect never == 1e-9 within 1 %")
-    assert [v.outcome for v in judge(spn.load(file), by_method("simulate", 1, max_seconds=5.0))] == [Outcome.UNDECIDED]
+    assert [
+        v.outcome for v in judge(spn.load(file), by_method("simulate", 1, max_seconds=5.0))
+    ] == [Outcome.UNDECIDED]
 
 
 def test_what_cannot_vary_is_exact_at_once() -> None:
@@ -173,15 +197,19 @@ def test_what_cannot_vary_is_exact_at_once() -> None:
 
 def test_a_rare_event_is_not_taken_for_impossible() -> None:
     """First seen after thousands of firings: an early batch without it must not end the run."""
-    model = spn.parse(RENEWAL + "place c = 1  place d  timed v : c -> d ~ det(2000)  timed w : d -> c ~ det(1)  measure m = throughput(v)")
+    model = spn.parse(
+        RENEWAL + "place c = 1  place d  timed v : c -> d ~ det(2000)  timed w : d -> c ~ det(1)  "
+        "measure m = throughput(v)"
+    )
     result = simulate(model, seed=1)
     assert result["m"] == pytest.approx(1 / 2001, rel=0.02)
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_what_recurs_like_clockwork_shows_its_spread(seed: int) -> None:
-    """Once in 2001 s, with faster noise beside it: batches that each hold the event once say nothing about how often it comes. Intervals
-    at 99 %; what is deterministic misses none."""
+    """Once in 2001 s, with faster noise beside it: batches that each hold the event once say
+    nothing about how often it comes. Intervals at 99 %; what is deterministic misses none.
+    """
     model = spn.parse(
         RENEWAL
         + "place c = 1  place d  timed v : c -> d ~ det(2000)  timed w : d -> c ~ det(1)"
@@ -194,15 +222,21 @@ def test_what_recurs_like_clockwork_shows_its_spread(seed: int) -> None:
 
 
 def test_an_undefined_measure_ends_the_run() -> None:
-    text = RENEWAL + "place z  place y  timed never : 2*a, z -> y ~ det(1)  timed fill : 3*a -> z ~ det(1)"
-    model = spn.parse(text + "measure m = E(#a | never)  measure n = throughput(never) / throughput(never)  measure o = sojourn(y)")
+    text = (
+        RENEWAL
+        + "place z  place y  timed never : 2*a, z -> y ~ det(1)  timed fill : 3*a -> z ~ det(1)"
+    )
+    model = spn.parse(
+        text + "measure m = E(#a | never)  measure n = throughput(never) / throughput(never)  "
+        "measure o = sojourn(y)"
+    )
     result = simulate(model, seed=1, max_firings=100_000)
     assert all(math.isnan(v.value) for v in result.measures.values())
     assert result.converged
     assert any("undefined" in note for note in result.notes)
 
 
-# --- classes ----------------------------------------------------------------------------------------------------------------
+# --- classes --------------------------------------------------------------------------------------
 
 RACE = """
     units none
@@ -218,7 +252,9 @@ RACE = """
 
 
 def test_chances_are_exact_where_only_memoryless_clocks_race() -> None:
-    """exp(2) against exp(2), then a chain in one of the classes; markings on the way with one candidate of any distribution are no obstacle."""
+    """exp(2) against exp(2), then a chain in one of the classes; markings on the way with one
+    candidate of any distribution are no obstacle.
+    """
     graph = marking_graph(spn.parse(RACE.format(distribution="exp(rate = 2)")).net)
     assert graph is not None
     found = chances(graph)
@@ -228,7 +264,9 @@ def test_chances_are_exact_where_only_memoryless_clocks_race() -> None:
 
 
 def test_chances_through_a_loop_on_the_way() -> None:
-    """A walk on 0..4 from 1, up with 2/3: ruin has probability ((1/2)^1 - (1/2)^4) / (1 - (1/2)^4)."""
+    """A walk on 0..4 from 1, up with 2/3: ruin has probability ((1/2)^1 - (1/2)^4) / (1 -
+    (1/2)^4).
+    """
     graph = marking_graph(
         spn.parse("""
         units none
@@ -241,7 +279,9 @@ def test_chances_through_a_loop_on_the_way() -> None:
     assert graph is not None
     found = chances(graph)
     assert found is not None
-    ruined = next(p for p, c in zip(found, graph.closed, strict=True) if next(iter(c.markings))[0] == 0)
+    ruined = next(
+        p for p, c in zip(found, graph.closed, strict=True) if next(iter(c.markings))[0] == 0
+    )
     assert ruined == pytest.approx((0.5 - 0.5**4) / (1 - 0.5**4), rel=1e-12)
 
 
@@ -252,13 +292,22 @@ def test_exact_chances_leave_only_the_long_runs_to_estimate() -> None:
     assert result.measures["left"].half_width == 0.0 and result["left"] == pytest.approx(1.5)
     assert result["rate"] == pytest.approx(0.5 / 3, rel=0.02)
     assert result.details["firings"] < 1e6
-    assert [(c.kind, c.probability) for c in result.classes] == [("dead", pytest.approx(0.5)), ("recurrent", pytest.approx(0.5))]
+    assert [(c.kind, c.probability) for c in result.classes] == [
+        ("dead", pytest.approx(0.5)),
+        ("recurrent", pytest.approx(0.5)),
+    ]
 
 
 @pytest.mark.parametrize("engine", ["python", "compiled"])
 def test_chances_by_many_short_runs(engine: Any) -> None:
     """erlang(2, mean 1) is before exp(2) with probability 1/4."""
-    result = simulate(spn.parse(RACE.format(distribution="erlang(2, mean = 1)")), seed=2, precision=0.1, confidence=0.999, engine=engine)
+    result = simulate(
+        spn.parse(RACE.format(distribution="erlang(2, mean = 1)")),
+        seed=2,
+        precision=0.1,
+        confidence=0.999,
+        engine=engine,
+    )
     assert result.converged
     assert "short runs" in result.reason
     for name, right in (("rate", 0.25 / 3), ("left", 0.75 * 3)):
@@ -270,16 +319,25 @@ def test_chances_by_many_short_runs(engine: Any) -> None:
 def test_engines_and_workers_agree_on_classes() -> None:
     model = spn.parse(RACE.format(distribution="erlang(2, mean = 1)"))
     first, *others = [
-        simulate(model, seed=3, precision=0.2, n_jobs=w, engine=e).measures for w, e in ((1, "python"), (1, "compiled"), (3, "compiled"))
+        simulate(model, seed=3, precision=0.2, n_jobs=w, engine=e).measures
+        for w, e in ((1, "python"), (1, "compiled"), (3, "compiled"))
     ]
     for other in others:
         for name, v in other.items():
-            assert (v.value, v.half_width) == pytest.approx((first[name].value, first[name].half_width), rel=1e-9)
+            assert (v.value, v.half_width) == pytest.approx(
+                (first[name].value, first[name].half_width), rel=1e-9
+            )
 
 
 def test_a_class_of_tiny_chance_has_its_exact_weight() -> None:
-    text = "units none  place s = 1  place a  place b  timed x : s -> a ~ exp(rate = 1)  timed y : s -> b ~ exp(rate = 1e-7)"
-    text += "  timed p : a -> a ~ exp(rate = 3)  timed q : b -> b ~ lognormal(mean = 2, cv = 1)  measure rare = throughput(q)"
+    text = (
+        "units none  place s = 1  place a  place b  timed x : s -> a ~ exp(rate = 1)  timed y : "
+        "s -> b ~ exp(rate = 1e-7)"
+    )
+    text += (
+        "  timed p : a -> a ~ exp(rate = 3)  timed q : b -> b ~ lognormal(mean = 2, cv = 1)  "
+        "measure rare = throughput(q)"
+    )
     result = simulate(spn.parse(text), seed=1)
     assert result.converged
     assert result["rare"] == pytest.approx(0.5e-7, rel=0.03)
@@ -301,12 +359,15 @@ def test_an_absorbing_marking_needs_no_run() -> None:
     assert (only.kind, only.probability) == ("dead", 1.0)
 
 
-# --- clocks without number --------------------------------------------------------------------------------------------------
+# --- clocks without number ------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("engine", ["python", "compiled"])
 def test_more_clocks_than_memory_is_an_error(engine: Any) -> None:
-    model = spn.parse("units none  place a = 10000000000  timed t : a -> ~ erlang(k = 2, rate = 1) servers inf  measure m = throughput(t)")
+    model = spn.parse(
+        "units none  place a = 10000000000  timed t : a -> ~ erlang(k = 2, rate = 1) servers "
+        "inf  measure m = throughput(t)"
+    )
     with pytest.raises(AnalysisError, match=r"E0707.*10,000,000,000 clocks of t"):
         simulate(model, seed=1, horizon=1.0, engine=engine)
 
@@ -320,7 +381,9 @@ def test_compiling_a_kernel_costs_the_run_no_time(monkeypatch: pytest.MonkeyPatc
 
     clock = [0.0]
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
-    monkeypatch.setattr(streams, "import_module", lambda name: clock.__setitem__(0, clock[0] + 50.0))
+    monkeypatch.setattr(
+        streams, "import_module", lambda name: clock.__setitem__(0, clock[0] + 50.0)
+    )
     monkeypatch.delitem(sys.modules, streams.DIRECT_KERNELS, raising=False)
     control = Control(n_jobs=1, max_seconds=1.0, max_firings=1e9, started=0.0)
     simulator = streams.Simulator(spn.load("basics/mm1k.spn").net, (), 1, control)
@@ -328,8 +391,12 @@ def test_compiling_a_kernel_costs_the_run_no_time(monkeypatch: pytest.MonkeyPatc
     assert (clock[0], control.seconds(), control.exhausted()) == (50.0, 0.0, "")
 
 
-def test_a_first_replication_too_long_for_python_is_run_by_the_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody knows how many firings a replication over a horizon has; the answer is the same, and what was given up does not count."""
+def test_a_first_replication_too_long_for_python_is_run_by_the_kernel(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Nobody knows how many firings a replication over a horizon has; the answer is the same, and
+    what was given up does not count.
+    """
     from spn.simulation import streams
 
     asked: list[int] = []
@@ -354,7 +421,9 @@ EVADED = """units none place a = 2, b, c
 
 
 def test_a_dead_marking_that_times_exclude() -> None:
-    """Two tokens in c are dead, but the constant delays never let both get there: the net goes round for ever, t every 4."""
+    """Two tokens in c are dead, but the constant delays never let both get there: the net goes
+    round for ever, t every 4.
+    """
     model = spn.parse(EVADED)
     graph = marking_graph(model.net)
     assert graph is not None and graph.evadable and [c.absorbing for c in graph.closed] == [True]
@@ -365,22 +434,37 @@ def test_a_dead_marking_that_times_exclude() -> None:
         assert v.value == pytest.approx(exact[name], abs=(v.half_width or 0) + 1e-12)
     shares = {b.low: b.share for b in spn.histogram(model, "#a", seed=1).bins}
     assert sum(n * p for n, p in shares.items()) == pytest.approx(exact["idle"], abs=1e-2)
-    assert not marking_graph(spn.parse(EVADED.replace("det(3)", "exp(mean = 3)").replace("det(2)", "exp(mean = 2)")).net).evadable
+    assert not marking_graph(
+        spn.parse(EVADED.replace("det(3)", "exp(mean = 3)").replace("det(2)", "exp(mean = 2)")).net
+    ).evadable
 
 
 def test_replications_without_chance_do_not_take_a_cut_period_for_certain() -> None:
-    """10,000 firings are no integer of rounds of three: each of the equal replications is off by the same."""
-    round_ = "place a = 1, b, c timed t : a -> b ~ det(3) timed u : b -> c ~ det(2) timed v : c -> a ~ det(1)"
+    """10,000 firings are no integer of rounds of three: each of the equal replications is off by
+    the same.
+    """
+    round_ = (
+        "place a = 1, b, c timed t : a -> b ~ det(3) timed u : b -> c ~ det(2) timed v : c -> a "
+        "~ det(1)"
+    )
     more = "place d = 1, e timed w : d -> e ~ det(0.7) timed x : e -> d ~ det(0.4)"
     for net in (round_, f"{round_} {more}"):
-        found = simulate(spn.parse(f"units none {net} measure rate = throughput(t) measure share = P(#a > 0)"), seed=1, replications=8)
+        found = simulate(
+            spn.parse(f"units none {net} measure rate = throughput(t) measure share = P(#a > 0)"),
+            seed=1,
+            replications=8,
+        )
         for name, right in (("rate", 1 / 6), ("share", 0.5)):
             v = found.measures[name]
             assert abs(v.value - right) <= (v.half_width or 0) + 1e-12
 
 
-def test_the_clock_stands_while_any_thread_does_what_is_not_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two overlapping stretches from 3 to 20 s and from 10 to 25 s: of 30 s, 8 are the run's; in between none passes, for nobody."""
+def test_the_clock_stands_while_any_thread_does_what_is_not_counted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Two overlapping stretches from 3 to 20 s and from 10 to 25 s: of 30 s, 8 are the run's; in
+    between none passes, for nobody.
+    """
     now = [0.0]
     monkeypatch.setattr("time.monotonic", lambda: now[0])
     control = Control(n_jobs=2, max_seconds=5, max_firings=math.inf)
@@ -401,8 +485,13 @@ def test_the_clock_stands_while_any_thread_does_what_is_not_counted(monkeypatch:
 
 
 @pytest.mark.parametrize("distribution", ["exp(mean = 1)", "uniform(0.5, 1.5)"])
-@pytest.mark.parametrize("options", [{"estimator": "regenerative"}, {"estimator": "batches"}, {"horizon": 10.0, "replications": 4}])
-def test_waiting_for_the_kernel_costs_no_seconds(monkeypatch: pytest.MonkeyPatch, distribution: str, options: dict[str, Any]) -> None:
+@pytest.mark.parametrize(
+    "options",
+    [{"estimator": "regenerative"}, {"estimator": "batches"}, {"horizon": 10.0, "replications": 4}],
+)
+def test_waiting_for_the_kernel_costs_no_seconds(
+    monkeypatch: pytest.MonkeyPatch, distribution: str, options: dict[str, Any]
+) -> None:
     """The kernel's first call in a process compiles it or loads it, whichever way a run takes."""
     aside, counted = [0], []
     plain, call = Control.uncounted, CompiledTrajectory.run
@@ -421,6 +510,9 @@ def test_waiting_for_the_kernel_costs_no_seconds(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(Control, "uncounted", uncounted)
     monkeypatch.setattr(CompiledTrajectory, "run", run)
     monkeypatch.setattr(Simulator, "_compiled", lambda self: bool(counted))
-    net = f"units none place a = 1 place b timed t : a -> b ~ {distribution} timed u : b -> a ~ exp(mean = 1) measure x = throughput(t)"
+    net = (
+        f"units none place a = 1 place b timed t : a -> b ~ {distribution} timed u : b -> a ~ "
+        "exp(mean = 1) measure x = throughput(t)"
+    )
     simulate(spn.parse(net), seed=1, precision=0.1, n_jobs=1, engine="compiled", **options)
     assert counted[0] is False and counted.count(False) == 1

@@ -1,4 +1,5 @@
-"""Simulated runs as traces: read back by our own readers, with the same steps, operations, bytes and distributions.
+"""Simulated runs as traces: read back by our own readers, with the same steps, operations, bytes
+and distributions.
 
 Tests that compare with a chance of failing state it; their seeds are fixed.
 """
@@ -38,7 +39,9 @@ measure examples = 32 * rounds
 """
 
 
-def written(tmp_path: Path, text: str, horizon: float, **more: Any) -> tuple[Path, list[dict[str, Any]]]:
+def written(
+    tmp_path: Path, text: str, horizon: float, **more: Any
+) -> tuple[Path, list[dict[str, Any]]]:
     out = tmp_path / more.pop("name", "run.json")
     write_timeline(parse(text, name="ring.spn"), out, horizon, seed=3, **more)
     data = out.read_bytes()
@@ -58,11 +61,15 @@ def test_it_is_whole_and_sound(tmp_path: Path) -> None:
     for spans in slices.values():
         assert all(a[1] <= b[0] + 1e-6 for a, b in pairwise(sorted(spans)))
     flows = [e for e in events if e["ph"] in "sf"]
-    assert len(flows) % 2 == 0 and {e["id"] for e in flows if e["ph"] == "s"} == {e["id"] for e in flows if e["ph"] == "f"}
+    assert len(flows) % 2 == 0 and {e["id"] for e in flows if e["ph"] == "s"} == {
+        e["id"] for e in flows if e["ph"] == "f"
+    }
 
 
 def test_it_reads_back_with_the_same_steps(tmp_path: Path) -> None:
-    """The steps of the trace are the times between two firings of the barrier, to the nanosecond."""
+    """The steps of the trace are the times between two firings of the barrier, to the
+    nanosecond.
+    """
     out, _ = written(tmp_path, RING, 3.0, name="run.json.gz")
     run = follow(parse(RING, name="ring.spn"), 3.0, seed=3)
     fired = run.times[run.fired == run.transitions.index("barrier")]
@@ -76,10 +83,19 @@ def test_it_reads_back_with_the_same_steps(tmp_path: Path) -> None:
 def test_it_has_the_firings_of_the_same_run(tmp_path: Path) -> None:
     out, events = written(tmp_path, RING, 1.0)
     run = follow(parse(RING, name="ring.spn"), 1.0, seed=3)
-    told = [(e["args"]["transition"], round((e["ts"] + e.get("dur", 0)) * 1000)) for e in events if e["ph"] in "Xi" and "args" in e]
-    assert told == [(run.transitions[t], round(time * 1e9)) for t, time in zip(run.fired, run.times, strict=True)]
+    told = [
+        (e["args"]["transition"], round((e["ts"] + e.get("dur", 0)) * 1000))
+        for e in events
+        if e["ph"] in "Xi" and "args" in e
+    ]
+    assert told == [
+        (run.transitions[t], round(time * 1e9))
+        for t, time in zip(run.fired, run.times, strict=True)
+    ]
     sends = [e for e in events if e["name"] == "send"]
-    assert sends and all(e["args"]["bytes"] == 3_000_000 and e["dur"] == pytest.approx(4000, abs=1e-2) for e in sends)
+    assert sends and all(
+        e["args"]["bytes"] == 3_000_000 and e["dur"] == pytest.approx(4000, abs=1e-2) for e in sends
+    )
     assert read(out).origin.path == str(out)
 
 
@@ -87,15 +103,19 @@ def test_transfers_come_from_their_senders(tmp_path: Path) -> None:
     out, _ = written(tmp_path, RING, 1.0)
     trace = read(out)
     found = phases(trace)
-    assert {(trace.nodes[a], trace.nodes[b]) for a, b in zip(found.source, found.target, strict=True)} == {
+    assert {
+        (trace.nodes[a], trace.nodes[b]) for a, b in zip(found.source, found.target, strict=True)
+    } == {
         ("w[1]", "link nic[1]"),
         ("w[2]", "link nic[2]"),
     }
 
 
 def test_the_distribution_that_made_it_is_fitted_from_it(tmp_path: Path) -> None:
-    """Closed loop: the operation's distribution, by family and parameters. The mean is within 5 standard errors (false alarm 6e-7), the cv within
-    5 of its own, and the family gamma is not refuted at 1e-3."""
+    """Closed loop: the operation's distribution, by family and parameters. The mean is within 5
+    standard errors (false alarm 6e-7), the cv within 5 of its own, and the family gamma is not
+    refuted at 1e-3.
+    """
     out, _ = written(tmp_path, RING, 60.0)
     found = fit_file(out, "backward", "gamma")
     assert found.n > 4000
@@ -119,12 +139,17 @@ measure rounds = throughput(barrier)
 
 
 def test_whole_steps_go_round_the_loop(tmp_path: Path) -> None:
-    """Recorded steps, simulated, written, and read again as recorded steps are the same rows, and draw the same distribution."""
+    """Recorded steps, simulated, written, and read again as recorded steps are the same rows, and
+    draw the same distribution.
+    """
     out, _ = written(tmp_path, JOINT, 20.0)
     table = read_rows(out)
     rows = set(zip(table["forward"].tolist(), table["backward"].tolist(), strict=True))
     assert rows == {(10_000_000, 21_000_000), (30_000_000, 64_000_000), (12_000_000, 25_000_000)}
-    text = JOINT.replace("joint(forward = [10 ms, 30 ms, 12 ms], backward = [21 ms, 64 ms, 25 ms])", 'joint("run.json")')
+    text = JOINT.replace(
+        "joint(forward = [10 ms, 30 ms, 12 ms], backward = [21 ms, 64 ms, 25 ms])",
+        'joint("run.json")',
+    )
     again = parse(text, base=tmp_path).net.transitions[0]
     assert isinstance(again, Timed)
     assert again.distribution.mean() == pytest.approx(table["forward"].mean() / 1e9)
@@ -144,7 +169,9 @@ def test_several_clocks_get_several_tracks(tmp_path: Path) -> None:
 def test_what_completes_a_step(tmp_path: Path) -> None:
     _, events = written(tmp_path, RING, 1.0, step="w[1].send")
     marks = [e for e in events if e["name"].startswith("ProfilerStep#")]
-    assert len(marks) == sum(e["args"]["transition"] == "w[1].send" for e in events if e["ph"] == "X" and "args" in e)
+    assert len(marks) == sum(
+        e["args"]["transition"] == "w[1].send" for e in events if e["ph"] == "X" and "args" in e
+    )
     with pytest.raises(SpnError, match="nothing tells steps by the name round"):
         written(tmp_path, RING, 1.0, step="round")
     text = "place a = 1 timed t : a -> a ~ exp(mean = 1 s) measure e = E(#a)"
@@ -173,12 +200,20 @@ def test_limits_end_it_and_the_file_is_whole(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", sorted(file.stem for file in Path("models/sgd").glob("*.spn")))
 def test_every_mechanism_reads_back_with_the_same_steps(tmp_path: Path, name: str) -> None:
-    """The steps that our reader finds are the times between the updates in the run, to the nanosecond."""
+    """The steps that our reader finds are the times between the updates in the run, to the
+    nanosecond.
+    """
     model, out = load(f"models/sgd/{name}.spn"), tmp_path / "run.json"
     assert write_timeline(model, out, 3.0, seed=1).complete
-    events = [e for e in json.loads(out.read_text())["traceEvents"] if "transition" in e.get("args", ())]
+    events = [
+        e for e in json.loads(out.read_text())["traceEvents"] if "transition" in e.get("args", ())
+    ]
     updates = completing(model, None)
-    ends = [round((e["ts"] + e.get("dur", 0)) * 1000) for e in events if e["args"]["transition"] in updates]
+    ends = [
+        round((e["ts"] + e.get("dur", 0)) * 1000)
+        for e in events
+        if e["args"]["transition"] in updates
+    ]
     trace = read(out)
     assert [p.what for p in trace.problems] == []
     assert len(ends) > 2 and steps(trace).step.tolist() == np.diff(np.unique([0, *ends])).tolist()

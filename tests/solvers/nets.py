@@ -24,4 +24,9 @@ def X(transition: str) -> Throughput:
 def model(net: Net | NetBuilder, **measures: Node) -> Model:
     """A model with the given questions; names are the keywords."""
     built = net.build() if isinstance(net, NetBuilder) else net
-    return Model(name=built.name, net=built, measures=tuple(Measure(name=n, body=b) for n, b in measures.items()), unitless=True)
+    return Model(
+        name=built.name,
+        net=built,
+        measures=tuple(Measure(name=n, body=b) for n, b in measures.items()),
+        unitless=True,
+    )

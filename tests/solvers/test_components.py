@@ -1,4 +1,6 @@
-"""Independent parts of a net: closed forms of each, the chain of the whole, and what ties parts together."""
+"""Independent parts of a net: closed forms of each, the chain of the whole, and what ties parts
+together.
+"""
 
 from __future__ import annotations
 
@@ -17,24 +19,41 @@ timed serve : queue -> room  ~ det(1)
 timed enter : free  -> line  ~ exp(rate = 0.5)
 timed leave : line  -> free  ~ exp(rate = 1)
 """
-MACHINES = "".join(f"place up{k} = 1, down{k}\ntimed fail{k} : up{k} -> down{k} ~ exp(rate = {k})\n" for k in range(1, 31))
+MACHINES = "".join(
+    f"place up{k} = 1, down{k}\ntimed fail{k} : up{k} -> down{k} ~ exp(rate = {k})\n"
+    for k in range(1, 31)
+)
 
 
 def test_each_part_by_its_own_method():
-    """M/D/1/3 at load 0.8 (probabilities of 0 to 3 from the embedded chain) beside M/M/1/3 at load 1/2."""
+    """M/D/1/3 at load 0.8 (probabilities of 0 to 3 from the embedded chain) beside M/M/1/3 at load
+    1/2.
+    """
     right = [0.282639192, 0.346385898, 0.267675921, 0.103298990]
-    asked = "".join(f"measure d{k} = P(#queue == {k})\nmeasure m{k} = P(#line == {k})\n" for k in range(4))
+    asked = "".join(
+        f"measure d{k} = P(#queue == {k})\nmeasure m{k} = P(#line == {k})\n" for k in range(4)
+    )
     found = solve(parse(QUEUES + asked))
-    assert found.method == "parts" and [p["method"] for p in found.details["parts"]] == ["mrp", "ctmc"]
+    assert found.method == "parts" and [p["method"] for p in found.details["parts"]] == [
+        "mrp",
+        "ctmc",
+    ]
     assert [found[f"d{k}"] for k in range(4)] == pytest.approx(right, abs=1e-9)
-    assert [found[f"m{k}"] for k in range(4)] == pytest.approx([8 / 15, 4 / 15, 2 / 15, 1 / 15], rel=1e-12)
+    assert [found[f"m{k}"] for k in range(4)] == pytest.approx(
+        [8 / 15, 4 / 15, 2 / 15, 1 / 15], rel=1e-12
+    )
 
 
 def test_markings_of_parts_do_not_multiply():
     """30 machines, 2^30 markings."""
-    mended = "".join(f"timed mend{k} : down{k} -> up{k} ~ erlang(2, mean = 1)\nmeasure m{k} = P(#up{k} > 0)\n" for k in range(1, 31))
+    mended = "".join(
+        f"timed mend{k} : down{k} -> up{k} ~ erlang(2, mean = 1)\nmeasure m{k} = P(#up{k} > 0)\n"
+        for k in range(1, 31)
+    )
     found = solve(parse(f"units none\n{MACHINES}{mended}"))
-    assert [found[f"m{k}"] for k in range(1, 31)] == pytest.approx([1 / (1 + k) for k in range(1, 31)], rel=1e-10)
+    assert [found[f"m{k}"] for k in range(1, 31)] == pytest.approx(
+        [1 / (1 + k) for k in range(1, 31)], rel=1e-10
+    )
 
 
 def test_an_average_over_two_parts_needs_the_whole():
@@ -47,24 +66,37 @@ def test_an_average_over_two_parts_needs_the_whole():
 @pytest.mark.parametrize(
     "text",
     [
-        "place a = 2, b, c = 1, d, e\nimmediate x : b -> a weight 3\nimmediate y : d -> c priority 2\n"
+        "place a = 2, b, c = 1, d, e\nimmediate x : b -> a weight 3\nimmediate y : d -> c "
+        "priority 2\n"
         "immediate z : d -> e priority 2 weight 2\n"
-        "timed u : a -> b ~ exp(rate = 2)\ntimed v : c -> d ~ exp(rate = 1)\ntimed w : e -> c ~ exp(rate = 3)\n"
+        "timed u : a -> b ~ exp(rate = 2)\ntimed v : c -> d ~ exp(rate = 1)\ntimed w : e -> c ~ "
+        "exp(rate = 3)\n"
         "measure m = throughput(x)\nmeasure n = P(#c > 0)\nmeasure o = E(#c | z)\n"
         "measure p = 3 * throughput(x) / throughput(z) - E(#c) ^ 2\n",
-        "place a = 2, b, c = 3, d\ntimed u : a -> b ~ exp(rate = 2) servers 2\ntimed v : b -> a ~ exp(rate = 1)\n"
-        "timed w : c -> d ~ exp(rate = 1) servers inf\nmeasure m = E(#a) at 1.5\nmeasure n = E(time until #c == 0)\n",
+        "place a = 2, b, c = 3, d\ntimed u : a -> b ~ exp(rate = 2) servers 2\ntimed v : b -> a "
+        "~ exp(rate = 1)\n"
+        "timed w : c -> d ~ exp(rate = 1) servers inf\nmeasure m = E(#a) at 1.5\nmeasure n = "
+        "E(time until #c == 0)\n",
     ],
 )
 def test_the_whole_says_the_same(text):
     model = parse(f"units none\n{text}")
     apart, whole = solve(model, method="parts"), solve(model, method="ctmc")
-    assert {n: apart[n] for n in apart.measures} == pytest.approx({n: whole[n] for n in whole.measures}, rel=1e-9)
+    assert {n: apart[n] for n in apart.measures} == pytest.approx(
+        {n: whole[n] for n in whole.measures}, rel=1e-9
+    )
 
 
-@pytest.mark.parametrize("tie", ["when #d < 1", "speed 1 + #c", "weight 1 + #c", "resets w", "over wire"], ids=lambda tie: tie.split()[0])
+@pytest.mark.parametrize(
+    "tie",
+    ["when #d < 1", "speed 1 + #c", "weight 1 + #c", "resets w", "over wire"],
+    ids=lambda tie: tie.split()[0],
+)
 def test_what_ties_two_parts(tie):
-    text = "units none\nlink wire(capacity = 1)\nplace a = 1, b, c = 1, d\ntimed u : a -> b ~ det(1) {}\ntimed v : b -> a ~ det(2)\n"
+    text = (
+        "units none\nlink wire(capacity = 1)\nplace a = 1, b, c = 1, d\ntimed u : a -> b ~ "
+        "det(1) {}\ntimed v : b -> a ~ det(2)\n"
+    )
     rest = "timed w : c -> d ~ det(3) over wire\ntimed x : d -> c ~ det(1)\n"
     assert len(independent_components(parse(text.format(tie) + rest).net)) == 1
     assert len(independent_components(parse(text.format("") + rest).net)) == 2

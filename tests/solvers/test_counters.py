@@ -20,7 +20,9 @@ measure count = E(#made)
 
 @pytest.mark.parametrize("delay", ["exp(mean = 3 s)", "det(3 s)", "uniform(2 s, 4 s)"])
 def test_growing_counter_is_infinite_and_the_rest_exact(delay: str) -> None:
-    result = spn.solve(spn.parse(CYCLE.replace("exp(mean = 3 s)", delay) + "measure stay = 2 * sojourn(made)"))
+    result = spn.solve(
+        spn.parse(CYCLE.replace("exp(mean = 3 s)", delay) + "measure stay = 2 * sojourn(made)")
+    )
     assert list(result.measures) == ["rate", "count", "stay"]
     assert result["rate"] == pytest.approx(0.25, rel=1e-9)
     assert result["count"] == result["stay"] == math.inf
@@ -35,7 +37,10 @@ def test_named_methods_reduce_too(method: str) -> None:
 
 def test_transient_measures_and_properties_see_the_counter() -> None:
     result = spn.solve(
-        spn.parse(CYCLE + "measure early = E(#made) at 2 s\nmeasure wait = E(time until #made >= 7)\nproperty few : always #made < 5")
+        spn.parse(
+            CYCLE + "measure early = E(#made) at 2 s\nmeasure wait = E(time until #made >= 7)\n"
+            "property few : always #made < 5"
+        )
     )
     assert result["early"] == pytest.approx(2 + 2 / 4 + 3 / 16 * math.expm1(-8 / 3), rel=1e-9)
     assert result["wait"] == pytest.approx(20, rel=1e-9)
@@ -43,8 +48,12 @@ def test_transient_measures_and_properties_see_the_counter() -> None:
 
 
 def test_counter_that_stops_has_a_finite_mean() -> None:
-    """The number of cycles is geometric with mean 1. False alarm (5 standard errors): below 1e-5."""
-    result = spn.solve(spn.parse(CYCLE + "timed quit : idle -> ~ exp(mean = 1 s)"), seed=1, precision=0.02)
+    """The number of cycles is geometric with mean 1. False alarm (5 standard errors): below
+    1e-5.
+    """
+    result = spn.solve(
+        spn.parse(CYCLE + "timed quit : idle -> ~ exp(mean = 1 s)"), seed=1, precision=0.02
+    )
     assert result["rate"] == 0
     assert result["count"] == pytest.approx(3, rel=0.05)
 
@@ -60,7 +69,12 @@ def test_marking_dependent_increment() -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new"), [("1 s)", "1 s) speed 1 + #made"), ("made = 2", "made = 2 capacity 9"), (": idle", ": idle, made")]
+    ("old", "new"),
+    [
+        ("1 s)", "1 s) speed 1 + #made"),
+        ("made = 2", "made = 2 capacity 9"),
+        (": idle", ": idle, made"),
+    ],
 )
 def test_place_that_affects_the_net_is_no_counter(old: str, new: str) -> None:
     assert not find_counters(spn.parse(CYCLE.replace(old, new)).net)

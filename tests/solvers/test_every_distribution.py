@@ -31,18 +31,27 @@ def test_every_family_is_among_them() -> None:
 
 @pytest.mark.parametrize("method", ["mrp", "semi-markov", "auto"])
 def test_a_cycle_turns_at_the_sum_of_the_means(method: str) -> None:
-    found = solve(model(cycle(*ALL), x=X("t0"), **{f"e{k}": E(f"s{k}") for k in range(len(ALL))}), method=method)
+    found = solve(
+        model(cycle(*ALL), x=X("t0"), **{f"e{k}": E(f"s{k}") for k in range(len(ALL))}),
+        method=method,
+    )
     total = math.fsum(distribution.mean() for distribution in ALL)
     assert found.converged
     assert found["x"] == pytest.approx(1 / total, rel=1e-11)
-    assert [found[f"e{k}"] for k in range(len(ALL))] == pytest.approx([distribution.mean() / total for distribution in ALL], rel=1e-11)
+    assert [found[f"e{k}"] for k in range(len(ALL))] == pytest.approx(
+        [distribution.mean() / total for distribution in ALL], rel=1e-11
+    )
 
 
 @pytest.mark.parametrize("distribution", ALL, ids=identify)
-def test_a_race_against_an_exponential_clock_is_won_with_the_laplace_transform(distribution: Distribution) -> None:
+def test_a_race_against_an_exponential_clock_is_won_with_the_laplace_transform(
+    distribution: Distribution,
+) -> None:
     for method in ("mrp", "semi-markov" if distribution.phase_type() is None else "ctmc"):
         found = solve(_race(distribution), method=method)
-        assert found["won"] / (found["won"] + found["lost"]) == pytest.approx(transform(distribution, 1.0), rel=1e-9), method
+        assert found["won"] / (found["won"] + found["lost"]) == pytest.approx(
+            transform(distribution, 1.0), rel=1e-9
+        ), method
 
 
 def _race(distribution: Distribution) -> Model:

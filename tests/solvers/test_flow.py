@@ -1,4 +1,6 @@
-"""In the long run as many tokens flow into a bounded place as out of it, a flush counting what it took: on random nets."""
+"""In the long run as many tokens flow into a bounded place as out of it, a flush counting what it
+took: on random nets.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +23,13 @@ def flows(net: Net, place: str) -> tuple[Node, Node]:
     into: Node = Throughput(net.transitions[0].name) * 0
     out = into
     for t in net.transitions:
-        taken: Node = sum((a.multiplicity.value for a in t.arcs if a.kind is ArcKind.INPUT and a.place == place), 0)
-        put = sum(a.multiplicity.value for a in t.arcs if a.kind is ArcKind.OUTPUT and a.place == place)
+        taken: Node = sum(
+            (a.multiplicity.value for a in t.arcs if a.kind is ArcKind.INPUT and a.place == place),
+            0,
+        )
+        put = sum(
+            a.multiplicity.value for a in t.arcs if a.kind is ArcKind.OUTPUT and a.place == place
+        )
         into = into + Throughput(t.name) * put
         if any(a.kind is ArcKind.FLUSH and a.place == place for a in t.arcs):
             out = out + _flushed(t.name, place)
@@ -39,14 +46,18 @@ def _flushed(transition: str, place: str) -> Node:
 @given(nets())
 def test_flow_in_is_flow_out(net: Net) -> None:
     measures = {
-        f"{place.name} {way}": flow for place in net.places for way, flow in zip(("in", "out"), flows(net, place.name), strict=True)
+        f"{place.name} {way}": flow
+        for place in net.places
+        for way, flow in zip(("in", "out"), flows(net, place.name), strict=True)
     }
     try:
         result = solve(model(net, **measures), method="ctmc")
     except SemanticsError:
         return
     assert result.converged
-    assert sum(c.probability for c in result.classes) == pytest.approx(1 if result.classes else 0, rel=1e-12)
+    assert sum(c.probability for c in result.classes) == pytest.approx(
+        1 if result.classes else 0, rel=1e-12
+    )
     for place in net.places:
         into, out = result[f"{place.name} in"], result[f"{place.name} out"]
         if not math.isnan(out):  # a flush that never fires averages over nothing

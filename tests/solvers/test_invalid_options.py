@@ -1,4 +1,6 @@
-"""Options that make no sense are errors that name them, whatever their type; arithmetic on measures that has no value is nan."""
+"""Options that make no sense are errors that name them, whatever their type; arithmetic on measures
+that has no value is nan.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +42,14 @@ def test_of_simulations(options: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize(
     "options",
-    [{"tolerance": "x"}, {"tolerance": -1}, {"tolerance": 0}, {"max_states": 0}, {"max_states": "x"}, {"max_memory": -1}],
+    [
+        {"tolerance": "x"},
+        {"tolerance": -1},
+        {"tolerance": 0},
+        {"max_states": 0},
+        {"max_states": "x"},
+        {"max_memory": -1},
+    ],
     ids=str,
 )
 def test_of_the_exact_method(options: dict[str, Any]) -> None:
@@ -50,7 +59,9 @@ def test_of_the_exact_method(options: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("method", ["ctmc", "simulate"])
 def test_arithmetic_without_a_value_is_nan(method: str) -> None:
-    """In one of two classes nothing of a ratio ever happens; elsewhere a logarithm of 0 is asked for."""
+    """In one of two classes nothing of a ratio ever happens; elsewhere a logarithm of 0 is asked
+    for.
+    """
     model = spn.parse("""
         units none
         place s = 1  place a  place b

@@ -1,4 +1,6 @@
-"""Exact steady states against closed forms and hand-solved chains, each given in full in the test."""
+"""Exact steady states against closed forms and hand-solved chains, each given in full in the
+test.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,9 @@ def exact(m):
     return result
 
 
-@pytest.mark.parametrize(("rates", "right"), [((1, 2, 4, 8), (8, 4, 2, 1)), ((1, 1, 1, 1), (1, 1, 1, 1))])
+@pytest.mark.parametrize(
+    ("rates", "right"), [((1, 2, 4, 8), (8, 4, 2, 1)), ((1, 1, 1, 1), (1, 1, 1, 1))]
+)
 def test_a_ring_that_plain_iteration_cannot_solve(rates, right):
     b = NetBuilder()
     for i in range(4):
@@ -27,7 +31,9 @@ def test_a_ring_that_plain_iteration_cannot_solve(rates, right):
     for i, rate in enumerate(rates):
         b.timed(f"t{i}", f"P{i}", f"P{(i + 1) % 4}", rate=rate)
     result = exact(model(b, **{f"p{i}": E(f"P{i}") for i in range(4)}, x=X("t2")))
-    assert [result[f"p{i}"] for i in range(4)] == pytest.approx([r / sum(right) for r in right], rel=1e-14)
+    assert [result[f"p{i}"] for i in range(4)] == pytest.approx(
+        [r / sum(right) for r in right], rel=1e-14
+    )
     assert result["x"] == pytest.approx(rates[0] * right[0] / sum(right), rel=1e-14)
 
 
@@ -45,9 +51,16 @@ def test_single_k_and_infinite_servers_are_three_models(servers, empty, full, me
     b.place("Q")
     b.timed("arrive", "FREE", "Q", rate=2)
     b.timed("serve", "Q", "FREE", rate=1, servers=servers)
-    asked = {"empty": P(equal(tokens("Q"), 0)), "full": P(equal(tokens("Q"), 5)), "mean": E("Q"), "rate": X("serve")}
+    asked = {
+        "empty": P(equal(tokens("Q"), 0)),
+        "full": P(equal(tokens("Q"), 5)),
+        "mean": E("Q"),
+        "rate": X("serve"),
+    }
     result = exact(model(b, **asked))
-    assert [result[m] for m in asked] == pytest.approx([float(empty), float(full), float(mean), float(rate)], rel=1e-13)
+    assert [result[m] for m in asked] == pytest.approx(
+        [float(empty), float(full), float(mean), float(rate)], rel=1e-13
+    )
 
 
 def test_one_transition_of_two_servers_is_not_two_transitions_of_one():
@@ -60,9 +73,13 @@ def test_one_transition_of_two_servers_is_not_two_transitions_of_one():
             b.timed(f"serve{i}", "q", "free", rate=1, servers=k)
         return b
 
-    two = exact(model(queue(2), p0=P(equal(tokens("q"), 0)), x=X("serve0"), u=Utilisation("serve0")))
+    two = exact(
+        model(queue(2), p0=P(equal(tokens("q"), 0)), x=X("serve0"), u=Utilisation("serve0"))
+    )
     assert (two["p0"], two["x"], two["u"]) == pytest.approx((4 / 11, 10 / 11, 5 / 11), rel=1e-14)
-    assert exact(model(queue(1, 1), p0=P(equal(tokens("q"), 0))))["p0"] == pytest.approx(8 / 15, rel=1e-14)
+    assert exact(model(queue(1, 1), p0=P(equal(tokens("q"), 0))))["p0"] == pytest.approx(
+        8 / 15, rel=1e-14
+    )
 
 
 def test_a_vanishing_loop_that_can_be_left_counts_its_turns():
@@ -74,7 +91,9 @@ def test_a_vanishing_loop_that_can_be_left_counts_its_turns():
     b.immediate("loop2", "V2", "V1")
     b.immediate("exit", "V1", "P")
     result = exact(model(b, **{t: X(t) for t in ("go", "loop1", "loop2", "exit")}))
-    assert [result[t] for t in ("go", "loop1", "loop2", "exit")] == pytest.approx([2, 18, 18, 2], rel=1e-13)
+    assert [result[t] for t in ("go", "loop1", "loop2", "exit")] == pytest.approx(
+        [2, 18, 18, 2], rel=1e-13
+    )
 
 
 @pytest.mark.parametrize("way", ["inhibitor", "capacity"])
@@ -83,19 +102,36 @@ def test_a_vanishing_loop_that_can_be_left_counts_its_turns():
     [
         (1, F(546, 671), F(216, 671), F(125, 671), F(36, 61), 4),
         (2, F(4026, 4651), F(1296, 4651), F(625, 4651), F(5652, 4651), 5),
-        (10, F(11595850266, 11839990891), F(2176782336, 11839990891), F(244140625, 11839990891), F(84976444260, 11839990891), 13),
+        (
+            10,
+            F(11595850266, 11839990891),
+            F(2176782336, 11839990891),
+            F(244140625, 11839990891),
+            F(84976444260, 11839990891),
+            13,
+        ),
     ],
 )
-def test_two_machines_with_a_buffer_block_after_service(way, size, throughput, blocked, starved, mean, states):
+def test_two_machines_with_a_buffer_block_after_service(
+    way, size, throughput, blocked, starved, mean, states
+):
     b = NetBuilder()
     for place, k in (("M1", 1), ("HELD", 0), ("M2", 1), ("IDLE", 0)):
         b.place(place, k)
     b.place("BUF", capacity=size if way == "capacity" else None)
     b.timed("work1", "M1", "HELD", rate=1.2)
-    b.immediate("put", "HELD", ["BUF", "M1"], inhibitors={"BUF": size} if way == "inhibitor" else ())
+    b.immediate(
+        "put", "HELD", ["BUF", "M1"], inhibitors={"BUF": size} if way == "inhibitor" else ()
+    )
     b.immediate("take", ["BUF", "IDLE"], "M2")
     b.timed("work2", "M2", "IDLE", rate=1)
-    asked = {"x": X("work2"), "put": X("put"), "blocked": E("HELD"), "starved": E("IDLE"), "mean": E("BUF")}
+    asked = {
+        "x": X("work2"),
+        "put": X("put"),
+        "blocked": E("HELD"),
+        "starved": E("IDLE"),
+        "mean": E("BUF"),
+    }
     result = exact(model(b, **asked))
     right = [throughput, throughput, blocked, starved, mean]
     assert [result[m] for m in asked] == pytest.approx([float(r) for r in right], rel=1e-12)
@@ -125,10 +161,21 @@ def test_classes_entered_from_an_initial_vanishing_marking_are_mixed_and_listed(
     b.timed("back", "a2", "a", rate=4)
     b.timed("self", "b", "b", rate=5)
     result = exact(model(b, a=E("a"), b=E("b"), x=X("self")))
-    assert (result["a"], result["b"], result["x"]) == pytest.approx((0.25 * 0.8, 0.75, 3.75), rel=1e-14)
+    assert (result["a"], result["b"], result["x"]) == pytest.approx(
+        (0.25 * 0.8, 0.75, 3.75), rel=1e-14
+    )
     first, second = result.classes
-    assert (first.probability, first.size, first.kind, first.measures["a"]) == (pytest.approx(0.25), 2, "recurrent", pytest.approx(0.8))
-    assert (second.probability, second.marking, second.measures["x"]) == (pytest.approx(0.75), {"b": 1}, pytest.approx(5))
+    assert (first.probability, first.size, first.kind, first.measures["a"]) == (
+        pytest.approx(0.25),
+        2,
+        "recurrent",
+        pytest.approx(0.8),
+    )
+    assert (second.probability, second.marking, second.measures["x"]) == (
+        pytest.approx(0.75),
+        {"b": 1},
+        pytest.approx(5),
+    )
     assert any("2 recurrent classes" in note for note in result.notes)
 
 
@@ -203,24 +250,37 @@ def test_a_stiff_chain_keeps_relative_accuracy_over_27_orders():
     b.timed("repair", "down", "up", rate=F(1, 10))
     result = exact(model(b, det=E("det"), down=E("down")))
     total = 1 + F(1, 10**14) + F(1, 10**7)
-    assert (result["det"], result["down"]) == pytest.approx((float(F(1, 10**14) / total), float(F(1, 10**7) / total)), rel=1e-14)
+    assert (result["det"], result["down"]) == pytest.approx(
+        (float(F(1, 10**14) / total), float(F(1, 10**7) / total)), rel=1e-14
+    )
 
 
 def test_averages_over_firings_read_the_marking_just_before():
-    """In M/M/1/3 at rate 1 and 2 an arrival that is let in finds 0, 1, 2 with weights 4, 2, 1; a departure leaves from 1, 2, 3."""
+    """In M/M/1/3 at rate 1 and 2 an arrival that is let in finds 0, 1, 2 with weights 4, 2, 1; a
+    departure leaves from 1, 2, 3.
+    """
     b = NetBuilder()
     b.place("free", 3)
     b.place("q")
     b.timed("arrive", "free", "q", rate=1)
     b.timed("serve", "q", "free", rate=2)
     result = exact(
-        model(b, seen=Average(tokens("q"), "arrive"), left=Average(tokens("q"), "serve"), one=Average(equal(tokens("q"), 1), "arrive"))
+        model(
+            b,
+            seen=Average(tokens("q"), "arrive"),
+            left=Average(tokens("q"), "serve"),
+            one=Average(equal(tokens("q"), 1), "arrive"),
+        )
     )
-    assert (result["seen"], result["left"], result["one"]) == pytest.approx((4 / 7, 11 / 7, 2 / 7), rel=1e-13)
+    assert (result["seen"], result["left"], result["one"]) == pytest.approx(
+        (4 / 7, 11 / 7, 2 / 7), rel=1e-13
+    )
 
 
 def test_an_immediate_reads_the_vanishing_marking_just_before_its_firing():
-    """Batches of 3 arrive in an empty vestibule and step in one by one: the k-th sees 3, 2, 1 waiting."""
+    """Batches of 3 arrive in an empty vestibule and step in one by one: the k-th sees 3, 2, 1
+    waiting.
+    """
     b = NetBuilder()
     for place, k in (("away", 1), ("door", 0), ("in", 0)):
         b.place(place, k)
@@ -243,13 +303,26 @@ def test_a_self_loop_counts_but_changes_nothing():
 
 
 def test_a_flush_counts_what_it_took():
-    """Tokens arrive at rate 1 up to 2; a flush at rate 1 takes all there is. Flow in = flow taken."""
+    """Tokens arrive at rate 1 up to 2; a flush at rate 1 takes all there is. Flow in = flow
+    taken.
+    """
     b = NetBuilder()
     b.place("free", 2)
     b.place("q")
     b.timed("arrive", "free", "q", rate=1)
     b.timed("clear", (), {"free": tokens("q")}, flushes=["q"], rate=1)
-    result = exact(model(b, arrive=X("arrive"), taken=Throughput("clear") * Average(tokens("q"), "clear"), p=E("q")))
+    result = exact(
+        model(
+            b,
+            arrive=X("arrive"),
+            taken=Throughput("clear") * Average(tokens("q"), "clear"),
+            p=E("q"),
+        )
+    )
     # p0 = 1/2, p1 = 1/4, p2 = 1/4
     assert result["p"] == pytest.approx(0.75, rel=1e-13)
-    assert result["arrive"] == pytest.approx(result["taken"], rel=1e-13) == pytest.approx(0.75, rel=1e-13)
+    assert (
+        result["arrive"]
+        == pytest.approx(result["taken"], rel=1e-13)
+        == pytest.approx(0.75, rel=1e-13)
+    )

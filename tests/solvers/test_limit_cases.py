@@ -15,13 +15,20 @@ from spn.statespace import space
 
 
 def cycle(delay: str, arc: str = "b") -> Model:
-    return spn.parse(f"place a = 1, b\ntimed t : a -> {arc} ~ {delay}\ntimed u : {arc} -> a ~ exp(mean = 1 s)\nmeasure x = throughput(u)")
+    return spn.parse(
+        f"place a = 1, b\ntimed t : a -> {arc} ~ {delay}\ntimed u : {arc} -> a ~ exp(mean = 1 "
+        "s)\nmeasure x = throughput(u)"
+    )
 
 
 @pytest.mark.parametrize(
     ("delay", "mean"),
     [
-        *((f"{family}(mean = {mean} s, cv = {cv})", mean) for family in ("gamma", "lognormal", "weibull") for mean, cv in ((3, 0), (0, 2))),
+        *(
+            (f"{family}(mean = {mean} s, cv = {cv})", mean)
+            for family in ("gamma", "lognormal", "weibull")
+            for mean, cv in ((3, 0), (0, 2))
+        ),
         ("normal(mean = 3 s, sd = 0 s)", 3),
         ("lognormal(mu = 1, sigma = 0)", math.e),
         ("uniform(3 s, 3 s)", 3),
@@ -36,7 +43,9 @@ def test_degenerate_distributions(delay: str, mean: float) -> None:
     assert spn.solve(cycle(delay))["x"] == pytest.approx(1 / (1 + mean), rel=1e-9)
 
 
-@pytest.mark.parametrize("delay", ["gamma(mean = 0 s, cv = -1)", "gamma(mean = -1 s, cv = 0)", "uniform(-1 s, -1 s)"])
+@pytest.mark.parametrize(
+    "delay", ["gamma(mean = 0 s, cv = -1)", "gamma(mean = -1 s, cv = 0)", "uniform(-1 s, -1 s)"]
+)
 def test_degenerate_distributions_are_still_validated(delay: str) -> None:
     with pytest.raises(ModelError):
         cycle(delay)
@@ -44,7 +53,10 @@ def test_degenerate_distributions_are_still_validated(delay: str) -> None:
 
 @pytest.mark.parametrize("delay", ["exp(mean = 2 s)", "det(2 s)", "uniform(1 s, 3 s)"])
 def test_zero_weight(delay: str) -> None:
-    text = f"place a = 1, b\ntimed t : a -> b ~ {delay}\nimmediate never : b -> a weight 0\nmeasure x = throughput(never)\n"
+    text = (
+        f"place a = 1, b\ntimed t : a -> b ~ {delay}\nimmediate never : b -> a weight 0\nmeasure "
+        "x = throughput(never)\n"
+    )
     result = spn.solve(spn.parse(text + "immediate back : b -> a\nmeasure y = throughput(back)"))
     assert (result["x"], result["y"]) == (0, pytest.approx(0.5))
     with pytest.raises(SemanticsError, match="sum to 0"):
@@ -68,8 +80,13 @@ def test_extreme_values_are_rejected(delay: str, arc: str) -> None:
 
 def test_time_scales_far_apart() -> None:
     """The slow transition is busy all the time, so the throughput is one over its mean."""
-    text = "place a = 2, b\ntimed t : a -> b ~ {}\ntimed u : b -> a ~ exp(mean = 1 s)\nmeasure x = throughput(u)"
-    assert 1 / spn.solve(spn.parse(text.format("pareto(alpha = 3, scale = 1e18 s)")), method="mrp")["x"] == pytest.approx(1.5e18)
+    text = (
+        "place a = 2, b\ntimed t : a -> b ~ {}\ntimed u : b -> a ~ exp(mean = 1 s)\nmeasure x = "
+        "throughput(u)"
+    )
+    assert 1 / spn.solve(spn.parse(text.format("pareto(alpha = 3, scale = 1e18 s)")), method="mrp")[
+        "x"
+    ] == pytest.approx(1.5e18)
     with pytest.raises(AnalysisError, match="time resolution"):
         spn.solve(spn.parse(text.format("det(1e-14 s)")), method="state-classes")
 
@@ -85,7 +102,9 @@ timed c{w} : {w} -> {w}1 ~ uniform(1 s, 2 s)
 timed s{w} : {w}1 -> {w}2 ~ 1 MB over l
 timed u{w} : {w}2 -> {w}3 ~ det({tail} s)
 """
-    assert spn.solve(spn.parse(text), seed=1, precision=0.002)["x"] == pytest.approx(6 / 31, rel=0.006)
+    assert spn.solve(spn.parse(text), seed=1, precision=0.002)["x"] == pytest.approx(
+        6 / 31, rel=0.006
+    )
 
 
 @pytest.mark.parametrize(("tokens", "rate"), [(1, "1e3"), (1, "1e20"), (120, "1e3")])
@@ -101,7 +120,9 @@ measure median = quantile(0.5, time until #up == 0)
 """
     result = spn.solve(spn.parse(text), method="ctmc")
     assert "squared" in result.details["solver"]
-    assert [v.value for v in result.measures.values()] == pytest.approx([1 / math.e, 1 - 1 / math.e, 3600 * math.log(2)], rel=1e-9)
+    assert [v.value for v in result.measures.values()] == pytest.approx(
+        [1 / math.e, 1 - 1 / math.e, 3600 * math.log(2)], rel=1e-9
+    )
 
 
 def test_state_limit_follows_time_memory_and_size(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,8 +135,13 @@ def test_state_limit_follows_time_memory_and_size(monkeypatch: pytest.MonkeyPatc
     assert state_limit(kanban5) < states
 
 
-@pytest.mark.parametrize(("controller", "file", "key"), [("", "memory.max", "anon"), ("memory", "memory.limit_in_bytes", "total_rss")])
-def test_memory_limit_of_a_parent_cgroup(tmp_path: Path, controller: str, file: str, key: str) -> None:
+@pytest.mark.parametrize(
+    ("controller", "file", "key"),
+    [("", "memory.max", "anon"), ("memory", "memory.limit_in_bytes", "total_rss")],
+)
+def test_memory_limit_of_a_parent_cgroup(
+    tmp_path: Path, controller: str, file: str, key: str
+) -> None:
     parent = tmp_path / controller / "job"
     (parent / "step").mkdir(parents=True)
     (parent / "step" / file).write_text("max\n")

@@ -19,14 +19,26 @@ measure x = throughput(turn)
 """
 
 
-@pytest.mark.parametrize(("distribution", "method"), [("exp(rate = 2)", "ctmc"), ("det(0.5)", "mrp")])
-def test_the_phase_of_a_clock_that_never_runs_again_makes_no_class(distribution: str, method: str) -> None:
+@pytest.mark.parametrize(
+    ("distribution", "method"), [("exp(rate = 2)", "ctmc"), ("det(0.5)", "mrp")]
+)
+def test_the_phase_of_a_clock_that_never_runs_again_makes_no_class(
+    distribution: str, method: str
+) -> None:
     """Suspended in one of three phases, on either side."""
     found = solve(parse(SUSPENDED.format(distribution)), method=method)
     assert [found[m] for m in "lrx"] == pytest.approx([0.25, 0.75, 0.5], rel=1e-12)
     left, right = found.classes
-    assert (left.kind, left.probability, left.marking) == ("recurrent", pytest.approx(0.25), {"left": 1})
-    assert (right.kind, right.probability, right.marking) == ("dead", pytest.approx(0.75), {"right": 1})
+    assert (left.kind, left.probability, left.marking) == (
+        "recurrent",
+        pytest.approx(0.25),
+        {"left": 1},
+    )
+    assert (right.kind, right.probability, right.marking) == (
+        "dead",
+        pytest.approx(0.75),
+        {"right": 1},
+    )
     assert left.measures == pytest.approx({"l": 1, "r": 0, "x": 2})
     assert sum("recurrent classes" in note for note in found.notes) == 1
     assert sum("dead marking right=1" in note for note in found.notes) == 1
@@ -41,7 +53,9 @@ def test_one_class_in_all_but_the_phase_is_none_to_list(distribution: str) -> No
 
 
 def test_interchangeable_replicas_with_suspended_clocks() -> None:
-    """Each goes round for ever with its work suspended in one of two phases, or stops: classes by how many stop, lumped or not."""
+    """Each goes round for ever with its work suspended in one of two phases, or stops: classes by
+    how many stop, lumped or not.
+    """
     text = """units none
 place on[i in 1..2] = 1
 place a[i in 1..2], b[i in 1..2], end[i in 1..2]
@@ -53,6 +67,8 @@ timed ba[i in 1..2]   : b[i] -> a[i] ~ exp(rate = 1)
 measure stopped = E(sum(#end[i] for i in 1..2))
 """
     lumped, whole = (solve(parse(text), method="ctmc", lump=x) for x in ("auto", "off"))
-    found = [sorted((c.measures["stopped"], c.probability) for c in r.classes) for r in (lumped, whole)]
+    found = [
+        sorted((c.measures["stopped"], c.probability) for c in r.classes) for r in (lumped, whole)
+    ]
     assert found[0] == [pytest.approx(x) for x in ((0, 0.25), (1, 0.5), (2, 0.25))]
     assert found[1] == [pytest.approx(x) for x in ((0, 0.25), (1, 0.25), (1, 0.25), (2, 0.25))]

@@ -59,21 +59,36 @@ def simulated(monkeypatch):
 
 def test_a_markov_chain_is_solved_exactly_and_says_so():
     result = solve(model(pair(Erlang(k=2, rate=2.0)), x=X("work")))
-    assert (result.method, result.reason) == ("ctmc", "all distributions are exponential or phase-type")
+    assert (result.method, result.reason) == (
+        "ctmc",
+        "all distributions are exponential or phase-type",
+    )
     assert result["x"] == pytest.approx(0.5, rel=1e-14)
 
 
 @pytest.mark.parametrize(
     ("net", "why"),
     [
-        (pair(Lognormal(mu=0.0, sigma=1.0), servers=3, start=3), "3 clocks of work are alive at once"),
-        (pair(Erlang(k=2, rate=1.0), memory="repeat", servers=2, start=2), "2 clocks of work are alive at once"),
-        (pair(Erlang(k=2, rate=1.0), scale=1 + tokens("b")), "the work of work is scaled by the marking"),
+        (
+            pair(Lognormal(mu=0.0, sigma=1.0), servers=3, start=3),
+            "3 clocks of work are alive at once",
+        ),
+        (
+            pair(Erlang(k=2, rate=1.0), memory="repeat", servers=2, start=2),
+            "2 clocks of work are alive at once",
+        ),
+        (
+            pair(Erlang(k=2, rate=1.0), scale=1 + tokens("b")),
+            "the work of work is scaled by the marking",
+        ),
         (queue(), "the net is unbounded: arrive puts ever more tokens into Q"),
     ],
 )
 def test_what_is_no_finite_chain_is_simulated_and_the_reason_given(net, why, simulated):
-    assert solve(model(net, x=X(net.build().transitions[0].name)), seed=7, tolerance=1e-9).method == "simulate"
+    assert (
+        solve(model(net, x=X(net.build().transitions[0].name)), seed=7, tolerance=1e-9).method
+        == "simulate"
+    )
     (asked,) = simulated
     assert why in asked["reason"] and asked["reason"].endswith(": simulated")
     assert asked["seed"] == 7 and "tolerance" not in asked
@@ -104,7 +119,14 @@ def test_all_refusals_come_at_once():
     b.link("nic", 100)
     b.place("a", 1)
     b.timed("fixed", "a", "a", distribution=Deterministic(value=Fraction(1)))
-    b.timed("odd", "a", "a", distribution=Lognormal(mu=0.0, sigma=1.0), memory="repeat", scale=tokens("a"))
+    b.timed(
+        "odd",
+        "a",
+        "a",
+        distribution=Lognormal(mu=0.0, sigma=1.0),
+        memory="repeat",
+        scale=tokens("a"),
+    )
     b.timed("sent", "a", "a", distribution=Erlang(k=2, rate=1.0), over="nic", latency=0.1)
     m = model(b, x=X("odd"))
     assert [d.code for d in may_solve(m)] == ["E0610", "E0610", "E0611", "E0612", "E0614"]
@@ -186,27 +208,51 @@ def test_units_travel_with_the_value():
     assert (value.unit, value.unit_factor, value.half_width) == ("1/min", 1 / 60, None)
 
 
-# --- provenance ---------------------------------------------------------------------------------------------------------------
+# --- provenance -----------------------------------------------------------------------------------
 
 
 def test_a_result_says_what_made_it():
-    m = replace(model(pair(Erlang(k=2, rate=2.0)), x=X("work")), parameters=(Parameter(name="n", kind="count", value=Fraction(3)),))
+    m = replace(
+        model(pair(Erlang(k=2, rate=2.0)), x=X("work")),
+        parameters=(Parameter(name="n", kind="count", value=Fraction(3)),),
+    )
     p = solve(m, tolerance=1e-9).provenance
     assert p is not None and p.model == "pair" and p.parameters == {"n": 3.0} and p.seed is None
-    assert p.options["tolerance"] == 1e-9 and set(p.versions) >= {"python", "numpy", "scipy", "numba"}
+    assert p.options["tolerance"] == 1e-9 and set(p.versions) >= {
+        "python",
+        "numpy",
+        "scipy",
+        "numba",
+    }
     assert p.digest == digest(m) and len(p.digest) == 64
 
 
 def test_the_digest_is_of_the_meaning_and_stable():
     m = model(pair(Erlang(k=2, rate=2.0)), x=X("work"))
-    documented = replace(m, doc="words", net=replace(m.net, places=tuple(replace(p, doc="more") for p in m.net.places)))
+    documented = replace(
+        m,
+        doc="words",
+        net=replace(m.net, places=tuple(replace(p, doc="more") for p in m.net.places)),
+    )
     assert digest(documented) == digest(m)
     assert digest(model(pair(Erlang(k=2, rate=2.5)), x=X("work"))) != digest(m)
     assert digest(model(pair(Erlang(k=2, rate=2.0)), x=E("a"))) != digest(m)
 
 
 def test_the_canonical_text_tells_values_apart():
-    values = [1, 1.0, "1", True, None, Fraction(1, 2), (1,), ((1,),), {"a": 1}, Net(name="x"), float("nan")]
+    values = [
+        1,
+        1.0,
+        "1",
+        True,
+        None,
+        Fraction(1, 2),
+        (1,),
+        ((1,),),
+        {"a": 1},
+        Net(name="x"),
+        float("nan"),
+    ]
     assert len({canonical(v) for v in values}) == len(values)
     assert canonical({"a": 1, "b": 2}) == canonical({"b": 2, "a": 1})
 
@@ -229,16 +275,23 @@ def test_the_command_line_knows_the_methods():
 def test_auto_says_what_the_alternatives_would_cost():
     md1k = load("models/basics/md1k.spn")
     found = solve(md1k)
-    assert found.details["alternatives"] == "phase-type about 510 states, approximate; simulation about 0.2 s for 1 %"
+    assert (
+        found.details["alternatives"]
+        == "phase-type about 510 states, approximate; simulation about 0.2 s for 1 %"
+    )
     assert found.to_dict()["details"]["alternatives"] == found.details["alternatives"]
     assert "; alternatives: phase-type about" in str(found)
     assert "alternatives" not in solve(md1k, method="mrp").details
 
 
 def test_rounds_that_share_their_last_link_are_exact_where_that_is_asked():
-    """Throughputs and times alone: no simulation. The figures are those of tests/solvers/fork_join/test_contention.py."""
+    """Throughputs and times alone: no simulation. The figures are those of
+    tests/solvers/fork_join/test_contention.py.
+    """
     sync = load("models/sgd/sync_ps.spn", workers=2)
-    steps = replace(sync, measures=tuple(m for m in sync.measures if m.name in ("steps", "training", "uplink")))
+    steps = replace(
+        sync, measures=tuple(m for m in sync.measures if m.name in ("steps", "training", "uplink"))
+    )
     result = solve(steps)
     assert (result.method, result.converged) == ("fork-join", True)
     assert result["steps"] == pytest.approx(3.913518, rel=1e-6)
@@ -246,13 +299,23 @@ def test_rounds_that_share_their_last_link_are_exact_where_that_is_asked():
 
 
 def test_what_one_method_answers_exactly_is_not_simulated():
-    """Of the synchronous parameter server only how tokens divide between the last link and the barrier is drawn; 99.99 % interval."""
-    result = solve(load("models/sgd/sync_ps.spn"), seed=3, precise_for=["steps", "waiting"], confidence=0.9999, precision=0.05)
+    """Of the synchronous parameter server only how tokens divide between the last link and the
+    barrier is drawn; 99.99 % interval.
+    """
+    result = solve(
+        load("models/sgd/sync_ps.spn"),
+        seed=3,
+        precise_for=["steps", "waiting"],
+        confidence=0.9999,
+        precision=0.05,
+    )
     exact = [n for n in result.measures if n != "waiting"]
     assert [n for n, v in result.measures.items() if v.half_width is not None] == ["waiting"]
     assert result.details["exactly"] == dict.fromkeys(exact, "fork-join")
     assert result.measures["steps"].note == "exact"
-    assert result.reason.startswith(f"{', '.join(exact)} exactly by fork-join; waiting simulated: 4 clocks")
+    assert result.reason.startswith(
+        f"{', '.join(exact)} exactly by fork-join; waiting simulated: 4 clocks"
+    )
 
 
 LATE = """units none
@@ -272,7 +335,9 @@ def test_a_question_that_a_method_refuses_leaves_the_others_exact(simulated):
 
 
 def test_a_barrier_of_many_phases_is_answered_by_order_statistics() -> None:
-    """64 workers with a fitted distribution of 156 stages: binomial(219, 64) states; the mean of the largest by plain quadrature."""
+    """64 workers with a fitted distribution of 156 stages: binomial(219, 64) states; the mean of
+    the largest by plain quadrature.
+    """
     text = """units none
 param workers : count = 64
 place idle = workers, done

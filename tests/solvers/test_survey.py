@@ -35,23 +35,32 @@ def test_every_method_is_listed_and_refusals_point_at_the_text():
 
 
 def test_costs():
-    assert offers(load("models/sgd/async_ps.spn", params={"workers": 64}))["product-form"].cost.startswith("4.79e+04 markings")
-    many = parse("units none\nplace a = 30000, b\ntimed x : a -> b ~ exp(rate = 1)\ntimed y : b -> a ~ exp(rate = 1)\nmeasure m = E(#a)\n")
+    assert offers(load("models/sgd/async_ps.spn", params={"workers": 64}))[
+        "product-form"
+    ].cost.startswith("4.79e+04 markings")
+    many = parse(
+        "units none\nplace a = 30000, b\ntimed x : a -> b ~ exp(rate = 1)\ntimed y : b -> a ~ "
+        "exp(rate = 1)\nmeasure m = E(#a)\n"
+    )
     assert offers(many)["ctmc"].cost == "more than 20,000 markings"
 
 
 def test_what_shows_only_in_the_markings_is_found_there():
     two = parse(
-        "units none\nplace a = 1, b = 1\ntimed s : a -> a ~ uniform(0, 1)\ntimed t : b -> b ~ uniform(0, 2)\nmeasure x = throughput(t)\n"
+        "units none\nplace a = 1, b = 1\ntimed s : a -> a ~ uniform(0, 1)\ntimed t : b -> b ~ "
+        "uniform(0, 2)\nmeasure x = throughput(t)\n"
     )
     found = offers(two)
-    assert {name: o.refusals[0].code for name, o in found.items() if name in ("mrp", "semi-markov")} == {
+    assert {
+        name: o.refusals[0].code for name, o in found.items() if name in ("mrp", "semi-markov")
+    } == {
         "mrp": "E0660",
         "semi-markov": "E0683",
     }
     assert found["state-classes"].cost == "1 marking, 3 classes of clock ages"
     many = parse(
-        "units none\nplace a = 30000, b, c = 1\ntimed x : a -> b ~ exp(rate = 1)\ntimed y : b -> a ~ exp(rate = 1)\n"
+        "units none\nplace a = 30000, b, c = 1\ntimed x : a -> b ~ exp(rate = 1)\ntimed y : b "
+        "-> a ~ exp(rate = 1)\n"
         "timed z : c -> c ~ det(1)\nmeasure m = E(#a)\n"
     )
     (offer,) = [o for o in methods(many) if o.name == "mrp"]
@@ -61,7 +70,9 @@ def test_what_shows_only_in_the_markings_is_found_there():
 
 @pytest.mark.parametrize("name", list(METHODS))
 def test_a_method_that_applies_answers_or_says_why_not(name):
-    """What it says before it computes holds: on models of each kind the figures of all methods agree."""
+    """What it says before it computes holds: on models of each kind the figures of all methods
+    agree.
+    """
     texts = [
         "timed x : a -> b ~ exp(rate = 1) servers inf\ntimed y : b -> a ~ exp(rate = 2)\n",
         "timed x : a -> b ~ det(1) servers inf\nimmediate y : 2*b -> 2*a\n",
@@ -72,7 +83,9 @@ def test_a_method_that_applies_answers_or_says_why_not(name):
             assert solve(model, method=name)["m"] == pytest.approx(right, rel=1e-5)
 
 
-@pytest.mark.parametrize("file", ["basics/md1k", "basics/mm1k", "basics/fork_join", "sgd/async_ps", "basics/ties"])
+@pytest.mark.parametrize(
+    "file", ["basics/md1k", "basics/mm1k", "basics/fork_join", "sgd/async_ps", "basics/ties"]
+)
 def test_two_methods_agree(file):
     model = load(f"models/{file}.spn")
     first = solve(model, seed=1, max_seconds=20)
@@ -86,7 +99,9 @@ def test_a_wrong_figure_is_found():
     model = load(MD1)
     right = solve(model)
     name, value = next(iter(right.measures.items()))
-    wrong = replace(right, measures={**right.measures, name: replace(value, value=value.value * 1.001)})
+    wrong = replace(
+        right, measures={**right.measures, name: replace(value, value=value.value * 1.001)}
+    )
     second = verify(model, wrong)
     assert second.agrees is False
     assert [n for n, c in second.checks.items() if c.agrees is False] == [name]
@@ -123,7 +138,13 @@ def test_for_which_measures_auto_takes_a_method_is_told_before():
 
 
 def test_every_method_that_applies_says_what_it_costs():
-    for file in ("basics/mm1k", "basics/md1k", "basics/two_machines", "basics/preempted_repeat", "sgd/sync_ps"):
+    for file in (
+        "basics/mm1k",
+        "basics/md1k",
+        "basics/two_machines",
+        "basics/preempted_repeat",
+        "sgd/sync_ps",
+    ):
         assert all(o.cost for o in methods(load(f"models/{file}.spn")) if o.applies)
 
 
@@ -133,7 +154,9 @@ def test_the_second_method_does_not_repeat_the_first():
 
 
 def test_a_second_opinion_keeps_to_its_time():
-    """Four constant transfers at once: phases would take minutes; they are left in time, with the reason, and a simulation answers."""
+    """Four constant transfers at once: phases would take minutes; they are left in time, with the
+    reason, and a simulation answers.
+    """
     model = load("models/sgd/sync_ps.spn")
     first = solve(model, seed=1, max_seconds=20)
     second = verify(model, first, seed=1, max_seconds=20)
@@ -148,7 +171,10 @@ def test_a_net_of_nothing_has_methods_and_no_empty_table():
     assert "measure" not in str(solve(nothing, "ctmc"))
 
 
-@pytest.mark.parametrize(("file", "second", "also"), [("md1k", "simulate", "state-classes"), ("central_server", "product-form", "")])
+@pytest.mark.parametrize(
+    ("file", "second", "also"),
+    [("md1k", "simulate", "state-classes"), ("central_server", "product-form", "")],
+)
 def test_the_second_method_shares_as_little_as_may_be(file, second, also):
     """Methods that explore the markings alike would overlook the same fault there."""
     model = load(f"models/basics/{file}.spn")

@@ -50,7 +50,9 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "m.spn"
 
 
-def test_auto_simulates_when_exact_methods_run_out_of_time(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_auto_simulates_when_exact_methods_run_out_of_time(
+    stall: Stall, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(ctmc, "compute", stall)
     result = solve(parse(MODEL), max_seconds=1000, seed=1, precision=0.2)
     assert (result.method, stall.granted, result.properties["p"].holds) == ("simulate", [400], True)
@@ -60,17 +62,25 @@ def test_auto_simulates_when_exact_methods_run_out_of_time(stall: Stall, monkeyp
 def test_properties_have_a_default_limit(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(properties, "explore_graph", stall)
     result = solve(parse(MODEL), max_states=100)
-    assert (result.measures["steps"].value, result.properties["p"].holds, stall.granted) == (0.5, None, [15])
+    assert (result.measures["steps"].value, result.properties["p"].holds, stall.granted) == (
+        0.5,
+        None,
+        [15],
+    )
 
 
 def test_points_share_the_limit(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:
     compute = ctmc.compute
-    monkeypatch.setattr(ctmc, "compute", lambda *a, **k: compute(*a, **k) if stall.granted else stall())
+    monkeypatch.setattr(
+        ctmc, "compute", lambda *a, **k: compute(*a, **k) if stall.granted else stall()
+    )
     (table,) = sweep(parse(MODEL + "sweep n in 1..4"), "ctmc", max_seconds=100)
     assert (stall.granted, len(table.rows), table.complete) == ([20], 3, False)
 
 
-def test_limit_reaches_the_threads_of_a_comparison(stall: Stall, monkeypatch: pytest.MonkeyPatch, path: Path) -> None:
+def test_limit_reaches_the_threads_of_a_comparison(
+    stall: Stall, monkeypatch: pytest.MonkeyPatch, path: Path
+) -> None:
     monkeypatch.setattr(ctmc, "compute", stall)
     with pytest.raises(budget.TimeLimitError):
         compare([path], ("n", [1]), method="ctmc", max_seconds=100)
@@ -83,7 +93,9 @@ def test_invalid_limit(seconds: Any) -> None:
         solve(parse(MODEL), max_seconds=seconds)
 
 
-def test_measures_are_printed_first(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], path: Path) -> None:
+def test_measures_are_printed_first(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], path: Path
+) -> None:
     printed = []
 
     def record(*_: object) -> dict[str, Any]:
@@ -105,5 +117,7 @@ terminal.status.set("busy")
 with terminal.supervise(0.6):
     threading.Event().wait()
 """
-    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=120, check=False)
+    done = subprocess.run(
+        [sys.executable, "-c", script], capture_output=True, text=True, timeout=120, check=False
+    )
     assert done.returncode == 3 and "busy" in done.stderr and "E0697" in done.stderr

@@ -23,12 +23,18 @@ def queue(arrival: str, service: str) -> str:
 
 
 def race(first: str, second: str, *, back: str = EXP) -> str:
-    text = f"place a = 1, b, c timed t : a -> b ~ {first} timed u : a -> c ~ {second} timed v : b -> a ~ {back or 'det(1 s)'}"
+    text = (
+        f"place a = 1, b, c timed t : a -> b ~ {first} timed u : a -> c ~ {second} timed v : b "
+        f"-> a ~ {back or 'det(1 s)'}"
+    )
     return f"{text} timed w : c -> a ~ {back}" if back else text
 
 
 # Thirty independent jobs have 2^30 markings, and every run ends in a deadlock.
-JOBS = "place s[i in 1..30] = 1, a[i in 1..30] for i in 1..30 { immediate g[i] : s[i] -> a[i] timed t[i] : a[i] -> ~ uniform(1 s, 2 s) }"
+JOBS = (
+    "place s[i in 1..30] = 1, a[i in 1..30] for i in 1..30 { immediate g[i] : s[i] -> a[i] "
+    "timed t[i] : a[i] -> ~ uniform(1 s, 2 s) }"
+)
 
 
 @pytest.mark.parametrize(
@@ -62,7 +68,11 @@ JOBS = "place s[i in 1..30] = 1, a[i in 1..30] for i in 1..30 { immediate g[i] :
         (race("det(1 s)", "det(1 s) weight #b", back=""), "deadlock_free", True),
         (race("det(1 s) speed #b", "det(2 s)", back=""), "deadlock_free", False),
         (race("uniform(1 s, 3 s)", "det(2 s)", back=""), "deadlock_free", False),
-        (race("uniform(1 s, 3 s)", "det(2 s)", back="") + " timed spin : c -> c ~ det(1 s)", "leads(#b > 0, #a > 1)", False),
+        (
+            race("uniform(1 s, 3 s)", "det(2 s)", back="") + " timed spin : c -> c ~ det(1 s)",
+            "leads(#b > 0, #a > 1)",
+            False,
+        ),
         (race(EXP, EXP), "home(1 / #b > 2)", None),
         (JOBS, "deadlock_free", False),
         (JOBS, "reversible", False),
@@ -93,13 +103,19 @@ def test_untimed_results_are_labelled() -> None:
 
 def test_study_does_not_reuse_a_verdict_for_other_delays(tmp_path: Path) -> None:
     path = tmp_path / "race.spn"
-    path.write_text(f"param n : count = 1 {race('det(n * 1 s)', 'det(2 s)', back='')} measure steps = throughput(t)")
+    path.write_text(
+        f"param n : count = 1 {race('det(n * 1 s)', 'det(2 s)', back='')} measure steps = "
+        "throughput(t)"
+    )
     proofs = study([path], {"n": [1, 3]}, seed=1).proofs
     assert [(p.holds, p.parameters) for p in proofs] == [(True, ({"n": 1},)), (False, ({"n": 3},))]
 
 
 def test_self_loops_on_one_token_both_fire() -> None:
-    model = parse("place p = 1 timed t : p -> p ~ det(1 s) timed u : p -> p ~ det(1 s) measure x = throughput(t) + throughput(u)")
+    model = parse(
+        "place p = 1 timed t : p -> p ~ det(1 s) timed u : p -> p ~ det(1 s) measure x = "
+        "throughput(t) + throughput(u)"
+    )
     assert solve(model).measures["x"].value == 2
     (warning,) = model.warnings
     assert warning.code == "W0304" and "both fire" in warning.message

@@ -32,7 +32,10 @@ def test_how_many_clocks_run_together():
     assert max_concurrent_clocks(net, timed_transitions(net)) == (1, 1, 2)
 
 
-@pytest.mark.parametrize(("more", "said"), [("servers inf", "several clocks of z run"), ("", "the clock of z goes on when x fires")])
+@pytest.mark.parametrize(
+    ("more", "said"),
+    [("servers inf", "several clocks of z run"), ("", "the clock of z goes on when x fires")],
+)
 def test_a_net_too_large_to_explore_is_refused_for_its_clocks(more, said):
     with pytest.raises(AnalysisError, match=said):
         drawn_anew(parse(MANY.format(n=10**6, more=more)).net, Limits(states=300))

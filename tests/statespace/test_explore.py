@@ -1,4 +1,6 @@
-"""The state space against an independent oracle over the rationals, for random nets and by both ways of expanding a level."""
+"""The state space against an independent oracle over the rationals, for random nets and by both
+ways of expanding a level.
+"""
 
 from __future__ import annotations
 
@@ -24,15 +26,24 @@ ALWAYS_WIDE, ALWAYS_NARROW = 0, 10**9
 
 @st.composite
 def nets(draw: st.DrawFn, varying: bool = False) -> Net:
-    """Bounded nets of three places with every kind of arc, guards, priorities, and rates and weights that depend on the marking; with
-    ``varying`` multiplicities too."""
+    """Bounded nets of three places with every kind of arc, guards, priorities, and rates and
+    weights that depend on the marking; with ``varying`` multiplicities too.
+    """
     b = NetBuilder()
     for place in PLACES:
         b.place(place, draw(st.integers(0, 2)), capacity=2)
     place, count = st.sampled_from(PLACES), st.sampled_from([1, 1, 1, 2])
-    many = st.sampled_from([1, 1, 1, 2, tokens("a"), 2 - tokens("b"), conditional(tokens("c") > 0, 1, 2)]) if varying else count
+    many = (
+        st.sampled_from(
+            [1, 1, 1, 2, tokens("a"), 2 - tokens("b"), conditional(tokens("c") > 0, 1, 2)]
+        )
+        if varying
+        else count
+    )
     some = st.dictionaries(place, many, max_size=2)
-    quantity = st.sampled_from([1, 2, 5, 1 + tokens("a"), tokens("b") * 3, conditional(tokens("c") > 1, 1, 2)])
+    quantity = st.sampled_from(
+        [1, 2, 5, 1 + tokens("a"), tokens("b") * 3, conditional(tokens("c") > 1, 1, 2)]
+    )
     for i in range(draw(st.integers(2, 5))):
         common = {
             "inputs": {draw(place): draw(count), **draw(st.dictionaries(place, many, max_size=1))},
@@ -40,12 +51,18 @@ def nets(draw: st.DrawFn, varying: bool = False) -> Net:
             "tests": draw(st.sampled_from([(), (), ("a",), ("b",)])),
             "inhibitors": draw(st.sampled_from([(), (), {"c": 2}, {"a": 1}])),
             "flushes": draw(st.sampled_from([(), (), (), ("b",)])),
-            "when": draw(st.sampled_from([None, None, tokens("a") < 2, equal(tokens("b"), tokens("c"))])),
+            "when": draw(
+                st.sampled_from([None, None, tokens("a") < 2, equal(tokens("b"), tokens("c"))])
+            ),
         }
         if draw(st.booleans()) and i:
-            b.immediate(f"t{i}", **common, weight=draw(quantity), priority=draw(st.sampled_from([1, 1, 2])))
+            b.immediate(
+                f"t{i}", **common, weight=draw(quantity), priority=draw(st.sampled_from([1, 1, 2]))
+            )
         else:
-            b.timed(f"t{i}", **common, rate=draw(quantity), servers=draw(st.sampled_from([1, 2, "inf"])))
+            b.timed(
+                f"t{i}", **common, rate=draw(quantity), servers=draw(st.sampled_from([1, 2, "inf"]))
+            )
     return b.build()
 
 
@@ -79,13 +96,22 @@ def test_random_nets_agree_with_the_oracle(net: Net, compiled: int) -> None:
     np.testing.assert_allclose(matrix(space), rates, rtol=1e-12)
     np.testing.assert_allclose(space.initial, initial, rtol=1e-12)
     for t, reward in enumerate(rewards):
-        np.testing.assert_allclose(space.rewards[reward], [float(right.firings[m].get(t, 0)) for m in markings], rtol=1e-12, atol=1e-15)
+        np.testing.assert_allclose(
+            space.rewards[reward],
+            [float(right.firings[m].get(t, 0)) for m in markings],
+            rtol=1e-12,
+            atol=1e-15,
+        )
 
 
 @settings(max_examples=100, deadline=None)
 @given(nets(varying=True))
 def test_semantics_arrays_and_kernel_give_the_same_graph(net: Net) -> None:
-    ways = {"arrays": {"narrow": ALWAYS_WIDE}, "kernel": {"compiled": 0}, "kernel later": {"compiled": 3}}
+    ways = {
+        "arrays": {"narrow": ALWAYS_WIDE},
+        "kernel": {"compiled": 0},
+        "kernel later": {"compiled": 3},
+    }
     try:
         right = explore_graph(net, Limits(), narrow=ALWAYS_NARROW)
     except SemanticsError as error:
@@ -97,14 +123,18 @@ def test_semantics_arrays_and_kernel_give_the_same_graph(net: Net) -> None:
     for name, way in ways.items():
         found = explore_graph(net, Limits(), **way)
         for part in ("markings", "vanishing", "parent", "via", "source", "target", "transition"):
-            np.testing.assert_array_equal(getattr(found, part), getattr(right, part), err_msg=f"{name}: {part}")
+            np.testing.assert_array_equal(
+                getattr(found, part), getattr(right, part), err_msg=f"{name}: {part}"
+            )
         np.testing.assert_allclose(found.weight, right.weight, rtol=1e-15, err_msg=name)
 
 
 @settings(max_examples=100, deadline=None)
 @given(nets(varying=True))
 def test_rewards_found_when_read_are_those_found_at_once(net: Net) -> None:
-    """Of every kind, with values read in the marking before a firing, vanishing ones included; and the absorbing markings."""
+    """Of every kind, with values read in the marking before a firing, vanishing ones included; and
+    the absorbing markings.
+    """
     value = conditional(tokens("a") > 0, tokens("b") + 3, 1 / (1 + tokens("c")))
     wanted = [TimeAverage(tokens("a")), TimeAverage(value), TimeAverage(as_node(2))]
     wanted += [f for t in net.transitions for f in (FiringRate(t.name), FiringRate(t.name, value))]
@@ -118,23 +148,34 @@ def test_rewards_found_when_read_are_those_found_at_once(net: Net) -> None:
     place = {tuple(m): i for i, m in enumerate(found.markings.tolist())}
     order = [place[tuple(m)] for m in right.markings.tolist()]
     for p in wanted:
-        np.testing.assert_allclose(found.rewards[p][order], right.rewards[p], rtol=1e-13, err_msg=str(p))
+        np.testing.assert_allclose(
+            found.rewards[p][order], right.rewards[p], rtol=1e-13, err_msg=str(p)
+        )
     for kind in ("dead", "stuck"):
-        assert {tuple(found.markings[i]) for i in getattr(found, kind)} == {tuple(right.markings[i]) for i in getattr(right, kind)}
+        assert {tuple(found.markings[i]) for i in getattr(found, kind)} == {
+            tuple(right.markings[i]) for i in getattr(right, kind)
+        }
 
 
 def test_the_kernel_finds_room_as_it_goes() -> None:
-    """A closed tandem of 4 stations and 40 jobs: C(43, 3) = 12,341 markings, far more than the kernel is given room for at first."""
+    """A closed tandem of 4 stations and 40 jobs: C(43, 3) = 12,341 markings, far more than the
+    kernel is given room for at first.
+    """
     b = NetBuilder()
     for i in range(4):
         b.place(f"p{i}", 40 * (i == 0))
     for i in range(4):
         b.timed(f"t{i}", f"p{i}", f"p{(i + 1) % 4}", rate=1 + i, servers=i + 1)
     net = b.build()
-    by_kernel, by_arrays = explore_graph(net, Limits(), compiled=0), explore_graph(net, Limits(), narrow=ALWAYS_WIDE)
+    by_kernel, by_arrays = (
+        explore_graph(net, Limits(), compiled=0),
+        explore_graph(net, Limits(), narrow=ALWAYS_WIDE),
+    )
     assert len(by_kernel.markings) == 12_341
     for part in ("markings", "parent", "via", "source", "target", "transition", "weight"):
-        np.testing.assert_array_equal(getattr(by_kernel, part), getattr(by_arrays, part), err_msg=part)
+        np.testing.assert_array_equal(
+            getattr(by_kernel, part), getattr(by_arrays, part), err_msg=part
+        )
 
 
 @settings(max_examples=50, deadline=None)
@@ -158,12 +199,24 @@ def test_links_and_clocks_in_every_state() -> None:
     b.place("out")
     b.timed("ask", "think", "out", rate=1, servers=2)
     b.timed("send", "out", "think", rate=0.1, over="nic", cap=40)
-    rewards = [RunningClocks("ask"), RunningClocks("send"), LinkRate("nic"), FiringRate("send"), TimeAverage(tokens("out") ** 2)]
+    rewards = [
+        RunningClocks("ask"),
+        RunningClocks("send"),
+        LinkRate("nic"),
+        FiringRate("send"),
+        TimeAverage(tokens("out") ** 2),
+    ]
     for narrow in (ALWAYS_WIDE, ALWAYS_NARROW):
         space = explore(b.build(), rewards, narrow=narrow)
         assert space.markings.tolist() == [[3, 0], [2, 1], [1, 2], [0, 3]]
         got = [space.rewards[p].tolist() for p in rewards]
-        assert got == [[2, 2, 1, 0], [0, 1, 2, 3], [0, 40, 80, 100], [0, 4, 8, pytest.approx(10)], [0, 1, 4, 9]]
+        assert got == [
+            [2, 2, 1, 0],
+            [0, 1, 2, 3],
+            [0, 40, 80, 100],
+            [0, 4, 8, pytest.approx(10)],
+            [0, 1, 4, 9],
+        ]
 
 
 def test_a_value_at_a_firing_is_read_in_the_vanishing_marking() -> None:
@@ -178,7 +231,9 @@ def test_a_value_at_a_firing_is_read_in_the_vanishing_marking() -> None:
 
 
 def test_a_vanishing_loop_left_once_in_1e18_turns_is_exact() -> None:
-    """Sequential choice between two exits, each of weight w against 1 for going round: the exits share by their own odds."""
+    """Sequential choice between two exits, each of weight w against 1 for going round: the exits
+    share by their own odds.
+    """
     b = NetBuilder()
     for place, k in (("p", 1), ("x", 0), ("y", 0), ("l", 0), ("r", 0)):
         b.place(place, k)
@@ -217,12 +272,20 @@ def test_dead_and_stuck_markings_are_told_apart() -> None:
 
 @pytest.mark.parametrize("compiled", [ALWAYS_NARROW, 0])
 def test_a_vanishing_loop_that_can_be_left(compiled: int) -> None:
-    """From p3 the token goes round p3, p5, p6, p4 and is back, or at p4 leaves for p2, with odds of one to one."""
+    """From p3 the token goes round p3, p5, p6, p4 and is back, or at p4 leaves for p2, with odds of
+    one to one.
+    """
     b = NetBuilder()
     for place in ("p1", "p2", "p3", "p4", "p5", "p6"):
         b.place(place, int(place == "p1"))
     b.timed("in", "p1", "p3", rate=2)
-    for t, before, after in (("a", "p3", "p5"), ("b", "p5", "p6"), ("c", "p6", "p4"), ("back", "p4", "p3"), ("out", "p4", "p2")):
+    for t, before, after in (
+        ("a", "p3", "p5"),
+        ("b", "p5", "p6"),
+        ("c", "p6", "p4"),
+        ("back", "p4", "p3"),
+        ("out", "p4", "p2"),
+    ):
         b.immediate(t, before, after)
     b.timed("on", "p2", "p1", rate=7.1)
     space = explore(b.build(), [FiringRate("on"), FiringRate("back")], compiled=compiled)
@@ -231,12 +294,15 @@ def test_a_vanishing_loop_that_can_be_left(compiled: int) -> None:
     assert rate == pytest.approx(1.5604395604, rel=1e-10)
     pi = np.array([rate / 2, rate / 7.1])
     assert pi @ space.rewards[FiringRate("on")] == pytest.approx(rate, rel=1e-14)
-    assert pi @ space.rewards[FiringRate("back")] == pytest.approx(rate, rel=1e-14)  # once on average: one to one
+    # once on average: one to one
+    assert pi @ space.rewards[FiringRate("back")] == pytest.approx(rate, rel=1e-14)
 
 
 @pytest.mark.parametrize("sent", [5, 1500])
 def test_many_vanishing_markings_after_one_firing(sent: int) -> None:
-    """More of them than the kernel keeps at a time are left to the graph: the last four tokens go left or are lost, by their own choice."""
+    """More of them than the kernel keeps at a time are left to the graph: the last four tokens go
+    left or are lost, by their own choice.
+    """
     b = NetBuilder()
     for place, k in (("ready", 1), ("sent", 0), ("left", 0)):
         b.place(place, k)
@@ -253,7 +319,9 @@ def test_many_vanishing_markings_after_one_firing(sent: int) -> None:
 
 
 def test_long_rows_are_sorted_and_merged() -> None:
-    """One token that jumps among 90 places, to some of them by two transitions: rows far longer than those kept in order as they grow."""
+    """One token that jumps among 90 places, to some of them by two transitions: rows far longer
+    than those kept in order as they grow.
+    """
     b = NetBuilder()
     rng = np.random.default_rng(5)
     rates = np.zeros((90, 90))
@@ -271,7 +339,9 @@ def test_long_rows_are_sorted_and_merged() -> None:
 
 
 def test_markings_replaced_by_canonical_ones() -> None:
-    """Three machines of their own, up or down each: sorted, 8 markings are 4, and one fails or is mended at the rate of all its like."""
+    """Three machines of their own, up or down each: sorted, 8 markings are 4, and one fails or is
+    mended at the rate of all its like.
+    """
     b = NetBuilder()
     for i in range(3):
         b.place(f"up{i}", 1)

@@ -1,4 +1,6 @@
-"""Nets that have no finite state space, or too large a one, or no meaning: each is an error that says why, and no sound net is accused."""
+"""Nets that have no finite state space, or too large a one, or no meaning: each is an error that
+says why, and no sound net is accused.
+"""
 
 from __future__ import annotations
 
@@ -60,13 +62,19 @@ def test_growth_past_immediates_is_seen():
     assert error(b).diagnostics[0].code == "E0600"
 
 
-@pytest.mark.parametrize("limit", ["guard", "inhibitor", "capacity", "speed", "immediate", "weight", "flush"])
+@pytest.mark.parametrize(
+    "limit", ["guard", "inhibitor", "capacity", "speed", "immediate", "weight", "flush"]
+)
 def test_a_net_bounded_by_a_limit_beyond_the_first_search_is_not_accused(limit):
-    """The queue stops at 1,000, far beyond the first markings that cover earlier ones, by each of the ways a net can stop."""
+    """The queue stops at 1,000, far beyond the first markings that cover earlier ones, by each of
+    the ways a net can stop.
+    """
     b = NetBuilder()
     b.place("Q", capacity=1000 if limit == "capacity" else None)
     b.place("other", 1)
-    options = {"guard": {"when": tokens("Q") < 1000}, "inhibitor": {"inhibitors": {"Q": 1000}}}.get(limit, {})
+    options = {"guard": {"when": tokens("Q") < 1000}, "inhibitor": {"inhibitors": {"Q": 1000}}}.get(
+        limit, {}
+    )
     if limit == "weight":
         b.place("door")
         b.timed("arrive", (), "door", rate=1, when=tokens("door") < 1)
@@ -156,7 +164,9 @@ def test_an_immediate_that_consumes_nothing_is_a_loop_that_grows():
     b.immediate("spawn", "P", ["P", "C"])
     found = error(b)
     assert isinstance(found, SemanticsError)
-    assert "zero-time loop without exit: spawn" in str(found) and "C grows without bound" in str(found)
+    assert "zero-time loop without exit: spawn" in str(found) and "C grows without bound" in str(
+        found
+    )
 
 
 def test_a_loop_through_too_many_vanishing_markings_is_refused(monkeypatch):
@@ -168,7 +178,10 @@ def test_a_loop_through_too_many_vanishing_markings_is_refused(monkeypatch):
     b.immediate("back", "V2", "V1")
     b.immediate("exit", "V1", "P")
     monkeypatch.setattr(vanishing, "LARGEST_LOOP", 1)
-    assert "a zero-time loop runs through 2 vanishing markings, V1=1 among them; at most 1 are solved" in str(error(b))
+    assert (
+        "a zero-time loop runs through 2 vanishing markings, V1=1 among them; at most 1 are solved"
+        in str(error(b))
+    )
 
 
 def test_an_immediate_that_changes_nothing_is_a_trap():
@@ -207,12 +220,16 @@ def test_more_tokens_than_can_be_counted_is_an_error() -> None:
 @pytest.mark.parametrize("narrow", [12, 0], ids=["plain", "arrays"])
 @pytest.mark.parametrize("grown", [2**62, tokens("a")], ids=["constant", "by marking"])
 def test_the_last_token_that_can_be_counted(narrow, grown) -> None:
-    """2^62 + 2^62 tokens are one more than int64 holds: no wrap-around, in arrays as in the plain search."""
+    """2^62 + 2^62 tokens are one more than int64 holds: no wrap-around, in arrays as in the plain
+    search.
+    """
     b = NetBuilder()
     b.place("go", 1)
     b.place("a", 2**62)
     b.timed("t", "go", {"a": grown}, rate=1)
-    assert "E0603" in str(error(b, narrow=narrow)) and "place a gets more than" in str(error(b, narrow=narrow))
+    assert "E0603" in str(error(b, narrow=narrow)) and "place a gets more than" in str(
+        error(b, narrow=narrow)
+    )
 
 
 def test_ways_through_vanishing_markings_keep_the_memory_limit():

@@ -1,4 +1,6 @@
-"""Packed markings: fields that are too narrow are widened and nothing is cut off; many places take several words."""
+"""Packed markings: fields that are too narrow are widened and nothing is cut off; many places take
+several words.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,13 @@ def equal(found: Graph, right: Graph) -> None:
 
 
 @settings(max_examples=100, deadline=None)
-@given(st.lists(st.lists(st.one_of(st.integers(0, 9), st.integers(0, 2**63 - 1)), min_size=3, max_size=3), min_size=1, max_size=6))
+@given(
+    st.lists(
+        st.lists(st.one_of(st.integers(0, 9), st.integers(0, 2**63 - 1)), min_size=3, max_size=3),
+        min_size=1,
+        max_size=6,
+    )
+)
 def test_packing_keeps_every_number(rows: list[list[int]]) -> None:
     found = pack_markings(np.array(rows, dtype=np.int64))
     assert found.tolist() == rows and found[-1].tolist() == rows[-1]
@@ -39,8 +47,10 @@ def test_packing_keeps_every_number(rows: list[list[int]]) -> None:
 
 
 def test_fields_share_words_and_are_guarded_where_that_costs_nothing() -> None:
-    assert (fields([5] * 16).width, fields([5] * 16).guarded) == (1, True)  # 16 times 3 bits and a guard
-    assert (fields([7] * 21).width, fields([7] * 21).guarded) == (1, False)  # 63 bits, or two words with guards
+    # 16 times 3 bits and a guard
+    assert (fields([5] * 16).width, fields([5] * 16).guarded) == (1, True)
+    # 63 bits, or two words with guards
+    assert (fields([7] * 21).width, fields([7] * 21).guarded) == (1, False)
     assert fields([2**63 - 1, 1]).width == 1
     assert fields([2**62] * 3).width == 3
 
@@ -62,9 +72,16 @@ def ring(places: int, jobs: int, multiplicity: int = 1) -> Net:
 
 
 @pytest.mark.usefixtures("unknown")
-@pytest.mark.parametrize("net", [ring(4, 20), ring(3, 3000, 500), ring(25, 2), ring(70, 1)], ids=["deep", "jumps", "wide", "bits"])
+@pytest.mark.parametrize(
+    "net",
+    [ring(4, 20), ring(3, 3000, 500), ring(25, 2), ring(70, 1)],
+    ids=["deep", "jumps", "wide", "bits"],
+)
 def test_fields_are_widened_as_places_fill(net: Net) -> None:
-    equal(explore_graph(net, Limits(), compiled=0), explore_graph(net, Limits(), narrow=0, compiled=10**9))
+    equal(
+        explore_graph(net, Limits(), compiled=0),
+        explore_graph(net, Limits(), narrow=0, compiled=10**9),
+    )
 
 
 @pytest.mark.usefixtures("unknown")
@@ -78,7 +95,9 @@ def test_random_nets_with_no_bounds_known(net: Net) -> None:
     equal(explore_graph(net, Limits(), compiled=0), right)
 
 
-@pytest.mark.parametrize("amount", [2**61, 2**62, tokens("a")], ids=["constant", "large", "by marking"])
+@pytest.mark.parametrize(
+    "amount", [2**61, 2**62, tokens("a")], ids=["constant", "large", "by marking"]
+)
 def test_more_tokens_than_a_word_holds_are_an_error(amount: object) -> None:
     """No wrap-around in the kernel either, whether the multiplicity is constant or not."""
     b = NetBuilder()

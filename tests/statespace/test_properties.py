@@ -1,4 +1,6 @@
-"""Claims about reachable markings: textbook nets, hand-made counterexamples, and brute force on small random nets."""
+"""Claims about reachable markings: textbook nets, hand-made counterexamples, and brute force on
+small random nets.
+"""
 
 from __future__ import annotations
 
@@ -57,10 +59,30 @@ def verdict(net: str, claim: str) -> Verdict:
         ("place q timed t : -> q ~ exp(mean = 1 s)", "always #q >= 0", True, ()),
         ("place q timed t : -> q ~ exp(mean = 1 s)", "always #q < 10^6", None, ()),
         ("place q timed t : -> q ~ exp(mean = 1 s)", "live", True, ()),
-        ("place a = 2, b timed t : #a*a -> #a*b ~ exp(mean = 1 s)", "invariant #a + #b == 2", True, ()),
-        ("place a = 2, b timed t : 2*a -> b ~ exp(mean = 1 s)", "invariant #a / 2 + #b == 1", True, ()),
-        ("place a = 2, b timed t : 2*a -> b ~ exp(mean = 1 s)", "invariant #a + 2 * #b - 1 == 3 - #b * 0", False, ()),
-        ("place a = 2, b timed t : flush a -> b ~ exp(mean = 1 s) when #a > 0", "invariant #a * #b == 0", True, ()),
+        (
+            "place a = 2, b timed t : #a*a -> #a*b ~ exp(mean = 1 s)",
+            "invariant #a + #b == 2",
+            True,
+            (),
+        ),
+        (
+            "place a = 2, b timed t : 2*a -> b ~ exp(mean = 1 s)",
+            "invariant #a / 2 + #b == 1",
+            True,
+            (),
+        ),
+        (
+            "place a = 2, b timed t : 2*a -> b ~ exp(mean = 1 s)",
+            "invariant #a + 2 * #b - 1 == 3 - #b * 0",
+            False,
+            (),
+        ),
+        (
+            "place a = 2, b timed t : flush a -> b ~ exp(mean = 1 s) when #a > 0",
+            "invariant #a * #b == 0",
+            True,
+            (),
+        ),
     ],
 )
 def test_verdicts(net: str, claim: str, holds: bool | None, firings: tuple[str, ...]) -> None:
@@ -84,7 +106,7 @@ def test_philosophers() -> None:
     assert verdict(text, "bounded").holds
 
 
-# --- times ----------------------------------------------------------------------------------------------------------------------------
+# --- times ----------------------------------------------------------------------------------------
 
 RACE = "place a = 1, b = 1, x, y timed t : a -> x ~ det(1 s) timed u : b -> y ~ det(2 s) "
 
@@ -116,7 +138,7 @@ def test_distributions_that_take_any_time(text: str, free: bool) -> None:
     assert takes_any_time(t.distribution) is free
 
 
-# --- brute force ----------------------------------------------------------------------------------------------------------------------
+# --- brute force ----------------------------------------------------------------------------------
 
 
 @st.composite
@@ -126,8 +148,18 @@ def nets(draw: st.DrawFn) -> str:
     lines = [f"place {', '.join(f'{p} = {draw(st.integers(0, 2))}' for p in places)}"]
     for i in range(draw(st.integers(1, 5))):
         one, two = draw(st.sampled_from(places)), draw(st.sampled_from(places))
-        extra = draw(st.sampled_from(["", f", ?{places[0]}", f", !{places[-1]}", f", !2*{places[0]}"]))
-        kind, end = draw(st.sampled_from([("timed", " ~ exp(mean = 1 s)"), ("timed", " ~ exp(mean = 1 s)"), ("immediate", "")]))
+        extra = draw(
+            st.sampled_from(["", f", ?{places[0]}", f", !{places[-1]}", f", !2*{places[0]}"])
+        )
+        kind, end = draw(
+            st.sampled_from(
+                [
+                    ("timed", " ~ exp(mean = 1 s)"),
+                    ("timed", " ~ exp(mean = 1 s)"),
+                    ("immediate", ""),
+                ]
+            )
+        )
         lines.append(f"{kind} t{i} : {one}{extra} -> {two}{end}")
     return "\n".join(lines)
 
@@ -138,7 +170,9 @@ def brute(model: Model) -> tuple[np.ndarray, list[tuple[int, ...]], list[dict[in
     markings = [initial_marking(model.net)]
     arcs: list[dict[int, set[int]]] = []
     for m in markings:
-        able = [t for t, _ in semantics.enabled_immediates(r, m)] or [t for t in r.timed if semantics.enabling_degree(r, t, m)]
+        able = [t for t, _ in semantics.enabled_immediates(r, m)] or [
+            t for t in r.timed if semantics.enabling_degree(r, t, m)
+        ]
         arcs.append({})
         for t in able:
             after = semantics.fire(r, t, m)
@@ -157,7 +191,14 @@ def brute(model: Model) -> tuple[np.ndarray, list[tuple[int, ...]], list[dict[in
 @settings(max_examples=60, deadline=None, derandomize=True)
 @given(nets())
 def test_against_brute_force(text: str) -> None:
-    claims = ["live", "reversible", "deadlock_free", "home(#p0 > 0)", "always #p0 < 2", "leads(#p0 > 0, #p1 > 0)"]
+    claims = [
+        "live",
+        "reversible",
+        "deadlock_free",
+        "home(#p0 > 0)",
+        "always #p0 < 2",
+        "leads(#p0 > 0, #p1 > 0)",
+    ]
     model = parse(text + "\n" + "\n".join(f"property c{i} : {c}" for i, c in enumerate(claims)))
     reach, markings, arcs = brute(model)
     n, names = len(markings), range(len(model.net.transitions))
@@ -173,7 +214,11 @@ def test_against_brute_force(text: str) -> None:
         not any(m[0] > 0 and _avoids(i, target, hopeless, arcs) for i, m in enumerate(markings)),
     ]
     witnesses = [
-        [i for i in range(n) if any(all(t not in fires[j] for j in np.flatnonzero(reach[i])) for t in names)],
+        [
+            i
+            for i in range(n)
+            if any(all(t not in fires[j] for j in np.flatnonzero(reach[i])) for t in names)
+        ],
         [i for i in range(n) if not reach[i, 0]],
         [i for i in range(n) if not fires[i]],
         [i for i in range(n) if not any(markings[j][0] > 0 for j in np.flatnonzero(reach[i]))],
@@ -189,7 +234,9 @@ def test_against_brute_force(text: str) -> None:
         for v, shown in zip(verdicts, witnesses, strict=True):
             if v.holds is False:
                 assert v.marking == _fired(model, v.firings)
-                assert markings.index(v.marking) in shown and len(v.firings) == min(far[i] for i in shown)
+                assert markings.index(v.marking) in shown and len(v.firings) == min(
+                    far[i] for i in shown
+                )
 
 
 def _distances(arcs: list[dict[int, set[int]]]) -> list[int]:
@@ -204,7 +251,9 @@ def _distances(arcs: list[dict[int, set[int]]]) -> list[int]:
     return far
 
 
-def _avoids(start: int, target: list[bool], hopeless: set[int], arcs: list[dict[int, set[int]]]) -> bool:
+def _avoids(
+    start: int, target: list[bool], hopeless: set[int], arcs: list[dict[int, set[int]]]
+) -> bool:
     """Is there a way from ``start`` past all targets to a marking from which there is none?"""
     seen, stack = set(), [start]
     while stack:

@@ -1,4 +1,6 @@
-"""Counts of state spaces against textbook nets, brute force on random nets, and by each way of exploring."""
+"""Counts of state spaces against textbook nets, brute force on random nets, and by each way of
+exploring.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +23,21 @@ PHILOSOPHERS = "models/basics/philosophers_deadlock.spn"
 
 def test_philosophers_end_dead_with_a_fork_each() -> None:
     found = states(spn.load(PHILOSOPHERS))
-    assert (len(found), found.vanishing, found.dead, found.stuck, found.recurrent, found.home) == (34, 0, 1, 0, 1, 1)
+    assert (len(found), found.vanishing, found.dead, found.stuck, found.recurrent, found.home) == (
+        34,
+        0,
+        1,
+        0,
+        1,
+        1,
+    )
     assert not found.live and not found.reversible and found.never == ()
     (end,) = found.classes
-    assert end.kind == "dead" and sorted(end.firings) == ["take1", "take2", "take3", "take4"] and len(end.lost) == 12
+    assert (
+        end.kind == "dead"
+        and sorted(end.firings) == ["take1", "take2", "take3", "take4"]
+        and len(end.lost) == 12
+    )
     assert set(found.bounds.values()) == {(0, 1)}
     assert next(found.markings()) == {f"{p}{i}": 1 for p in ("fork", "think") for i in range(1, 5)}
 
@@ -40,7 +53,12 @@ def test_two_ends_and_a_transition_that_never_fires() -> None:
     timed never : e -> a ~ exp(mean = 1 s)
     """
     found = states(parse(text))
-    assert (found.tangible, found.vanishing, found.timed_firings, found.immediate_firings) == (3, 1, 2, 2)
+    assert (found.tangible, found.vanishing, found.timed_firings, found.immediate_firings) == (
+        3,
+        1,
+        2,
+        2,
+    )
     assert [(c.kind, c.size, dict(c.marking), c.firings) for c in found.classes] == [
         ("recurrent", 1, {"c": 1}, ("there", "left")),
         ("stuck", 1, {"d": 1}, ("there", "right")),
@@ -51,7 +69,9 @@ def test_two_ends_and_a_transition_that_never_fires() -> None:
 
 
 def test_clocks_of_any_distribution_may_expire_in_any_order() -> None:
-    found = states(parse("place a = 1, b = 1, x, y timed t : a -> x ~ det(1 s) timed u : b -> y ~ det(2 s)"))
+    found = states(
+        parse("place a = 1, b = 1, x, y timed t : a -> x ~ det(1 s) timed u : b -> y ~ det(2 s)")
+    )
     assert len(found) == 4 and found.approximate == "t, u"
 
 
@@ -71,7 +91,11 @@ def test_against_brute_force_by_search_and_by_kernel(text: str) -> None:
     model = parse(text)
     reach, markings, arcs = brute(model)
     both = reach & reach.T
-    final = {tuple(np.flatnonzero(both[i]).tolist()) for i in range(len(markings)) if not (reach[i] & ~both[i]).any()}
+    final = {
+        tuple(np.flatnonzero(both[i]).tolist())
+        for i in range(len(markings))
+        if not (reach[i] & ~both[i]).any()
+    }
     fires = [{t for ts in a.values() for t in ts} for a in arcs]
     for compiled in (10**6, 0):
         with pytest.MonkeyPatch.context() as patch:
@@ -84,12 +108,19 @@ def test_against_brute_force_by_search_and_by_kernel(text: str) -> None:
         assert found.home == int(reach.all(axis=0).sum())
         assert found.reversible == bool(reach[:, 0].all())
         table = np.array(markings)
-        assert list(found.bounds.values()) == list(zip(table.min(axis=0).tolist(), table.max(axis=0).tolist(), strict=True))
-        assert found.live == all(all(any(t in fires[i] for i in c) for t in range(len(model.net.transitions))) for c in final)
+        assert list(found.bounds.values()) == list(
+            zip(table.min(axis=0).tolist(), table.max(axis=0).tolist(), strict=True)
+        )
+        assert found.live == all(
+            all(any(t in fires[i] for i in c) for t in range(len(model.net.transitions)))
+            for c in final
+        )
 
 
 def test_a_large_space_by_kernels() -> None:
-    """A ring of 4 stations with 60 jobs, C(63, 3) markings, and a leak out of the ring that can happen once: twice as many."""
+    """A ring of 4 stations with 60 jobs, C(63, 3) markings, and a leak out of the ring that can
+    happen once: twice as many.
+    """
     b = NetBuilder("ring")
     for i in range(4):
         b.place(f"p{i}", 60 * (i == 0))
@@ -100,14 +131,29 @@ def test_a_large_space_by_kernels() -> None:
     found = states(b.build())
     assert len(found) == 39_711 + 37_820  # C(63, 3) and, with 59 jobs, C(62, 3)
     assert (found.recurrent, found.home, found.live) == (1, 37_820, False)
-    assert found.classes[0].firings == ("t0", "t1", "t2", "leak") and found.classes[0].lost == ("leak",)
+    assert found.classes[0].firings == ("t0", "t1", "t2", "leak") and found.classes[0].lost == (
+        "leak",
+    )
     assert found.bounds["p2"] == (0, 60)
 
 
-def test_claims_about_a_large_graph_are_those_about_a_small_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The kernels for large graphs give the verdicts of the searches in arrays, with the same ways."""
-    claims = ["live", "deadlock_free", "home(#up == 8)", "leads(#up == 8, #down == 8)", "leads(#up == 1, #up == 8)"]
-    text = "place up = 8, down, broken timed fail : up -> down ~ exp(mean = 1 s) timed repair : down -> up ~ exp(mean = 1 s) "
+def test_claims_about_a_large_graph_are_those_about_a_small_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The kernels for large graphs give the verdicts of the searches in arrays, with the same
+    ways.
+    """
+    claims = [
+        "live",
+        "deadlock_free",
+        "home(#up == 8)",
+        "leads(#up == 8, #down == 8)",
+        "leads(#up == 1, #up == 8)",
+    ]
+    text = (
+        "place up = 8, down, broken timed fail : up -> down ~ exp(mean = 1 s) timed repair : "
+        "down -> up ~ exp(mean = 1 s) "
+    )
     text += "timed lose : down -> broken ~ exp(mean = 1 s) when #down > 5 and #broken < 2"
     model = parse(text + "\n" + "\n".join(f"property c{i} : {c}" for i, c in enumerate(claims)))
     small = decide(model.net, model.properties, Limits())

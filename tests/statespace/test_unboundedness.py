@@ -1,4 +1,6 @@
-"""What is called unbounded is: the firings said to repeat for ever are replayed by the semantics, and each round adds the same tokens."""
+"""What is called unbounded is: the firings said to repeat for ever are replayed by the semantics,
+and each round adds the same tokens.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,9 @@ class Shown(Exception):
 
 @st.composite
 def nets(draw: st.DrawFn) -> Net:
-    """Nets without capacities: many unbounded, many kept finite by guards, inhibitors, flushes, priorities, weights or speeds."""
+    """Nets without capacities: many unbounded, many kept finite by guards, inhibitors, flushes,
+    priorities, weights or speeds.
+    """
     places = ("a", "b", "c")
     b = NetBuilder()
     for p in places:
@@ -45,7 +49,12 @@ def nets(draw: st.DrawFn) -> Net:
         }
         falling = conditional(tokens(watched) < bound, 1, 0)
         if draw(st.booleans()):
-            b.immediate(f"t{i}", **common, weight=draw(st.sampled_from([1, 1, 1 + falling])), priority=draw(st.integers(1, 2)))
+            b.immediate(
+                f"t{i}",
+                **common,
+                weight=draw(st.sampled_from([1, 1, 1 + falling])),
+                priority=draw(st.integers(1, 2)),
+            )
         else:
             b.timed(f"t{i}", **common, rate=draw(st.sampled_from([1, 1, 2, falling])))
     return b.build()
@@ -56,7 +65,9 @@ def possible(r: Rules, m: Marking) -> dict[int, float]:
     return {t: float(w) for t, w in immediates} if immediates else semantics.clock_rates(r, m)
 
 
-def capture(r: Rules, found: unboundedness.Growth, path: unboundedness.Path, before: Sequence[int]) -> SpnError:
+def capture(
+    r: Rules, found: unboundedness.Growth, path: unboundedness.Path, before: Sequence[int]
+) -> SpnError:
     raise Shown(found, (*before, *path.firings[: found.start]), path.markings[found.start])
 
 

@@ -1,4 +1,6 @@
-"""Classes, conflicts, liveness and product form on textbook nets; product forms against the exact solution."""
+"""Classes, conflicts, liveness and product form on textbook nets; product forms against the exact
+solution.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,10 @@ def timed(text: str) -> str:
     rows = [[side.split() for side in row.split(">")] for row in text.split(";")]
     places = sorted({p for row in rows for side in row for p in side})
     lines = [f"place {', '.join(f'{p} = 1' for p in places)}"]
-    lines += [f"timed t{k} : {', '.join(i)} -> {', '.join(o)} ~ exp(rate = 1/s) servers 1" for k, (i, o) in enumerate(rows)]
+    lines += [
+        f"timed t{k} : {', '.join(i)} -> {', '.join(o)} ~ exp(rate = 1/s) servers 1"
+        for k, (i, o) in enumerate(rows)
+    ]
     return "\n".join(lines)
 
 
@@ -53,29 +58,42 @@ def test_classes(net: str, narrowest: set[str]) -> None:
 
 def test_weights_are_in_no_class_and_features_are_named() -> None:
     assert classes(parse("place a = 2, b timed t : 2*a -> b ~ exp(rate = 1/s)").net) == ()
-    net = parse("place a = 2 capacity 3, b timed t : a, !b, ?a -> b ~ exp(rate = 1/s) when #a > 0").net
+    net = parse(
+        "place a = 2 capacity 3, b timed t : a, !b, ?a -> b ~ exp(rate = 1/s) when #a > 0"
+    ).net
     assert obstacles(net) == ("inhibitor arcs", "test arcs", "guards", "capacities")
 
 
 def test_conflicts() -> None:
     net = parse(
-        "place a = 1, b, c, d timed t : a -> b ~ exp(rate = 1/s) servers 1 timed u : a -> c ~ exp(rate = 2/s) servers 1 "
+        "place a = 1, b, c, d timed t : a -> b ~ exp(rate = 1/s) servers 1 timed u : a -> c ~ "
+        "exp(rate = 2/s) servers 1 "
         "immediate v : b -> d immediate w : b, ?c -> d timed x : d -> a ~ exp(rate = 1/s)"
     ).net
-    assert [(c.transitions, c.equal, c.immediate) for c in conflict_sets(net)] == [(("t", "u"), True, False), (("v", "w"), False, True)]
+    assert [(c.transitions, c.equal, c.immediate) for c in conflict_sets(net)] == [
+        (("t", "u"), True, False),
+        (("v", "w"), False, True),
+    ]
 
 
 def test_a_flush_takes() -> None:
-    text = "place a = 1, b = 1 timed t : a -> a ~ exp(rate = 1/s) timed u : b, flush a -> b ~ exp(rate = 1/s) timed v : b -> b ~ det(1 s)"
+    text = (
+        "place a = 1, b = 1 timed t : a -> a ~ exp(rate = 1/s) timed u : b, flush a -> b ~ "
+        "exp(rate = 1/s) timed v : b -> b ~ det(1 s)"
+    )
     net = parse(text).net
     assert [c.transitions for c in conflict_sets(net)] == [("t", "u", "v")]
-    quiet = parse("place a = 1, b = 1 timed u : b, flush a -> b ~ exp(rate = 1/s) timed w : -> a ~ exp(rate = 1/s)").net
+    quiet = parse(
+        "place a = 1, b = 1 timed u : b, flush a -> b ~ exp(rate = 1/s) timed w : -> a ~ "
+        "exp(rate = 1/s)"
+    ).net
     assert conflict_sets(quiet) == ()
 
 
 def test_confusion_is_reported() -> None:
     net = parse(
-        "place a = 1, b = 1, c, d, e immediate first : a -> c immediate second : b -> d immediate third : b, c -> e "
+        "place a = 1, b = 1, c, d, e immediate first : a -> c immediate second : b -> d "
+        "immediate third : b, c -> e "
         "timed back : d -> a, b ~ exp(mean = 1 s) timed again : e -> a, b ~ exp(mean = 1 s)"
     ).net
     assert structure(net).confusions == (("first", "second", "third"),)
@@ -92,14 +110,19 @@ def test_commoner_on_the_philosophers() -> None:
 @pytest.mark.parametrize(
     ("text", "found", "any_rates"),
     [
-        ("place a = 3, b, c timed t : a -> b ~ exp(rate = 1/s) servers 2 timed u : b -> c ~ exp(rate = 2/s) servers inf "
+        ("place a = 3, b, c timed t : a -> b ~ exp(rate = 1/s) servers 2 timed u : b -> c ~ "
+"exp(rate = 2/s) servers inf "
          "timed v : c -> a ~ exp(rate = 5/s) servers 1", True, True),
-        ("place a = 3, b timed t : a -> b ~ exp(rate = 1/s) servers 1 timed u : a -> b ~ exp(rate = 1/s) servers 2 "
+        ("place a = 3, b timed t : a -> b ~ exp(rate = 1/s) servers 1 timed u : a -> b ~ "
+"exp(rate = 1/s) servers 2 "
          "timed v : b -> a ~ exp(rate = 1/s) servers 1", False, False),
-        ("place a = 2, b = 1, c timed t : a, b -> c ~ exp(rate = 1/s) servers 1 timed u : c -> a, b ~ exp(rate = 2/s) servers 1 ",
+        ("place a = 2, b = 1, c timed t : a, b -> c ~ exp(rate = 1/s) servers 1 timed u : c -> "
+"a, b ~ exp(rate = 2/s) servers 1 ",
          True, True),
-        ("place a = 3, b timed t : a -> b ~ erlang(2, mean = 1 s) timed u : b -> a ~ exp(rate = 1/s)", False, False),
-        ("place a = 3, b timed t : a, !b -> b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = 1/s)", False, False),
+        ("place a = 3, b timed t : a -> b ~ erlang(2, mean = 1 s) timed u : b -> a ~ exp(rate = "
+"1/s)", False, False),
+        ("place a = 3, b timed t : a, !b -> b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = "
+"1/s)", False, False),
     ],
 )  # fmt: skip
 def test_product_forms(text: str, found: bool, any_rates: bool) -> None:
@@ -109,7 +132,9 @@ def test_product_forms(text: str, found: bool, any_rates: bool) -> None:
 
 
 def two_ways(r: float) -> Net:
-    """a <-> b at rates 1, 2 and 2a <-> 2b at r, 1: four bags, two parts, rank 1: deficiency 1; a product form for r = 1/4 alone."""
+    """a <-> b at rates 1, 2 and 2a <-> 2b at r, 1: four bags, two parts, rank 1: deficiency 1; a
+    product form for r = 1/4 alone.
+    """
     b = NetBuilder("two ways")
     b.place("a", 4), b.place("b")
     b.timed("t", "a", "b", rate=1), b.timed("u", "b", "a", rate=2)
@@ -126,7 +151,9 @@ def test_a_product_form_for_some_rates_only() -> None:
 
 
 def log_gap(net: Net) -> float:
-    """How far the logarithm of the exact steady state is from linear in the marking, server factors taken out."""
+    """How far the logarithm of the exact steady state is from linear in the marking, server factors
+    taken out.
+    """
     from spn.solvers.ctmc.chain import state_space
     from spn.solvers.markov import long_run
     from spn.statespace import Limits
@@ -136,14 +163,24 @@ def log_gap(net: Net) -> float:
     if len(solved.classes) > 1:
         return math.inf
     own = solved.pi > 1e-14
-    alone = [(t, [a for a in t.arcs if a.kind == "input"]) for t in net.transitions if isinstance(t, Timed)]
-    servers = {inputs[0].place: t.servers for t, inputs in alone if len(inputs) == 1 and inputs[0].multiplicity == ONE}
+    alone = [
+        (t, [a for a in t.arcs if a.kind == "input"])
+        for t in net.transitions
+        if isinstance(t, Timed)
+    ]
+    servers = {
+        inputs[0].place: t.servers
+        for t, inputs in alone
+        if len(inputs) == 1 and inputs[0].multiplicity == ONE
+    }
     y = np.log(solved.pi[own])
     m = space.markings[own][:, : len(net.places)].astype(float)
     for p, place in enumerate(net.places):
         k = servers.get(place.name, 1)
         most = 10**9 if k == "inf" else k
-        y = y + np.array([sum(math.log(min(most, j)) for j in range(1, int(n) + 1)) for n in m[:, p]])
+        y = y + np.array(
+            [sum(math.log(min(most, j)) for j in range(1, int(n) + 1)) for n in m[:, p]]
+        )
     design = np.column_stack([np.ones(len(m)), m])
     fit = design @ np.linalg.lstsq(design, y, rcond=None)[0]
     return float(np.abs(fit - y).max())

@@ -1,4 +1,6 @@
-"""Markings that sums of tokens exclude: what is proved holds in every reachable marking, and large clusters get a proof."""
+"""Markings that sums of tokens exclude: what is proved holds in every reachable marking, and large
+clusters get a proof.
+"""
 
 from __future__ import annotations
 
@@ -59,12 +61,15 @@ def test_what_is_proved_holds_in_every_marking(net: Net, data: st.DataObject) ->
 @pytest.mark.parametrize("name", sorted(file.stem for file in SGD.glob("*.spn")))
 def test_no_mechanism_stops(name: str) -> None:
     """Without listing markings, which are too many to list."""
-    workers = 4 if name in ("ring_rounds", "stale_sync_tcp") else 12  # whose sums are too many for more
+    # whose sums are too many for more
+    workers = 4 if name in ("ring_rounds", "stale_sync_tcp") else 12
     assert no_dead_marking(load(SGD / f"{name}.spn", params={"workers": workers}).net)
 
 
 def test_a_sum_that_is_restored_and_one_that_changes_by_multiples() -> None:
-    """Dropped work leaves every worker with one token; a message of 3 pieces is never there in part when nothing is under way."""
+    """Dropped work leaves every worker with one token; a message of 3 pieces is never there in part
+    when nothing is under way.
+    """
     backup = load(SGD / "backup_workers.spn", params={"workers": 16})
     for p in backup.properties:
         if p.claim == "always":
@@ -79,4 +84,6 @@ def test_a_sum_that_is_restored_and_one_that_changes_by_multiples() -> None:
 def test_a_net_that_may_stop_is_not_said_to_go_on() -> None:
     philosophers = load(SGD.parent / "basics" / "philosophers_deadlock.spn")
     assert not no_dead_marking(philosophers.net)
-    assert not no_dead_marking(load(SGD / "gossip.spn", params={"workers": 4, "matched": "false"}).net)
+    assert not no_dead_marking(
+        load(SGD / "gossip.spn", params={"workers": 4, "matched": "false"}).net
+    )

@@ -24,7 +24,10 @@ def warned(text: str) -> list[tuple[str, str]]:
     found = parse(text).warnings
     assert all(w.severity is Severity.WARNING and w.span and w.message for w in found)
     named = [(w.code, w.span.text.split()) for w in found if w.span and w.code.startswith("W03")]
-    return [(code, words[1] if words[0] in ("timed", "immediate") else words[0]) for code, words in named]
+    return [
+        (code, words[1] if words[0] in ("timed", "immediate") else words[0])
+        for code, words in named
+    ]
 
 
 @pytest.mark.parametrize("path", MODELS, ids=lambda p: f"{p.parent.name}/{p.stem}")
@@ -55,12 +58,15 @@ def test_shipped_models_are_quiet(path: Path) -> None:
         ("place q timed t : !q -> q ~ exp(mean = 1 s) timed u : q -> ~ exp(mean = 1 s)", []),
         ("place q timed t : -> q ~ exp(mean = 1 s) when #q < 1 timed u : q -> ~ exp(mean = 1 s)", []),
         ("place q capacity 1 timed t : -> q ~ exp(mean = 1 s) timed u : q -> ~ exp(mean = 1 s)", []),
-        ("place q capacity 9 timed t : -> q ~ exp(mean = 1 s) timed u : q -> ~ exp(mean = 1 s) when #q == 1", []),
+        ("place q capacity 9 timed t : -> q ~ exp(mean = 1 s) timed u : q -> ~ exp(mean = 1 s) "
+"when #q == 1", []),
         ("place a = 1, b timed t : a, flush b -> a, b ~ det(1 s) timed u : b -> ~ det(2 s)", []),
         ("place a = 5, b link up(capacity = 1 MB/s) timed t : a -> b ~ 1 MB over up", []),
         # sources
-        ("place q capacity 9 timed t : -> q ~ exp(mean = 1 s) servers inf timed u : q -> ~ exp(mean = 1 s) servers 1", [("W0307", "t")]),
-        ("place q capacity 9 timed t : -> q ~ exp(mean = 1 s) servers 3 timed u : q -> ~ exp(mean = 1 s) servers 1", [("W0307", "t")]),
+        ("place q capacity 9 timed t : -> q ~ exp(mean = 1 s) servers inf timed u : q -> ~ "
+"exp(mean = 1 s) servers 1", [("W0307", "t")]),
+        ("place q capacity 9 timed t : -> q ~ exp(mean = 1 s) servers 3 timed u : q -> ~ "
+"exp(mean = 1 s) servers 1", [("W0307", "t")]),
         # twins
         (CYCLE + "timed v : a -> b ~ exp(mean = 1 s)", [("W0304", "v")]),
         (CYCLE + "timed v : a -> b ~ exp(mean = 2 s)", []),
@@ -72,10 +78,13 @@ def test_shipped_models_are_quiet(path: Path) -> None:
         ("place a = 1, b, c timed t : a -> b ~ det(1 s) weight 2 timed u : a -> c ~ det(1 s)", []),
         ("place a = 1, b, c timed t : a -> b ~ det(1 s) priority 2 timed u : a -> c ~ det(1 s)", []),
         # confusion
-        ("place a = 1, b = 1, c, d, e immediate u : a -> c immediate v : b -> d weight 2 immediate w : b, c -> e", [("W0305", "v")]),
-        ("place a = 1, b = 1, c, d, e immediate u : a -> c priority 2 immediate v : b -> d immediate w : b, c -> e", []),
+        ("place a = 1, b = 1, c, d, e immediate u : a -> c immediate v : b -> d weight 2 "
+"immediate w : b, c -> e", [("W0305", "v")]),
+        ("place a = 1, b = 1, c, d, e immediate u : a -> c priority 2 immediate v : b -> d "
+"immediate w : b, c -> e", []),
         ("place a = 1, b = 1, c, d immediate u : a -> c immediate v : b -> d", []),
-        ("place a = 1, b, c, d, e immediate u : a -> c immediate v : b -> d immediate w : b, c -> e timed x : c -> b ~ det(1 s)", []),
+        ("place a = 1, b, c, d, e immediate u : a -> c immediate v : b -> d immediate w : b, c "
+"-> e timed x : c -> b ~ det(1 s)", []),
     ],
 )  # fmt: skip
 def test_warnings(text: str, found: list[tuple[str, str]]) -> None:
@@ -83,18 +92,27 @@ def test_warnings(text: str, found: list[tuple[str, str]]) -> None:
 
 
 def test_a_statement_with_many_instances_is_warned_of_once() -> None:
-    text = "component w() { place idle = 2, busy timed go : idle -> busy ~ det(1 s) } use w x[i in 1..20]()"
+    text = (
+        "component w() { place idle = 2, busy timed go : idle -> busy ~ det(1 s) } use w x[i in "
+        "1..20]()"
+    )
     assert len([c for c, _ in warned(text) if c == "W0303"]) == 1
 
 
-# --- bounds ---------------------------------------------------------------------------------------------------------------------------
+# --- bounds ---------------------------------------------------------------------------------------
 
 
 def test_flows_of_a_machine_with_a_token_of_permission() -> None:
-    text = "place a = 3, b, c, k = 1 timed t : a -> b ~ det(1 s) timed u : b, k -> c ~ det(1 s) timed v : c -> a, k ~ det(1 s)"
+    text = (
+        "place a = 3, b, c, k = 1 timed t : a -> b ~ det(1 s) timed u : b, k -> c ~ det(1 s) "
+        "timed v : c -> a, k ~ det(1 s)"
+    )
     found = flows(parse(text).net)
     assert found is not None
-    assert {tuple(sorted(f.weights.items())): f.total for f in found} == {(("a", 1), ("b", 1), ("c", 1)): 3, (("c", 1), ("k", 1)): 1}
+    assert {tuple(sorted(f.weights.items())): f.total for f in found} == {
+        (("a", 1), ("b", 1), ("c", 1)): 3,
+        (("c", 1), ("k", 1)): 1,
+    }
 
 
 def test_weights_follow_multiplicities() -> None:
@@ -106,7 +124,8 @@ def test_weights_follow_multiplicities() -> None:
 def test_a_net_with_very_many_flows_is_given_up_in_time() -> None:
     layers = [f"place {', '.join(f'p{k}_{i} = 1' for i in range(6))}" for k in range(8)]
     steps = [
-        f"timed t{k} : {', '.join(f'p{k}_{i}' for i in range(6))} -> {', '.join(f'p{k + 1}_{i}' for i in range(6))} ~ det(1 s)"
+        f"timed t{k} : {', '.join(f'p{k}_{i}' for i in range(6))} -> "
+        f"{', '.join(f'p{k + 1}_{i}' for i in range(6))} ~ det(1 s)"
         for k in range(7)
     ]
     found = bounds(parse("\n".join([*layers, *steps])).net)
@@ -118,12 +137,15 @@ def nets(draw: st.DrawFn) -> str:
     places = [f"p{i}" for i in range(draw(st.integers(2, 4)))]
     lines = [f"place {', '.join(f'{p} = {draw(st.integers(0, 2))}' for p in places)}"]
     arc = st.tuples(st.sampled_from(["", "", "", "2*"]), st.sampled_from(places)).map("".join)
-    odd = st.sampled_from(["", "", f", !2*{places[0]}", f", ?{places[1]}", f", flush {places[-1]}", ", #p0*p1"])
+    odd = st.sampled_from(
+        ["", "", f", !2*{places[0]}", f", ?{places[1]}", f", flush {places[-1]}", ", #p0*p1"]
+    )
     for i in range(draw(st.integers(1, 4))):
         guard = draw(st.sampled_from(["", "", " when #p0 < 2", " when #p1 <= 1 and #p0 == 0"]))
         out = draw(st.lists(arc, max_size=2))
         lines.append(
-            f"timed t{i} : {', '.join(draw(st.lists(arc, min_size=1, max_size=2)))}{draw(odd)} -> {', '.join(out)} ~ exp(mean = 1 s){guard}"
+            f"timed t{i} : {', '.join(draw(st.lists(arc, min_size=1, max_size=2)))}{draw(odd)} "
+            f"-> {', '.join(out)} ~ exp(mean = 1 s){guard}"
         )
     return "\n".join(lines)
 
@@ -131,7 +153,9 @@ def nets(draw: st.DrawFn) -> str:
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(nets())
 def test_no_reachable_marking_breaks_a_bound_or_a_warning(text: str) -> None:
-    """Up to 300 markings of each net: every bound holds, what never happens does not happen, degrees stay at 1 where none is warned of."""
+    """Up to 300 markings of each net: every bound holds, what never happens does not happen,
+    degrees stay at 1 where none is warned of.
+    """
     model = parse(text)
     net, r = model.net, semantics.rules(model.net)
     known = bounds(net)

@@ -13,7 +13,14 @@ from spn.io.loading import parse
 from spn.structural.analysis import structure
 from spn.structural.bounds import bounds, place_bounds
 from spn.structural.semiflows import Limits
-from spn.structural.siphons import Places, _siphon_effects, _trap_effects, maximal_trap, minimal_siphons, minimal_traps
+from spn.structural.siphons import (
+    Places,
+    _siphon_effects,
+    _trap_effects,
+    maximal_trap,
+    minimal_siphons,
+    minimal_traps,
+)
 from tests.structural.nets import plain, reachable, wild
 
 
@@ -33,7 +40,8 @@ def test_no_reachable_marking_exceeds_a_bound(net: Net) -> None:
 
 def test_the_state_equation_bounds_what_no_semiflow_does() -> None:
     net = parse(
-        "place a = 4, b, c timed t : 2*a -> b ~ exp(rate = 1/s) timed u : a -> c ~ exp(rate = 1/s) timed v : b -> ~ exp(rate = 1/s)"
+        "place a = 4, b, c timed t : 2*a -> b ~ exp(rate = 1/s) timed u : a -> c ~ exp(rate = "
+        "1/s) timed v : b -> ~ exp(rate = 1/s)"
     ).net
     assert place_bounds(net) == (4, 2, 4)
 
@@ -54,7 +62,9 @@ def test_siphons_and_traps_are_all_the_minimal_ones(net: Net) -> None:
     for test, search in ((is_siphon, minimal_siphons), (is_trap, minimal_traps)):
         good = [s for s in subsets if test(net, s)]
         assert set(search(net, Limits()).sets) == {s for s in good if not any(o < s for o in good)}
-    assert maximal_trap(net, frozenset(range(n))) == frozenset().union(*(s for s in subsets if is_trap(net, s)))
+    assert maximal_trap(net, frozenset(range(n))) == frozenset().union(
+        *(s for s in subsets if is_trap(net, s))
+    )
 
 
 @settings(max_examples=60, deadline=None)
@@ -79,13 +89,20 @@ def test_what_commoner_proves_is_so(net: Net) -> None:
         return
     r = semantics.rules(net)
     ahead = {
-        m: [(t, semantics.fire(r, t, m)) for t in range(len(net.transitions)) if semantics.enabling_degree(r, t, m) > 0] for m in markings
+        m: [
+            (t, semantics.fire(r, t, m))
+            for t in range(len(net.transitions))
+            if semantics.enabling_degree(r, t, m) > 0
+        ]
+        for m in markings
     }
     found = structure(net).commoner
     if found.deadlock_free:
         assert all(ahead.values())
     if found.live is not None:
-        assert found.live == all(_can_fire(ahead, m) == set(range(len(net.transitions))) for m in markings)
+        assert found.live == all(
+            _can_fire(ahead, m) == set(range(len(net.transitions))) for m in markings
+        )
 
 
 def _can_fire(ahead: dict, start: tuple) -> set[int]:  # type: ignore[type-arg]
@@ -102,10 +119,20 @@ def _can_fire(ahead: dict, start: tuple) -> set[int]:  # type: ignore[type-arg]
 @pytest.mark.parametrize(
     ("text", "proved"),
     [
-        ("place a = 1, b timed t : a -> b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = 1/s)", (True, True, True, True)),
-        ("place a = 1, b timed t : a -> 2*b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = 1/s)", (False, False, False, True)),
+        (
+            "place a = 1, b timed t : a -> b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = 1/s)",
+            (True, True, True, True),
+        ),
+        (
+            "place a = 1, b timed t : a -> 2*b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = "
+            "1/s)",
+            (False, False, False, True),
+        ),
         ("place a = 1, b timed t : a -> b ~ exp(rate = 1/s)", (True, True, False, False)),
-        ("place q timed t : -> q ~ exp(rate = 1/s) timed u : q -> ~ exp(rate = 1/s)", (False, False, True, True)),
+        (
+            "place q timed t : -> q ~ exp(rate = 1/s) timed u : q -> ~ exp(rate = 1/s)",
+            (False, False, True, True),
+        ),
         ("place q = 3 timed u : q -> ~ exp(rate = 1/s)", (True, False, False, False)),
         ("place a = 1, b timed t : flush a -> #a*b ~ exp(rate = 1/s)", (True, True, None, None)),
         ("place a = 1, b timed t : a -> a, #a*b ~ exp(rate = 1/s)", (None, None, None, None)),

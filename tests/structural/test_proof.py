@@ -1,4 +1,6 @@
-"""Proofs by structure: what is proved holds in every reachable marking, and huge and unbounded nets get one."""
+"""Proofs by structure: what is proved holds in every reachable marking, and huge and unbounded nets
+get one.
+"""
 
 from __future__ import annotations
 
@@ -45,21 +47,41 @@ def test_an_unbounded_net_gets_a_proof(claim: str, why: str) -> None:
 
 def test_what_is_no_consequence_is_not_proved() -> None:
     net = parse(MUTEX).net
-    for condition in (tokens("log") < 9, tokens("busy1") < 1, equal(tokens("key"), 1), tokens("busy1") * tokens("busy2") < 1):
+    for condition in (
+        tokens("log") < 9,
+        tokens("busy1") < 1,
+        equal(tokens("key"), 1),
+        tokens("busy1") * tokens("busy2") < 1,
+    ):
         assert prove(net, condition) is None
 
 
 def test_a_huge_net_needs_no_state_space() -> None:
-    text = "place a = 10^9, b timed t : a -> 2*b ~ exp(rate = 1/s) servers inf timed u : 2*b -> a ~ exp(rate = 1/s) servers inf\n"
-    found = verdicts(text + "property p : always 2 * #a + #b == 2 * 10^9\nproperty q : always #a <= 10^9\nproperty r : bounded")
+    text = (
+        "place a = 10^9, b timed t : a -> 2*b ~ exp(rate = 1/s) servers inf timed u : 2*b -> a "
+        "~ exp(rate = 1/s) servers inf\n"
+    )
+    found = verdicts(
+        text + "property p : always 2 * #a + #b == 2 * 10^9\nproperty q : always #a <= 10^9\n"
+        "property r : bounded"
+    )
     assert found["p"] == (True, "by the structure: 2 a + b = 2000000000")
-    assert found["q"][0] and found["r"] == (True, "by the structure: no place ever holds more than 2,000,000,000")
+    assert found["q"][0] and found["r"] == (
+        True,
+        "by the structure: no place ever holds more than 2,000,000,000",
+    )
 
 
 def test_sums_that_only_fall_and_capacities() -> None:
     falling = "place a = 4, b timed t : a -> b ~ exp(rate = 1/s) timed u : b -> ~ exp(rate = 1/s)\n"
-    assert verdicts(falling + "property p : always #a + #b <= 4")["p"] == (True, "by the structure: a + b <= 4")
-    full = "place q capacity 5, r timed t : -> q ~ exp(rate = 1/s) timed u : q -> r ~ exp(rate = 1/s)\n"
+    assert verdicts(falling + "property p : always #a + #b <= 4")["p"] == (
+        True,
+        "by the structure: a + b <= 4",
+    )
+    full = (
+        "place q capacity 5, r timed t : -> q ~ exp(rate = 1/s) timed u : q -> r ~ exp(rate = "
+        "1/s)\n"
+    )
     assert verdicts(full + "property p : always #q <= 5")["p"] == (True, "by the structure: q <= 5")
 
 
@@ -69,16 +91,27 @@ def test_an_invariant_that_is_wrong_from_the_start() -> None:
 
 
 def test_freedom_from_deadlock_and_liveness_of_a_huge_net() -> None:
-    text = "place a = 10^9, b timed t : a -> b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = 1/s)\n"
+    text = (
+        "place a = 10^9, b timed t : a -> b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = 1/s)\n"
+    )
     found = verdicts(text + "property p : deadlock_free\nproperty q : live")
-    assert found["p"] == (True, "by the structure: the sums of tokens that are kept leave no dead marking")
+    assert found["p"] == (
+        True,
+        "by the structure: the sums of tokens that are kept leave no dead marking",
+    )
     assert found["q"] == (True, "by the structure: every siphon holds a marked trap")
 
 
 def test_liveness_is_not_concluded_where_times_or_priorities_leave_firings_out() -> None:
-    race = "place a = 1, b timed t : a -> b ~ det(1 s) timed u : a -> b ~ det(2 s) timed v : b -> a ~ exp(rate = 1/s) property p : live"
+    race = (
+        "place a = 1, b timed t : a -> b ~ det(1 s) timed u : a -> b ~ det(2 s) timed v : b -> "
+        "a ~ exp(rate = 1/s) property p : live"
+    )
     assert verdicts(race)["p"][0] is not True  # u never fires: t always comes first
-    first = "place a = 1, b immediate t : a -> b priority 2 immediate u : a -> b timed v : b -> a ~ exp(rate = 1/s) property p : live"
+    first = (
+        "place a = 1, b immediate t : a -> b priority 2 immediate u : a -> b timed v : b -> a ~ "
+        "exp(rate = 1/s) property p : live"
+    )
     assert verdicts(first)["p"][0] is False
 
 
@@ -88,7 +121,11 @@ def conditions(draw: st.DrawFn, places: int = 2) -> Node:
 
     def atom() -> Operators:
         left = draw(st.integers(-2, 2)) * draw(p) + draw(st.integers(1, 3)) * draw(p)
-        return draw(st.sampled_from([left < 3, left <= 4, left > 0, left >= 1, equal(left, 2), ~equal(left, 5)]))
+        return draw(
+            st.sampled_from(
+                [left < 3, left <= 4, left > 0, left >= 1, equal(left, 2), ~equal(left, 5)]
+            )
+        )
 
     node = atom()
     for _ in range(draw(st.integers(0, 2))):
@@ -102,4 +139,6 @@ def conditions(draw: st.DrawFn, places: int = 2) -> Node:
 def test_what_is_proved_holds(net: Net, condition: Node) -> None:
     if prove(net, condition) is not None:
         names = [p.name for p in net.places]
-        assert all(evaluate(condition, dict(zip(names, m, strict=True))) for m in reachable(net) or [])
+        assert all(
+            evaluate(condition, dict(zip(names, m, strict=True))) for m in reachable(net) or []
+        )

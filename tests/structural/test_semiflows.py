@@ -1,4 +1,6 @@
-"""Semiflows against brute force over supports, on textbook nets, and with all that nets may have."""
+"""Semiflows against brute force over supports, on textbook nets, and with all that nets may
+have.
+"""
 
 from __future__ import annotations
 
@@ -15,18 +17,28 @@ from spn.core.net.model import Net
 from spn.io.loading import load, parse
 from spn.structural.algebra import Clock, kernel, product, reduced
 from spn.structural.incidence import incidence
-from spn.structural.semiflows import Limits, Rays, extreme_rays, place_semiflows, transition_semiflows
+from spn.structural.semiflows import (
+    Limits,
+    Rays,
+    extreme_rays,
+    place_semiflows,
+    transition_semiflows,
+)
 from spn.structural.siphons import minimal_siphons
 from tests.structural.nets import reachable, wild
 
 Matrix = list[list[int]]
 small = st.integers(1, 4).flatmap(
-    lambda n: st.lists(st.lists(st.integers(-3, 3), min_size=n, max_size=n), min_size=0, max_size=4).map(lambda rows: (n, rows))
+    lambda n: st.lists(
+        st.lists(st.integers(-3, 3), min_size=n, max_size=n), min_size=0, max_size=4
+    ).map(lambda rows: (n, rows))
 )
 
 
 def null_space(rows: Matrix, n: int) -> list[list[Fraction]]:
-    """A basis of the kernel by elimination in fractions, on dense rows: nothing shared with what is tested."""
+    """A basis of the kernel by elimination in fractions, on dense rows: nothing shared with what is
+    tested.
+    """
     a = [[Fraction(v) for v in row] for row in rows]
     pivots: list[int] = []
     for c in range(n):
@@ -114,15 +126,25 @@ def test_a_transition_semiflow_gives_back_the_marking(net: Net) -> None:
 
 def of_net(text: str) -> list[dict[str, int]]:
     matrix = incidence(parse(text).net)
-    return [{matrix.places[p]: w for p, w in y.items()} for y in place_semiflows(matrix, Limits()).vectors]
+    return [
+        {matrix.places[p]: w for p, w in y.items()}
+        for y in place_semiflows(matrix, Limits()).vectors
+    ]
 
 
 def test_what_varies_keeps_the_invariants_that_hold_whatever_the_amounts() -> None:
-    assert of_net("place a = 5, b, c timed t : #a*a -> #a*b ~ exp(rate = 1/s)") == [{"c": 1}, {"a": 1, "b": 1}]
-    assert of_net("place a = 5, b timed t : a, flush b -> (#b + 1)*a ~ exp(rate = 1/s)") == [{"a": 1, "b": 1}]
+    assert of_net("place a = 5, b, c timed t : #a*a -> #a*b ~ exp(rate = 1/s)") == [
+        {"c": 1},
+        {"a": 1, "b": 1},
+    ]
+    assert of_net("place a = 5, b timed t : a, flush b -> (#b + 1)*a ~ exp(rate = 1/s)") == [
+        {"a": 1, "b": 1}
+    ]
     assert of_net("place a = 5, b timed t : a -> (#a)*b ~ exp(rate = 1/s)") == []
     assert of_net("place a = 5, b timed t : flush a -> b ~ exp(rate = 1/s)") == []
-    assert of_net("place a = 5, b timed t : 2*a, flush a -> #a*b ~ exp(rate = 1/s)") == [{"a": 1, "b": 1}]
+    assert of_net("place a = 5, b timed t : 2*a, flush a -> #a*b ~ exp(rate = 1/s)") == [
+        {"a": 1, "b": 1}
+    ]
 
 
 def test_numbers_do_not_overflow() -> None:
@@ -156,7 +178,9 @@ def test_exponentially_many_stop_at_the_cap_and_leave_a_basis() -> None:
 
 
 def test_a_search_that_stops_finds_the_same_every_time():
-    """Its time is counted in steps: neither the machine nor what else it does changes what is found."""
+    """Its time is counted in steps: neither the machine nor what else it does changes what is
+    found.
+    """
     net = load("models/sgd/hierarchical.spn").net
     first = minimal_siphons(net, Limits(seconds=0.02))
     assert first.sets and first.stopped == "not all found in 0.02 s"

@@ -1,4 +1,6 @@
-"""Bounds on throughput hold the exact values: on every shipped model that is solved exactly, and on random nets."""
+"""Bounds on throughput hold the exact values: on every shipped model that is solved exactly, and on
+random nets.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +28,12 @@ SLACK = 1e-6
 
 def exact(model: Model) -> tuple[dict[str, float], dict[str, float]] | None:
     """Throughputs and mean tokens by the exact method; None where it does not apply."""
-    rates = tuple(Measure(name=f"x {t.name}", body=Throughput(t.name)) for t in model.net.transitions)
-    means = tuple(Measure(name=f"m {p.name}", body=Average(tokens(p.name))) for p in model.net.places)
+    rates = tuple(
+        Measure(name=f"x {t.name}", body=Throughput(t.name)) for t in model.net.transitions
+    )
+    means = tuple(
+        Measure(name=f"m {p.name}", body=Average(tokens(p.name))) for p in model.net.places
+    )
     asked = replace(model, measures=rates + means, properties=(), sweeps=(), expectations=())
     if may_solve(asked):
         return None
@@ -37,7 +43,9 @@ def exact(model: Model) -> tuple[dict[str, float], dict[str, float]] | None:
         assert error.diagnostics[0].code != "E0680", error
         return None
     assert result.converged
-    return {t.name: result[f"x {t.name}"] for t in model.net.transitions}, {p.name: result[f"m {p.name}"] for p in model.net.places}
+    return {t.name: result[f"x {t.name}"] for t in model.net.transitions}, {
+        p.name: result[f"m {p.name}"] for p in model.net.places
+    }
 
 
 @pytest.mark.parametrize("path", MODELS, ids=lambda p: f"{p.parent.name}/{p.stem}")
@@ -49,7 +57,11 @@ def test_they_hold_the_exact_values_of_the_models(path: Path) -> None:
     for b in found:
         assert 0 <= b.lower <= b.upper * (1 + SLACK) + SLACK
         if values is not None:
-            assert b.lower * (1 - SLACK) - SLACK <= values[0][b.transition] <= b.upper * (1 + SLACK) + SLACK
+            assert (
+                b.lower * (1 - SLACK) - SLACK
+                <= values[0][b.transition]
+                <= b.upper * (1 + SLACK) + SLACK
+            )
     if values is not None:
         assert (violation(model.net, *values) or 0.0) < SLACK
 
@@ -63,7 +75,11 @@ def test_they_hold_the_exact_values_of_random_nets(net: Net) -> None:
     if values is None:
         return
     for b in bounds(net):
-        assert b.lower * (1 - SLACK) - SLACK <= values[0][b.transition] <= b.upper * (1 + SLACK) + SLACK
+        assert (
+            b.lower * (1 - SLACK) - SLACK
+            <= values[0][b.transition]
+            <= b.upper * (1 + SLACK) + SLACK
+        )
     gap = violation(net, *values)
     assert gap is None or gap < SLACK
 
@@ -73,35 +89,51 @@ def of(text: str) -> dict[str, tuple[float, float]]:
 
 
 def test_closed_forms() -> None:
-    cycle = "place a = {n}, b timed t : a -> b ~ exp(mean = 2 s) servers 1 timed u : b -> a ~ exp(mean = 1 s) servers 1"
+    cycle = (
+        "place a = {n}, b timed t : a -> b ~ exp(mean = 2 s) servers 1 timed u : b -> a ~ "
+        "exp(mean = 1 s) servers 1"
+    )
     assert of(cycle.format(n=1))["t"] == pytest.approx((1 / 3, 1 / 3))
     assert of(cycle.format(n=4))["u"][1] == pytest.approx(1 / 2)  # the bottleneck
-    two = of("place up = 3, down timed f : up -> down ~ erlang(3, mean = 9 s) servers inf timed r : down -> up ~ det(1 s) servers inf")
+    two = of(
+        "place up = 3, down timed f : up -> down ~ erlang(3, mean = 9 s) servers inf timed r : "
+        "down -> up ~ det(1 s) servers inf"
+    )
     assert two["f"] == pytest.approx((0.3, 0.3))  # Little: three tokens, ten seconds round
     fork = of(
-        "place a = 1, b, c, d, e timed f : a -> b, c ~ exp(mean = 1 s) timed g : b -> d ~ exp(mean = 2 s) "
+        "place a = 1, b, c, d, e timed f : a -> b, c ~ exp(mean = 1 s) timed g : b -> d ~ "
+        "exp(mean = 2 s) "
         "timed h : c -> e ~ exp(mean = 5 s) immediate j : d, e -> a"
     )
     assert fork["j"][1] == pytest.approx(1 / 6)  # the longer branch
     assert fork["j"][0] <= 1 / 6.57  # the exact one: 1 + 2 + 5 - 10/7 s a round
     routed = of(
-        "place a = 1, b, c timed t : a -> b ~ exp(mean = 1 s) immediate x : b -> a weight 3 immediate y : b -> c "
+        "place a = 1, b, c timed t : a -> b ~ exp(mean = 1 s) immediate x : b -> a weight 3 "
+        "immediate y : b -> c "
         "timed v : c -> a ~ det(4 s)"
     )
-    assert routed["t"] == pytest.approx((1 / 2, 1 / 2)) and routed["v"] == pytest.approx((1 / 8, 1 / 8))
+    assert routed["t"] == pytest.approx((1 / 2, 1 / 2)) and routed["v"] == pytest.approx(
+        (1 / 8, 1 / 8)
+    )
 
 
 def test_general_times_that_are_interrupted_give_no_relation() -> None:
-    text = "place a = 1, b = 1 timed t : a -> a ~ {distribution} servers 1 timed u : a, b -> a, b ~ exp(mean = 1 s) servers 1"
+    text = (
+        "place a = 1, b = 1 timed t : a -> a ~ {distribution} servers 1 timed u : a, b -> a, b "
+        "~ exp(mean = 1 s) servers 1"
+    )
     heavy = of(text.format(distribution="hyperexp(mean = 10 s, cv = 3)"))
     assert heavy["t"][1] == float("inf")  # starting anew may well be faster than waiting
     assert of(text.format(distribution="det(3 s)"))["t"] == pytest.approx((0, 1 / 3))
 
 
 def test_a_program_without_a_limit_is_not_called_one_without_a_solution() -> None:
-    """The immediate transitions could turn for ever, as far as the equations tell; a presolver took that for a contradiction."""
+    """The immediate transitions could turn for ever, as far as the equations tell; a presolver took
+    that for a contradiction.
+    """
     found = of(
-        "place p = 1, q = 1 timed a : 2*p -> p, q ~ exp(mean = 2 s) servers 1 timed b : q -> p ~ exp(mean = 2 s) servers 1 "
+        "place p = 1, q = 1 timed a : 2*p -> p, q ~ exp(mean = 2 s) servers 1 timed b : q -> p "
+        "~ exp(mean = 2 s) servers 1 "
         "immediate c : 2*q -> 2*p immediate d : 2*p -> p, q"
     )
     assert found["d"][1] == float("inf") and found["b"][1] == pytest.approx(0.5)
@@ -109,7 +141,8 @@ def test_a_program_without_a_limit_is_not_called_one_without_a_solution() -> Non
 
 def test_links_are_shared() -> None:
     model = parse(
-        "place a = 8, b link l(capacity = 1 MB/s) timed t : a -> b ~ exp(mean = 2 MB) over l timed u : b -> a ~ exp(mean = 1 s) servers inf"
+        "place a = 8, b link l(capacity = 1 MB/s) timed t : a -> b ~ exp(mean = 2 MB) over l "
+        "timed u : b -> a ~ exp(mean = 1 s) servers inf"
     )
     t = {b.transition: b for b in bounds(model)}["t"]
     assert t.upper == pytest.approx(0.5) and "the capacity of l" in t.limits
@@ -135,11 +168,13 @@ def test_a_result_outside_its_bounds_is_an_internal_error(monkeypatch: pytest.Mo
 
     right = ctmc.average
     monkeypatch.setattr(ctmc, "average", lambda reward, pi: 1.5 * right(reward, pi))
-    with pytest.raises(AnalysisError, match="internal error: the values found lie outside their bounds"):
+    with pytest.raises(
+        AnalysisError, match="internal error: the values found lie outside their bounds"
+    ):
         solve(load("models/basics/central_server.spn"), method="ctmc")
 
 
-# --- asymptotic bounds ------------------------------------------------------------------------------------------------------------------
+# --- asymptotic bounds ----------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("path", MODELS, ids=lambda p: f"{p.parent.name}/{p.stem}")
@@ -168,16 +203,26 @@ def test_the_bottleneck_of_a_closed_network() -> None:
     found = asymptotic(load("models/basics/closed_network.spn").net)
     assert found is not None and (found.reference, found.bottleneck) == ("s1", "s1")
     assert found.visits["to2"] == pytest.approx(0.5) and found.saturation == pytest.approx(1.0)
-    assert found.populations[0].upper == pytest.approx(5 / sum(found.demands[s] for s in ("s1", "s2", "s3")))
+    assert found.populations[0].upper == pytest.approx(
+        5 / sum(found.demands[s] for s in ("s1", "s2", "s3"))
+    )
 
 
 def test_no_fixed_ratios_no_asymptotic_bounds() -> None:
-    assert asymptotic(parse("place q timed t : -> q ~ exp(rate = 1/s) timed u : q -> ~ exp(rate = 1/s)").net) is None
+    assert (
+        asymptotic(
+            parse("place q timed t : -> q ~ exp(rate = 1/s) timed u : q -> ~ exp(rate = 1/s)").net
+        )
+        is None
+    )
     two = "place a = 1, b = 1 timed t : a -> a ~ exp(rate = 1/s) timed u : b -> b ~ exp(rate = 1/s)"
     assert asymptotic(parse(two).net) is None
 
 
 def test_a_net_in_which_time_never_passes_is_said_to_be_one():
-    net = parse("units none\nplace a = 1, b\nimmediate t : a -> b\nimmediate s : b -> a\ntimed u : a -> a ~ exp(mean = 1)\n").net
+    net = parse(
+        "units none\nplace a = 1, b\nimmediate t : a -> b\nimmediate s : b -> a\ntimed u : a -> "
+        "a ~ exp(mean = 1)\n"
+    ).net
     with pytest.raises(AnalysisError, match="no steady state to bound: in none can time pass"):
         throughput_bounds(net)

@@ -1,4 +1,6 @@
-"""Real traces against figures computed from them independently (in whole or thousandth microseconds)."""
+"""Real traces against figures computed from them independently (in whole or thousandth
+microseconds).
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,8 @@ from spn.traces import read as read_again
 from spn.traces.intervals import merge
 
 SHARED = Path(__file__).resolve().parents[2] / ".." / "shared" / "traces"
-ROUNDING = 0.02  # microseconds: each edge of a union is rounded to a nanosecond here and to a float there
+# microseconds: each edge of a union is rounded to a nanosecond here and to a float there
+ROUNDING = 0.02
 
 KINETO = (
     "kineto/hta_ddp_resnet50_2gpu_rank0_sizes.json.gz",
@@ -58,36 +61,56 @@ def test_counts_and_steps(path: str) -> None:
     assert len(trace.mark_number) == figures["n_steps"]
     assert [f"ProfilerStep#{n}" for n in trace.mark_number] == figures.get("step_names", [])
     if "step_dur_us" in figures:
-        assert (trace.mark_duration_ns / 1000).tolist() == pytest.approx(figures["step_dur_us"], abs=1e-3)
+        assert (trace.mark_duration_ns / 1000).tolist() == pytest.approx(
+            figures["step_dur_us"], abs=1e-3
+        )
     if "step_mean_us" in figures:
-        assert trace.mark_duration_ns.mean() / 1000 == pytest.approx(figures["step_mean_us"], abs=1e-3)
+        assert trace.mark_duration_ns.mean() / 1000 == pytest.approx(
+            figures["step_mean_us"], abs=1e-3
+        )
     if "n_kernels" in figures:
         # a kernel of 0 us is in no record, but counted
         assert 0 <= figures["n_kernels"] - kernels(trace) <= figures["zero_dur"]
-        assert sum(p.count for p in trace.problems if p.what == "duration of 0") == figures["zero_dur"]
+        assert (
+            sum(p.count for p in trace.problems if p.what == "duration of 0") == figures["zero_dur"]
+        )
 
 
 def test_a_tiny_profile_beside_its_execution_trace() -> None:
-    trace, figures = read(SHARED / "et/hta_simple_add_kineto.json.gz"), expected("et/hta_simple_add_kineto.json.gz")
+    trace, figures = (
+        read(SHARED / "et/hta_simple_add_kineto.json.gz"),
+        expected("et/hta_simple_add_kineto.json.gz"),
+    )
     assert (trace.origin.events, kernels(trace)) == (figures["n_events"], figures["n_kernels"])
 
 
 @pytest.mark.parametrize("path", [KINETO[0], KINETO[7]])
 def test_steps_of_the_device(path: str) -> None:
-    """Which operations a step launched, and the time from the end of one step on the device to the end of the next one."""
+    """Which operations a step launched, and the time from the end of one step on the device to the
+    end of the next one.
+    """
     trace, figures = read(SHARED / path), expected(path)
     zero = sum(trace.zeros.values())
     on_device = trace.step[(trace.layer == Layer.DEVICE) & (trace.step >= 0)]
     per_step = np.bincount(on_device)
-    assert all(0 <= e - n <= zero for n, e in zip(per_step, figures["gpu_ops_per_step_by_correlation"], strict=True))
-    assert (steps(trace).device_periods() / 1000).tolist() == pytest.approx(figures["device_period_us"], abs=0.002)
+    assert all(
+        0 <= e - n <= zero
+        for n, e in zip(per_step, figures["gpu_ops_per_step_by_correlation"], strict=True)
+    )
+    assert (steps(trace).device_periods() / 1000).tolist() == pytest.approx(
+        figures["device_period_us"], abs=0.002
+    )
 
 
 @pytest.mark.parametrize("path", [p for p in KINETO if "selfmade" not in p and "gloo" not in p])
 def test_unions_on_the_device(path: str) -> None:
     figures, found = expected(path), busy(read(SHARED / path))
-    assert found.communication.length() / 1000 == pytest.approx(figures["comm_union_us"], abs=ROUNDING)
-    assert merge(found.compute, found.update).length() / 1000 == pytest.approx(figures["compute_union_us"], abs=ROUNDING)
+    assert found.communication.length() / 1000 == pytest.approx(
+        figures["comm_union_us"], abs=ROUNDING
+    )
+    assert merge(found.compute, found.update).length() / 1000 == pytest.approx(
+        figures["compute_union_us"], abs=ROUNDING
+    )
     assert found.exposed() / 1000 == pytest.approx(figures["exposed_comm_us"], abs=ROUNDING)
 
 
@@ -111,7 +134,9 @@ def test_sampled_ranks_move_the_bytes_told_and_are_not_called_whole() -> None:
     for rank in (0, 1):
         path = f"kineto/hta_sampled_128gpu_rank{rank}.json.gz"
         trace, figures = read(SHARED / path), expected(path)
-        assert int(steps(trace).bytes.sum()) == sum(c["in_bytes"] for c in figures["coll_annot"].values())
+        assert int(steps(trace).bytes.sum()) == sum(
+            c["in_bytes"] for c in figures["coll_annot"].values()
+        )
         assert any(p.what == "trace that is not complete" for p in trace.problems)
 
 
@@ -130,7 +155,9 @@ def test_a_nearly_empty_last_step_is_dropped() -> None:
 
 
 def test_kernels_after_the_last_step_belong_to_it() -> None:
-    """Launched in every step are 1516 device operations (1462 kernels), although 561 kernels start after the last step of the host."""
+    """Launched in every step are 1516 device operations (1462 kernels), although 561 kernels start
+    after the last step of the host.
+    """
     found = steps(read(SHARED / "kineto/kineto_resnet50_1gpu_nw0_v1_8.json.gz"))
     assert (found.compute + found.update).std() / (found.compute + found.update).mean() < 0.001
 
@@ -148,11 +175,21 @@ def test_all_eight_ranks() -> None:
         times = busy(trace, own)
         assert origin.events == row["n_events"]
         assert found.step[at] / 1000 == pytest.approx(row["step_us"], abs=ROUNDING)
-        assert int((own & (trace.layer == Layer.DEVICE) & (trace.kind != Kind.MEMORY)).sum()) == row["n_kernels"]
-        assert times.communication.length() / 1000 == pytest.approx(row["comm_union_us"], abs=ROUNDING)
-        assert merge(times.compute, times.update).length() / 1000 == pytest.approx(row["compute_union_us"], abs=ROUNDING)
+        assert (
+            int((own & (trace.layer == Layer.DEVICE) & (trace.kind != Kind.MEMORY)).sum())
+            == row["n_kernels"]
+        )
+        assert times.communication.length() / 1000 == pytest.approx(
+            row["comm_union_us"], abs=ROUNDING
+        )
+        assert merge(times.compute, times.update).length() / 1000 == pytest.approx(
+            row["compute_union_us"], abs=ROUNDING
+        )
         assert times.exposed() / 1000 == pytest.approx(row["exposed_comm_us"], abs=ROUNDING)
-        assert int(found.bytes[at]) == figures["allreduce_bytes_each_rank"] + figures["all_to_all_bytes_each_rank"]
+        assert (
+            int(found.bytes[at])
+            == figures["allreduce_bytes_each_rank"] + figures["all_to_all_bytes_each_rank"]
+        )
 
 
 @pytest.mark.parametrize("name", ["allreduce", "async-ps", "ssp", "sync-ps"])
@@ -187,7 +224,11 @@ MALFORMED: dict[str, tuple[int, int, int]] = {  # name: events, steps, problems
 @pytest.mark.parametrize("name", MALFORMED)
 def test_defects_that_can_be_lived_with(name: str) -> None:
     trace = read(SHARED / "malformed" / name)
-    assert (trace.origin.events, len(trace.mark_number), sum(p.count for p in trace.problems)) == MALFORMED[name]
+    assert (
+        trace.origin.events,
+        len(trace.mark_number),
+        sum(p.count for p in trace.problems),
+    ) == MALFORMED[name]
     if len(trace.mark_number) == 2:
         assert steps(trace).step.tolist() == [1_000_000, 1_200_000]
         assert trace.start_ns.min() == 1_100_000
@@ -197,9 +238,11 @@ def microseconds(trace: Trace, chosen: Any) -> Any:
     return trace.duration_ns[chosen] / 1000
 
 
-# --- TensorFlow ----------------------------------------------------------------------------------------------------------------------
+# --- TensorFlow -----------------------------------------------------------------------------------
 
-TF1 = [f"tf1/ikhlestov_CPU_timeline_02_step_{i}.json" for i in range(3)] + ["tf1/ikhlestov_CPU_timeline_03_merged_5_runs.json"]
+TF1 = [f"tf1/ikhlestov_CPU_timeline_02_step_{i}.json" for i in range(3)] + [
+    "tf1/ikhlestov_CPU_timeline_03_merged_5_runs.json"
+]
 
 
 @pytest.mark.parametrize("path", TF1)
@@ -211,35 +254,58 @@ def test_timelines_of_tensorflow_1(path: str) -> None:
     assert trace.duration_ns.sum() == 1000 * figures["sum_dur_us"]
     assert set(trace.nodes) == set(figures["by_device"])
     type_ = np.array(trace.types)[trace.operation]
-    assert {op: int(microseconds(trace, type_ == op).sum()) for op in figures["top_ops"]} == figures["top_ops"]
+    assert {
+        op: int(microseconds(trace, type_ == op).sum()) for op in figures["top_ops"]
+    } == figures["top_ops"]
     assert len(steps(trace)) == (5 if "merged" in path else 1)
-    events = [e for e in json.loads((SHARED / path).read_text(encoding="utf-8"))["traceEvents"] if e["ph"] == "X"]
-    inputs = {(e["args"]["name"], v.lstrip("^").partition(":")[0]) for e in events for k, v in e["args"].items() if k.startswith("input")}
-    told = {(trace.operations[trace.operation[a]], trace.operations[trace.operation[b]]) for a, b in trace.dependencies.tolist()}
+    events = [
+        e
+        for e in json.loads((SHARED / path).read_text(encoding="utf-8"))["traceEvents"]
+        if e["ph"] == "X"
+    ]
+    inputs = {
+        (e["args"]["name"], v.lstrip("^").partition(":")[0])
+        for e in events
+        for k, v in e["args"].items()
+        if k.startswith("input")
+    }
+    told = {
+        (trace.operations[trace.operation[a]], trace.operations[trace.operation[b]])
+        for a, b in trace.dependencies.tolist()
+    }
     assert {pair for pair in inputs if pair[1] in trace.operations} <= told
 
 
 def test_a_real_parameter_server_job() -> None:
-    """60 steps of one worker: exact bytes, phases of both directions, and the time of every operation."""
+    """60 steps of one worker: exact bytes, phases of both directions, and the time of every
+    operation.
+    """
     figures = expected("tf1_ps/n1_200mbit_runmetadata.tar.gz")
     trace = read(SHARED / "tf1_ps/n1_200mbit_runmetadata.tar.gz")
     assert (len(trace.parts), len(trace)) == (figures["n_files"], figures["rows"])
     assert trace.mark_number.tolist() == list(range(60))
     assert trace.mark_duration_ns.mean() / 1000 == pytest.approx(figures["span_us_mean"], abs=2)
-    assert trace.mark_duration_ns.std(ddof=1) / 1000 == pytest.approx(figures["span_us_sd"], rel=1e-3)
+    assert trace.mark_duration_ns.std(ddof=1) / 1000 == pytest.approx(
+        figures["span_us_sd"], rel=1e-3
+    )
     found = phases(trace)
     worker, server = trace.nodes.index("/job:worker/task:0"), trace.nodes.index("/job:ps/task:0")
-    down, up = (found.source == server) & (found.target == worker), (found.source == worker) & (found.target == server)
+    down, up = (
+        (found.source == server) & (found.target == worker),
+        (found.source == worker) & (found.target == server),
+    )
     assert len(found) == down.sum() + up.sum()
     for chosen, name in ((down, "downlink"), (up, "uplink")):
         sent = Counter(np.bincount(found.mark[chosen], found.bytes[chosen]).astype(int).tolist())
         assert sent == {int(k): v for k, v in figures[f"{name}_bytes_per_step"].items()}
-        length = found.length_ns[chosen & (found.bytes > 4)].mean() / 1000  # the other one is the learning rate
+        # the other one is the learning rate
+        length = found.length_ns[chosen & (found.bytes > 4)].mean() / 1000
         assert length == pytest.approx(figures[f"{name}_phase_us_mean"], abs=1e-3)
     for name, row in figures["pyfunc_us"].items():
         operation = next(op for op in trace.operations if op.rpartition("/")[2] == name)
         values = microseconds(trace, trace.select(operation))
-        assert (len(values), values.mean()) == (row["n"], pytest.approx(row["mean"], abs=1.5))  # whole microseconds there
+        # whole microseconds there
+        assert (len(values), values.mean()) == (row["n"], pytest.approx(row["mean"], abs=1.5))
     for name, row in figures["recv_us"].items():
         values = microseconds(trace, trace.select(f"RecvTensor {name}"))
         assert (len(values), values.mean()) == (row["n"], pytest.approx(row["mean"], abs=0.01))
@@ -250,24 +316,41 @@ def test_three_cut_steps_of_it_are_left_out() -> None:
     found = steps(trace)
     assert len(found) == 57
     assert set(found.bytes.tolist()) == {8388608 + 8388612}
-    assert [(p.what, p.count) for p in found.problems] == [("step that lacks transfers, left out", 3)]
+    assert [(p.what, p.count) for p in found.problems] == [
+        ("step that lacks transfers, left out", 3)
+    ]
     assert found.compute.mean() / found.step.mean() < 0.2  # the job waits for its link
     rate = phases(trace, found)
     large = rate.bytes > 4
-    assert (rate.bytes[large].sum() / rate.length_ns[large].sum()) * 1e9 == pytest.approx(25e6, rel=0.05)
+    assert (rate.bytes[large].sum() / rate.length_ns[large].sum()) * 1e9 == pytest.approx(
+        25e6, rel=0.05
+    )
 
 
 def test_three_forms_of_one_step_agree() -> None:
-    forms = [read(SHARED / f"tf1_ps/n1_200mbit_w0_step010.{end}") for end in ("RunMetadata.pb", "step_stats.json", "timeline.json")]
+    forms = [
+        read(SHARED / f"tf1_ps/n1_200mbit_w0_step010.{end}")
+        for end in ("RunMetadata.pb", "step_stats.json", "timeline.json")
+    ]
     binary, text, timeline = forms
     assert binary.operations == text.operations
     for column in ("operation", "start_ns", "duration_ns", "bytes", "kind", "rank"):
         assert (getattr(binary, column) == getattr(text, column)).all()
     assert (binary.dependencies == text.dependencies).all()
-    shared = [name for name in timeline.operations if name in binary.operations and timeline.counts()[name] == 1]
+    shared = [
+        name
+        for name in timeline.operations
+        if name in binary.operations and timeline.counts()[name] == 1
+    ]
     assert len(shared) > 50
     for name in shared:
-        assert abs(int(timeline.duration_ns[timeline.named(name)][0]) - int(binary.duration_ns[binary.named(name)][0])) <= 2000
+        assert (
+            abs(
+                int(timeline.duration_ns[timeline.named(name)][0])
+                - int(binary.duration_ns[binary.named(name)][0])
+            )
+            <= 2000
+        )
     assert {f.mark_number.tolist()[0] for f in forms} == {0}
 
 
@@ -275,19 +358,24 @@ def test_profiles_of_tensorflow_2() -> None:
     path = "tf2/sagemaker_tf2_profile.trace.json.gz"
     trace, figures = read(SHARED / path), expected(path)
     assert trace.origin.format == "TensorFlow profile"
-    assert (trace.origin.events, len(trace)) == (figures["n_events"] - 1, figures["n_X"])  # the last one is empty
+    # the last one is empty
+    assert (trace.origin.events, len(trace)) == (figures["n_events"] - 1, figures["n_X"])
     assert trace.span_ns() == 1000 * figures["span_us"]
-    assert list(trace.counts().items())[:3] == [tuple(row) for row in sorted(figures["top"], key=lambda r: (-r[1], r[0]))[:3]]
+    assert list(trace.counts().items())[:3] == [
+        tuple(row) for row in sorted(figures["top"], key=lambda r: (-r[1], r[0]))[:3]
+    ]
     path = "selfmade/tf2_train8_cpu.xplane.pb"
     trace, figures = read(SHARED / path), expected(path)
     assert trace.origin.events == figures["events"]
     assert trace.origin.about["planes"] == figures["planes"]
     assert len(trace.mark_number) == figures["train_steps"]
     assert trace.mark_duration_ns.mean() / 1000 == pytest.approx(figures["train_mean_us"], abs=1e-3)
-    assert trace.mark_duration_ns[:4].tolist() == [round(ps / 1000) for ps in figures["train_dur_ps_first4"]]
+    assert trace.mark_duration_ns[:4].tolist() == [
+        round(ps / 1000) for ps in figures["train_dur_ps_first4"]
+    ]
 
 
-# --- graphs, databases, tables, logs ---------------------------------------------------------------------------------------------------
+# --- graphs, databases, tables, logs --------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -310,12 +398,16 @@ def test_execution_traces(path: str, nodes: str) -> None:
             assert trace.counts()[name] == figures[name] * files
     if "resnet" in path:
         sent = trace.named("record_param_comms") & (trace.collective == Collective.ALL_REDUCE)
-        assert int(trace.bytes[sent].sum()) == 3 * 4 * 25_557_032  # parameters of ResNet-50, three steps
+        # parameters of ResNet-50, three steps
+        assert int(trace.bytes[sent].sum()) == 3 * 4 * 25_557_032
         assert set(trace.group[sent].tolist()) == {2}
 
 
 def test_chakra() -> None:
-    trace, figures = read(SHARED / "chakra/small_chakra.0.json"), expected("chakra/small_chakra.0.json")
+    trace, figures = (
+        read(SHARED / "chakra/small_chakra.0.json"),
+        expected("chakra/small_chakra.0.json"),
+    )
     assert len(trace) == figures["n_nodes"]
     assert microseconds(trace, trace.duration_ns > 0).sum() == figures["sum_runtime"]
     assert int((trace.kind == Kind.COMMUNICATION).sum()) == figures["types"]["7"]
@@ -331,9 +423,17 @@ def test_nsight() -> None:
     path = "nsight/nvfuser_report1.sqlite"
     trace, figures = read(SHARED / path), expected(path)
     kernel = (trace.layer == Layer.DEVICE) & (trace.kind != Kind.MEMORY)
-    assert (int(kernel.sum()), int(trace.duration_ns[kernel].sum())) == (figures["kernels"], figures["kernel_ns_sum"])
-    assert {trace.threads[t] for t in trace.thread[kernel]} == {f"GPU 0/stream {s}" for s in figures["streams"]}
-    assert int(np.isin(trace.dependencies[:, 0], np.flatnonzero(kernel)).sum()) == figures["kernel_runtime_join"]
+    assert (int(kernel.sum()), int(trace.duration_ns[kernel].sum())) == (
+        figures["kernels"],
+        figures["kernel_ns_sum"],
+    )
+    assert {trace.threads[t] for t in trace.thread[kernel]} == {
+        f"GPU 0/stream {s}" for s in figures["streams"]
+    }
+    assert (
+        int(np.isin(trace.dependencies[:, 0], np.flatnonzero(kernel)).sum())
+        == figures["kernel_runtime_join"]
+    )
     for name, (count, total) in (("Memcpy DtoH", figures["memcpy"]), ("Memset", figures["memset"])):
         chosen = trace.named(name)
         assert int(chosen.sum()) == count
@@ -356,13 +456,24 @@ def test_phases_of_eight_ranks_in_parquet_and_in_chrome() -> None:
         if len(values):
             assert values.mean() == pytest.approx(row["mean"], abs=6e-7)
             assert values.std(ddof=1) == pytest.approx(row["std"], abs=6e-7)
-    ends = [(trace.mark_start_ns + trace.mark_duration_ns)[trace.mark_number == n].max() for n in np.unique(trace.mark_number)]
-    starts = [trace.mark_start_ns[trace.mark_number == n].min() for n in np.unique(trace.mark_number)]
-    assert (np.array(ends) - np.array(starts)).mean() / 1e9 == pytest.approx(figures["step_span_s_mean"], abs=1e-5)
+    ends = [
+        (trace.mark_start_ns + trace.mark_duration_ns)[trace.mark_number == n].max()
+        for n in np.unique(trace.mark_number)
+    ]
+    starts = [
+        trace.mark_start_ns[trace.mark_number == n].min() for n in np.unique(trace.mark_number)
+    ]
+    assert (np.array(ends) - np.array(starts)).mean() / 1e9 == pytest.approx(
+        figures["step_span_s_mean"], abs=1e-5
+    )
     path = "straggler/bytedance_ST_8rank_timeline.json.gz"
     assert read(SHARED / path).origin.events == expected(path)["n_events"]
-    span = steps(read(SHARED / path)).step / 1e9  # the arguments of its events number the steps; those of 0 s at the edges are in none
-    assert (len(span), span.mean()) == (figures["steps"], pytest.approx(figures["step_span_s_mean"], abs=2e-4))
+    # the arguments of its events number the steps; those of 0 s at the edges are in none
+    span = steps(read(SHARED / path)).step / 1e9
+    assert (len(span), span.mean()) == (
+        figures["steps"],
+        pytest.approx(figures["step_span_s_mean"], abs=2e-4),
+    )
 
 
 def test_a_log_of_collectives() -> None:
@@ -372,7 +483,9 @@ def test_a_log_of_collectives() -> None:
     trace, figures = read(SHARED / path, unit="ms"), expected(path)
     assert trace.counts() == figures["types"]
     for name, median in figures["elapsed_ms_median"].items():
-        assert np.median(microseconds(trace, trace.select(name))) / 1000 == pytest.approx(median, abs=2e-6)
+        assert np.median(microseconds(trace, trace.select(name))) / 1000 == pytest.approx(
+            median, abs=2e-6
+        )
         size = trace.bytes[trace.select(name)]
         assert int(size[size >= 0].sum()) == figures["msg_bytes"][name]
     assert set(trace.group.tolist()) >= {4}
@@ -392,7 +505,10 @@ def test_horovod_and_byteps() -> None:
     path = "horovod/sagemaker_horovod_small.json"
     trace, figures = read(SHARED / path), expected(path)
     assert trace.origin.events == figures["n_events"]
-    assert microseconds(trace, trace.select("NEGOTIATE_ALLREDUCE")).tolist() == figures["NEGOTIATE_ALLREDUCE"]["us"]
+    assert (
+        microseconds(trace, trace.select("NEGOTIATE_ALLREDUCE")).tolist()
+        == figures["NEGOTIATE_ALLREDUCE"]["us"]
+    )
     assert {p.what: p.count for p in trace.problems} == {"begin without an end": figures["open_B"]}
     assert trace.origin.about["ranks_seen"] == figures["ranks_seen"]
     trace = read(SHARED / "byteps/byteps_comm_doc_excerpt.json")
@@ -400,25 +516,36 @@ def test_horovod_and_byteps() -> None:
     assert set(trace.kind.tolist()) == {Kind.COMMUNICATION}
     path = "byteps/byteps_server_profile_doc_excerpt.json"
     trace, figures = read(SHARED / path), expected(path)
-    assert [int(microseconds(trace, trace.select(f"push-{n}"))[0]) for n in (9, 11)] == [figures["push-9_us"], figures["push-11_us"]]
+    assert [int(microseconds(trace, trace.select(f"push-{n}"))[0]) for n in (9, 11)] == [
+        figures["push-9_us"],
+        figures["push-11_us"],
+    ]
     assert trace.problems[0].example == figures["open"]
 
 
 def test_waiting_inside_collectives_of_all_ranks() -> None:
-    """Sizes are alike on all ranks and times are not: the skew of arrival lies inside the kernels."""
+    """Sizes are alike on all ranks and times are not: the skew of arrival lies inside the
+    kernels.
+    """
     trace = read(SHARED / "kineto/param_dlrm_8gpu_allranks_kineto.tar.gz")
     found = collectives(trace)
     figures = expected("kineto/param_dlrm_8gpu_allranks_kineto.tar.gz")
-    assert (len(found), found.ranks) == (figures["allreduce_count"] + figures["all_to_all_count"], tuple(range(8)))
+    assert (len(found), found.ranks) == (
+        figures["allreduce_count"] + figures["all_to_all_count"],
+        tuple(range(8)),
+    )
     for rank, row in figures["per_rank"].items():
-        assert found.duration_ns[:, int(rank)].sum() / 1000 == pytest.approx(row["comm_union_us"], abs=1)
+        assert found.duration_ns[:, int(rank)].sum() / 1000 == pytest.approx(
+            row["comm_union_us"], abs=1
+        )
     assert (found.wait_ns.min(axis=1) == 0).all()
     reducing = np.array(["AllReduce" in trace.operations[i] for i in found.operation])
-    assert found.bytes[reducing].sum() == figures["allreduce_bytes_each_rank"]  # told by the range that launched the kernel
+    # told by the range that launched the kernel
+    assert found.bytes[reducing].sum() == figures["allreduce_bytes_each_rank"]
     assert found.service_ns.sum() < 0.2 * found.duration_ns.sum(axis=0).min()
 
 
-# --- defects -----------------------------------------------------------------------------------------------------------------------------
+# --- defects --------------------------------------------------------------------------------------
 
 CASES = SHARED.parent / "cases" / "malformed"
 TRACES = sorted(p.parent.name for p in CASES.glob("trace-*/expected.json"))
@@ -435,19 +562,31 @@ def test_malformed_traces(name: str) -> None:
         return
     trace = read(CASES / name / file)
     zero = sum(trace.zeros.values())
-    events = outcome.get("events", outcome.get("events_if_repaired", outcome.get("events_with_dur", outcome.get("good_events"))))
+    events = outcome.get(
+        "events",
+        outcome.get(
+            "events_if_repaired", outcome.get("events_with_dur", outcome.get("good_events"))
+        ),
+    )
     assert events is None or len(trace) + zero == events
-    assert "total_dur_us" not in outcome or trace.duration_ns.sum() == round(1000 * outcome["total_dur_us"])
+    assert "total_dur_us" not in outcome or trace.duration_ns.sum() == round(
+        1000 * outcome["total_dur_us"]
+    )
     assert "span_us" not in outcome or trace.span_ns() == round(1000 * outcome["span_us"])
     told = outcome.get("durations")
     if isinstance(told, dict):
-        assert {trace.operations[o]: d / 1000 for o, d in zip(trace.operation, trace.duration_ns.tolist(), strict=True)} == told
+        assert {
+            trace.operations[o]: d / 1000
+            for o, d in zip(trace.operation, trace.duration_ns.tolist(), strict=True)
+        } == told
     elif told is not None:
         assert sorted(trace.duration_ns.tolist()) == [1000 * d for d in told]
     assert outcome["outcome"] == "accept" or trace.problems or "strings" in name
 
 
-@pytest.mark.parametrize("name", ["07_unescaped_quote.json", "27_empty.json", "sagemaker_jsonlines_ok.json"])
+@pytest.mark.parametrize(
+    "name", ["07_unescaped_quote.json", "27_empty.json", "sagemaker_jsonlines_ok.json"]
+)
 def test_defects_that_cannot(name: str) -> None:
     with pytest.raises(DataError):
         read(SHARED / "malformed" / name)

@@ -15,13 +15,22 @@ from .writing import Event, event, mark, write
 
 
 def host_step(number: int, at: float) -> list[Event]:
-    """100 us: compute 0-40 and 50-70 (nested op inside), collective 60-90 on another thread, optimizer 90-98 (with an operator in it)."""
+    """100 us: compute 0-40 and 50-70 (nested op inside), collective 60-90 on another thread,
+    optimizer 90-98 (with an operator in it).
+    """
     return [
         mark(number, at, 100),
         event("aten::mm", at, 40),
         event("aten::inner", at + 5, 10),
         event("aten::mm", at + 50, 20),
-        event("gloo:all_reduce", at + 60, 30, cat="user_annotation", tid=2, **{"Input Dims": [[250]], "Input type": ["float"]}),
+        event(
+            "gloo:all_reduce",
+            at + 60,
+            30,
+            cat="user_annotation",
+            tid=2,
+            **{"Input Dims": [[250]], "Input type": ["float"]},
+        ),
         event("Optimizer.step#SGD.step", at + 90, 8, cat="user_annotation"),
         event("aten::add_", at + 91, 5),
     ]
@@ -47,7 +56,9 @@ def launch(at: float, correlation: int) -> Event:
 
 
 def test_device_work_belongs_to_the_step_that_launched_it(tmp_path: Path) -> None:
-    """Kernels that run after the host's step has ended still count for it; a kernel launched by the optimizer is update."""
+    """Kernels that run after the host's step has ended still count for it; a kernel launched by the
+    optimizer is update.
+    """
     events = [
         mark(7, 0, 100),
         launch(10, 1), event("gemm", 20, 50, cat="kernel", tid=7, correlation=1),
@@ -71,7 +82,9 @@ def test_a_last_step_cut_off_is_left_out_and_reported(tmp_path: Path) -> None:
     events = host_step(1, 0) + host_step(2, 100) + [mark(3, 200, 20), event("aten::mm", 200, 10)]
     found = steps(read(write(tmp_path, events)))
     assert found.number.tolist() == [1, 2]
-    assert [p.what for p in found.problems] == ["step cut off by the end of the recording, left out"]
+    assert [p.what for p in found.problems] == [
+        "step cut off by the end of the recording, left out"
+    ]
 
 
 def test_a_short_but_whole_last_step_is_kept(tmp_path: Path) -> None:
@@ -104,7 +117,10 @@ def test_steps_are_told_by_repetition_where_nothing_marks_them(tmp_path: Path) -
 
 
 def test_without_marks_and_repetition_there_are_no_steps(tmp_path: Path) -> None:
-    events = [event(name, at, 5, cat="") for at, name in ((0, "a"), (10, "b"), (20, "a"), (30, "c"), (40, "c"), (50, "a"), (60, "b"))]
+    events = [
+        event(name, at, 5, cat="")
+        for at, name in ((0, "a"), (10, "b"), (20, "a"), (30, "c"), (40, "c"), (50, "a"), (60, "b"))
+    ]
     with pytest.raises(DataError, match="no step marks") as error:
         steps(read(write(tmp_path, events)))
     assert error.value.diagnostics[0].code == "E0805"
@@ -112,16 +128,23 @@ def test_without_marks_and_repetition_there_are_no_steps(tmp_path: Path) -> None
 
 def test_a_slow_first_step_is_a_warm_up(tmp_path: Path) -> None:
     marks = [mark(0, 0, 900), *(mark(i, 1000 * i, 100 + i) for i in range(1, 6))]
-    found = steps(read(write(tmp_path, [*marks, *(event("aten::mm", 1000 * i + 10, 50) for i in range(6))])))
+    found = steps(
+        read(write(tmp_path, [*marks, *(event("aten::mm", 1000 * i + 10, 50) for i in range(6))]))
+    )
     assert found.number.tolist() == [1, 2, 3, 4, 5]
     assert [(p.what, p.count) for p in found.problems] == [("warm-up step, left out", 1)]
 
 
 def test_the_device_has_other_steps_than_a_host_that_runs_ahead(tmp_path: Path) -> None:
-    """Launches within 10 us of each other, kernels of 300 us that run one after another: all but the first run after their host step."""
+    """Launches within 10 us of each other, kernels of 300 us that run one after another: all but
+    the first run after their host step.
+    """
     events = []
     for i in range(3):
-        events += [mark(i, 20 * i, 20), event("cudaLaunchKernel", 20 * i + 5, 2, cat="cuda_runtime", correlation=i)]
+        events += [
+            mark(i, 20 * i, 20),
+            event("cudaLaunchKernel", 20 * i + 5, 2, cat="cuda_runtime", correlation=i),
+        ]
         events += [event("gemm", 10 + 300 * i, 300, cat="kernel", tid=7, correlation=i)]
     trace = read(write(tmp_path, events))
     found = steps(trace)
@@ -129,12 +152,19 @@ def test_the_device_has_other_steps_than_a_host_that_runs_ahead(tmp_path: Path) 
     assert found.compute.tolist() == [300_000] * 3
     assert found.device_periods().tolist() == [300_000] * 2
     launch, kernel = trace.operations.index("cudaLaunchKernel"), trace.operations.index("gemm")
-    pairs = [(int(trace.operation[a]), int(trace.operation[b]), int(trace.step[a])) for a, b in trace.dependencies]
+    pairs = [
+        (int(trace.operation[a]), int(trace.operation[b]), int(trace.step[a]))
+        for a, b in trace.dependencies
+    ]
     assert sorted(pairs) == [(kernel, launch, i) for i in range(3)]
 
 
 def test_an_operation_can_mark_the_steps(tmp_path: Path) -> None:
-    events = [event(name, at, dur, cat="") for base in (0, 100, 200) for name, at, dur in (("pull", base, 30), ("compute", base + 30, 50))]
+    events = [
+        event(name, at, dur, cat="")
+        for base in (0, 100, 200)
+        for name, at, dur in (("pull", base, 30), ("compute", base + 30, 50))
+    ]
     trace = read(write(tmp_path, events))
     found = steps(trace, mark="pull")
     assert found.step.tolist() == [100_000, 100_000, 80_000]
@@ -148,7 +178,9 @@ def test_an_operation_can_mark_the_steps(tmp_path: Path) -> None:
 def test_steps_of_two_ranks_that_begin_together_are_told_apart(tmp_path: Path) -> None:
     """One table of two ranks: the same starts, other durations."""
     lines = ["rank,step,operation,start_ms,duration_ms"]
-    lines += [f"{rank},{step},work,{100 * step},{10 + rank}" for step in range(5) for rank in (0, 1)]
+    lines += [
+        f"{rank},{step},work,{100 * step},{10 + rank}" for step in range(5) for rank in (0, 1)
+    ]
     path = tmp_path / "ranks.csv"
     path.write_text("\n".join(lines))
     trace = read(path)
@@ -165,7 +197,9 @@ def send(name: str, pid: str, ts: float, size: int) -> Event:
 
 
 def test_a_message_told_by_both_ends_counts_once(tmp_path: Path) -> None:
-    """A step pulls and pushes 100 bytes; the server tells of sending what the worker pulls, and of nothing else."""
+    """A step pulls and pushes 100 bytes; the server tells of sending what the worker pulls, and of
+    nothing else.
+    """
     events = [
         e
         for i in range(4)
@@ -182,11 +216,14 @@ def test_a_message_told_by_both_ends_counts_once(tmp_path: Path) -> None:
     assert moved(trace, trace.named("send")) == (400, 0)
     found, node = phases(trace), {name: i for i, name in enumerate(trace.nodes)}
     ways = set(zip(found.source.tolist(), found.target.tolist(), strict=True))
-    assert ways == {(-1, node["w0"]), (node["ps"], -1), (node["w0"], -1)}  # a sender does not know the receiver
+    # a sender does not know the receiver
+    assert ways == {(-1, node["w0"]), (node["ps"], -1), (node["w0"], -1)}
 
 
 def test_sizes_of_collectives_on_the_device_come_from_their_launch(tmp_path: Path) -> None:
-    """Profiles before PyTorch 2.3 tell the shapes only of the range in which the kernel was launched."""
+    """Profiles before PyTorch 2.3 tell the shapes only of the range in which the kernel was
+    launched.
+    """
     sized = {"Input Dims": [[250]], "Input type": ["float"], "Group size": 2}
     for rank in (0, 1):
         events = [
@@ -205,7 +242,11 @@ def test_sizes_of_collectives_on_the_device_come_from_their_launch(tmp_path: Pat
 
 def test_steps_numbered_by_the_arguments_of_the_events(tmp_path: Path) -> None:
     """Two threads, whose parts of a step overlap with those of the next one."""
-    events = [event("forward-compute", 100 * i + 40 * t, 90, cat="x", tid=t, step=i + 5) for i in range(3) for t in (0, 1)]
+    events = [
+        event("forward-compute", 100 * i + 40 * t, 90, cat="x", tid=t, step=i + 5)
+        for i in range(3)
+        for t in (0, 1)
+    ]
     trace = read(write(tmp_path, events))
     found = steps(trace)
     assert (found.number.tolist(), found.step.tolist()) == ([5, 6, 7], [130_000] * 3)
@@ -215,7 +256,11 @@ def test_steps_numbered_by_the_arguments_of_the_events(tmp_path: Path) -> None:
 
 def test_a_loop_that_is_soon_over_makes_no_steps(tmp_path: Path) -> None:
     """Ten variables are set up alike within 1 ms, and then something runs for a second."""
-    loop = [event(name, 100 * i + at, 30) for i in range(10) for at, name in ((0, "fill"), (50, "assign"))]
+    loop = [
+        event(name, 100 * i + at, 30)
+        for i in range(10)
+        for at, name in ((0, "fill"), (50, "assign"))
+    ]
     with pytest.raises(DataError, match="do not repeat regularly"):
         steps(read(write(tmp_path, [*loop, event("other", 1000, 1e6)])))
     assert len(steps(read(write(tmp_path, loop)))) == 10

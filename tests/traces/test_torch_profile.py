@@ -1,6 +1,8 @@
-"""A PyTorch profile taken here and now reads as the program measured itself: the script of examples/, two processes over gloo.
+"""A PyTorch profile taken here and now reads as the program measured itself: the script of
+examples/, two processes over gloo.
 
-It takes an interpreter that has torch: this one, or the one that the environment variable SPN_TORCH_PYTHON names.
+It takes an interpreter that has torch: this one, or the one that the environment variable
+SPN_TORCH_PYTHON names.
 """
 
 from __future__ import annotations
@@ -43,14 +45,17 @@ def test_a_profile_reads_as_the_program_measured_itself(tmp_path: Path) -> None:
     assert len(found) + left_out == STEPS == len(truth["step_ns"])
     first = int(trace.mark_number.min())
     measured = np.array(truth["step_ns"])[found.number - first]
-    # The profiler's marks and the program's clock are read a few calls apart: a small part of a step, whatever the machine does.
+    # The profiler's marks and the program's clock are read a few calls apart: a small part of a
+    # step, whatever the machine does.
     assert np.median(np.abs(found.step - measured) / measured) < 0.05
     assert (found.bytes == truth["gradient_bytes"]).all()
     assert set(np.unique(trace.rank).tolist()) <= {0, -1}
     for name in ("forward", "backward"):
         assert trace.named(name).sum() == STEPS
         assert (trace.kind[trace.named(name)] == Kind.COMPUTE).all()
-    assert (found.exposed <= found.communication).all() and (found.compute + found.exposed <= found.step).all()
+    assert (found.exposed <= found.communication).all() and (
+        found.compute + found.exposed <= found.step
+    ).all()
     table = read_rows(out)
     assert (table["forward"] + table["backward"] <= found.step).all()
 
@@ -58,5 +63,15 @@ def test_a_profile_reads_as_the_program_measured_itself(tmp_path: Path) -> None:
 def test_without_torch_the_script_says_what_it_needs(tmp_path: Path) -> None:
     (tmp_path / "torch.py").write_text("raise ImportError('No module named torch')")
     environment = {**os.environ, "PYTHONPATH": str(tmp_path)}
-    done = subprocess.run([sys.executable, str(SCRIPT), "x.json"], capture_output=True, text=True, env=environment, check=False)
-    assert done.returncode == 1 and "pip install torch" in done.stderr and "Traceback" not in done.stderr
+    done = subprocess.run(
+        [sys.executable, str(SCRIPT), "x.json"],
+        capture_output=True,
+        text=True,
+        env=environment,
+        check=False,
+    )
+    assert (
+        done.returncode == 1
+        and "pip install torch" in done.stderr
+        and "Traceback" not in done.stderr
+    )

@@ -9,8 +9,19 @@ from typing import Any
 Event = dict[str, Any]
 
 
-def event(name: str, ts: float, dur: float, cat: str = "cpu_op", tid: int = 1, **args: Any) -> Event:
-    return {"ph": "X", "cat": cat, "name": name, "pid": 1, "tid": tid, "ts": ts, "dur": dur, "args": args}
+def event(
+    name: str, ts: float, dur: float, cat: str = "cpu_op", tid: int = 1, **args: Any
+) -> Event:
+    return {
+        "ph": "X",
+        "cat": cat,
+        "name": name,
+        "pid": 1,
+        "tid": tid,
+        "ts": ts,
+        "dur": dur,
+        "args": args,
+    }
 
 
 def mark(number: int, ts: float, dur: float) -> Event:

@@ -1,4 +1,6 @@
-"""Thousands of random nets: the kernel follows the reference draw for draw. Long; not part of the fast suite."""
+"""Thousands of random nets: the kernel follows the reference draw for draw. Long; not part of the
+fast suite.
+"""
 
 from __future__ import annotations
 

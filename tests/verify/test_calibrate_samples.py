@@ -13,7 +13,9 @@ from spn.sgd.parameters import settings, written
 
 ROOT = Path(__file__).resolve().parents[2]
 TRACES = ROOT.parent / "shared/traces"
-SAMPLES = sorted(p for p in TRACES.rglob("*") if p.is_file() and p.name not in ("INDEX.json", "EXPECTED.json"))
+SAMPLES = sorted(
+    p for p in TRACES.rglob("*") if p.is_file() and p.name not in ("INDEX.json", "EXPECTED.json")
+)
 CODES = {"E0802", "E0803", "E0804", "E0805", "E0806", "E0807", "E0810", "E0813"}
 
 

@@ -1,4 +1,6 @@
-"""Nets of random operation graphs against the independent event-driven simulator, for many graphs."""
+"""Nets of random operation graphs against the independent event-driven simulator, for many
+graphs.
+"""
 
 from __future__ import annotations
 
@@ -17,5 +19,7 @@ UNTIL = 20.0
 def test_the_net_does_what_an_independent_simulator_does(seed):
     for mechanism, workers, servers, jobs, one in CASES:
         graph = reduced(random_graph(np.random.default_rng(seed), jobs=jobs, one_job=one))
-        expected = Cluster(as_step(graph, servers), workers, servers, DOWN, UP, sync=mechanism == "sync-ps").run(UNTIL)
+        expected = Cluster(
+            as_step(graph, servers), workers, servers, DOWN, UP, sync=mechanism == "sync-ps"
+        ).run(UNTIL)
         assert finished(plan(mechanism, workers, servers), graph, UNTIL) == expected

@@ -1,7 +1,9 @@
-"""Do comparisons keep what they promise? Crossings, selections and differences against exact answers.
+"""Do comparisons keep what they promise? Crossings, selections and differences against exact
+answers.
 
-Every check states its bound: the least number of right answers of so many seeds that a true probability as promised falls short of with a
-chance below 1e-3 (binomial). Coverages that are exact in the limit have an upper bound too, of the same chance.
+Every check states its bound: the least number of right answers of so many seeds that a true
+probability as promised falls short of with a chance below 1e-3 (binomial). Coverages that are exact
+in the limit have an upper bound too, of the same chance.
 """
 
 from __future__ import annotations
@@ -34,7 +36,10 @@ def _kernels() -> None:
 
 
 def queue(servers: int, distribution: str, load: float = 0.8, room: int = 20) -> Model:
-    return spn.parse(QUEUE.format(servers=servers, distribution=distribution, load=load, room=room), name=f"{servers} of {distribution} at {load}")
+    return spn.parse(
+        QUEUE.format(servers=servers, distribution=distribution, load=load, room=room),
+        name=f"{servers} of {distribution} at {load}",
+    )
 
 
 def least(promised: float, seeds: int) -> int:
@@ -46,7 +51,9 @@ def most(promised: float, seeds: int) -> int:
 
 
 def test_crossings() -> None:
-    """All that is said at 80 % is right in 80 % of 150 seeds or more: every sign of the scan, and the interval."""
+    """All that is said at 80 % is right in 80 % of 150 seeds or more: every sign of the scan, and
+    the interval.
+    """
     seeds, first, second = 150, queue(1, "exp(rate = 1.6)"), queue(2, "exp(rate = 1)")
     options = {"horizon": 30.0, "warmup": 2.0}
     exact = spn.crossing(first, second, "load", 0.2, 1.6, "n", **options).crossings[0]
@@ -54,17 +61,33 @@ def test_crossings() -> None:
     right = 0
     for seed in range(seeds):
         found = spn.crossing(
-            first, second, "load", 0.2, 1.6, "n", method="simulate", seed=seed, replications=20, confidence=0.8, max_seconds=600, **options
+            first,
+            second,
+            "load",
+            0.2,
+            1.6,
+            "n",
+            method="simulate",
+            seed=seed,
+            replications=20,
+            confidence=0.8,
+            max_seconds=600,
+            **options,
         )
-        signs = all(p.larger in (None, exact.below if p.at < exact.at else exact.above) for p in found.points)
+        signs = all(
+            p.larger in (None, exact.below if p.at < exact.at else exact.above)
+            for p in found.points
+        )
         right += signs and all(c.low <= exact.at <= c.high for c in found.crossings)
     assert right >= least(0.8, seeds), f"{right} of {seeds}"
 
 
 @pytest.mark.parametrize("shared", [True, False])
 def test_selection_where_the_best_is_better_by_the_indifference(shared: bool) -> None:
-    """The right queue of three in 75 % of 300 seeds or more, two being worse by exactly what would not matter (slippage); with random
-    numbers that they share, and with other names of transitions and so independent ones."""
+    """The right queue of three in 75 % of 300 seeds or more, two being worse by exactly what would
+    not matter (slippage); with random numbers that they share, and with other names of transitions
+    and so independent ones.
+    """
     seeds = 300
 
     def named(name: str, rate: float) -> Model:
@@ -80,17 +103,34 @@ def test_selection_where_the_best_is_better_by_the_indifference(shared: bool) ->
 
     models = [named("a", 1.0), named("b", 1.2), named("c", 1.0)]
     values = [spn.solve(m, method="ctmc")["exact"] for m in models]
-    options: dict[str, Any] = {"horizon": 30.0, "warmup": 2.0, "goal": "min", "indifference": values[0] - values[1]}
-    right = sum(spn.select_best(models, "n", confidence=0.75, first=6, seed=seed, **options).best == "b" for seed in range(seeds))
+    options: dict[str, Any] = {
+        "horizon": 30.0,
+        "warmup": 2.0,
+        "goal": "min",
+        "indifference": values[0] - values[1],
+    }
+    right = sum(
+        spn.select_best(models, "n", confidence=0.75, first=6, seed=seed, **options).best == "b"
+        for seed in range(seeds)
+    )
     assert right >= least(0.75, seeds), f"{right} of {seeds}"
 
 
 def test_a_difference_by_inversion() -> None:
-    """90 % intervals for the difference of a gamma and an exponential service, 16 replications, 200 seeds."""
-    seeds, models = 200, [queue(1, "exp(mean = 1)", room=6), queue(1, "erlang(2, mean = 1)", room=6)]
-    right = spn.solve(models[1], method="ctmc")["exact"] - spn.solve(models[0], method="ctmc")["exact"]
+    """90 % intervals for the difference of a gamma and an exponential service, 16 replications, 200
+    seeds.
+    """
+    seeds, models = (
+        200,
+        [queue(1, "exp(mean = 1)", room=6), queue(1, "erlang(2, mean = 1)", room=6)],
+    )
+    right = (
+        spn.solve(models[1], method="ctmc")["exact"] - spn.solve(models[0], method="ctmc")["exact"]
+    )
     hits = 0
     for seed in range(seeds):
-        (row,) = spn.difference(models, "n", horizon=30.0, warmup=2.0, seed=seed, replications=16, confidence=0.9).rows
+        (row,) = spn.difference(
+            models, "n", horizon=30.0, warmup=2.0, seed=seed, replications=16, confidence=0.9
+        ).rows
         hits += abs(row.difference - right) <= row.half_width
     assert least(0.88, seeds) <= hits <= most(0.92, seeds), f"{hits} of {seeds}"

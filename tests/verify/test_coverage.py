@@ -1,7 +1,8 @@
 """Do 95 % intervals hold the right value in 95 % of the runs?
 
-400 seeds each. With a true coverage of 95 % the number of intervals that miss is binomial(400, 0.05): more than 38 of them have a
-probability of 7e-5, fewer than 6 of 6e-5. The relative-precision rule is on, as users have it.
+400 seeds each. With a true coverage of 95 % the number of intervals that miss is binomial(400,
+0.05): more than 38 of them have a probability of 7e-5, fewer than 6 of 6e-5. The relative-precision
+rule is on, as users have it.
 """
 
 from __future__ import annotations

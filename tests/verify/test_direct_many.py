@@ -1,4 +1,6 @@
-"""The direct method at length: thousands of random nets against the reference, and a thousand million firings against a closed form."""
+"""The direct method at length: thousands of random nets against the reference, and a thousand
+million firings against a closed form.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +24,21 @@ FIRINGS = 10_000_000  # a batch
 
 
 @settings(max_examples=1500, deadline=None, suppress_health_check=list(HealthCheck))
-@given(random_nets().map(exponential_twin), st.integers(0, 2**32), st.sampled_from([math.inf, 3.0, 10.0]))
+@given(
+    random_nets().map(exponential_twin),
+    st.integers(0, 2**32),
+    st.sampled_from([math.inf, 3.0, 10.0]),
+)
 def test_many_random_nets(net: Net, seed: int, horizon: float) -> None:
     slow, fast = pair(net, seed)
     same(story(fast, horizon), story(slow, horizon))
 
 
 def test_a_thousand_million_firings() -> None:
-    """M/M/1/10 at load 0.9: mean number and throughput within 4 standard errors (about 3e-4 of the mean) over 10^9 firings, and as many
-    arrivals as services but for the tokens that are there. False alarms: 1.3e-4."""
+    """M/M/1/10 at load 0.9: mean number and throughput within 4 standard errors (about 3e-4 of the
+    mean) over 10^9 firings, and as many arrivals as services but for the tokens that are there.
+    False alarms: 1.3e-4.
+    """
     r = 0.9
     full = (1 - r) * r**10 / (1 - r**11)
     right = np.array([r / (1 - r) - 11 * r**11 / (1 - r**11), r * (1 - full)])

@@ -1,4 +1,6 @@
-"""The event queue at length: random nets with crowded places against the reference, and the link of a closed network over many firings."""
+"""The event queue at length: random nets with crowded places against the reference, and the link of
+a closed network over many firings.
+"""
 
 from __future__ import annotations
 
@@ -29,12 +31,25 @@ def test_many_crowded_nets(net: Net, seed: int, horizon: float) -> None:
 
 
 def test_a_link_over_a_hundred_million_firings() -> None:
-    """4 jobs that think for a mean of 1 s and send a fixed size that takes 0.5 s alone on one link: 38/21 jobs/s by insensitivity, within
-    4 standard errors (about 1e-4 of it) in the whole run and in its last half, so that nothing drifts. False alarms: 1.3e-4."""
+    """4 jobs that think for a mean of 1 s and send a fixed size that takes 0.5 s alone on one link:
+    38/21 jobs/s by insensitivity, within 4 standard errors (about 1e-4 of it) in the whole run and
+    in its last half, so that nothing drifts. False alarms: 1.3e-4.
+    """
     jobs = (Place(name="thinking", initial=4), Place(name="sending"))
-    think = Timed(name="think", distribution=exp(1.0), arcs=(takes("thinking"), gives("sending")), servers=INFINITE)
+    think = Timed(
+        name="think",
+        distribution=exp(1.0),
+        arcs=(takes("thinking"), gives("sending")),
+        servers=INFINITE,
+    )
     distribution, link = Deterministic(value=Fraction(1, 2)), Transfer(links=("up",))
-    send = Timed(name="send", distribution=distribution, arcs=(takes("sending"), gives("thinking")), servers=INFINITE, transfer=link)
+    send = Timed(
+        name="send",
+        distribution=distribution,
+        arcs=(takes("sending"), gives("thinking")),
+        servers=INFINITE,
+        transfer=link,
+    )
     net = Net(places=jobs, transitions=(think, send), links=(Link(name="up", capacity=1),))
     primitives = (FiringRate("send"),)
     engine = CompiledTrajectory(prepare(net, primitives), primitives, np.random.default_rng(12))

@@ -1,4 +1,6 @@
-"""p-values of fitted distributions are what they say, and hyper-Erlang distributions are as likely as another implementation finds them."""
+"""p-values of fitted distributions are what they say, and hyper-Erlang distributions are as likely
+as another implementation finds them.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,17 @@ import scipy.stats
 from scipy.optimize import minimize
 
 from spn.core.distributions.base import Distribution, Floats
-from spn.core.distributions.families import Coxian, Erlang, Gamma, HyperExponential, HypoExponential, Lognormal, Mixture, Shifted, Weibull
+from spn.core.distributions.families import (
+    Coxian,
+    Erlang,
+    Gamma,
+    HyperExponential,
+    HypoExponential,
+    Lognormal,
+    Mixture,
+    Shifted,
+    Weibull,
+)
 from spn.traces.fitting import fit
 from spn.traces.fitting.density import log_density
 from spn.traces.fitting.goodness_of_fit import draws
@@ -22,18 +34,30 @@ CASES: list[tuple[str, Distribution, int]] = [
     ("lognormal", Lognormal(mu=0, sigma=0.3), 80),
     ("hyperexp", HyperExponential(probs=(0.8, 0.2), rates=(2, 0.2)), 200),
     ("shifted_gamma", Shifted(distribution=Gamma(shape=2, scale=0.05), by=0.3), 200),
-    ("mix_lognormal", Mixture(parts=((0.6, Lognormal(mu=0, sigma=0.1)), (0.4, Lognormal(mu=1.5, sigma=0.2)))), 200),
-    ("hyper_erlang", Mixture(parts=((0.4, Erlang(k=8, rate=16)), (0.6, Erlang(k=6, rate=1.5)))), 200),
+    (
+        "mix_lognormal",
+        Mixture(parts=((0.6, Lognormal(mu=0, sigma=0.1)), (0.4, Lognormal(mu=1.5, sigma=0.2)))),
+        200,
+    ),
+    (
+        "hyper_erlang",
+        Mixture(parts=((0.4, Erlang(k=8, rate=16)), (0.6, Erlang(k=6, rate=1.5)))),
+        200,
+    ),
     ("hypoexp", HypoExponential(rates=(2, 5)), 200),
     ("coxian", Coxian(rates=(4, 0.5), completion=(0.8, 1)), 200),
 ]
 
 
 @pytest.mark.parametrize(("family", "distribution", "n"), CASES, ids=[c[0] for c in CASES])
-def test_p_values_under_the_distribution_itself(family: str, distribution: Distribution, n: int) -> None:
-    """Of durations from a distribution of the family at most a tenth have a p-value of at most a tenth: more than 28 of 150 with a probability of
-    4e-4 where they are exact. Nor are they all large: below 45 of 150 are at most 0.5 with a probability of 3e-7; but where orders are
-    chosen among many, which the samples drawn do not repeat, they are too kind, as the documentation says."""
+def test_p_values_under_the_distribution_itself(
+    family: str, distribution: Distribution, n: int
+) -> None:
+    """Of durations from a distribution of the family at most a tenth have a p-value of at most a
+    tenth: more than 28 of 150 with a probability of 4e-4 where they are exact. Nor are they all
+    large: below 45 of 150 are at most 0.5 with a probability of 3e-7; but where orders are chosen
+    among many, which the samples drawn do not repeat, they are too kind, as the documentation says.
+    """
     rng = np.random.default_rng(21)
     found = [fit(draws(distribution, n, rng), family, samples=DRAWN, seed=k) for k in range(SETS)]
     for values in ([f.p_value for f in found], [f.ad_p_value for f in found]):
@@ -46,25 +70,47 @@ def test_p_values_under_the_distribution_itself(family: str, distribution: Distr
 
 
 def test_p_values_see_another_distribution() -> None:
-    """Lognormal durations fitted as gamma: of samples of 1,000 with cv 0.5 nearly all p-values are small."""
+    """Lognormal durations fitted as gamma: of samples of 1,000 with cv 0.5 nearly all p-values are
+    small.
+    """
     rng = np.random.default_rng(22)
-    found = [fit(draws(Lognormal(mu=0, sigma=0.5), 1000, rng), "gamma", samples=DRAWN, seed=k).ad_p_value for k in range(20)]
+    found = [
+        fit(draws(Lognormal(mu=0, sigma=0.5), 1000, rng), "gamma", samples=DRAWN, seed=k).ad_p_value
+        for k in range(20)
+    ]
     assert sum(p is not None and p < 0.05 for p in found) >= 18
 
 
 def _plain_em(x: Floats, orders: tuple[int, ...], steps: int) -> float:
-    """Expectation-maximisation for given orders on every duration, written from the paper's equations with scipy's densities."""
+    """Expectation-maximisation for given orders on every duration, written from the paper's
+    equations with scipy's densities.
+    """
     share = np.array_split(np.sort(x), len(orders))
-    p, rates = np.full(len(orders), 1 / len(orders)), np.array([k / part.mean() for k, part in zip(orders, share, strict=True)])
+    p, rates = (
+        np.full(len(orders), 1 / len(orders)),
+        np.array([k / part.mean() for k, part in zip(orders, share, strict=True)]),
+    )
     for _ in range(steps):
-        f = np.array([w * scipy.stats.gamma.pdf(x, k, scale=1 / r) for w, k, r in zip(p, orders, rates, strict=True)])
+        f = np.array(
+            [
+                w * scipy.stats.gamma.pdf(x, k, scale=1 / r)
+                for w, k, r in zip(p, orders, rates, strict=True)
+            ]
+        )
         q = f / f.sum(axis=0)
         p, rates = q.mean(axis=1), np.array(orders) * q.sum(axis=1) / (q @ x)
-    f = np.array([w * scipy.stats.gamma.pdf(x, k, scale=1 / r) for w, k, r in zip(p, orders, rates, strict=True)])
+    f = np.array(
+        [
+            w * scipy.stats.gamma.pdf(x, k, scale=1 / r)
+            for w, k, r in zip(p, orders, rates, strict=True)
+        ]
+    )
     return float(np.log(f.sum(axis=0)).sum())
 
 
-TRUE: list[Distribution] = [  # the benchmark distributions of Bobbio and Telek (Stochastic Models 10 (1994) 661), on which G-FIT was measured
+# the benchmark distributions of Bobbio and Telek (Stochastic Models 10 (1994) 661), on which G-FIT
+# was measured
+TRUE: list[Distribution] = [
     Weibull(shape=1.5, scale=1),
     Weibull(shape=0.5, scale=1),
     Lognormal(mu=-0.32, sigma=0.8),
@@ -74,13 +120,16 @@ TRUE: list[Distribution] = [  # the benchmark distributions of Bobbio and Telek 
 
 @pytest.mark.parametrize("distribution", TRUE, ids=lambda v: v.describe())
 def test_no_partition_of_few_stages_is_better(distribution: Distribution) -> None:
-    """All partitions of up to ten stages into two branches by a plain EM: the distribution chosen is as likely as the best of them."""
+    """All partitions of up to ten stages into two branches by a plain EM: the distribution chosen
+    is as likely as the best of them.
+    """
     x = draws(distribution, 1000, np.random.default_rng(23))
     orders = [(a, b) for a in range(1, 6) for b in range(a, 11 - a)]
     best = max(_plain_em(x, o, 150) for o in orders)
     found = fit(x, "hyper_erlang", samples=0).distribution
     assert float(log_density(found, x).sum()) > best - 0.5
-    assert found.mean() == pytest.approx(x.mean(), rel=1e-3)  # equation 11 of the paper: each step keeps the mean
+    # equation 11 of the paper: each step keeps the mean
+    assert found.mean() == pytest.approx(x.mean(), rel=1e-3)
 
 
 def test_coxian_distributions_are_as_likely_as_a_search_finds_them() -> None:
@@ -92,10 +141,17 @@ def test_coxian_distributions_are_as_likely_as_a_search_finds_them() -> None:
         stop = 1 / (1 + math.exp(-theta[2]))
         if abs(a - b) < 1e-6 * a:
             return math.inf
-        density = stop * a * np.exp(-a * x) + (1 - stop) * a * b / (b - a) * (np.exp(-a * x) - np.exp(-b * x))
+        density = stop * a * np.exp(-a * x) + (1 - stop) * a * b / (b - a) * (
+            np.exp(-a * x) - np.exp(-b * x)
+        )
         return -float(np.log(np.maximum(density, 1e-300)).sum())
 
     starts = [(1, 2, 0), (2, 0.5, 0), (0.5, 3, -1), (3, 1, 1)]
-    best = min(minimize(loss, [math.log(a), math.log(b), c], method="Nelder-Mead", options={"maxiter": 4000}).fun for a, b, c in starts)
+    best = min(
+        minimize(
+            loss, [math.log(a), math.log(b), c], method="Nelder-Mead", options={"maxiter": 4000}
+        ).fun
+        for a, b, c in starts
+    )
     distribution = fit(x, "coxian", "bic", samples=0).distribution
     assert float(log_density(distribution, x).sum()) > -best - 0.2

@@ -1,4 +1,6 @@
-"""How often intervals of the uncertainty of the input hold the true value: about as often as they say."""
+"""How often intervals of the uncertainty of the input hold the true value: about as often as they
+say.
+"""
 
 from __future__ import annotations
 
@@ -37,9 +39,11 @@ def length(compute: float) -> float:
 
 @pytest.mark.parametrize("noise", [0.0, 0.02])
 def test_intervals_of_a_queue_from_traces(tmp_path: Path, noise: float) -> None:
-    """From traces of 80 durations whose mean makes a queue: the intervals at 95 % hold its true length. ``noise``: the relative standard
-    error of a simulated answer, which the interval of both has to hold too. Percentile intervals of 80 skewed durations hold it in about
-    93 % of the cases; that fewer than 87 % of 150 do has then a probability of 0.4 %, more than 99 % one of 0.1 %."""
+    """From traces of 80 durations whose mean makes a queue: the intervals at 95 % hold its true
+    length. ``noise``: the relative standard error of a simulated answer, which the interval of both
+    has to hold too. Percentile intervals of 80 skewed durations hold it in about 93 % of the cases;
+    that fewer than 87 % of 150 do has then a probability of 0.4 %, more than 99 % one of 0.1 %.
+    """
     generator = np.random.default_rng(11)
     truth, hits, without = length(MEAN), 0, 0
     for k in range(SETS):
@@ -48,30 +52,46 @@ def test_intervals_of_a_queue_from_traces(tmp_path: Path, noise: float) -> None:
         def answer(compute: float) -> Estimate:
             exact = length(compute)
             half = None if not noise else 1.96 * noise * truth
-            return Estimate(value=exact + noise * truth * generator.normal(), half_width=half, confidence=None if half is None else 0.95)
+            return Estimate(
+                value=exact + noise * truth * generator.normal(),
+                half_width=half,
+                confidence=None if half is None else 0.95,
+            )
 
         sets = bootstrap(found, 100, seed=k).sets
-        spread = spread_of(answer(float(found.settings()["compute"])), [answer(quantity_of("compute", s["compute"])) for s in sets], 0.95)  # type: ignore[arg-type]  # the mean is a number
+        spread = spread_of(
+            answer(float(found.settings()["compute"])),
+            [answer(quantity_of("compute", s["compute"])) for s in sets],
+            0.95,
+        )  # type: ignore[arg-type]  # the mean is a number
         hits += spread.total_low <= truth <= spread.total_high
         without += spread.low <= truth <= spread.high
-    assert 0.87 * SETS <= hits <= 0.99 * SETS, f"{hits} of {SETS} intervals hold the value, {without} of those of the input alone"
+    assert 0.87 * SETS <= hits <= 0.99 * SETS, (
+        f"{hits} of {SETS} intervals hold the value, {without} of those of the input alone"
+    )
 
 
 def test_intervals_of_links() -> None:
-    """Sizes from 10 kB to 10 MB with 5 % of noise, 60 pairs: both intervals at 95 %. Below 90 % of 300: a probability of 2e-4 each."""
+    """Sizes from 10 kB to 10 MB with 5 % of noise, 60 pairs: both intervals at 95 %. Below 90 % of
+    300: a probability of 2e-4 each.
+    """
     generator = np.random.default_rng(3)
     hits = np.zeros(2)
     for _ in range(300):
         sizes = generator.uniform(1e4, 1e7, 60)
         found = fit_link(sizes, (0.002 + sizes / 25e6) * (1 + 0.05 * generator.normal(size=60)))
-        for i, (interval, value) in enumerate(((found.capacity_interval, 25e6), (found.latency_interval, 0.002))):
+        for i, (interval, value) in enumerate(
+            ((found.capacity_interval, 25e6), (found.latency_interval, 0.002))
+        ):
             assert interval is not None
             hits[i] += interval[0] <= value <= interval[1]
     assert (hits >= 0.9 * 300).all() and (hits <= 0.99 * 300).all(), hits
 
 
 def test_intervals_with_a_known_rate() -> None:
-    """The interval of order statistics holds the latency at least as often as it says, whatever the distribution of the noise."""
+    """The interval of order statistics holds the latency at least as often as it says, whatever the
+    distribution of the noise.
+    """
     generator = np.random.default_rng(4)
     hits = 0
     for _ in range(400):

@@ -1,10 +1,11 @@
 """Do nominal 95 % intervals hold the right value in between 93 and 97 % of the runs?
 
-1,000 seeds each, one statistic each, with the relative-precision rule on, as users have it. The number of intervals that hold the right
-value is binomial(1000, c) where c is the true coverage: for c = 95 % it falls outside of 930 to 970 with a probability of 0.3 %
-(P(B < 930) = 0.0024, P(B > 970) = 0.0007), so that all cases together raise a false alarm with a probability of about 2 %; seeds are
-fixed, so a run that passes passes again. A true coverage of 91 % passes with a probability of 1 %, one of 92 % with 13 %.
-A quarter of an hour in all.
+1,000 seeds each, one statistic each, with the relative-precision rule on, as users have it. The
+number of intervals that hold the right value is binomial(1000, c) where c is the true coverage: for
+c = 95 % it falls outside of 930 to 970 with a probability of 0.3 % (P(B < 930) = 0.0024, P(B > 970)
+= 0.0007), so that all cases together raise a false alarm with a probability of about 2 %; seeds are
+fixed, so a run that passes passes again. A true coverage of 91 % passes with a probability of 1 %,
+one of 92 % with 13 %. A quarter of an hour in all.
 """
 
 from __future__ import annotations
@@ -34,8 +35,10 @@ class Case:
 
 
 def barrier(workers: int, mu: float, sigma: float, update: float) -> float:
-    """Rounds per second of workers that all wait for the slowest: 1 / (E[max of n lognormals] + update), by the trapezoidal rule on the
-    normal scale, E[max] = integral of (1 - F(x)^n) dx with x = e^(mu + sigma z)."""
+    """Rounds per second of workers that all wait for the slowest: 1 / (E[max of n lognormals] +
+    update), by the trapezoidal rule on the normal scale, E[max] = integral of (1 - F(x)^n) dx with
+    x = e^(mu + sigma z).
+    """
     z = np.linspace(-12.0, 14.0, 200_001)
     x = np.exp(mu + sigma * z)
     late = -np.expm1(workers * np.log(np.clip(ndtr(z), 1e-300, 1.0)))
@@ -43,12 +46,17 @@ def barrier(workers: int, mu: float, sigma: float, update: float) -> float:
 
 
 def twin(text: str, exponential: str) -> float:
-    """The exact value of the same net with exponential works on its links: by insensitivity (Baskett, Chandy, Muntz and Palacios, JACM 22,
-    1975) that of every distribution of the same mean, at stations that are shared equally or have a server for each token."""
+    """The exact value of the same net with exponential works on its links: by insensitivity
+    (Baskett, Chandy, Muntz and Palacios, JACM 22, 1975) that of every distribution of the same
+    mean, at stations that are shared equally or have a server for each token.
+    """
     return spn.solve(spn.parse(exponential), method="ctmc", tolerance=1e-12)["answer"]
 
 
-QUEUE = "units none  place q  timed arrive : -> q ~ exp(rate = 0.8)  timed serve : q -> ~ exp(rate = 1)  measure answer = E(#q)"
+QUEUE = (
+    "units none  place q  timed arrive : -> q ~ exp(rate = 0.8)  timed serve : q -> ~ exp(rate "
+    "= 1)  measure answer = E(#q)"
+)
 
 MD1K10 = """units none
     place free = 10  place q
@@ -106,13 +114,19 @@ def right_value(name: str) -> float:
 
 
 def misses(name: str, seeds: range, **options: object) -> tuple[int, int, float]:
-    """How many intervals lie wholly below the right value, how many above, and the mean relative half-width."""
+    """How many intervals lie wholly below the right value, how many above, and the mean relative
+    half-width.
+    """
     load_kernels()
     case, right = CASES[name], right_value(name)
     model = spn.parse(case.text)
     model = replace(model, name=name)
     found = [
-        simulate(model, seed=seed, **{"precision": case.precision, "n_jobs": 1, "max_seconds": 900.0, **options}).measures["answer"]
+        simulate(
+            model,
+            seed=seed,
+            **{"precision": case.precision, "n_jobs": 1, "max_seconds": 900.0, **options},
+        ).measures["answer"]
         for seed in seeds
     ]
     width = float(np.mean([f.half_width / f.value for f in found if f.half_width is not None]))
@@ -124,16 +138,25 @@ def misses(name: str, seeds: range, **options: object) -> tuple[int, int, float]
 @pytest.mark.parametrize("name", CASES)
 def test_coverage(name: str) -> None:
     below, above, _ = misses(name, range(SEEDS))
-    assert LEAST <= SEEDS - below - above <= MOST, f"{below} of {SEEDS} intervals lie below the right value, {above} above"
+    assert LEAST <= SEEDS - below - above <= MOST, (
+        f"{below} of {SEEDS} intervals lie below the right value, {above} above"
+    )
 
 
 def test_mixed_intervals_cover_at_their_level() -> None:
-    """60 runs at 90 %, both sources of variance at work: fewer than 43 hits has probability 2e-5 at 90 %."""
-    model = spn.parse(RACE.format(distribution="erlang(2, mean = 1)") + "measure both = (throughput(p) + 1) * E(#b)")
+    """60 runs at 90 %, both sources of variance at work: fewer than 43 hits has probability 2e-5 at
+    90 %.
+    """
+    model = spn.parse(
+        RACE.format(distribution="erlang(2, mean = 1)")
+        + "measure both = (throughput(p) + 1) * E(#b)"
+    )
     right = (0.25 / 3 + 1) * 2.25
     hits = 0
     for seed in range(60):
-        v = simulate(model, seed=seed, precision=0.15, confidence=0.9, engine="compiled").measures["both"]
+        v = simulate(model, seed=seed, precision=0.15, confidence=0.9, engine="compiled").measures[
+            "both"
+        ]
         assert v.half_width is not None
         hits += abs(v.value - right) <= v.half_width
     assert hits >= 43

@@ -1,4 +1,6 @@
-"""State spaces of millions of markings: the published numbers, the rates by their sums, the memory. About a minute."""
+"""State spaces of millions of markings: the published numbers, the rates by their sums, the memory.
+About a minute.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,8 @@ from tests.bench.statespace import LIMITS, NETS, bytes_of
         (kanban(3), 58_400, 446_400),  # Ciardo and Tilgner, ICASE report 96-35
         (kanban(4), 454_475, 3_979_850),
         (kanban(5), 2_546_432, 24_460_016),  # and the Model Checking Contest's Kanban-PT-00005
-        (NETS["ring123"](), comb(127, 4), 5 * comb(126, 4)),  # a firing at each station that is not empty
+        # a firing at each station that is not empty
+        (NETS["ring123"](), comb(127, 4), 5 * comb(126, 4)),
         (NETS["asgd100"](), comb(103, 3), 4 * comb(102, 3)),
     ],
     ids=["kanban3", "kanban4", "kanban5", "ring123", "asgd100"],

@@ -1,6 +1,8 @@
-"""Small nets that mix features, solved and simulated: both read the definition, each in its own way, and must agree.
+"""Small nets that mix features, solved and simulated: both read the definition, each in its own
+way, and must agree.
 
-17 nets with some 50 values, each within 4 standard errors; a false alarm has a probability of about 0.3 %.
+17 nets with some 50 values, each within 4 standard errors; a false alarm has a probability of about
+0.3 %.
 """
 
 from __future__ import annotations

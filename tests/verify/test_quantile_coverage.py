@@ -1,9 +1,11 @@
-"""Do 95 % intervals for quantiles hold the right value in at least 95 % of the runs? 200 seeds each.
+"""Do 95 % intervals for quantiles hold the right value in at least 95 % of the runs? 200 seeds
+each.
 
-Intervals for quantiles err on the safe side where the distribution has atoms, so only too many misses are an alarm: more than 22 of 200
-have a probability of 2e-04 at a true coverage of 95 %. Runs are ended by firings, early enough
-for nearly all intervals to be wide, late enough for the batches of the queue to be independent (with a tenth of the firings they are not,
-and the intervals of its mean and of its quantiles alike miss too often; such a run is marked as not converged).
+Intervals for quantiles err on the safe side where the distribution has atoms, so only too many
+misses are an alarm: more than 22 of 200 have a probability of 2e-04 at a true coverage of 95 %.
+Runs are ended by firings, early enough for nearly all intervals to be wide, late enough for the
+batches of the queue to be independent (with a tenth of the firings they are not, and the intervals
+of its mean and of its quantiles alike miss too often; such a run is marked as not converged).
 """
 
 from __future__ import annotations
@@ -19,8 +21,13 @@ from spn.simulation import load_kernels, simulate
 SEEDS = 200
 MOST = 22
 
-QUEUE = "units none place q timed arrive : -> q ~ exp(rate = 0.8) timed serve : q -> ~ exp(rate = 1) servers 1"
-STEPS = "units none place a = 1, b, c timed s : a -> b ~ exp(rate = 1) timed t : b -> c ~ exp(rate = 2)"
+QUEUE = (
+    "units none place q timed arrive : -> q ~ exp(rate = 0.8) timed serve : q -> ~ exp(rate = "
+    "1) servers 1"
+)
+STEPS = (
+    "units none place a = 1, b, c timed s : a -> b ~ exp(rate = 1) timed t : b -> c ~ exp(rate = 2)"
+)
 CASES = [
     (QUEUE, "quantile(0.5, #q)", 3.0, 400_000),
     (QUEUE, "quantile(0.9, #q)", 10.0, 400_000),

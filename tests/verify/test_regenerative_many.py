@@ -1,4 +1,6 @@
-"""Nets with one general clock: many random ones against their phase-type twins, a large one against a queue known in closed form."""
+"""Nets with one general clock: many random ones against their phase-type twins, a large one against
+a queue known in closed form.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,14 @@ from tests.solvers.nets import E, X, model
 
 @pytest.mark.parametrize("seed", range(100, 300))
 def test_random_nets_have_the_values_of_their_phase_type_twins(seed: int) -> None:
-    asked = {"work": X("work"), "that": X("that"), "on": E("on"), "p0": E("p0"), "p2": E("p2"), "seen": X("t0")}
+    asked = {
+        "work": X("work"),
+        "that": X("that"),
+        "on": E("on"),
+        "p0": E("p0"),
+        "p2": E("p2"),
+        "seen": X("t0"),
+    }
     general = mrp.compute(model(random_net(seed, Gamma(shape=2 + 1e-10, scale=0.5)), **asked))
     twin = solve(model(random_net(seed, Erlang(k=2, rate=2.0)), **asked), method="ctmc")
     assert general.converged
@@ -24,7 +33,9 @@ def test_random_nets_have_the_values_of_their_phase_type_twins(seed: int) -> Non
 
 
 def test_a_hundred_thousand_markings() -> None:
-    """The second queue of the tandem hardly ever fills up, so that the first one is M/D/1/315, as good as M/D/1."""
+    """The second queue of the tandem hardly ever fills up, so that the first one is M/D/1/315, as
+    good as M/D/1.
+    """
     result = mrp.compute(tandem(315))
     assert result.converged
     assert result.details["states"] == 316**2

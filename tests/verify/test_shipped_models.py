@@ -1,4 +1,6 @@
-"""The shipped models against their own expectations, by the command that users run; exactly where that is possible and by simulation."""
+"""The shipped models against their own expectations, by the command that users run; exactly where
+that is possible and by simulation.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Coverage of 95 % intervals on nets with slow behaviour.
 
-Run ``python -m tests.verify.test_slow_behaviour_coverage 1000 [CASE...]`` to print the coverage over 1,000 seeds.
+Run ``python -m tests.verify.test_slow_behaviour_coverage 1000 [CASE...]`` to print the coverage
+over 1,000 seeds.
 """
 
 from __future__ import annotations
@@ -14,7 +15,14 @@ from scipy import stats
 import spn
 from tests.simulation.estimators.test_convergence import SLOW_NETS, parse
 
-CASES = ("slow periods", "nearly decomposable", "unlikely branch", "mixture", "draining credit", "async_ps")
+CASES = (
+    "slow periods",
+    "nearly decomposable",
+    "unlikely branch",
+    "mixture",
+    "draining credit",
+    "async_ps",
+)
 
 
 def count_covering_intervals(case: str, seeds: int) -> int:
@@ -41,4 +49,7 @@ def test_coverage(case: str) -> None:
 
 if __name__ == "__main__":
     for name in sys.argv[2:] or CASES:
-        print(f"{name}: {count_covering_intervals(name, int(sys.argv[1]))} of {sys.argv[1]}", flush=True)
+        print(
+            f"{name}: {count_covering_intervals(name, int(sys.argv[1]))} of {sys.argv[1]}",
+            flush=True,
+        )

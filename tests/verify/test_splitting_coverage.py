@@ -1,7 +1,10 @@
-"""Coverage of the intervals of splitting: seeds 0, 1, 2, … against closed forms and the exact solver.
+"""Coverage of the intervals of splitting: seeds 0, 1, 2, … against closed forms and the exact
+solver.
 
-Nominal 95 % intervals; of ``RUNS`` the number that cover is at least ``LEAST``, which one that truly covers with 0.93 misses with
-probability below 1e-3 (binomial; 372 of 400 expected, standard deviation 5.1)."""
+Nominal 95 % intervals; of ``RUNS`` the number that cover is at least ``LEAST``, which one that
+truly covers with 0.93 misses with probability below 1e-3 (binomial; 372 of 400 expected, standard
+deviation 5.1).
+"""
 
 from __future__ import annotations
 
@@ -16,14 +19,24 @@ RUNS, LEAST = 400, 355
 @pytest.mark.parametrize(
     ("text", "exact", "options"),
     [
-        (QUEUE + "measure x = P(#q >= 12)", 0.5**12 * (1 - 0.5**19) / (1 - 0.5**31), {"precision": 0.15}),
+        (
+            QUEUE + "measure x = P(#q >= 12)",
+            0.5**12 * (1 - 0.5**19) / (1 - 0.5**31),
+            {"precision": 0.15},
+        ),
         (QUEUE + "measure x = P(time until #q >= 9 <= 40)", None, {"precision": 0.15}),
         (MACHINES + "measure x = P(#upa <= 1)", None, {"precision": 0.15}),
-        (QUEUE + "measure x = throughput(serve)", None, {"importance": "#q", "levels": [2, 4, 5, 7], "precision": 0.03}),
+        (
+            QUEUE + "measure x = throughput(serve)",
+            None,
+            {"importance": "#q", "levels": [2, 4, 5, 7], "precision": 0.03},
+        ),
     ],
     ids=["queue", "passage", "machines", "not rare"],
 )
-def test_intervals_of_splitting_cover(text: str, exact: float | None, options: dict[str, object]) -> None:
+def test_intervals_of_splitting_cover(
+    text: str, exact: float | None, options: dict[str, object]
+) -> None:
     model = spn.parse(text)
     right = spn.solve(model, method="ctmc")["x"] if exact is None else exact
     covered = 0

@@ -11,18 +11,26 @@ from spn.io.loading import parse
 from spn.solvers import solve
 from spn.solvers.state_classes import solver as stateclasses
 
-DISTRIBUTIONS = ["erlang(2, mean = 1)", "erlang(3, mean = 0.7)", "hyperexp(probs = [0.4, 0.6], rates = [1, 3])"]
+DISTRIBUTIONS = [
+    "erlang(2, mean = 1)",
+    "erlang(3, mean = 0.7)",
+    "hyperexp(probs = [0.4, 0.6], rates = [1, 3])",
+]
 PLACES = ["p0", "p1", "p2", "p3"]
 
 
 def random_net(seed: int) -> str:
-    """Up to two general clocks among exponential ones, with memories, servers, guards, tests, resets and an immediate."""
+    """Up to two general clocks among exponential ones, with memories, servers, guards, tests,
+    resets and an immediate.
+    """
     r = random.Random(seed)
     lines = ["units none", *(f"place {p} = {r.choice([0, 1, 1])}" for p in PLACES), "place key = 1"]
     general = r.randint(1, 2)
     for i in range(r.randint(3, 5)):
         a, b = r.sample(PLACES, 2)
-        distribution = r.choice(DISTRIBUTIONS) if i < general else f"exp(rate = {r.choice([0.5, 1, 2, 3])})"
+        distribution = (
+            r.choice(DISTRIBUTIONS) if i < general else f"exp(rate = {r.choice([0.5, 1, 2, 3])})"
+        )
         memory = r.choice(["", " memory resume"]) if i < general else ""
         test = f", ?{r.choice(PLACES)}" if r.random() < 0.2 else ""
         guard = f" when #{r.choice(PLACES)} {r.choice(['< 2', '> 0'])}" if r.random() < 0.35 else ""

@@ -28,11 +28,17 @@ SLACK = test_throughput.SLACK
 @MANY
 @given(conserving())
 def test_throughput_bounds(net: Net) -> None:
-    values = test_throughput.exact(Model(name="random", net=net)) if timed_transitions(net) else None
+    values = (
+        test_throughput.exact(Model(name="random", net=net)) if timed_transitions(net) else None
+    )
     if values is None:
         return
     for b in bounds(net):
-        assert b.lower * (1 - SLACK) - SLACK <= values[0][b.transition] <= b.upper * (1 + SLACK) + SLACK
+        assert (
+            b.lower * (1 - SLACK) - SLACK
+            <= values[0][b.transition]
+            <= b.upper * (1 + SLACK) + SLACK
+        )
     gap = violation(net, *values)
     assert gap is None or gap < SLACK
 
@@ -68,7 +74,9 @@ def test_the_bank(folder: Path) -> None:
     net = load(folder / "model.pnml").net
     found = structure(net)
     assert not (found.commoner.deadlock_free and expected.get("deadlocks"))
-    assert found.commoner.live is None or found.commoner.live == expected.get("live", found.commoner.live)
+    assert found.commoner.live is None or found.commoner.live == expected.get(
+        "live", found.commoner.live
+    )
     most = dict(zip(ids(net.places), place_bounds(net), strict=True))
     for place, reached in (expected.get("place_bounds") or {}).items():
         assert most[place] is None or (reached != "omega" and most[place] >= reached)

@@ -1,4 +1,6 @@
-"""The timeline of a simulated run is written as it happens: its memory does not grow with the run."""
+"""The timeline of a simulated run is written as it happens: its memory does not grow with the
+run.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Distributions of all families by turns with an exponential rest, at a time: by two engines, against a third computation."""
+"""Distributions of all families by turns with an exponential rest, at a time: by two engines,
+against a third computation.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +17,23 @@ from tests.oracles.renewal import resting
 from tests.solvers.nets import E, model
 from tests.solvers.test_every_distribution import cycle
 
-END, CELLS = Fraction(61, 20), 8 * 183  # no sum of two values of the distributions with atoms, all of which are multiples of the 60th of a second
+# no sum of two values of the distributions with atoms, all of which are multiples of the 60th of a
+# second
+END, CELLS = Fraction(61, 20), 8 * 183
 
 
 @pytest.mark.parametrize("distribution", ALL, ids=identify)
 def test_work_and_rest_by_turns_at_a_time(distribution: Distribution) -> None:
     """The right values by steps of the renewal equation, or by the chain of phases."""
-    turns = model(cycle(distribution, Exponential(rate=1)), p=Horizon(measure=E("s1"), start=None, end=END))
+    turns = model(
+        cycle(distribution, Exponential(rate=1)), p=Horizon(measure=E("s1"), start=None, end=END)
+    )
     phases = distribution.phase_type() is not None
-    right, off = (solve(turns, method="ctmc")["p"], 1e-11) if phases else resting(distribution, float(END), CELLS)
+    right, off = (
+        (solve(turns, method="ctmc")["p"], 1e-11)
+        if phases
+        else resting(distribution, float(END), CELLS)
+    )
     for method in ("mrp",) if phases else ("mrp", "semi-markov"):
         found = solve(turns, method=method).measures["p"]
         assert abs(found.value - right) <= (found.half_width or 0.0) + 3 * off + 1e-11, method

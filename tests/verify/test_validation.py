@@ -1,4 +1,6 @@
-"""The errors that docs/validation.md tells, where the tables of measurements are beside the checkout."""
+"""The errors that docs/validation.md tells, where the tables of measurements are beside the
+checkout.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,8 @@ from tests.bench import validation
 
 DATA = Path(__file__).resolve().parents[3] / "shared" / "data"
 
-# The most that the mean absolute error of a series may be: 5 %, but for those whose reason is in the document. The first that fits counts.
+# The most that the mean absolute error of a series may be: 5 %, but for those whose reason is in
+# the document. The first that fits counts.
 BEYOND = {
     "one worker alone": 0.42,
     "asynchronous, servers of CM-DARE": 0.06,

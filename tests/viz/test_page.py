@@ -1,4 +1,6 @@
-"""Reports as pages: one file that asks no network for anything, that a browser shows without complaint, and that readers can work with."""
+"""Reports as pages: one file that asks no network for anything, that a browser shows without
+complaint, and that readers can work with.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,10 @@ from spn.viz.html import element, page
 from spn.viz.sections import Answered, Sample, fitted, of_comparison, of_models
 from tests.browser import Browser, Page
 
-HOSTILE = "</script><script>window.bad = 1</script><img src=x onerror='window.bad = 2'>\" onload=\"window.bad = 3"
+HOSTILE = (
+    "</script><script>window.bad = 1</script><img src=x onerror='window.bad = 2'>\" "
+    'onload="window.bad = 3'
+)
 A4 = 680  # pixels of the text of a sheet: 210 mm less margins at 96 dots an inch
 
 NET = """/// A queue with `room` for few: more than that & <b>they</b> leave.
@@ -41,10 +46,18 @@ property never : always #queue < 2
 
 
 def rows(name: str, values: list[float], half: float | None = None) -> list[Reading]:
-    told = {"unit": "1/s", "unit_factor": 1.0, "method": "ctmc", "reason": "all distributions are exponential", "confidence": 0.95}
+    told = {
+        "unit": "1/s",
+        "unit_factor": 1.0,
+        "method": "ctmc",
+        "reason": "all distributions are exponential",
+        "confidence": 0.95,
+    }
     start = values[0]
     return [
-        Reading(mechanism=name, at=float(i), value=v, half_width=half, efficiency=v / i / start, **told)  # type: ignore[arg-type]
+        Reading(
+            mechanism=name, at=float(i), value=v, half_width=half, efficiency=v / i / start, **told
+        )  # type: ignore[arg-type]
         for i, v in enumerate(values, 1)
     ]
 
@@ -63,7 +76,11 @@ COMPARISON = Comparison(
 @pytest.fixture(scope="module")
 def compared() -> str:
     model = spn.parse(NET)
-    return page(of_comparison(COMPARISON, {"plain": model, HOSTILE: model}, ["spn compare a.spn --over 'room=1..4'"]))
+    return page(
+        of_comparison(
+            COMPARISON, {"plain": model, HOSTILE: model}, ["spn compare a.spn --over 'room=1..4'"]
+        )
+    )
 
 
 @pytest.fixture(scope="module")
@@ -78,14 +95,29 @@ def shown(browser: Browser, text: str, folder: Path, **look: int | bool) -> Page
     return browser.open(folder / "report.html", **look)  # type: ignore[arg-type]
 
 
-# --- without a browser ------------------------------------------------------------------------------------------------------------
+# --- without a browser ----------------------------------------------------------------------------
 
 
 def test_markup_is_escaped_wherever_it_comes_from() -> None:
-    assert element("td", "<b>&", title='"x"', hidden=False, data_i=0) == '<td title="&quot;x&quot;" data-i="0">&lt;b&gt;&amp;</td>'
-    chart = Chart(title=HOSTILE, x=Axis(title=HOSTILE), y=Axis(title=HOSTILE), series=(Series(name=HOSTILE, x=(1.0,), y=(1.0,)),))
+    assert (
+        element("td", "<b>&", title='"x"', hidden=False, data_i=0)
+        == '<td title="&quot;x&quot;" data-i="0">&lt;b&gt;&amp;</td>'
+    )
+    chart = Chart(
+        title=HOSTILE,
+        x=Axis(title=HOSTILE),
+        y=Axis(title=HOSTILE),
+        series=(Series(name=HOSTILE, x=(1.0,), y=(1.0,)),),
+    )
     grid = Table((Column(HOSTILE),), ((HOSTILE,),), HOSTILE)
-    blocks = (Prose(HOSTILE), Prose(f"`{HOSTILE}`"), Verbatim(HOSTILE), Verbatim(HOSTILE, HOSTILE), grid, chart)
+    blocks = (
+        Prose(HOSTILE),
+        Prose(f"`{HOSTILE}`"),
+        Verbatim(HOSTILE),
+        Verbatim(HOSTILE, HOSTILE),
+        grid,
+        chart,
+    )
     text = page(Document(HOSTILE, blocks, (Section(HOSTILE, blocks),), HOSTILE))
     assert "<script>window" not in text and "<img" not in text
     assert len(re.findall(r"</script>", text)) == 2
@@ -102,19 +134,35 @@ class _Tags(HTMLParser):
         self.ids += [v or "" for k, v in attrs if k == "id"]
 
 
-def test_a_report_refers_to_itself_alone_and_repeats_to_the_byte(compared: str, answered: str) -> None:
+def test_a_report_refers_to_itself_alone_and_repeats_to_the_byte(
+    compared: str, answered: str
+) -> None:
     for text in (compared, answered):
         tags = _Tags()
         tags.feed(text)
-        assert tags.addresses and all(a.startswith("#") and a[1:] in tags.ids for a in tags.addresses)
+        assert tags.addresses and all(
+            a.startswith("#") and a[1:] in tags.ids for a in tags.addresses
+        )
         assert len(set(tags.ids)) == len(tags.ids)
     model = spn.parse(NET)
-    assert compared == page(of_comparison(COMPARISON, {"plain": model, HOSTILE: model}, ["spn compare a.spn --over 'room=1..4'"]))
+    assert compared == page(
+        of_comparison(
+            COMPARISON, {"plain": model, HOSTILE: model}, ["spn compare a.spn --over 'room=1..4'"]
+        )
+    )
 
 
 def test_a_report_says_what_was_asked_found_proved_and_how_to_repeat_it(answered: str) -> None:
     text = re.sub(r"<[^>]+>", " ", answered)
-    for said in ("throughput(serve)", "customers", "ctmc", "never fails in marking", "the model file", "spn report net.spn", "residual"):
+    for said in (
+        "throughput(serve)",
+        "customers",
+        "ctmc",
+        "never fails in marking",
+        "the model file",
+        "spn report net.spn",
+        "residual",
+    ):
         assert said in text
     served = 2 * (1 - 0.6**3 / (1 + 0.6 + 0.6**2 + 0.6**3))  # M/M/1/3 with load 0.6
     assert f"{served:.5f}"[:-1] in text
@@ -125,32 +173,51 @@ def test_data_of_charts_are_json_without_what_is_no_number(compared: str) -> Non
     assert found
     charts = json.loads(found[1])
     assert [c["y"]["title"] for c in charts] == ["served [1/s]", "efficiency [%]"]
-    assert charts[0]["series"][0]["low"] == [None] * 4 and charts[0]["series"][1]["low"] == [0.9, 1.4, 1.9, 2.4]
+    assert charts[0]["series"][0]["low"] == [None] * 4 and charts[0]["series"][1]["low"] == [
+        0.9,
+        1.4,
+        1.9,
+        2.4,
+    ]
 
 
-# --- in a browser -----------------------------------------------------------------------------------------------------------------
+# --- in a browser ---------------------------------------------------------------------------------
 
 
-def test_it_renders_without_errors_and_asks_for_nothing(browser: Browser, compared: str, answered: str, tmp_path: Path) -> None:
+def test_it_renders_without_errors_and_asks_for_nothing(
+    browser: Browser, compared: str, answered: str, tmp_path: Path
+) -> None:
     for text in (compared, answered):
         for look in ({"width": 1280}, {"width": 360, "dark": True}):
             p = shown(browser, text, tmp_path, **look)
             charts = p.evaluate("document.querySelectorAll('figure[data-chart]').length")
-            assert charts == p.evaluate("document.querySelectorAll('.plot > svg:has(.data path, .data rect)').length")
+            assert charts == p.evaluate(
+                "document.querySelectorAll('.plot > svg:has(.data path, .data rect)').length"
+            )
             assert p.problems == [] and p.requests == [] and p.evaluate("window.bad") is None
-            assert p.evaluate("document.documentElement.scrollWidth <= innerWidth"), "the page is wider than the window"
+            assert p.evaluate("document.documentElement.scrollWidth <= innerWidth"), (
+                "the page is wider than the window"
+            )
 
 
-def test_readers_hover_hide_series_and_zoom(browser: Browser, compared: str, tmp_path: Path) -> None:
+def test_readers_hover_hide_series_and_zoom(
+    browser: Browser, compared: str, tmp_path: Path
+) -> None:
     p = shown(browser, compared, tmp_path)
     mark = "figure[data-chart='0'] [data-series='0'] .mark:nth-of-type(3)"
     p.hover(mark)
     assert p.text("figure[data-chart='0'] .says") == "plain, room = 2: 1.9, saturation"
     p.click("figure[data-chart='0'] button.series")
     assert p.evaluate(f"document.querySelector({json.dumps(mark)}) === null")
-    assert p.evaluate("document.querySelector('button.series').getAttribute('aria-pressed')") == "false"
+    assert (
+        p.evaluate("document.querySelector('button.series').getAttribute('aria-pressed')")
+        == "false"
+    )
     p.click("figure[data-chart='0'] button.series")
-    labels = "[...document.querySelectorAll(\"figure[data-chart='0'] .axes text\")].map(t => t.textContent).join()"
+    labels = (
+        "[...document.querySelectorAll(\"figure[data-chart='0'] .axes text\")].map(t => "
+        "t.textContent).join()"
+    )
     whole = p.evaluate(labels)
     x, y = p.hover("figure[data-chart='0'] .plot", 0.4, 0.3)
     p.mouse("mousePressed", x, y, button="left", clickCount=1)
@@ -169,7 +236,11 @@ def test_charts_are_read_by_keyboard(browser: Browser, compared: str, tmp_path: 
     for key in ("ArrowRight", "ArrowRight", "ArrowDown"):
         p.press(key)
         said.append(p.text(".says"))
-    assert said == ["plain, room = 1: 1", "plain, room = 2: 1.9, saturation", f"{HOSTILE}, room = 1: 1 ± 0.1"]
+    assert said == [
+        "plain, room = 1: 1",
+        "plain, room = 2: 1.9, saturation",
+        f"{HOSTILE}, room = 1: 1 ± 0.1",
+    ]
     p.press("Escape")
     assert p.text(".says") == ""
 
@@ -193,16 +264,26 @@ CONTRASTS = """(() => {
 })()"""
 
 
-def test_distributions_are_shown_beside_what_they_were_fitted_to(browser: Browser, tmp_path: Path) -> None:
-    """The durations of a trace: their distribution, and quantiles against quantiles, before the commands that repeat it all."""
+def test_distributions_are_shown_beside_what_they_were_fitted_to(
+    browser: Browser, tmp_path: Path
+) -> None:
+    """The durations of a trace: their distribution, and quantiles against quantiles, before the
+    commands that repeat it all.
+    """
     durations = [0.1 + 0.01 * k for k in range(40)]
     samples = [
         Sample("step", "40 durations", Uniform(low=0.1, high=0.5), durations),
         Sample("apply", "constant", Deterministic(value=Fraction(1)), [1.0] * 9),
     ]
     whole = fitted(of_models([Answered(model=spn.parse(NET))], ["spn report"]), samples)
-    assert [s.title for s in whole.sections[-2:]] == ["How the distributions fit the trace", "To repeat it"]
-    assert [b.title for b in whole.sections[-2].blocks if isinstance(b, Chart)] == ["step: distribution", "step: quantiles"]
+    assert [s.title for s in whole.sections[-2:]] == [
+        "How the distributions fit the trace",
+        "To repeat it",
+    ]
+    assert [b.title for b in whole.sections[-2].blocks if isinstance(b, Chart)] == [
+        "step: distribution",
+        "step: quantiles",
+    ]
     p = shown(browser, page(whole), tmp_path)
     assert p.evaluate("document.querySelectorAll('figure[data-chart] .plot svg').length") == 2
     assert p.problems == []
@@ -215,12 +296,23 @@ def test_text_stands_out_in_light_and_dark(browser: Browser, answered: str, tmp_
         assert p.evaluate(CONTRASTS) == []
 
 
-def test_nothing_is_cut_off_on_paper(browser: Browser, compared: str, answered: str, tmp_path: Path) -> None:
+def test_nothing_is_cut_off_on_paper(
+    browser: Browser, compared: str, answered: str, tmp_path: Path
+) -> None:
     for text in (compared, answered):
         p = shown(browser, text, tmp_path)
         assert p.printed().startswith(b"%PDF")
         p.look(width=A4, height=1000)
         p.send("Emulation.setEmulatedMedia", media="print")
-        beyond = f"[...document.querySelectorAll('body *')].filter(e => e.getBoundingClientRect().right > {A4 + 1})"
+        beyond = (
+            "[...document.querySelectorAll('body *')].filter(e => "
+            f"e.getBoundingClientRect().right > {A4 + 1})"
+        )
         assert p.evaluate(f"{beyond}.map(e => e.tagName + ' ' + e.textContent.slice(0, 40))") == []
-        assert p.evaluate("[...document.querySelectorAll('pre, .wide, figure')].filter(e => e.scrollWidth > e.clientWidth + 1).length") == 0
+        assert (
+            p.evaluate(
+                "[...document.querySelectorAll('pre, .wide, figure')].filter(e => e.scrollWidth "
+                "> e.clientWidth + 1).length"
+            )
+            == 0
+        )

@@ -1,4 +1,6 @@
-"""Plots of every kind of result: the figures in them are those of the result, and commands write them."""
+"""Plots of every kind of result: the figures in them are those of the result, and commands write
+them.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +46,10 @@ def test_sweeps_have_a_chart_a_measure_with_the_closed_form_in_it() -> None:
 def test_a_second_parameter_of_a_sweep_makes_lines() -> None:
     found = spn.sweep(spn.parse(QUEUE + "sweep load in [0.5, 1], room in 1..2\n"), method="ctmc")
     (chart,) = spn.plot(found, measures=["served"]).charts
-    assert [(s.name, s.x) for s in chart.series] == [("room = 1", (0.5, 1.0)), ("room = 2", (0.5, 1.0))]
+    assert [(s.name, s.x) for s in chart.series] == [
+        ("room = 1", (0.5, 1.0)),
+        ("room = 2", (0.5, 1.0)),
+    ]
     assert chart.series[0].y == pytest.approx([x / (1 + x) for x in (0.5, 1.0)])
 
 
@@ -56,7 +61,9 @@ def test_a_tornado_has_the_strongest_on_top() -> None:
     assert sizes == sorted(sizes, reverse=True)
     step = 1e-6
     slope = (math.log(served(0.5 * (1 + step))) - math.log(served(0.5 * (1 - step)))) / (2 * step)
-    assert dict(zip(chart.categories, bars.y, strict=True))["load"] == pytest.approx(slope, rel=1e-6)
+    assert dict(zip(chart.categories, bars.y, strict=True))["load"] == pytest.approx(
+        slope, rel=1e-6
+    )
 
 
 def test_a_trajectory_shows_every_change_of_its_places() -> None:
@@ -81,7 +88,9 @@ def test_quantiles_of_a_sample_of_the_distribution_itself_lie_on_the_diagonal() 
 
     distribution = Exponential(rate=10.0)
     levels = (np.arange(100) + 0.5) / 100
-    _, quantiles = fit(distribution.quantile(levels).tolist(), distribution.cdf, distribution.quantile)
+    _, quantiles = fit(
+        distribution.quantile(levels).tolist(), distribution.cdf, distribution.quantile
+    )
     points = next(s for s in quantiles.series if s.kind == "points")
     band = next(s for s in quantiles.series if s.kind == "band")
     assert points.x == pytest.approx(points.y)
@@ -114,7 +123,11 @@ def test_what_has_no_plot_is_refused_by_name() -> None:
     with pytest.raises(TypeError, match="no plot of a int; there are plots of Comparison"):
         spn.plot(3)
     with pytest.raises(AnalysisError, match="nothing to plot"):
-        spn.plot(spn.sensitivity(spn.parse("place a = 1\ntimed t : a -> a ~ exp(rate = 1/s)\nmeasure m = E(#a)")))
+        spn.plot(
+            spn.sensitivity(
+                spn.parse("place a = 1\ntimed t : a -> a ~ exp(rate = 1/s)\nmeasure m = E(#a)")
+            )
+        )
 
 
 @pytest.fixture
@@ -136,13 +149,19 @@ def queue(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         "compare queue.spn --over room=1..3 --measure served --efficiency -o out.svg",
     ],
 )
-def test_commands_write_plots(queue: Path, command: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_commands_write_plots(
+    queue: Path, command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(command.split()) == 0, capsys.readouterr().err
     assert (queue / "out.svg").read_text().startswith("<?xml")
 
 
 @pytest.mark.parametrize(
-    ("command", "says"), [("solve queue.spn -o out.svg", "E0913"), ("compare queue.spn --over load=1 --efficiency", "-o OUT")]
+    ("command", "says"),
+    [
+        ("solve queue.spn -o out.svg", "E0913"),
+        ("compare queue.spn --over load=1 --efficiency", "-o OUT"),
+    ],
 )
 def test_what_cannot_be_plotted_is_refused_before_the_work(
     queue: Path, command: str, says: str, capsys: pytest.CaptureFixture[str]
@@ -158,10 +177,28 @@ def test_reports_of_models_and_comparisons(queue: Path, capsys: pytest.CaptureFi
     assert "spn report queue.spn -p load=1 --seed" in text and "given" in text
     assert main(["report", "queue.spn", "sweep.spn", "-o", "both.html", "--seed", "1"]) == 0
     assert "Over load" in Path("both.html").read_text()
-    assert main(["compare", "queue.spn", "--over", "room=1..3", "--measure", "served", "--seed", "4", "--html", "out.html"]) == 0
+    assert (
+        main(
+            [
+                "compare",
+                "queue.spn",
+                "--over",
+                "room=1..3",
+                "--measure",
+                "served",
+                "--seed",
+                "4",
+                "--html",
+                "out.html",
+            ]
+        )
+        == 0
+    )
     text = Path("out.html").read_text()
     assert "1 to 3" in text and "--seed 4 --html out.html</code>" in text
-    command = "compare queue.spn --study --over room=1..2 --measure served --seed 4 --html study.html"
+    command = (
+        "compare queue.spn --study --over room=1..2 --measure served --seed 4 --html study.html"
+    )
     assert main(command.split()) == 0
     assert "What is proved" in Path("study.html").read_text()
     assert main(["report", "queue.spn", "-o", "out.pdf"]) == 3
@@ -170,15 +207,28 @@ def test_reports_of_models_and_comparisons(queue: Path, capsys: pytest.CaptureFi
 
 
 def test_the_distribution_function_of_a_time(queue: Path) -> None:
-    """In M/M/1/2 an accepted customer finds none with probability 1/(1 + load), else one: its time is Erlang of one or two stages."""
+    """In M/M/1/2 an accepted customer finds none with probability 1/(1 + load), else one: its time
+    is Erlang of one or two stages.
+    """
     found = spn.cdf(spn.parse(QUEUE), "time from arrive to serve")
     exact = [1 - math.exp(-t) * (1 + (1 / 3) * t) for t in found.times]
     assert found.shares == pytest.approx(exact, abs=1e-9)
     assert 0.99 < found.shares[-1] < 1
-    simulated = spn.cdf(spn.parse(QUEUE), "time from arrive to serve", until=6.0, points=4, method="simulate", absolute=0.05, seed=2)
-    for t, share, half in zip(simulated.times, simulated.shares, simulated.half_widths, strict=True):
+    simulated = spn.cdf(
+        spn.parse(QUEUE),
+        "time from arrive to serve",
+        until=6.0,
+        points=4,
+        method="simulate",
+        absolute=0.05,
+        seed=2,
+    )
+    for t, share, half in zip(
+        simulated.times, simulated.shares, simulated.half_widths, strict=True
+    ):
         assert half is not None
-        assert abs(share - (1 - math.exp(-t) * (1 + t / 3))) <= max(2.5 * half, 1e-9)  # false alarm: 1e-6 a point
+        # false alarm: 1e-6 a point
+        assert abs(share - (1 - math.exp(-t) * (1 + t / 3))) <= max(2.5 * half, 1e-9)
     curve, band = spn.plot(simulated).charts[0].series
     assert (curve.kind, band.kind) == ("curve", "band")
     with pytest.raises(AnalysisError, match="is of a time"):
@@ -187,9 +237,12 @@ def test_the_distribution_function_of_a_time(queue: Path) -> None:
 
 @pytest.mark.filterwarnings("error")
 def test_two_charts_share_the_room(tmp_path: Path) -> None:
-    """What has no failed points leaves no trace of them: the layout once collapsed, with a warning."""
+    """What has no failed points leaves no trace of them: the layout once collapsed, with a
+    warning.
+    """
     model = spn.parse(
-        "units none param r : number = 1 place a = 1, b timed t : a -> b ~ exp(rate = r) timed u : b -> a ~ exp(rate = 1) "
+        "units none param r : number = 1 place a = 1, b timed t : a -> b ~ exp(rate = r) timed "
+        "u : b -> a ~ exp(rate = 1) "
         "measure x = E(#a) measure y = E(#b) sweep r in [1, 2, 3]"
     )
     (table,) = spn.sweep(model)

@@ -1,1 +1,3 @@
-"""The language server: what an editor asks about a model text. Everything but :mod:`spn.cli.lsp.server` is plain functions on texts."""
+"""The language server: what an editor asks about a model text. Everything but
+:mod:`spn.cli.lsp.server` is plain functions on texts.
+"""

@@ -1,4 +1,6 @@
-"""What is known about a text while it is typed: its errors, its names, and the model if it is one."""
+"""What is known about a text while it is typed: its errors, its names, and the model if it is
+one.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,9 @@ MAX_LIBRARIES = 8  # files that import files
 
 @dataclass(frozen=True, slots=True)
 class Analysis:
-    """``names`` are those of the statements that could be read; ``model`` is None where the text is none."""
+    """``names`` are those of the statements that could be read; ``model`` is None where the text is
+    none.
+    """
 
     source: Source
     names: Names
@@ -34,7 +38,9 @@ def analyse(source: Source, base: Path) -> Analysis:
     try:
         file = parse(source)
     except ModelError as error:
-        return Analysis(source, _names(readable(source, error.diagnostics), files), error.diagnostics)
+        return Analysis(
+            source, _names(readable(source, error.diagnostics), files), error.diagnostics
+        )
     names = _names(file, files)
     try:
         model = elaborate_file(file, base)
@@ -44,7 +50,9 @@ def analyse(source: Source, base: Path) -> Analysis:
 
 
 def readable(source: Source, problems: tuple[Diagnostic, ...]) -> ast.File:
-    """The statements of a text that can be read, those with syntax errors blanked out; all spans are those of the text."""
+    """The statements of a text that can be read, those with syntax errors blanked out; all spans
+    are those of the text.
+    """
     text = source.text
     for _ in range(MAX_REPAIRS):
         starts = _starts(text)
@@ -52,7 +60,11 @@ def readable(source: Source, problems: tuple[Diagnostic, ...]) -> ast.File:
             if d.span is not None:
                 begin = max((s for s in starts if s <= d.span.start), default=0)
                 end = min((s for s in starts if s > max(d.span.start, begin)), default=len(text))
-                text = text[:begin] + "".join(c if c in "\n{}" else " " for c in text[begin:end]) + text[end:]
+                text = (
+                    text[:begin]
+                    + "".join(c if c in "\n{}" else " " for c in text[begin:end])
+                    + text[end:]
+                )
         try:
             return parse(Source(source.name, text))
         except ModelError as error:
@@ -75,7 +87,14 @@ def _here(d: Diagnostic, source: Source) -> Diagnostic:
     if d.span is None or d.span.source.name == source.name:
         return d
     note = f"in {d.span.source.name}: {' '.join(d.span.text.split())[:80]}"
-    return Diagnostic(code=d.code, message=d.message, span=Span(source, 0, 0), help=d.help, notes=(note, *d.notes), severity=d.severity)
+    return Diagnostic(
+        code=d.code,
+        message=d.message,
+        span=Span(source, 0, 0),
+        help=d.help,
+        notes=(note, *d.notes),
+        severity=d.severity,
+    )
 
 
 def _names(file: ast.File, files: Files, depth: int = 0) -> Names:
@@ -83,7 +102,9 @@ def _names(file: ast.File, files: Files, depth: int = 0) -> Names:
         if depth >= MAX_LIBRARIES:
             return None
         try:
-            return _names(parse(files.library(statement.file.value, statement.span.source)), files, depth + 1)
+            return _names(
+                parse(files.library(statement.file.value, statement.span.source)), files, depth + 1
+            )
         except SpnError:
             return None
 

@@ -1,4 +1,6 @@
-"""What may be typed next: by the tokens of the statement before the cursor, so that it works in a text that is not finished."""
+"""What may be typed next: by the tokens of the statement before the cursor, so that it works in a
+text that is not finished.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,9 @@ TRANSITIONS = ("timed", "immediate", "join")
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """``kind`` is that of a symbol, or keyword, function, distribution, unit, type; ``detail`` is one line."""
+    """``kind`` is that of a symbol, or keyword, function, distribution, unit, type; ``detail`` is
+    one line.
+    """
 
     label: str
     kind: str
@@ -50,7 +54,11 @@ class _Place:
         return (
             self.last.kind in ("name", "number", "text")
             or self.last.text in (")", "]", PERCENT)
-            or (self.last.kind == "word" and self.last.text not in RESERVED | AFTER_ARCS and len(self.before) > 1)
+            or (
+                self.last.kind == "word"
+                and self.last.text not in RESERVED | AFTER_ARCS
+                and len(self.before) > 1
+            )
         )
 
     def words(self) -> list[str]:
@@ -105,7 +113,11 @@ def _proposals(place: _Place) -> list[Proposal]:
         return _listed(help.UNIT_HELP, "unit") + (_after(place) if place.depth() == 0 else [])
     if last.text in ("#", "?", "!") and last.kind == "mark":
         return _names(place, Space.PLACE)
-    if last.text == "(" and len(place.before) > 1 and (inside := _inside_call(place, place.before[-2].text)) is not None:
+    if (
+        last.text == "("
+        and len(place.before) > 1
+        and (inside := _inside_call(place, place.before[-2].text)) is not None
+    ):
         return inside
     if keyword in TRANSITIONS:
         return _of_transition(place)
@@ -119,7 +131,9 @@ def _of_transition(place: _Place) -> list[Proposal]:
     clause = next((w for w in reversed(words) if w in AFTER_ARCS or w in (":", "->", "~")), "")
     outermost = place.depth() == 0
     if outermost and place.complete and clause not in (":",):
-        return _clauses(place, clause) + ([] if clause == "->" and place.keyword == "timed" else _keywords(help.STATEMENTS))
+        return _clauses(place, clause) + (
+            [] if clause == "->" and place.keyword == "timed" else _keywords(help.STATEMENTS)
+        )
     match clause:
         case ":":
             flush = [] if place.complete else _keywords({"flush": help.CLAUSES["flush"]})
@@ -144,7 +158,11 @@ def _of_transition(place: _Place) -> list[Proposal]:
 def _clauses(place: _Place, clause: str) -> list[Proposal]:
     choices = ("when", "priority", "weight", "resets")
     used = set(place.words())
-    known = choices if place.keyword == "immediate" or clause == "->" else tuple(w for w in help.CLAUSES if w not in ("flush", "capacity"))
+    known = (
+        choices
+        if place.keyword == "immediate" or clause == "->"
+        else tuple(w for w in help.CLAUSES if w not in ("flush", "capacity"))
+    )
     return _keywords({w: help.CLAUSES[w] for w in known if w not in used})
 
 
@@ -152,7 +170,9 @@ def _after(place: _Place) -> list[Proposal]:
     """What may follow a complete statement or part of it."""
     if place.keyword in TRANSITIONS:
         return _of_transition(place)
-    more = {"measure": ("at", "total over"), "expect": ("at", "total over", "within", "where")}.get(place.keyword, ())
+    more = {"measure": ("at", "total over"), "expect": ("at", "total over", "within", "where")}.get(
+        place.keyword, ()
+    )
     found = {w: help.WITH_QUESTIONS[w] for w in more}
     if more:
         found["over"] = help.CLAUSES["over"]
@@ -170,10 +190,17 @@ def _inside_call(place: _Place, function: str) -> list[Proposal] | None:
         case "utilisation":
             return _names(place, Space.TRANSITION) + _names(place, Space.LINK)
         case "P" | "E":
-            waiting = {"time until": "until a condition holds for the first time", "time from": "from one transition to another"}
+            waiting = {
+                "time until": "until a condition holds for the first time",
+                "time from": "from one transition to another",
+            }
             return [*_keywords(waiting), *_markings(place), *_values(place)]
         case name if name in help.DISTRIBUTIONS and place.keyword in ("dist", *TRANSITIONS):
-            return _parameters_of(name) + (_distributions(place) if name in ("mix", "shift", "scale") else []) + _values(place)
+            return (
+                _parameters_of(name)
+                + (_distributions(place) if name in ("mix", "shift", "scale") else [])
+                + _values(place)
+            )
     return None
 
 
@@ -204,7 +231,12 @@ def _of_use(place: _Place) -> list[Proposal]:
         return _names(place, Space.COMPONENT) + _names(place, Space.LIBRARY)
     if place.depth() == 0:
         return _keywords(help.STATEMENTS) if place.last.text in (")", "]") else []
-    return [*_names(place, Space.PLACE), *_names(place, Space.LINK), *_names(place, Space.TRANSITION), *_values(place)]
+    return [
+        *_names(place, Space.PLACE),
+        *_names(place, Space.LINK),
+        *_names(place, Space.TRANSITION),
+        *_values(place),
+    ]
 
 
 def _of_dist(place: _Place) -> list[Proposal]:
@@ -220,7 +252,11 @@ def _of_property(place: _Place) -> list[Proposal]:
         return _keywords(help.CLAIMS)
     if ":" not in place.words():
         return []
-    return _after(place) if place.complete and place.depth() == 0 else [*_markings(place), *_values(place)]
+    return (
+        _after(place)
+        if place.complete and place.depth() == 0
+        else [*_markings(place), *_values(place)]
+    )
 
 
 def _of_sweep(place: _Place) -> list[Proposal]:
@@ -236,7 +272,11 @@ def _of_link(place: _Place) -> list[Proposal]:
 
 
 def _of_units(place: _Place) -> list[Proposal]:
-    return _keywords({"none": "bare numbers everywhere"}) if len(place.before) == 1 else _keywords(help.STATEMENTS)
+    return (
+        _keywords({"none": "bare numbers everywhere"})
+        if len(place.before) == 1
+        else _keywords(help.STATEMENTS)
+    )
 
 
 def _of_question(place: _Place) -> list[Proposal]:
@@ -244,7 +284,11 @@ def _of_question(place: _Place) -> list[Proposal]:
     if place.keyword == "measure" and "=" not in words:
         return _listed(help.UNIT_HELP, "unit") if place.last.text in ("in", "/", "*") else []
     if "where" in words:
-        return _names(place, Space.VALUE, "parameter") if place.last.text in ("where", ",") else _values(place)
+        return (
+            _names(place, Space.VALUE, "parameter")
+            if place.last.text in ("where", ",")
+            else _values(place)
+        )
     if place.complete and place.depth() == 0:
         return _after(place)
     if place.depth():
@@ -273,7 +317,7 @@ _OTHER = {
 }
 
 
-# --- lists ----------------------------------------------------------------------------------------------------------------------
+# --- lists ----------------------------------------------------------------------------------------
 
 
 def _keywords(words: Mapping[str, str]) -> list[Proposal]:
@@ -285,7 +329,10 @@ def _listed(words: Mapping[str, str], kind: str) -> list[Proposal]:
 
 
 def _proposed(symbols: Iterable[Symbol], before: str = "") -> list[Proposal]:
-    return [Proposal(before + bare(s.name), s.kind, declaration(s).split("\n")[0], s.doc) for s in symbols]
+    return [
+        Proposal(before + bare(s.name), s.kind, declaration(s).split("\n")[0], s.doc)
+        for s in symbols
+    ]
 
 
 def bare(name: str) -> str:
@@ -295,7 +342,11 @@ def bare(name: str) -> str:
 
 def _names(place: _Place, space: Space, kind: str = "") -> list[Proposal]:
     found = [s for s in place.region.visible() if s.space is space and (not kind or s.kind == kind)]
-    instances = [s for s in place.region.visible() if s.space is Space.INSTANCE and space in (Space.PLACE, Space.TRANSITION, Space.LINK)]
+    instances = [
+        s
+        for s in place.region.visible()
+        if s.space is Space.INSTANCE and space in (Space.PLACE, Space.TRANSITION, Space.LINK)
+    ]
     return _proposed([*found, *instances])
 
 
@@ -304,13 +355,19 @@ def _markings(place: _Place) -> list[Proposal]:
 
 
 def _distributions(place: _Place) -> list[Proposal]:
-    distributions = [s for s in place.region.visible() if s.space is Space.VALUE and (s.kind == "distribution" or _takes_distribution(s))]
+    distributions = [
+        s
+        for s in place.region.visible()
+        if s.space is Space.VALUE and (s.kind == "distribution" or _takes_distribution(s))
+    ]
     return _proposed(distributions) + _listed(help.DISTRIBUTIONS, "distribution")
 
 
 def _columns(table: Symbol | None) -> list[Proposal]:
     """The columns that a joint distribution lists."""
-    distribution = table.node.distribution if table is not None and isinstance(table.node, ast.Dist) else None
+    distribution = (
+        table.node.distribution if table is not None and isinstance(table.node, ast.Dist) else None
+    )
     if not isinstance(distribution, ast.Call) or distribution.function.text != TABLE:
         return []
     return [
@@ -321,18 +378,28 @@ def _columns(table: Symbol | None) -> list[Proposal]:
 
 
 def _takes_distribution(symbol: Symbol) -> bool:
-    return isinstance(symbol.node, ast.Formal) and isinstance(symbol.node.type, ast.Name) and symbol.node.type.text == "dist"
+    return (
+        isinstance(symbol.node, ast.Formal)
+        and isinstance(symbol.node.type, ast.Name)
+        and symbol.node.type.text == "dist"
+    )
 
 
 def _values(place: _Place) -> list[Proposal]:
     questions = place.keyword in ("measure", "expect")
     kinds = ("parameter", "component parameter", "index") + (("measure",) if questions else ())
-    values = [s for s in place.region.visible() if s.space is Space.VALUE and s.kind in kinds and not _takes_distribution(s)]
+    values = [
+        s
+        for s in place.region.visible()
+        if s.space is Space.VALUE and s.kind in kinds and not _takes_distribution(s)
+    ]
     return _proposed(values) + _listed(help.FUNCTIONS, "function")
 
 
 def _members(place: _Place) -> list[Proposal]:
-    """After a dot: what the component of the instance declares, the components of a library, or the columns of a table."""
+    """After a dot: what the component of the instance declares, the components of a library, or the
+    columns of a table.
+    """
     at, depth = len(place.before) - 2, 0
     while at > 0 and (depth or place.before[at].text == "]"):
         depth += {"]": 1, "[": -1}.get(place.before[at].text, 0)
@@ -340,12 +407,26 @@ def _members(place: _Place) -> list[Proposal]:
     name = place.before[at].text.strip("`")
     names = place.analysis.names
     if place.keyword == "use" and name in names.libraries and at == 1:
-        return _proposed(s for s in names.libraries[name].region.visible() if s.space is Space.COMPONENT)
+        return _proposed(
+            s for s in names.libraries[name].region.visible() if s.space is Space.COMPONENT
+        )
     instance = place.region.find(Space.INSTANCE, name)
     if instance is None or not isinstance(instance.node, ast.Use):
         return _columns(place.region.find(Space.VALUE, name))
     use = instance.node
-    where = names.inside if use.library is None else names.libraries[use.library.text].inside if use.library.text in names.libraries else {}
+    where = (
+        names.inside
+        if use.library is None
+        else names.libraries[use.library.text].inside
+        if use.library.text in names.libraries
+        else {}
+    )
     inside = where.get(use.component.text)
     nodes = (Space.PLACE, Space.TRANSITION, Space.LINK, Space.INSTANCE)
-    return _proposed(s for s in inside.names.values() if s.space in nodes and s.kind != "component parameter") if inside is not None else []
+    return (
+        _proposed(
+            s for s in inside.names.values() if s.space in nodes and s.kind != "component parameter"
+        )
+        if inside is not None
+        else []
+    )

@@ -39,7 +39,8 @@ CLAUSES = {
     "cap": "largest rate of a transfer",
     "latency": "delay before a transfer",
     "flush": "an input arc that takes all tokens there are",
-    "capacity": "of a place: disables every transition whose firing would exceed it; of a link: its rate",
+    "capacity": "of a place: disables every transition whose firing would exceed it; of a link: "
+    "its rate",
 }
 MEMORIES = {
     "restart": "a stopped clock is drawn anew",
@@ -56,7 +57,12 @@ TYPES = {
     "bytes/s": "a rate of data, such as 10 Gbit/s",
     "1/s": "a rate of events, such as 4/s",
 }
-FORMAL_TYPES = {"dist": "a distribution", "place": "a place", "link": "a link", "transition": "a transition, to be joined"}
+FORMAL_TYPES = {
+    "dist": "a distribution",
+    "place": "a place",
+    "link": "a link",
+    "transition": "a transition, to be joined",
+}
 FUNCTIONS = {
     "abs": "absolute value",
     "floor": "largest integer not above",
@@ -75,7 +81,8 @@ MEASURES = {
     "P": "probability: P(#queue > 0), P(condition | t), P(time until condition <= 5 s)",
     "E": "mean: E(#queue), E(#queue | t), E(time until condition), E(time from t1 to t2)",
     "throughput": "mean firings per unit of time: throughput(t)",
-    "utilisation": "of a transition: running clocks over servers; of a link: rate used over capacity",
+    "utilisation": "of a transition: running clocks over servers; of a link: rate used over "
+    "capacity",
     "sojourn": "mean time that a token stays in a place: sojourn(p)",
     "quantile": "quantile(0.99, time until condition), quantile(0.9, #queue | t)",
 }
@@ -87,7 +94,8 @@ CLAIMS = {
     "deadlock_free": "no reachable marking is dead",
     "reversible": "the initial marking can always be reached again",
     "home": "a marking with this condition can always be reached: home(#a == 1)",
-    "leads": "from every marking with the first condition one with the second is reached: leads(#a > 0, #b > 0)",
+    "leads": "from every marking with the first condition one with the second is reached: "
+    "leads(#a > 0, #b > 0)",
 }
 WITH_QUESTIONS = {
     "at": "the value at a time: P(#up == k) at 10 s",
@@ -99,9 +107,27 @@ _COMBINATORS = {
     "mix": "one of several distributions: mix(0.9: a, 0.1: b)",
     "shift": "a distribution plus a constant: shift(a, 1 ms)",
     "scale": "a distribution times a number: scale(a, 2)",
-    "joint": 'distributions drawn together, rows of a table: dist step = joint("steps.csv"), then ~ step.forward',
-    "fit": 'a distribution fitted to the durations in a file: fit("trace.json.gz", name = "compute")',
+    "joint": 'distributions drawn together, rows of a table: dist step = joint("steps.csv"), '
+    "then ~ step.forward",
+    "fit": 'a distribution fitted to the durations in a file: fit("trace.json.gz", name = '
+    '"compute")',
 }
-DISTRIBUTIONS = {**{name: f"{f.signatures()}: {f.summary}" for name, f in FAMILIES.items()}, **_COMBINATORS}
-UNIT_HELP = {w: decimal(factor) + ("" if str(of) == "number" else f" {of}") for w, (of, factor) in UNITS.items()}
-EVERYTHING = {**FUNCTIONS, **DISTRIBUTIONS, **TYPES, **CLAIMS, **MEMORIES, **WITH_QUESTIONS, **CLAUSES, **MEASURES, **STATEMENTS}
+DISTRIBUTIONS = {
+    **{name: f"{f.signatures()}: {f.summary}" for name, f in FAMILIES.items()},
+    **_COMBINATORS,
+}
+UNIT_HELP = {
+    w: decimal(factor) + ("" if str(of) == "number" else f" {of}")
+    for w, (of, factor) in UNITS.items()
+}
+EVERYTHING = {
+    **FUNCTIONS,
+    **DISTRIBUTIONS,
+    **TYPES,
+    **CLAIMS,
+    **MEMORIES,
+    **WITH_QUESTIONS,
+    **CLAUSES,
+    **MEASURES,
+    **STATEMENTS,
+}

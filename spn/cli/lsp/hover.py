@@ -47,10 +47,18 @@ def _word(word: str) -> str:
 
 def _about(symbol: Symbol, analysis: Analysis) -> str:
     own = symbol.span.source.name == analysis.source.name
-    facts = _facts(symbol, analysis.model) if own and analysis.model is not None and not symbol.of else []
+    facts = (
+        _facts(symbol, analysis.model)
+        if own and analysis.model is not None and not symbol.of
+        else []
+    )
     where = "" if own else f" of {symbol.span.source.name}"
     inside = f" of component {symbol.of}" if symbol.of else ""
-    parts = [f"{symbol.kind} **{symbol.name}**{inside}{where}", f"```spn\n{declaration(symbol)}\n```", *facts]
+    parts = [
+        f"{symbol.kind} **{symbol.name}**{inside}{where}",
+        f"```spn\n{declaration(symbol)}\n```",
+        *facts,
+    ]
     if symbol.doc:
         parts.append(symbol.doc)
     return "\n\n".join(parts)
@@ -73,7 +81,11 @@ def declaration(symbol: Symbol) -> str:
 def _facts(symbol: Symbol, model: Model) -> list[str]:
     match symbol.kind:
         case "parameter":
-            return [f"value: {write(ast.Value(p.value, p.dimension, symbol.span))}" for p in model.parameters if p.name == symbol.name]
+            return [
+                f"value: {write(ast.Value(p.value, p.dimension, symbol.span))}"
+                for p in model.parameters
+                if p.name == symbol.name
+            ]
         case "measure":
             found = [m for m in model.measures if m.name == symbol.name]
             return [f"unit: {m.unit or ('none' if model.unitless else m.dimension)}" for m in found]
@@ -83,7 +95,10 @@ def _facts(symbol: Symbol, model: Model) -> list[str]:
             return _transition(symbol.name, model)
         case "link":
             found_links = [x for x in model.net.links if _is(x.name, symbol.name)]
-            return [f"capacity: {decimal(x.capacity)}{'' if model.unitless else ' bytes/s'}" for x in found_links[:1]]
+            return [
+                f"capacity: {decimal(x.capacity)}{'' if model.unitless else ' bytes/s'}"
+                for x in found_links[:1]
+            ]
     return []
 
 
@@ -97,15 +112,25 @@ def _place(name: str, model: Model) -> list[str]:
     if not found:
         return []
     if len(found) > 1:
-        return [f"{count(len(found), 'place')}, initially {count(sum(p.initial for p in found), 'token')} in all"]
+        return [
+            f"{count(len(found), 'place')}, initially "
+            f"{count(sum(p.initial for p in found), 'token')} in all"
+        ]
     (place,) = found
-    facts = [f"initially {count(place.initial, 'token')}" + ("" if place.capacity is None else f", capacity {place.capacity}")]
+    facts = [
+        f"initially {count(place.initial, 'token')}"
+        + ("" if place.capacity is None else f", capacity {place.capacity}")
+    ]
     for word, kinds in (
         ("filled by", (ArcKind.OUTPUT,)),
         ("emptied by", (ArcKind.INPUT, ArcKind.FLUSH)),
         ("read by", (ArcKind.TEST, ArcKind.INHIBITOR)),
     ):
-        names = [t.name for t in model.net.transitions if any(a.place == place.name and a.kind in kinds for a in t.arcs)]
+        names = [
+            t.name
+            for t in model.net.transitions
+            if any(a.place == place.name and a.kind in kinds for a in t.arcs)
+        ]
         if names:
             facts.append(f"{word} {_some(names)}")
     return ["  \n".join(facts + _invariants(place, model))]
@@ -122,7 +147,9 @@ def _invariants(place: Place, model: Model) -> list[str]:
             terms = [f"{'' if w == 1 else f'{w}*'}#{p}" for p, w in flow.weights.items()]
             sums.append(f"{' + '.join(terms[:8])}{' + …' if len(terms) > 8 else ''} ≤ {flow.total}")
     most = known.most.get(place.name)
-    return ([f"never more than {count(most, 'token')}"] if most is not None else []) + [f"`{s}`" for s in sums[:3]]
+    return ([f"never more than {count(most, 'token')}"] if most is not None else []) + [
+        f"`{s}`" for s in sums[:3]
+    ]
 
 
 def _transition(name: str, model: Model) -> list[str]:
@@ -133,9 +160,18 @@ def _transition(name: str, model: Model) -> list[str]:
     first = found[0]
     if not isinstance(first, Timed):
         return [f"{many}priority {first.priority}"]
-    unit = " s" if first.transfer is None and not model.unitless else " bytes" if first.transfer and not model.unitless else ""
+    unit = (
+        " s"
+        if first.transfer is None and not model.unitless
+        else " bytes"
+        if first.transfer and not model.unitless
+        else ""
+    )
     over = f" over {', '.join(first.transfer.links)}" if first.transfer else ""
-    distribution = f"distribution: {first.distribution.describe()}, mean {first.distribution.mean():.6g}{unit}{over}"
+    distribution = (
+        f"distribution: {first.distribution.describe()}, mean {first.distribution.mean():.6g}"
+        f"{unit}{over}"
+    )
     return [f"{many}{distribution}  \nservers: {first.servers}, memory: {first.memory}"]
 
 

@@ -1,7 +1,8 @@
 """Every name in a model text: what declares it and where it is used.
 
-Names are resolved as the language does, but without values and with patience: what is wrong elsewhere does not matter, an array is one
-symbol whatever the index, and a name that nothing declares is no symbol.
+Names are resolved as the language does, but without values and with patience: what is wrong
+elsewhere does not matter, an array is one symbol whatever the index, and a name that nothing
+declares is no symbol.
 """
 
 from __future__ import annotations
@@ -40,8 +41,9 @@ _NAME = re.compile(r"`[^`\n]+`|[^\W\d]\w*")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Symbol:
-    """A declared name. ``kind`` is the word for it (parameter, distribution, place …), ``node`` what declares it, ``of`` the component that it
-    belongs to, "" for the file."""
+    """A declared name. ``kind`` is the word for it (parameter, distribution, place …), ``node``
+    what declares it, ``of`` the component that it belongs to, "" for the file.
+    """
 
     kind: str
     space: Space
@@ -61,9 +63,11 @@ class Occurrence:
 
 @dataclass(slots=True)
 class Region:
-    """What can be seen in a file, a component or under an index: its own names, then those of the region around it. In a component
-    only ``param``s, components and libraries of the file are seen. The region of a file has those ``inside`` its components too, and the
-    names of its ``libraries``."""
+    """What can be seen in a file, a component or under an index: its own names, then those of the
+    region around it. In a component only ``param``s, components and libraries of the file are seen.
+    The region of a file has those ``inside`` its components too, and the names of its
+    ``libraries``.
+    """
 
     of: str = ""
     around: Region | None = None
@@ -96,7 +100,9 @@ def _open(symbol: Symbol) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """The symbols of a file and their uses, in the order of the text; ``inside`` has the region of each component."""
+    """The symbols of a file and their uses, in the order of the text; ``inside`` has the region of
+    each component.
+    """
 
     file: ast.File
     region: Region
@@ -178,14 +184,20 @@ class _Reader:
                         self.region.libraries.setdefault(name.text, imported)
                 case ast.Component(name=name, formals=formals, body=body):
                     self.add("component", Space.COMPONENT, name, s, region, s.doc)
-                    inner = self.region.inside.setdefault(name.text, Region(of=name.text, around=region))
+                    inner = self.region.inside.setdefault(
+                        name.text, Region(of=name.text, around=region)
+                    )
                     for formal in formals:
-                        self.add("component parameter", _space_of(formal), formal.name, formal, inner)
+                        self.add(
+                            "component parameter", _space_of(formal), formal.name, formal, inner
+                        )
                     self.declare(body, inner)
                 case ast.For() | ast.If():
                     self.declare(ast.nested(s), region)
 
-    def add(self, kind: str, space: Space, name: ast.Name, node: object, region: Region, doc: str = "") -> None:
+    def add(
+        self, kind: str, space: Space, name: ast.Name, node: object, region: Region, doc: str = ""
+    ) -> None:
         symbol = Symbol(kind, space, name.text, name.span, node, doc, region.of)
         symbol = region.names.setdefault((space, name.text), symbol)
         self.found.append(Occurrence(symbol, name.span, declares=True))
@@ -247,25 +259,50 @@ class _Reader:
     def use(self, s: ast.Use, region: Region) -> None:
         component, _ = self.component(s, region, note=True)
         inner = self.under(s.index, region)
-        formals = component.node.formals if component is not None and isinstance(component.node, ast.Component) else ()
+        formals = (
+            component.node.formals
+            if component is not None and isinstance(component.node, ast.Component)
+            else ()
+        )
         by_name = {f.name.text: f for f in formals}
         for place, argument in enumerate(s.arguments):
-            formal = by_name.get(argument.name.text) if argument.name else formals[place] if place < len(formals) else None
+            formal = (
+                by_name.get(argument.name.text)
+                if argument.name
+                else formals[place]
+                if place < len(formals)
+                else None
+            )
             if argument.name is not None and component is not None:
-                self.found_in(self.region_of(s, region), _space_of(formal) if formal else Space.VALUE, argument.name)
+                self.found_in(
+                    self.region_of(s, region),
+                    _space_of(formal) if formal else Space.VALUE,
+                    argument.name,
+                )
             if isinstance(argument.value, ast.Name):
                 self.name(argument.value, (_space_of(formal),) if formal else _ANY, inner)
             else:
                 self.expression(argument.value, inner)
 
-    def component(self, s: ast.Use, region: Region, *, note: bool = False) -> tuple[Symbol | None, Region | None]:
-        """The component that an instance is of, and the region inside it: of the file that the instance stands in, perhaps a library."""
+    def component(
+        self, s: ast.Use, region: Region, *, note: bool = False
+    ) -> tuple[Symbol | None, Region | None]:
+        """The component that an instance is of, and the region inside it: of the file that the
+        instance stands in, perhaps a library.
+        """
         file = region.file
         if s.library is None:
-            symbol, inside = region.find(Space.COMPONENT, s.component.text), file.inside.get(s.component.text)
+            symbol, inside = (
+                region.find(Space.COMPONENT, s.component.text),
+                file.inside.get(s.component.text),
+            )
         else:
             library = file.libraries.get(s.library.text)
-            symbol = library.region.find(Space.COMPONENT, s.component.text) if library is not None else None
+            symbol = (
+                library.region.find(Space.COMPONENT, s.component.text)
+                if library is not None
+                else None
+            )
             inside = library.inside.get(s.component.text) if library is not None else None
             of = region.find(Space.LIBRARY, s.library.text)
             if note and of is not None:
@@ -283,7 +320,9 @@ class _Reader:
             self.found.append(Occurrence(symbol, name.span))
 
     def under(self, index: Iterable[object], region: Region) -> Region:
-        """The region with the indices of an array or a loop; what their ends use is seen from outside."""
+        """The region with the indices of an array or a loop; what their ends use is seen from
+        outside.
+        """
         inner = region
         for slot in index:
             if isinstance(slot, ast.Range):
@@ -301,7 +340,9 @@ class _Reader:
     def name(self, name: ast.Name, spaces: tuple[Space, ...], region: Region) -> None:
         """A use of a name in one of some name spaces."""
         if not name.path:
-            symbol = next((found for space in spaces if (found := region.find(space, name.text))), None)
+            symbol = next(
+                (found for space in spaces if (found := region.find(space, name.text))), None
+            )
             if symbol is not None:
                 self.found.append(Occurrence(symbol, name.span))
             return
@@ -312,15 +353,29 @@ class _Reader:
                 continue
             last = number == len(name.path) - 1
             symbol = next(
-                (found for space in (spaces if last else (Space.INSTANCE, Space.VALUE)) if (found := where.find(space, step.text))), None
+                (
+                    found
+                    for space in (spaces if last else (Space.INSTANCE, Space.VALUE))
+                    if (found := where.find(space, step.text))
+                ),
+                None,
             )
             if symbol is None:
                 where = None
                 continue
             match = _NAME.match(step.span.source.text, step.span.start)
-            self.found.append(Occurrence(symbol, Span(step.span.source, step.span.start, match.end() if match else step.span.end)))
+            self.found.append(
+                Occurrence(
+                    symbol,
+                    Span(
+                        step.span.source, step.span.start, match.end() if match else step.span.end
+                    ),
+                )
+            )
             if not last:
-                where = self.region_of(symbol.node, where) if isinstance(symbol.node, ast.Use) else None
+                where = (
+                    self.region_of(symbol.node, where) if isinstance(symbol.node, ast.Use) else None
+                )
 
     # --- expressions
 
@@ -343,11 +398,15 @@ class _Reader:
             case ast.Reduction(body=body, ranges=ranges):
                 self.expression(body, self.under(ranges, region))
             case ast.Call(function=function, arguments=arguments):
-                self.arguments(arguments, region, tuple(_SPACES[k] for k in TARGETS.get(function.text, ())))
+                self.arguments(
+                    arguments, region, tuple(_SPACES[k] for k in TARGETS.get(function.text, ()))
+                )
             case _:
                 self.expressions(ast.children(node), region)
 
-    def arguments(self, arguments: Iterable[ast.Argument], region: Region, targets: tuple[Space, ...] = ()) -> None:
+    def arguments(
+        self, arguments: Iterable[ast.Argument], region: Region, targets: tuple[Space, ...] = ()
+    ) -> None:
         for a in arguments:
             if targets and isinstance(a.value, ast.Name):
                 self.name(a.value, targets, region)

@@ -12,7 +12,9 @@ from spn.lang import ast
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """``kind`` as in :class:`spn.cli.lsp.names.Symbol`; ``span`` is the whole declaration, ``name_span`` its name."""
+    """``kind`` as in :class:`spn.cli.lsp.names.Symbol`; ``span`` is the whole declaration,
+    ``name_span`` its name.
+    """
 
     name: str
     kind: str
@@ -40,9 +42,22 @@ def _entries(statements: Iterable[ast.Statement]) -> Iterable[Entry]:
             case ast.Param(name=name):
                 yield Entry(name.text, "parameter", s.span, name.span, s.type.span.text)
             case ast.Transition(name=name, distribution=distribution):
-                yield Entry(name.text, "immediate transition" if distribution is None else "timed transition", s.span, name.span)
+                yield Entry(
+                    name.text,
+                    "immediate transition" if distribution is None else "timed transition",
+                    s.span,
+                    name.span,
+                )
             case ast.Use(name=name, component=component):
                 yield Entry(name.text, "instance", s.span, name.span, component.text)
-            case ast.Dist(name=name) | ast.Link(name=name) | ast.Measure(name=name) | ast.Property(name=name) | ast.Import(name=name):
-                kind = {"Dist": "distribution", "Import": "library"}.get(type(s).__name__, type(s).__name__.lower())
+            case (
+                ast.Dist(name=name)
+                | ast.Link(name=name)
+                | ast.Measure(name=name)
+                | ast.Property(name=name)
+                | ast.Import(name=name)
+            ):
+                kind = {"Dist": "distribution", "Import": "library"}.get(
+                    type(s).__name__, type(s).__name__.lower()
+                )
                 yield Entry(name.text, kind, s.span, name.span)

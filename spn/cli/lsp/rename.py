@@ -1,4 +1,6 @@
-"""Giving a name to something else: everywhere it is used, and only where nothing changes its meaning."""
+"""Giving a name to something else: everywhere it is used, and only where nothing changes its
+meaning.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +27,16 @@ def renamable(analysis: Analysis, offset: int) -> Occurrence:
     if found is None:
         raise _refused("there is no name here that this file declares")
     if found.symbol.span.source.name != analysis.source.name:
-        raise _refused(f"`{found.symbol.name}` is declared in {found.symbol.span.source.name}: rename it there")
+        raise _refused(
+            f"`{found.symbol.name}` is declared in {found.symbol.span.source.name}: rename it there"
+        )
     return found
 
 
 def rename(analysis: Analysis, offset: int, name: str, base: Path) -> list[Edit]:
-    """The edits that rename what stands at a place in the text; a ModelError where the name is none or would change a meaning."""
+    """The edits that rename what stands at a place in the text; a ModelError where the name is none
+    or would change a meaning.
+    """
     symbol = renamable(analysis, offset).symbol
     name = name.strip().strip("`")
     if not name or "`" in name or "\n" in name:
@@ -58,7 +64,9 @@ def _verify(analysis: Analysis, symbol: Symbol, edits: list[Edit], name: str, ba
 
 
 def _meanings(names: Names, renamed: Symbol | None, name: str) -> list[tuple[str, str, int]]:
-    """What each name of a text refers to: its kind, its name, and which of the declarations it is."""
+    """What each name of a text refers to: its kind, its name, and which of the declarations it
+    is.
+    """
     number: dict[Symbol, int] = {}
     found = []
     for o in names.occurrences:

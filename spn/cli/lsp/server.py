@@ -1,7 +1,7 @@
 """The language server: requests of an editor in, answers out. The only module that knows pygls.
 
-Diagnostics are computed PAUSE after the last key, in a thread, so that typing never waits for them; other requests analyse the text as
-it is.
+Diagnostics are computed PAUSE after the last key, in a thread, so that typing never waits for them;
+other requests analyse the text as it is.
 """
 
 from __future__ import annotations
@@ -65,7 +65,9 @@ _ITEMS = {
 
 @dataclass(slots=True)
 class Desk:
-    """What is remembered of the open texts: the last analysis of each, and the diagnostics that wait for the typist to pause."""
+    """What is remembered of the open texts: the last analysis of each, and the diagnostics that
+    wait for the typist to pause.
+    """
 
     known: dict[str, tuple[str, Analysis]] = field(default_factory=dict)
     waiting: dict[str, asyncio.Task[None]] = field(default_factory=dict)
@@ -73,7 +75,9 @@ class Desk:
 
 def make_server() -> LanguageServer:
     """A server with all features."""
-    server = LanguageServer("spn", __version__, text_document_sync_kind=lsp.TextDocumentSyncKind.Incremental)
+    server = LanguageServer(
+        "spn", __version__, text_document_sync_kind=lsp.TextDocumentSyncKind.Incremental
+    )
     _Features(server, Desk()).register()
     return server
 
@@ -102,7 +106,9 @@ class _Features:
 
     def register(self) -> None:
         """Offer every feature to the editor."""
-        completing = lsp.CompletionOptions(trigger_characters=["#", "?", "!", ".", "~", ":", "(", " "])
+        completing = lsp.CompletionOptions(
+            trigger_characters=["#", "?", "!", ".", "~", ":", "(", " "]
+        )
         features: list[tuple[str, Callable[[Any], Any], Any]] = [
             (lsp.TEXT_DOCUMENT_DID_OPEN, self.opened, None),
             (lsp.TEXT_DOCUMENT_DID_CHANGE, self.changed, None),
@@ -124,7 +130,11 @@ class _Features:
 
     def _analysis(self, uri: str) -> tuple[Analysis, Lines]:
         """The analysis of a text as it is now."""
-        text = self.server.workspace.get_text_document(uri).source.replace("\r\n", "\n").replace("\r", "\n")
+        text = (
+            self.server.workspace.get_text_document(uri)
+            .source.replace("\r\n", "\n")
+            .replace("\r", "\n")
+        )
         known = self.desk.known.get(uri)
         if known is None or known[0] != text:
             known = (text, analyse(Source(_name_of(uri), text), folder_of(uri)))
@@ -152,14 +162,18 @@ class _Features:
         if self.server.workspace.get_text_document(uri).version != version:
             return  # typed on meanwhile; the next pause reports
         found = [_diagnostic(d, where) for d in analysis.diagnostics]
-        self.server.text_document_publish_diagnostics(lsp.PublishDiagnosticsParams(uri=uri, diagnostics=found, version=version))
+        self.server.text_document_publish_diagnostics(
+            lsp.PublishDiagnosticsParams(uri=uri, diagnostics=found, version=version)
+        )
 
     def closed(self, params: lsp.DidCloseTextDocumentParams) -> None:
         uri = params.text_document.uri
         self.desk.known.pop(uri, None)
         if (task := self.desk.waiting.pop(uri, None)) is not None:
             task.cancel()
-        self.server.text_document_publish_diagnostics(lsp.PublishDiagnosticsParams(uri=uri, diagnostics=[]))
+        self.server.text_document_publish_diagnostics(
+            lsp.PublishDiagnosticsParams(uri=uri, diagnostics=[])
+        )
 
     # --- names
 
@@ -171,7 +185,9 @@ class _Features:
         span = found.symbol.span
         if span.source.name == analysis.source.name:
             return lsp.Location(params.text_document.uri, _range(span, where))
-        return lsp.Location(Path(span.source.name).resolve().as_uri(), _range(span, lines(span.source.text)))
+        return lsp.Location(
+            Path(span.source.name).resolve().as_uri(), _range(span, lines(span.source.text))
+        )
 
     def references(self, params: lsp.ReferenceParams) -> list[lsp.Location]:
         analysis, where = self._analysis(params.text_document.uri)
@@ -192,12 +208,16 @@ class _Features:
         found = hover.hover(analysis, _offset(params.position, where))
         if found is None:
             return None
-        return lsp.Hover(lsp.MarkupContent(lsp.MarkupKind.Markdown, found.markdown), _range(found.span, where))
+        return lsp.Hover(
+            lsp.MarkupContent(lsp.MarkupKind.Markdown, found.markdown), _range(found.span, where)
+        )
 
     def completion(self, params: lsp.CompletionParams) -> lsp.CompletionList:
         analysis, where = self._analysis(params.text_document.uri)
         found = completion.complete(analysis, _offset(params.position, where))
-        return lsp.CompletionList(is_incomplete=False, items=[_item(p, number) for number, p in enumerate(found)])
+        return lsp.CompletionList(
+            is_incomplete=False, items=[_item(p, number) for number, p in enumerate(found)]
+        )
 
     def prepare_rename(self, params: lsp.PrepareRenameParams) -> lsp.PrepareRenamePlaceholder:
         analysis, where = self._analysis(params.text_document.uri)
@@ -209,8 +229,12 @@ class _Features:
         uri = params.text_document.uri
         analysis, where = self._analysis(uri)
         with _refusals():
-            edits = rename.rename(analysis, _offset(params.position, where), params.new_name, folder_of(uri))
-        return lsp.WorkspaceEdit(changes={uri: [lsp.TextEdit(_range(e.span, where), e.text) for e in edits]})
+            edits = rename.rename(
+                analysis, _offset(params.position, where), params.new_name, folder_of(uri)
+            )
+        return lsp.WorkspaceEdit(
+            changes={uri: [lsp.TextEdit(_range(e.span, where), e.text) for e in edits]}
+        )
 
     # --- the whole text
 
@@ -246,7 +270,7 @@ def _function(method: Callable[[Any], Any]) -> Callable[[Any], Any]:
     return answer
 
 
-# --- to the protocol's types ----------------------------------------------------------------------------------------------------
+# --- to the protocol's types ----------------------------------------------------------------------
 
 
 @contextlib.contextmanager
@@ -268,9 +292,17 @@ def _range(span: Span, where: Lines) -> lsp.Range:
 
 
 def _diagnostic(d: Diagnostic, where: Lines) -> lsp.Diagnostic:
-    severity = lsp.DiagnosticSeverity.Error if d.severity is Severity.ERROR else lsp.DiagnosticSeverity.Warning
+    severity = (
+        lsp.DiagnosticSeverity.Error
+        if d.severity is Severity.ERROR
+        else lsp.DiagnosticSeverity.Warning
+    )
     parts = [d.message, f"help: {d.help}" if d.help else "", *(f"note: {n}" for n in d.notes)]
-    span = _range(d.span, where) if d.span is not None else lsp.Range(lsp.Position(0, 0), lsp.Position(0, 0))
+    span = (
+        _range(d.span, where)
+        if d.span is not None
+        else lsp.Range(lsp.Position(0, 0), lsp.Position(0, 0))
+    )
     return lsp.Diagnostic(span, "\n".join(p for p in parts if p), severity, d.code, source="spn")
 
 

@@ -1,4 +1,6 @@
-"""Distributions as tables, the exact tick of discrete delays, and the groups of transitions whose clocks always run at one speed."""
+"""Distributions as tables, the exact tick of discrete delays, and the groups of transitions whose
+clocks always run at one speed.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +26,10 @@ MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of w
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
-    """Timed transitions whose running clocks always work at one and the same rate: the marking-dependent speed, and for transfers the
-    share, cap and links, are equal expressions. ``members`` are transition indices."""
+    """Timed transitions whose running clocks always work at one and the same rate: the
+    marking-dependent speed, and for transfers the share, cap and links, are equal expressions.
+    ``members`` are transition indices.
+    """
 
     speed: Node
     share: Node = ONE
@@ -35,12 +39,17 @@ class Group:
 
 
 def groups(net: Net) -> tuple[Group, ...]:
-    """The groups, in order of their first member. A transition at a constant speed and without links is in none."""
+    """The groups, in order of their first member. A transition at a constant speed and without
+    links is in none.
+    """
     found: dict[Group, list[int]] = {}
     for i, t in enumerate(net.transitions):
         if isinstance(t, Timed) and (key := _key(t)) is not None:
             found.setdefault(key, []).append(i)
-    return tuple(Group(speed=g.speed, share=g.share, cap=g.cap, links=g.links, members=tuple(members)) for g, members in found.items())
+    return tuple(
+        Group(speed=g.speed, share=g.share, cap=g.cap, links=g.links, members=tuple(members))
+        for g, members in found.items()
+    )
 
 
 def _key(t: Timed) -> Group | None:
@@ -56,7 +65,9 @@ def is_positive(value: Exact | None) -> bool:
 
 
 def components(found: Sequence[Group]) -> tuple[tuple[int, ...], ...]:
-    """For each group, the groups that share links with it directly or through others (itself included), ascending."""
+    """For each group, the groups that share links with it directly or through others (itself
+    included), ascending.
+    """
     component: dict[int, tuple[int, ...]] = {}
     for i in range(len(found)):
         if i not in component:
@@ -77,7 +88,9 @@ def _reach(start: int, found: Sequence[Group]) -> set[int]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeafRow:
-    """One alternative of a distribution: chosen where a uniform draw is below ``upto``; ``discrete`` values are whole ticks."""
+    """One alternative of a distribution: chosen where a uniform draw is below ``upto``;
+    ``discrete`` values are whole ticks.
+    """
 
     upto: float
     leaf: Leaf
@@ -86,8 +99,9 @@ class LeafRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JointRow:
-    """Where the state of a row that joint distributions draw (:mod:`spn.core.net.joint`) is kept: the ``offset`` of its record among those of all rows,
-    and the place in it of each column's mark."""
+    """Where the state of a row that joint distributions draw (:mod:`spn.core.net.joint`) is kept:
+    the ``offset`` of its record among those of all rows, and the place in it of each column's mark.
+    """
 
     offset: int
     marks: Mapping[str, int]
@@ -99,9 +113,11 @@ class JointRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Clockwork:
-    """The drawing tables of a net: per timed transition its leaves and the constant ``factor`` (scale over speed) on every draw;
-    ``ticks`` per second; ``inexact`` names transitions whose discrete delays have no place in the common tick; ``joint``: the rows that
-    joint distributions draw, by name."""
+    """The drawing tables of a net: per timed transition its leaves and the constant ``factor``
+    (scale over speed) on every draw; ``ticks`` per second; ``inexact`` names transitions whose
+    discrete delays have no place in the common tick; ``joint``: the rows that joint distributions
+    draw, by name.
+    """
 
     ticks: int
     rows: dict[int, tuple[LeafRow, ...]]
@@ -111,22 +127,43 @@ class Clockwork:
 
 
 def clockwork(net: Net) -> Clockwork:
-    """Draw tables and the common tick 1 / (least common multiple of the denominators of all discrete delays, in seconds)."""
+    """Draw tables and the common tick 1 / (least common multiple of the denominators of all
+    discrete delays, in seconds).
+    """
     timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
     factors = {i: _factor(t) for i, t in timed.items()}
     known: dict[tuple[int, Exact, Exact, Exact], int | None] = {}
     needs = {i: _denominator(t, factors[i], known) for i, t in timed.items()}
     ticks, exact_ones = common_tick(needs)
     ticks = _refine_tick(net, ticks)
-    rows = {i: tuple(_rows(t.distribution, t.transfer is None and i in exact_ones)) for i, t in timed.items()}
-    left_out = tuple(timed[i].name for i, n in needs.items() if n is not None and i not in exact_ones)
-    return Clockwork(ticks=ticks, rows=rows, factors={i: float(f) for i, f in factors.items()}, inexact=left_out, joint=_joint(net))
+    rows = {
+        i: tuple(_rows(t.distribution, t.transfer is None and i in exact_ones))
+        for i, t in timed.items()
+    }
+    left_out = tuple(
+        timed[i].name for i, n in needs.items() if n is not None and i not in exact_ones
+    )
+    return Clockwork(
+        ticks=ticks,
+        rows=rows,
+        factors={i: float(f) for i, f in factors.items()},
+        inexact=left_out,
+        joint=_joint(net),
+    )
 
 
 def _refine_tick(net: Net, ticks: int) -> int:
-    """Subdivide the tick so that constant work on links or at varying speeds can tie with other delays."""
+    """Subdivide the tick so that constant work on links or at varying speeds can tie with other
+    delays.
+    """
     capacities = {link.name: link.capacity for link in net.links}
-    members = [t for t in net.transitions if isinstance(t, Timed) and _key(t) is not None and isinstance(t.distribution, Deterministic)]
+    members = [
+        t
+        for t in net.transitions
+        if isinstance(t, Timed)
+        and _key(t) is not None
+        and isinstance(t.distribution, Deterministic)
+    ]
     for t in members:
         if t.transfer is not None and isinstance(t.distribution, Deterministic):
             rate = min(t.transfer.cap or math.inf, *(capacities[name] for name in t.transfer.links))
@@ -141,15 +178,21 @@ def _joint(net: Net) -> dict[str, JointRow]:
     found: dict[str, JointRow] = {}
     end = 0
     for row in rows_of(net):
-        record = JointRow(offset=end, marks={c.column: J_SIZE + i for i, c in enumerate(row.columns)})
+        record = JointRow(
+            offset=end, marks={c.column: J_SIZE + i for i, c in enumerate(row.columns)}
+        )
         found[row.name], end = record, record.end
     return found
 
 
 def common_tick(needs: dict[int, int | None]) -> tuple[int, frozenset[int]]:
-    """The least common multiple of the denominators as far as it stays below ``MAX_TICKS``, coarse ones first, and whose it serves."""
+    """The least common multiple of the denominators as far as it stays below ``MAX_TICKS``, coarse
+    ones first, and whose it serves.
+    """
     ticks, served = 1, set()
-    for i, n in sorted(((i, n) for i, n in needs.items() if n is not None), key=lambda item: item[1]):
+    for i, n in sorted(
+        ((i, n) for i, n in needs.items() if n is not None), key=lambda item: item[1]
+    ):
         if math.lcm(ticks, n) <= MAX_TICKS:
             ticks = math.lcm(ticks, n)
             served.add(i)
@@ -157,28 +200,51 @@ def common_tick(needs: dict[int, int | None]) -> tuple[int, frozenset[int]]:
 
 
 def _factor(t: Timed) -> Exact:
-    """Constant scale over constant speed, 1 for what depends on the marking (a transfer keeps its speed apart)."""
+    """Constant scale over constant speed, 1 for what depends on the marking (a transfer keeps its
+    speed apart).
+    """
     scale, speed = constant(fold(t.scale)), constant(fold(t.speed))
     top = scale if scale is not None and 0 <= scale < math.inf else Fraction(1)
-    bottom = speed if t.transfer is None and speed is not None and is_positive(speed) else Fraction(1)
+    bottom = (
+        speed if t.transfer is None and speed is not None and is_positive(speed) else Fraction(1)
+    )
     return top / bottom
 
 
-def _denominator(t: Timed, factor: Exact, known: dict[tuple[int, Exact, Exact, Exact], int | None]) -> int | None:
-    """The denominator, in seconds, of all discrete delays of a transition; None where it has none. ``known``: of the columns of joint distributions,
-    which many transitions may share, and which are long."""
+def _denominator(
+    t: Timed, factor: Exact, known: dict[tuple[int, Exact, Exact, Exact], int | None]
+) -> int | None:
+    """The denominator, in seconds, of all discrete delays of a transition; None where it has none.
+    ``known``: of the columns of joint distributions, which many transitions may share, and which
+    are long.
+    """
     if t.transfer is not None:
         return _common([exact(t.transfer.latency)])
-    found = [_leaf_denominator(leaf, factor, known) for leaf in leaves(t.distribution) if leaf.distribution.atoms() is not None]
+    found = [
+        _leaf_denominator(leaf, factor, known)
+        for leaf in leaves(t.distribution)
+        if leaf.distribution.atoms() is not None
+    ]
     whole = [n for n in found if n is not None]
     return math.lcm(*whole) if found and len(whole) == len(found) else None
 
 
-def _leaf_denominator(leaf: Leaf, factor: Exact, known: dict[tuple[int, Exact, Exact, Exact], int | None]) -> int | None:
-    key = (id(leaf.distribution.values), leaf.scale, leaf.shift, factor) if isinstance(leaf.distribution, Column) else None
+def _leaf_denominator(
+    leaf: Leaf, factor: Exact, known: dict[tuple[int, Exact, Exact, Exact], int | None]
+) -> int | None:
+    key = (
+        (id(leaf.distribution.values), leaf.scale, leaf.shift, factor)
+        if isinstance(leaf.distribution, Column)
+        else None
+    )
     if key in known:
         return known[key]
-    found = _common([_rational(leaf.shift + leaf.scale * value) * _rational(factor) for value, _ in leaf.distribution.atoms() or ()])
+    found = _common(
+        [
+            _rational(leaf.shift + leaf.scale * value) * _rational(factor)
+            for value, _ in leaf.distribution.atoms() or ()
+        ]
+    )
     if key is not None:
         known[key] = found
     return found
@@ -197,4 +263,6 @@ def _rational(value: Exact) -> Exact:
 def _rows(distribution: Distribution, exact_delays: bool) -> Iterator[LeafRow]:
     alternatives = leaves(distribution)
     for leaf, upto in zip(alternatives, cumulative([a.prob for a in alternatives]), strict=True):
-        yield LeafRow(upto=upto, leaf=leaf, discrete=exact_delays and leaf.distribution.atoms() is not None)
+        yield LeafRow(
+            upto=upto, leaf=leaf, discrete=exact_delays and leaf.distribution.atoms() is not None
+        )

@@ -1,4 +1,6 @@
-"""Which transition's firing can change what: derived from the arcs and expressions, never supplied."""
+"""Which transition's firing can change what: derived from the arcs and expressions, never
+supplied.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +12,16 @@ from spn.core.expr.nodes import Exact, Node, Number, constant, places_of
 from spn.core.net.model import ArcKind, Net, Place, Timed, Transition
 
 MOVES = frozenset({ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.FLUSH})
-CROWD = 16  # readers of a place from which on those that another place disables are left out when it changes
+# readers of a place from which on those that another place disables are left out when it changes
+CROWD = 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Crowd:
-    """The many timed, or the many immediate, transitions (``members``, ascending) that are enabled or not by one place (among others), by
-    constants alone. When the place changes, only those members need a look that no other place disables."""
+    """The many timed, or the many immediate, transitions (``members``, ascending) that are enabled
+    or not by one place (among others), by constants alone. When the place changes, only those
+    members need a look that no other place disables.
+    """
 
     place: str
     members: tuple[int, ...]
@@ -24,11 +29,13 @@ class Crowd:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dependencies:
-    """By index of the fired transition, in ascending order: the timed transitions whose number of clocks may change (itself and
-    those it resets included), the immediates whose enabling may change, and the extra readers whose value may change.
+    """By index of the fired transition, in ascending order: the timed transitions whose number of
+    clocks may change (itself and those it resets included), the immediates whose enabling may
+    change, and the extra readers whose value may change.
 
-    ``near_timed`` and ``near_immediates`` are the same without those that are concerned as members of ``crowds`` only; ``crowds_met``
-    are the crowds whose place a firing changes."""
+    ``near_timed`` and ``near_immediates`` are the same without those that are concerned as members
+    of ``crowds`` only; ``crowds_met`` are the crowds whose place a firing changes.
+    """
 
     timed: tuple[tuple[int, ...], ...]
     immediates: tuple[tuple[int, ...], ...]
@@ -70,7 +77,9 @@ def enabling_reads(t: Transition, capped: frozenset[str]) -> frozenset[str]:
 
 
 def dependencies(net: Net, readers: Iterable[frozenset[str]]) -> Dependencies:
-    """The dependency graph; ``readers`` are sets of places read by something else (expressions, speeds)."""
+    """The dependency graph; ``readers`` are sets of places read by something else (expressions,
+    speeds).
+    """
     capped = frozenset(p.name for p in net.places if _is_capped(p))
     index = {t.name: i for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
     timed: dict[str, set[int]] = {p.name: set() for p in net.places}
@@ -88,23 +97,38 @@ def dependencies(net: Net, readers: Iterable[frozenset[str]]) -> Dependencies:
     always = [_always(i, t, index) for i, t in enumerate(net.transitions)]
     near_timed, near_immediate = (_without(by_place, crowds) for by_place in (timed, immediate))
     return Dependencies(
-        timed=tuple(tuple(sorted(_readers(c, timed) | a)) for c, a in zip(changed, always, strict=True)),
+        timed=tuple(
+            tuple(sorted(_readers(c, timed) | a)) for c, a in zip(changed, always, strict=True)
+        ),
         immediates=tuple(tuple(sorted(_readers(c, immediate))) for c in changed),
         readers=tuple(tuple(sorted(_readers(c, extra))) for c in changed),
-        near_timed=tuple(tuple(sorted(_readers(c, near_timed) | a)) for c, a in zip(changed, always, strict=True)),
+        near_timed=tuple(
+            tuple(sorted(_readers(c, near_timed) | a)) for c, a in zip(changed, always, strict=True)
+        ),
         near_immediates=tuple(tuple(sorted(_readers(c, near_immediate))) for c in changed),
         crowds=crowds,
-        crowds_met=tuple(tuple(k for k, crowd in enumerate(crowds) if crowd.place in c) for c in changed),
+        crowds_met=tuple(
+            tuple(k for k, crowd in enumerate(crowds) if crowd.place in c) for c in changed
+        ),
     )
 
 
 def by_constants(t: Transition, capped: frozenset[str]) -> bool:
-    """Whether the enabling of a transition is a matter of constant bounds on the tokens of places (a capacity is one where the firing
-    changes the marking by constants)."""
+    """Whether the enabling of a transition is a matter of constant bounds on the tokens of places
+    (a capacity is one where the firing changes the marking by constants).
+    """
     flushes = any(a.kind is ArcKind.FLUSH for a in t.arcs)
     bounded = any(a.kind is ArcKind.OUTPUT and a.place in capped for a in t.arcs)
-    read = [a for a in t.arcs if a.kind is not ArcKind.FLUSH and (bounded or a.kind is not ArcKind.OUTPUT)]
-    return t.guard is None and all(_is_whole(constant(a.multiplicity)) for a in read) and not (bounded and flushes)
+    read = [
+        a
+        for a in t.arcs
+        if a.kind is not ArcKind.FLUSH and (bounded or a.kind is not ArcKind.OUTPUT)
+    ]
+    return (
+        t.guard is None
+        and all(_is_whole(constant(a.multiplicity)) for a in read)
+        and not (bounded and flushes)
+    )
 
 
 def _is_whole(k: Exact | None) -> bool:
@@ -130,7 +154,9 @@ def _is_capped(place: Place) -> bool:
 
 
 def _always(i: int, t: Transition, index: Mapping[str, int]) -> set[int]:
-    return {index[name] for name in t.resets if name in index} | ({i} if isinstance(t, Timed) else set())
+    return {index[name] for name in t.resets if name in index} | (
+        {i} if isinstance(t, Timed) else set()
+    )
 
 
 def _readers(places: Iterable[str], by_place: Mapping[str, set[int]]) -> set[int]:

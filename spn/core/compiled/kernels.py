@@ -1,8 +1,9 @@
 """Kernel helpers: evaluate programs, enabling degree, firing, the choice among immediates.
 
-All take addresses of blocks of 64-bit words (``array.ctypes.data``): ``net`` the image of a compiled net, ``m`` a marking (int64 per
-place), ``stack`` scratch space of ``CompiledNet.scratch`` words. A negative result is ``WRONG``: in this marking some quantity is negative,
-undefined, infinite or not whole; the caller then asks :mod:`spn.core.net.semantics` for the message.
+All take addresses of blocks of 64-bit words (``array.ctypes.data``): ``net`` the image of a
+compiled net, ``m`` a marking (int64 per place), ``stack`` scratch space of ``CompiledNet.scratch``
+words. A negative result is ``WRONG``: in this marking some quantity is negative, undefined,
+infinite or not whole; the caller then asks :mod:`spn.core.net.semantics` for the message.
 """
 
 from __future__ import annotations
@@ -306,7 +307,9 @@ def bounded(conditions: int, m: int) -> int:
     for i in range(1, 1 + 2 * inputs, 2):
         tokens = geti(m, geti(conditions, i))
         needs = geti(conditions, i + 1)
-        if tokens < needs:  # (an exit from the loop also keeps the compiler from making vectors of two or three numbers)
+        # (an exit from the loop also keeps the compiler from making vectors of two or three
+        # numbers)
+        if tokens < needs:
             return 0
         if needs > 1:
             tokens = tokens // needs
@@ -383,8 +386,10 @@ def clocks(net: int, t: int, m: int, stack: int) -> int:
 def choices(net: int, m: int, stack: int, out: int) -> int:
     """The immediates that may fire, in the order of the net: their number, 0 in a tangible marking.
 
-    Writes pairs of words (transition, weight as a double) to ``out`` (room for all immediates). Only those of the highest priority
-    enabled and of positive weight; WRONG where all weights are 0."""
+    Writes pairs of words (transition, weight as a double) to ``out`` (room for all immediates).
+    Only those of the highest priority enabled and of positive weight; WRONG where all weights are
+    0.
+    """
     order = geti(net, H_IMMEDIATES)
     found = 0
     rank = 0
@@ -421,7 +426,9 @@ def weigh(net: int, m: int, stack: int, out: int, found: int) -> int:
 
 @helper
 def by_weight(out: int, kept: int, u: float) -> int:
-    """The one of the candidates left by :func:`weigh` in whose share of the weights ``u``, uniform on [0, 1), falls."""
+    """The one of the candidates left by :func:`weigh` in whose share of the weights ``u``, uniform
+    on [0, 1), falls.
+    """
     total = 0.0
     for i in range(kept):
         total += getf(out, 2 * i + 1)
@@ -433,7 +440,7 @@ def by_weight(out: int, kept: int, u: float) -> int:
     return geti(out, 2 * (kept - 1))
 
 
-# --- entry points that take arrays: for host code and tests -------------------------------------------------------------------
+# --- entry points that take arrays: for host code and tests ---------------------------------------
 
 
 @kernel

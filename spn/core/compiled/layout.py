@@ -1,9 +1,11 @@
-"""The memory picture of a compiled net: one block of 64-bit words, integers and doubles side by side.
+"""The memory picture of a compiled net: one block of 64-bit words, integers and doubles side by
+side.
 
-Kernels take the block's address and the word offsets below. ``H_`` are words of the header, ``F_`` words of a transition's record,
-``A_`` of an arc group's record, ``L_`` of a distribution leaf's. An offset of 0 means "none". Quantities (weight, speed, scale, share) take
-two words: the constant, and the offset of a program or 0. A program is its number of instructions, then pairs (operation, argument); a
-list is its length, then its items.
+Kernels take the block's address and the word offsets below. ``H_`` are words of the header, ``F_``
+words of a transition's record, ``A_`` of an arc group's record, ``L_`` of a distribution leaf's. An
+offset of 0 means "none". Quantities (weight, speed, scale, share) take two words: the constant, and
+the offset of a program or 0. A program is its number of instructions, then pairs (operation,
+argument); a list is its length, then its items.
 """
 
 from __future__ import annotations
@@ -12,7 +14,9 @@ from enum import IntEnum
 
 
 class Op(IntEnum):
-    """Instructions; each has one argument word, unused by most. Jumps are relative to the next instruction."""
+    """Instructions; each has one argument word, unused by most. Jumps are relative to the next
+    instruction.
+    """
 
     CONSTANT = 0
     PLACE = 1
@@ -52,7 +56,8 @@ H_PLACES = 0
 H_TRANSITIONS = 1
 H_CAPACITY = 2  # offset: one word a place
 H_RECORDS = 3  # offset: the transitions' records
-H_IMMEDIATES = 4  # offset: list of immediate transitions, highest priority first, then in the order of the net
+# offset: list of immediate transitions, highest priority first, then in the order of the net
+H_IMMEDIATES = 4
 H_TIMED = 5  # offset: list of timed transitions
 H_DEPTH = 6  # words of stack that any program needs; scratch space begins there
 H_SCRATCH = 7  # words of stack and scratch space together
@@ -66,15 +71,22 @@ H_CROWDS = 14  # number of crowds
 H_CROWD = 15  # offset: the crowds' records
 H_MEMBERSHIPS = 16  # offset: for each membership the transition, then the crowd
 H_EVEN = 17  # all immediates are of one priority, weigh 1, and are enabled or not by constants
-H_LARGE = 18  # the image is larger than fast caches: what a clock's expiry will need is asked for when the clock starts
+# the image is larger than fast caches: what a clock's expiry will need is asked for when the clock
+# starts
+H_LARGE = 18
 H_CERTAIN = 19  # the enabling of all timed transitions is a matter of constants
 H_SIZE = 24
 
 # transition record: first what nearly every firing reads
-F_DELTA = 0  # list of (place, change) pairs where all multiplicities are constant and nothing is flushed, else 0
-F_TIMED = 1  # list of timed transitions whose number of clocks may change at a firing, ascending; itself included, crowds not
+# list of (place, change) pairs where all multiplicities are constant and nothing is flushed, else 0
+F_DELTA = 0
+# list of timed transitions whose number of clocks may change at a firing, ascending; itself
+# included, crowds not
+F_TIMED = 1
 F_QUIET = 2  # a firing resets nothing, and no immediate, speed or crowd depends on it
-F_CERTAIN = 3  # the enabling of all in that list can be read without error, and there is no crowd of timed ones to look at
+# the enabling of all in that list can be read without error, and there is no crowd of timed ones to
+# look at
+F_CERTAIN = 3
 F_AFFECTED_EXPRESSIONS = 4  # list of expressions whose value may change
 F_PLAIN = 5  # one server, constant speed, restart, no latency: no record per clock is needed
 F_ENABLING = 6  # what decides on the enabling degree: ONE_INPUT, CONSTANTS or GENERAL
@@ -86,9 +98,12 @@ F_DISTRIBUTION = 11  # offset of the leaves of its distribution
 F_FACTOR = 12  # double: constant scale over constant speed, applied to every draw
 F_SCALE = 13  # quantity
 F_GROUP = 15  # speed group, -1 where the clocks run at a constant speed
-F_POOL = 16  # room for its lists of timed transitions, conditions, changes and leaves, as far as they fit: near, in memory, to the rest
+# room for its lists of timed transitions, conditions, changes and leaves, as far as they fit: near,
+# in memory, to the rest
+F_POOL = 16
 F_COLD = 48
-F_OWN = 48  # of a member of crowds: offset of those of its conditions that are not on the crowds' places
+# of a member of crowds: offset of those of its conditions that are not on the crowds' places
+F_OWN = 48
 F_GATE = 49  # one more than the crowd with a gate that it is a member of, 0 where there is none
 F_IMMEDIATE = 50
 F_PRIORITY = 51
@@ -116,7 +131,8 @@ W_FEWEST = 2  # tokens that open the gate
 W_MOST = 3
 W_SIZE = 4
 
-# conditions: number of inputs, pairs (place, tokens a clock); number of bounds, triples (place, fewest, most)
+# conditions: number of inputs, pairs (place, tokens a clock); number of bounds, triples (place,
+# fewest, most)
 ONE_INPUT = 0
 CONSTANTS = 1
 GENERAL = 2  # guards, multiplicities that depend on the marking
@@ -137,8 +153,9 @@ L_DISCRETE = 4  # its values are whole ticks
 L_SIZE = 5  # (the parameters of a sole leaf follow it)
 ALONE = 2.0
 
-# parameters of a leaf that is a column of a joint distribution: scale and shift as of every leaf, then the offset of the row's record in the state,
-# the place of the column's mark in it, the number of rows of the table, and the offset of the column's values
+# parameters of a leaf that is a column of a joint distribution: scale and shift as of every leaf,
+# then the offset of the row's record in the state, the place of the column's mark in it, the number
+# of rows of the table, and the offset of the column's values
 
 # record of a row in the state of a trajectory
 J_CURRENT = 0  # the current row of the table
@@ -152,10 +169,12 @@ G_SHARE = 2  # quantity
 G_CAP = 4  # double
 G_LINKS = 5  # list of links; empty for work that is not a transfer
 G_MEMBERS = 6  # list of transitions
-G_COMPONENT = 7  # list of groups that share links with it, directly or not, itself included, ascending
+# list of groups that share links with it, directly or not, itself included, ascending
+G_COMPONENT = 7
 G_SIZE = 8
 
 # arc kinds and memory policies
-# (LIMIT: a capacity as the number of tokens from which on the firing would exceed it, where all multiplicities are constant)
+# (LIMIT: a capacity as the number of tokens from which on the firing would exceed it, where all
+# multiplicities are constant)
 INPUT, TEST, INHIBITOR, LIMIT, FLUSH, OUTPUT = range(6)
 RESTART, RESUME, REPEAT = range(3)

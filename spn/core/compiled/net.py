@@ -10,7 +10,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.compiled import layout as at
-from spn.core.compiled.clocks import Clockwork, Group, LeafRow, clockwork, components, groups, is_positive
+from spn.core.compiled.clocks import (
+    Clockwork,
+    Group,
+    LeafRow,
+    clockwork,
+    components,
+    groups,
+    is_positive,
+)
 from spn.core.compiled.dependency import Dependencies, by_constants, dependencies, reads
 from spn.core.compiled.program import Code, depth, program
 from spn.core.distributions import kinds
@@ -18,7 +26,18 @@ from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import encode
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, constant, exact
-from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Net, Timed, Transition, initial_marking, place_index
+from spn.core.net.model import (
+    INFINITE,
+    Arc,
+    ArcKind,
+    Immediate,
+    Memory,
+    Net,
+    Timed,
+    Transition,
+    initial_marking,
+    place_index,
+)
 
 Integers = NDArray[np.int64]
 LINE = 8  # words of a cache line
@@ -36,12 +55,15 @@ MEMORIES = {Memory.RESTART: at.RESTART, Memory.RESUME: at.RESUME, Memory.REPEAT:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class CompiledNet:
-    """A net for kernels. ``image`` holds all of it in one block of 64-bit words (:mod:`spn.core.compiled.layout`), so that kernels pass one
-    address. ``expressions`` are the offsets of the programs asked for beside the net.
+    """A net for kernels. ``image`` holds all of it in one block of 64-bit words
+    (:mod:`spn.core.compiled.layout`), so that kernels pass one address. ``expressions`` are the
+    offsets of the programs asked for beside the net.
 
-    ``initial`` (places): the initial marking. ``scratch``: words of scratch space that helpers need. ``ticks``: exact ticks per second of
-    the discrete delays; ``inexact``: transitions whose discrete delays are finer than that and count as plain doubles. ``groups``:
-    transitions that share one speed; ``dependencies``: what a firing can change."""
+    ``initial`` (places): the initial marking. ``scratch``: words of scratch space that helpers
+    need. ``ticks``: exact ticks per second of the discrete delays; ``inexact``: transitions whose
+    discrete delays are finer than that and count as plain doubles. ``groups``: transitions that
+    share one speed; ``dependencies``: what a firing can change.
+    """
 
     net: Net
     image: Integers
@@ -82,7 +104,9 @@ class _Image:
         return offset
 
     def hot(self, words: Sequence[int]) -> int:
-        """Append words that each firing reads: in the present record's pool, as long as there is room."""
+        """Append words that each firing reads: in the present record's pool, as long as there is
+        room.
+        """
         if self._pool + len(words) > self._pool_end:
             offset = self.reserve(len(words))
         else:
@@ -100,8 +124,17 @@ class _Image:
             self._known[key] = self.listed(key)
         return self._known[key]
 
-    def conditions(self, inputs: Sequence[tuple[int, int]], bounds: Sequence[tuple[int, int, int]]) -> int:
-        return self.hot([len(inputs), *(w for pair in inputs for w in pair), len(bounds), *(w for triple in bounds for w in triple)])
+    def conditions(
+        self, inputs: Sequence[tuple[int, int]], bounds: Sequence[tuple[int, int, int]]
+    ) -> int:
+        return self.hot(
+            [
+                len(inputs),
+                *(w for pair in inputs for w in pair),
+                len(bounds),
+                *(w for triple in bounds for w in triple),
+            ]
+        )
 
     def set(self, offset: int, value: int) -> None:
         self.words[offset] = value
@@ -139,9 +172,11 @@ class _Compiler:
         readers = [reads(g.speed, g.share) for g in self.groups] + [reads(e) for e in expressions]
         self.dependencies = dependencies(net, readers)
         self.capped = frozenset(p.name for p in net.places if p.capacity is not None)
-        self.memberships: dict[int, list[int]] = {}  # by transition: in crowds, numbered over all crowds
+        # by transition: in crowds, numbered over all crowds
+        self.memberships: dict[int, list[int]] = {}
         self.crowd_of: list[int] = []  # by membership
-        self.needed: dict[tuple[int, int], tuple[int, int]] = {}  # by transition and crowded place: fewest and most tokens
+        # by transition and crowded place: fewest and most tokens
+        self.needed: dict[tuple[int, int], tuple[int, int]] = {}
         self.image = _Image()
         self.programs: dict[Code, int] = {}
         self.tables: dict[int, int] = {}  # by the identity of a column's values: where they are
@@ -181,7 +216,7 @@ class _Compiler:
             expressions=tuple(programs),
         )
 
-    # --- parts ---------------------------------------------------------------------------------------------------------
+    # --- parts ------------------------------------------------------------------------------------
 
     def _places_and_links(self) -> None:
         capacities = [at.UNBOUNDED if p.capacity is None else p.capacity for p in self.net.places]
@@ -189,7 +224,9 @@ class _Compiler:
         self.image.set(at.H_TRANSITIONS, len(self.net.transitions))
         self.image.set(at.H_CAPACITY, self._block(capacities))
         self.image.set(at.H_LINKS, len(self.net.links))
-        self.image.set(at.H_LINK, self._block([word(float(link.capacity)) for link in self.net.links]))
+        self.image.set(
+            at.H_LINK, self._block([word(float(link.capacity)) for link in self.net.links])
+        )
 
     def _block(self, words: Sequence[int]) -> int:
         offset = self.image.reserve(max(1, len(words)))
@@ -203,9 +240,16 @@ class _Compiler:
         by_priority = sorted(now, key=lambda i: -transitions[i].priority)
         timed = [i for i, t in enumerate(transitions) if isinstance(t, Timed)]
         self.image.set(at.H_IMMEDIATES, self.image.listed(by_priority))
-        even = all(constant(t.weight) == 1 and t.priority == transitions[now[0]].priority for t in (transitions[i] for i in now))
-        self.image.set(at.H_CERTAIN, int(all(by_constants(transitions[i], self.capped) for i in timed)))
-        self.image.set(at.H_EVEN, int(even and all(by_constants(transitions[i], self.capped) for i in now)))
+        even = all(
+            constant(t.weight) == 1 and t.priority == transitions[now[0]].priority
+            for t in (transitions[i] for i in now)
+        )
+        self.image.set(
+            at.H_CERTAIN, int(all(by_constants(transitions[i], self.capped) for i in timed))
+        )
+        self.image.set(
+            at.H_EVEN, int(even and all(by_constants(transitions[i], self.capped) for i in now))
+        )
         for place, i in enumerate(by_priority):
             self.image.set(self.image.words[at.H_RECORDS] + i * at.F_SIZE + at.F_ORDER, place)
         self.image.set(at.H_TIMED, self.image.listed(timed))
@@ -216,12 +260,17 @@ class _Compiler:
             self.depth = max(self.depth, depth(code) + 1)
             words = [len(code)]
             for op, argument in code:
-                words += [int(op), word(argument) if op is at.Op.CONSTANT else _argument(op, argument)]
+                words += [
+                    int(op),
+                    word(argument) if op is at.Op.CONSTANT else _argument(op, argument),
+                ]
             self.programs[code] = self._block(words)
         return self.programs[code]
 
     def _quantity(self, offset: int, node: Node) -> None:
-        """A constant that is finite and not negative, or else a program (which reports a wrong constant when it is read)."""
+        """A constant that is finite and not negative, or else a program (which reports a wrong
+        constant when it is read).
+        """
         value = constant(fold(node))
         if value is not None and 0 <= value < math.inf:
             self.image.set_float(offset, float(value))
@@ -243,14 +292,27 @@ class _Compiler:
         count = len(self.groups)
         image.set(record + at.F_AFFECTED_IMMEDIATES, image.shared(reach.immediates[i]))
         image.set(record + at.F_NEAR_IMMEDIATES, image.shared(reach.near_immediates[i]))
-        crowds = [[k for k in reach.crowds_met[i] if self._is_timed(k) is timed] for timed in (True, False)]
+        crowds = [
+            [k for k in reach.crowds_met[i] if self._is_timed(k) is timed]
+            for timed in (True, False)
+        ]
         image.set(record + at.F_CROWDS_TIMED, image.shared(crowds[0]))
         image.set(record + at.F_CROWDS_IMMEDIATE, image.shared(crowds[1]))
         image.set(record + at.F_AFFECTED_GROUPS, image.shared([r for r in readers if r < count]))
-        image.set(record + at.F_AFFECTED_EXPRESSIONS, image.shared([r - count for r in readers if r >= count]))
-        quiet = not resets and not reach.immediates[i] and not any(r < count for r in readers) and not reach.crowds_met[i]
+        image.set(
+            record + at.F_AFFECTED_EXPRESSIONS,
+            image.shared([r - count for r in readers if r >= count]),
+        )
+        quiet = (
+            not resets
+            and not reach.immediates[i]
+            and not any(r < count for r in readers)
+            and not reach.crowds_met[i]
+        )
         image.set(record + at.F_QUIET, int(quiet))
-        certain = not crowds[0] and all(by_constants(self.net.transitions[k], self.capped) for k in reach.near_timed[i])
+        certain = not crowds[0] and all(
+            by_constants(self.net.transitions[k], self.capped) for k in reach.near_timed[i]
+        )
         image.set(record + at.F_CERTAIN, int(certain))
         image.set(record + at.F_GROUP, -1)
         if isinstance(t, Timed):
@@ -281,7 +343,13 @@ class _Compiler:
             image.words[offset : offset + len(numbers)] = numbers
             upto = word(row.upto if len(rows) > 1 else at.ALONE)
             leaf = begin + k * at.L_SIZE
-            image.words[leaf : leaf + at.L_SIZE] = [upto, kind, offset, len(numbers), int(row.discrete)]
+            image.words[leaf : leaf + at.L_SIZE] = [
+                upto,
+                kind,
+                offset,
+                len(numbers),
+                int(row.discrete),
+            ]
 
     def _coded(self, row: LeafRow) -> tuple[int, list[int]]:
         """Kind and parameter words of a leaf."""
@@ -291,8 +359,15 @@ class _Compiler:
             return kind, [word(x) for x in parameters]
         joint = self.clockwork.joint[distribution.row]
         if id(distribution.values) not in self.tables:
-            self.tables[id(distribution.values)] = self._block([word(float(v)) for v in distribution.values])
-        place = [joint.offset, joint.marks[distribution.column], len(distribution.values), self.tables[id(distribution.values)]]
+            self.tables[id(distribution.values)] = self._block(
+                [word(float(v)) for v in distribution.values]
+            )
+        place = [
+            joint.offset,
+            joint.marks[distribution.column],
+            len(distribution.values),
+            self.tables[id(distribution.values)],
+        ]
         return kinds.COLUMN, [word(float(row.leaf.scale)), word(float(row.leaf.shift)), *place]
 
     def _arcs(self, t: Transition, record: int) -> None:
@@ -301,20 +376,37 @@ class _Compiler:
             grouped.setdefault((KINDS[arc.kind], self.places[arc.place]), []).append(arc)
         constants = {key: _combined(key[0], arcs) for key, arcs in grouped.items()}
         change = _change(constants)
-        rows = [(kind, place, constants[kind, place], arcs) for (kind, place), arcs in grouped.items()]
-        capped = [p for kind, p in grouped if kind == at.OUTPUT and self.net.places[p].capacity is not None]
+        rows = [
+            (kind, place, constants[kind, place], arcs) for (kind, place), arcs in grouped.items()
+        ]
+        capped = [
+            p
+            for kind, p in grouped
+            if kind == at.OUTPUT and self.net.places[p].capacity is not None
+        ]
         if change is not None:
-            rows += [(at.LIMIT, p, max(0, (self.net.places[p].capacity or 0) - change[p] + 1), []) for p in capped]
+            rows += [
+                (at.LIMIT, p, max(0, (self.net.places[p].capacity or 0) - change[p] + 1), [])
+                for p in capped
+            ]
         self._arc_records(record, sorted(rows, key=lambda row: row[0]))
         self._enabling(t, record, [(kind, p, k) for kind, p, k, _ in rows if kind < at.FLUSH])
         self.image.set(record + at.F_BOUNDED, int(change is None and bool(capped)))
-        self.image.set(record + at.F_DELTA, at.NONE if change is None else self._listed_change(change))
+        self.image.set(
+            record + at.F_DELTA, at.NONE if change is None else self._listed_change(change)
+        )
 
-    def _enabling(self, t: Transition, record: int, read: Sequence[tuple[int, int, int | None]]) -> None:
-        """What decides on the enabling degree: one input, several constant conditions, or all of it has to be read."""
+    def _enabling(
+        self, t: Transition, record: int, read: Sequence[tuple[int, int, int | None]]
+    ) -> None:
+        """What decides on the enabling degree: one input, several constant conditions, or all of it
+        has to be read.
+        """
         image = self.image
         inputs = [(p, k) for kind, p, k in read if kind == at.INPUT and k]
-        bounds = [b for kind, p, k in read if k is not None and (b := _bound(kind, p, k)) is not None]
+        bounds = [
+            b for kind, p, k in read if k is not None and (b := _bound(kind, p, k)) is not None
+        ]
         if not by_constants(t, self.capped):
             image.set(record + at.F_ENABLING, at.GENERAL)
         elif len(inputs) == 1 and not bounds:
@@ -327,8 +419,16 @@ class _Compiler:
         i = (record - self.image.words[at.H_RECORDS]) // at.F_SIZE
         if i in self.memberships:
             image.set(record + at.F_MEMBER, image.listed(self.memberships[i]))
-            met = {self.places[self.dependencies.crowds[self.crowd_of[j]].place] for j in self.memberships[i]}
-            image.set(record + at.F_OWN, image.conditions([x for x in inputs if x[0] not in met], [x for x in bounds if x[0] not in met]))
+            met = {
+                self.places[self.dependencies.crowds[self.crowd_of[j]].place]
+                for j in self.memberships[i]
+            }
+            image.set(
+                record + at.F_OWN,
+                image.conditions(
+                    [x for x in inputs if x[0] not in met], [x for x in bounds if x[0] not in met]
+                ),
+            )
             self.needed.update(((i, p), _interval(p, inputs, bounds)) for p in met)
 
     def _is_timed(self, crowd: int) -> bool:
@@ -350,17 +450,31 @@ class _Compiler:
         for k, crowd in enumerate(self.dependencies.crowds):
             record, place = image.words[at.H_CROWD] + k * at.W_SIZE, self.places[crowd.place]
             found = {self.needed[t, place] for t in crowd.members}
-            gated = len(found) == 1 and not self._is_timed(k) and all(len(self.memberships[t]) == 1 for t in crowd.members)
+            gated = (
+                len(found) == 1
+                and not self._is_timed(k)
+                and all(len(self.memberships[t]) == 1 for t in crowd.members)
+            )
             image.words[record : record + at.W_SIZE] = [place, int(gated), *min(found)]
             for t in crowd.members if gated else ():
                 image.set(image.words[at.H_RECORDS] + t * at.F_SIZE + at.F_GATE, k + 1)
 
-    def _arc_records(self, record: int, rows: Sequence[tuple[int, int, int | None, Sequence[Arc]]]) -> None:
+    def _arc_records(
+        self, record: int, rows: Sequence[tuple[int, int, int | None, Sequence[Arc]]]
+    ) -> None:
         image = self.image
-        programs = [image.listed([self._program(a.multiplicity) for a in arcs]) if k is None else at.NONE for _, _, k, arcs in rows]
+        programs = [
+            image.listed([self._program(a.multiplicity) for a in arcs]) if k is None else at.NONE
+            for _, _, k, arcs in rows
+        ]
         begin = image.reserve(at.A_SIZE * len(rows))
         for i, (kind, place, k, _) in enumerate(rows):
-            image.words[begin + i * at.A_SIZE : begin + (i + 1) * at.A_SIZE] = [kind, place, -1 if k is None else k, programs[i]]
+            image.words[begin + i * at.A_SIZE : begin + (i + 1) * at.A_SIZE] = [
+                kind,
+                place,
+                -1 if k is None else k,
+                programs[i],
+            ]
         image.set(record + at.F_GROUPS_BEGIN, begin)
         image.set(record + at.F_GROUPS_END, begin + at.A_SIZE * len(rows))
         self.widest = max(self.widest, len(rows))
@@ -380,7 +494,9 @@ class _Compiler:
             self._quantity(record + at.G_SPEED, g.speed)
             self._quantity(record + at.G_SHARE, g.share)
             image.set_float(record + at.G_CAP, math.inf if g.cap is None else float(g.cap))
-            image.set(record + at.G_LINKS, image.listed([self.link_index[name] for name in g.links]))
+            image.set(
+                record + at.G_LINKS, image.listed([self.link_index[name] for name in g.links])
+            )
             image.set(record + at.G_MEMBERS, image.listed(g.members))
             image.set(record + at.G_COMPONENT, image.listed(linked[k]))
 
@@ -396,7 +512,9 @@ def _argument(op: at.Op, argument: float) -> int:
 
 
 def _change(constants: Mapping[tuple[int, int], int | None]) -> dict[int, int] | None:
-    """What a firing adds to each place it moves tokens of; None where it has to read the marking."""
+    """What a firing adds to each place it moves tokens of; None where it has to read the
+    marking.
+    """
     change: dict[int, int] = {}
     for (kind, place), k in constants.items():
         if kind == at.FLUSH or (kind in (at.INPUT, at.OUTPUT) and k is None):
@@ -418,7 +536,9 @@ def _combined(kind: int, arcs: Sequence[Arc]) -> int | None:
 
 
 def _bound(kind: int, place: int, k: int) -> tuple[int, int, int] | None:
-    """A test, an inhibitor or a capacity as the fewest and most tokens that a place may hold; None where it is no condition."""
+    """A test, an inhibitor or a capacity as the fewest and most tokens that a place may hold; None
+    where it is no condition.
+    """
     if kind == at.TEST and k > 0:
         return place, k, at.UNBOUNDED
     if kind == at.LIMIT or (kind == at.INHIBITOR and k > 0):
@@ -426,9 +546,14 @@ def _bound(kind: int, place: int, k: int) -> tuple[int, int, int] | None:
     return None
 
 
-def _interval(place: int, inputs: Sequence[tuple[int, int]], bounds: Sequence[tuple[int, int, int]]) -> tuple[int, int]:
+def _interval(
+    place: int, inputs: Sequence[tuple[int, int]], bounds: Sequence[tuple[int, int, int]]
+) -> tuple[int, int]:
     """The fewest and the most tokens of a place that meet the conditions on it."""
-    fewest = max([k for p, k in inputs if p == place] + [low for p, low, _ in bounds if p == place], default=0)
+    fewest = max(
+        [k for p, k in inputs if p == place] + [low for p, low, _ in bounds if p == place],
+        default=0,
+    )
     return fewest, min((high for p, _, high in bounds if p == place), default=at.UNBOUNDED)
 
 

@@ -1,9 +1,10 @@
 """Marking expressions as postfix programs for the kernels' one virtual machine.
 
-Programs run in double precision, the reference evaluator in rationals; so that a guard such as ``0.1 * #x == 0.3`` means the same in
-both, a program works on *scaled* numbers: every part with rational constants is kept as (integer) / (constant denominator), and
-the denominator is divided out once, at the end, or cancelled in a comparison. Integers below 2**53 are exact in a double, so
-the one division gives the correctly rounded value of the exact result.
+Programs run in double precision, the reference evaluator in rationals; so that a guard such as
+``0.1 * #x == 0.3`` means the same in both, a program works on *scaled* numbers: every part with
+rational constants is kept as (integer) / (constant denominator), and the denominator is divided out
+once, at the end, or cancelled in a comparison. Integers below 2**53 are exact in a double, so the
+one division gives the correctly rounded value of the exact result.
 """
 
 from __future__ import annotations
@@ -15,7 +16,18 @@ from fractions import Fraction
 
 from spn.core.compiled.layout import Op
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import Binary, BinaryOp, Call, Conditional, Function, Node, Number, Tokens, Unary, UnaryOp
+from spn.core.expr.nodes import (
+    Binary,
+    BinaryOp,
+    Call,
+    Conditional,
+    Function,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    UnaryOp,
+)
 
 EXACT = 2**53  # integers up to here are exact in a double
 
@@ -54,13 +66,16 @@ class Scaled:
 
 
 def program(node: Node, places: Mapping[str, int]) -> Code:
-    """The postfix code of an expression; ``places`` gives the index of each place. Its result is the value in double precision, nan where
-    the expression is undefined."""
+    """The postfix code of an expression; ``places`` gives the index of each place. Its result is
+    the value in double precision, nan where the expression is undefined.
+    """
     return _valued(_scaled(fold(node), places))
 
 
 def depth(code: Code) -> int:
-    """The words of stack that a program needs (an upper bound: both branches of a condition are counted)."""
+    """The words of stack that a program needs (an upper bound: both branches of a condition are
+    counted).
+    """
     height = highest = 0
     for op, _ in code:
         height += 1 if op in _PUSHES else -1 if op in _POPS else 0
@@ -127,7 +142,13 @@ def _number(v: Fraction | float) -> Scaled:
 
 
 def _branch(test: Code, then: Code, otherwise: Code) -> Code:
-    return (*test, (Op.JUMP_IF_ZERO, float(len(then) + 1)), *then, (Op.JUMP, float(len(otherwise))), *otherwise)
+    return (
+        *test,
+        (Op.JUMP_IF_ZERO, float(len(then) + 1)),
+        *then,
+        (Op.JUMP, float(len(otherwise))),
+        *otherwise,
+    )
 
 
 def _binary(op: BinaryOp, a: Scaled, b: Scaled) -> Scaled:
@@ -161,7 +182,12 @@ def _product(a: Scaled, b: Scaled) -> Scaled:
 
 def _quotient(a: Scaled, b: Scaled) -> Scaled:
     divisor = b.code[0][1] if len(b.code) == 1 and b.code[0][0] is Op.CONSTANT else 0.0
-    if divisor and divisor == int(divisor) and a.over * abs(int(divisor)) <= EXACT and b.over <= EXACT:
+    if (
+        divisor
+        and divisor == int(divisor)
+        and a.over * abs(int(divisor)) <= EXACT
+        and b.over <= EXACT
+    ):
         code = (*a.code, *_push(math.copysign(b.over, divisor)), (Op.MUL, 0.0))
         return Scaled(code, a.over * abs(int(divisor)))
     (left, right), _ = _aligned([a, b])
@@ -169,7 +195,9 @@ def _quotient(a: Scaled, b: Scaled) -> Scaled:
 
 
 def _power(a: Scaled, b: Scaled) -> Scaled:
-    exponent = b.code[0][1] if len(b.code) == 1 and b.over == 1 and b.code[0][0] is Op.CONSTANT else -1.0
+    exponent = (
+        b.code[0][1] if len(b.code) == 1 and b.over == 1 and b.code[0][0] is Op.CONSTANT else -1.0
+    )
     if 0 <= exponent <= 64 and exponent == int(exponent) and a.over ** int(exponent) <= EXACT:
         return Scaled((*a.code, *b.code, (Op.POW, 0.0)), a.over ** int(exponent))
     return Scaled((*_valued(a), *_valued(b), (Op.POW, 0.0)))

@@ -1,7 +1,9 @@
-"""Acyclic phase-type distributions in canonical form: a chain of phases, entered anywhere, left at its end.
+"""Acyclic phase-type distributions in canonical form: a chain of phases, entered anywhere, left at
+its end.
 
-Every acyclic phase-type distribution has this form with ascending rates (A. Cumani, Microelectron. Reliab. 22 (1982) 583,
-doi:10.1016/0026-2714(82)90033-6). It is no family of the language: approximations of other distributions are made of it.
+Every acyclic phase-type distribution has this form with ascending rates (A. Cumani, Microelectron.
+Reliab. 22 (1982) 583, doi:10.1016/0026-2714(82)90033-6). It is no family of the language:
+approximations of other distributions are made of it.
 """
 
 from __future__ import annotations
@@ -19,16 +21,25 @@ from spn.core.distributions.random import Source
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Acyclic(Distribution):
-    """Phase i is the first with probability ``alpha[i]``, is left at ``rates[i]`` for phase i + 1, and the last ends the distribution."""
+    """Phase i is the first with probability ``alpha[i]``, is left at ``rates[i]`` for phase i + 1,
+    and the last ends the distribution.
+    """
 
     alpha: tuple[float, ...]
     rates: tuple[float, ...]
     family: ClassVar[str] = "acyclic"
 
     def __post_init__(self) -> None:
-        assign(self, alpha=probabilities("alpha", self.alpha), rates=tuple(positive("a rate", r) for r in self.rates))
+        assign(
+            self,
+            alpha=probabilities("alpha", self.alpha),
+            rates=tuple(positive("a rate", r) for r in self.rates),
+        )
         if len(self.alpha) != len(self.rates):
-            raise ValueError(f"alpha and rates must be of one length, not {len(self.alpha)} and {len(self.rates)}")
+            raise ValueError(
+                f"alpha and rates must be of one length, not {len(self.alpha)} and "
+                f"{len(self.rates)}"
+            )
 
     def _moments(self) -> tuple[float, float]:
         """Of the time left from each phase, mixed: the mean and the second moment."""
@@ -49,7 +60,8 @@ class Acyclic(Distribution):
         """By uniformisation: the phases at the steps of a Poisson process of the fastest rate."""
         from scipy.special import pdtrc
 
-        return self._summed(x, lambda k, m: np.asarray(pdtrc(k, m)))  # so many events have happened by then
+        # so many events have happened by then
+        return self._summed(x, lambda k, m: np.asarray(pdtrc(k, m)))
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import pdtr
@@ -58,7 +70,9 @@ class Acyclic(Distribution):
         return np.where(flat <= 0, 1.0, self._summed(x, lambda k, m: np.asarray(pdtr(k, m))))
 
     def _summed(self, x: Floats | float, weight: Callable[[float, Floats], Floats]) -> Floats:
-        """The sum over k of P(the k-th event ends the distribution) times ``weight(k - 1, mean number of events)``."""
+        """The sum over k of P(the k-th event ends the distribution) times ``weight(k - 1, mean
+        number of events)``.
+        """
         flat = np.maximum(np.ravel(np.asarray(x, dtype=float)), 0.0)
         fastest = max(self.rates)
         stay = 1 - np.array(self.rates) / fastest
@@ -88,11 +102,16 @@ class Acyclic(Distribution):
 
     def phase_type(self) -> PhaseType:
         n = len(self.rates)
-        rows = (tuple(-r if j == i else r if j == i + 1 else 0.0 for j in range(n)) for i, r in enumerate(self.rates))
+        rows = (
+            tuple(-r if j == i else r if j == i + 1 else 0.0 for j in range(n))
+            for i, r in enumerate(self.rates)
+        )
         return PhaseType(alpha=self.alpha, generator=tuple(rows))
 
     def spelling(self, style: Style) -> str:
-        return spell("acyclic", style, ("alpha", self.alpha, Role.NUMBER), ("rates", self.rates, Role.RATE))
+        return spell(
+            "acyclic", style, ("alpha", self.alpha, Role.NUMBER), ("rates", self.rates, Role.RATE)
+        )
 
 
 def _steps(mean: float) -> int:

@@ -9,7 +9,19 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import ZERO, Distribution, Floats, Style
-from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, finite, not_negative, positive, scalar, spell
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Given,
+    Parameter,
+    Role,
+    assign,
+    finite,
+    not_negative,
+    positive,
+    scalar,
+    spell,
+)
 from spn.core.distributions.random import Source
 
 LEAST = 0.02  # shapes below it put all but rounding on the two ends
@@ -18,7 +30,9 @@ LEAST = 0.02  # shapes below it put all but rounding on the two ends
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Beta(Distribution):
     """low + (high - low) * B, B on [0, 1] with density proportional to x^(alpha-1) (1-x)^(beta-1).
-    Draw: g = standard_gamma(alpha), h = standard_gamma(beta), B = g / (g + h); both again should both be 0."""
+    Draw: g = standard_gamma(alpha), h = standard_gamma(beta), B = g / (g + h); both again should
+    both be 0.
+    """
 
     alpha: float
     beta: float
@@ -29,7 +43,10 @@ class Beta(Distribution):
     def __post_init__(self) -> None:
         alpha, beta = positive("alpha", self.alpha), positive("beta", self.beta)
         if min(alpha, beta) < LEAST:
-            raise ValueError(f"alpha and beta must be at least {LEAST:g}; a distribution on the two ends is mix(p: det(low), q: det(high))")
+            raise ValueError(
+                f"alpha and beta must be at least {LEAST:g}; a distribution on the two ends is "
+                "mix(p: det(low), q: det(high))"
+            )
         low, high = not_negative("low", self.low), finite("high", self.high)
         if high <= low:
             raise ValueError(f"beta needs low < high, but {low:g} is not below {high:g}")
@@ -70,7 +87,13 @@ class Beta(Distribution):
 
     def spelling(self, style: Style) -> str:
         bounds = tuple((n, getattr(self, n), Role.WORK) for n in ("low", "high"))
-        return spell("beta", style, ("alpha", self.alpha, Role.NUMBER), ("beta", self.beta, Role.NUMBER), *bounds)
+        return spell(
+            "beta",
+            style,
+            ("alpha", self.alpha, Role.NUMBER),
+            ("beta", self.beta, Role.NUMBER),
+            *bounds,
+        )
 
 
 def _build(given: Given) -> Beta:

@@ -16,7 +16,9 @@ from spn.core.expr.nodes import Exact
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deterministic(Distribution):
-    """Always ``value`` >= 0, kept exact, so that delays add up to equal sums. A draw takes nothing from the generator."""
+    """Always ``value`` >= 0, kept exact, so that delays add up to equal sums. A draw takes nothing
+    from the generator.
+    """
 
     value: Exact
     family: ClassVar[str] = "det"

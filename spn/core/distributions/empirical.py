@@ -13,7 +13,20 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import FULL, Distribution, Floats, Style
-from spn.core.distributions.family import Family, Form, Given, Parameter, Role, Shape, assign, finite, not_negative, spell, vector, written
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Given,
+    Parameter,
+    Role,
+    Shape,
+    assign,
+    finite,
+    not_negative,
+    spell,
+    vector,
+    written,
+)
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
 
@@ -22,8 +35,10 @@ SHOWN = 6  # values that a short description lists
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Empirical(Distribution):
-    """One of ``values`` (kept exact, sorted, equal ones merged) with probability in proportion to ``weights`` (all 1 if none are given;
-    they are kept as probabilities). Draw: random() picks by the running sums of the weights."""
+    """One of ``values`` (kept exact, sorted, equal ones merged) with probability in proportion to
+    ``weights`` (all 1 if none are given; they are kept as probabilities). Draw: random() picks by
+    the running sums of the weights.
+    """
 
     values: tuple[Exact, ...]
     weights: tuple[float, ...] = ()
@@ -37,25 +52,38 @@ class Empirical(Distribution):
             raise ValueError("the weights of empirical sum to 0")
         kept = {v: w for v, w in merged.items() if w > 0}
         sums = [s / total for s in accumulate(kept.values())]
-        assign(self, values=tuple(kept), weights=tuple(w / total for w in kept.values()), sums=(*sums[:-1], 1.0))
+        assign(
+            self,
+            values=tuple(kept),
+            weights=tuple(w / total for w in kept.values()),
+            sums=(*sums[:-1], 1.0),
+        )
 
     def mean(self) -> float:
         return math.fsum(w * float(v) for v, w in zip(self.values, self.weights, strict=True))
 
     def variance(self) -> float:
         mean = self.mean()
-        return math.fsum(w * (float(v) - mean) ** 2 for v, w in zip(self.values, self.weights, strict=True))
+        return math.fsum(
+            w * (float(v) - mean) ** 2 for v, w in zip(self.values, self.weights, strict=True)
+        )
 
     def cdf(self, x: Floats | float) -> Floats:
-        return np.concatenate(([0.0], self.sums))[np.searchsorted(self._floats(), np.asarray(x, dtype=float), side="right")]
+        return np.concatenate(([0.0], self.sums))[
+            np.searchsorted(self._floats(), np.asarray(x, dtype=float), side="right")
+        ]
 
     def survival(self, x: Floats | float) -> Floats:
         above = np.append(np.cumsum(self.weights[::-1])[::-1], 0.0)
         above[0] = 1.0
-        return np.asarray(above[np.searchsorted(self._floats(), np.asarray(x, dtype=float), side="right")])
+        return np.asarray(
+            above[np.searchsorted(self._floats(), np.asarray(x, dtype=float), side="right")]
+        )
 
     def quantile(self, p: Floats | float) -> Floats:
-        return np.asarray(self._floats()[np.searchsorted(self.sums, np.asarray(p, dtype=float), side="left")])
+        return np.asarray(
+            self._floats()[np.searchsorted(self.sums, np.asarray(p, dtype=float), side="left")]
+        )
 
     def draw(self, rng: Source) -> float:
         return float(self.values[bisect_right(self.sums, rng.random())])
@@ -84,14 +112,18 @@ def _merged(values: Sequence[Exact], weights: Sequence[float]) -> dict[Exact, fl
     if weights and len(weights) != len(values):
         raise ValueError(f"empirical has {len(values)} values but {len(weights)} weights")
     merged: dict[Exact, float] = {}
-    for value, weight in sorted(zip(values, weights or repeat(1.0), strict=False), key=lambda pair: float(pair[0])):
+    for value, weight in sorted(
+        zip(values, weights or repeat(1.0), strict=False), key=lambda pair: float(pair[0])
+    ):
         not_negative("a value of empirical", value)
         merged[value] = merged.get(value, 0.0) + not_negative("a weight", weight)
     return merged
 
 
 def _build(given: Given) -> Empirical:
-    weights = tuple(finite("a weight", w) for w in vector(given, "weights")) if "weights" in given else ()
+    weights = (
+        tuple(finite("a weight", w) for w in vector(given, "weights")) if "weights" in given else ()
+    )
     return Empirical(values=vector(given, "values"), weights=weights)
 
 

@@ -9,7 +9,17 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
-from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, positive, scalar, spell
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Given,
+    Parameter,
+    Role,
+    assign,
+    positive,
+    scalar,
+    spell,
+)
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
 
@@ -18,7 +28,9 @@ MAX_PHASES = 2000  # a dense generator beyond this many phases serves no solver
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Erlang(Distribution):
-    """The sum of ``k`` exponentials of one ``rate``; mean k / rate. Draw: standard_gamma(k) / rate."""
+    """The sum of ``k`` exponentials of one ``rate``; mean k / rate. Draw: standard_gamma(k) /
+    rate.
+    """
 
     k: int
     rate: float
@@ -41,7 +53,9 @@ class Erlang(Distribution):
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import gammaincc
 
-        return np.asarray(gammaincc(self.k, np.maximum(np.asarray(x, dtype=float), 0.0) * self.rate))
+        return np.asarray(
+            gammaincc(self.k, np.maximum(np.asarray(x, dtype=float), 0.0) * self.rate)
+        )
 
     def quantile(self, p: Floats | float) -> Floats:
         from scipy.special import gammaincinv
@@ -69,7 +83,9 @@ def stage_count(k: Exact | int) -> int:
 
 def stages(k: int, rate: float) -> PhaseType:
     """The chain of k phases, each left at ``rate``."""
-    rows = (tuple(-rate if j == i else rate if j == i + 1 else 0.0 for j in range(k)) for i in range(k))
+    rows = (
+        tuple(-rate if j == i else rate if j == i + 1 else 0.0 for j in range(k)) for i in range(k)
+    )
     return PhaseType(alpha=(1.0,) + (0.0,) * (k - 1), generator=tuple(rows))
 
 
@@ -83,12 +99,15 @@ _K = Parameter(name="k", positional=True, whole=True)
 FAMILY = Family(
     name="erlang",
     distribution=Erlang,
-    summary="sum of k exponential stages of one rate; mean= is that of the sum, rate= that of one stage",
+    summary="sum of k exponential stages of one rate; mean= is that of the sum, rate= that of "
+    "one stage",
     forms=(
         Form(parameters=(_K, Parameter(name="mean", role=Role.WORK)), build=_by_mean),
         Form(
             parameters=(_K, Parameter(name="rate", role=Role.RATE)),
-            build=lambda given: Erlang(k=stage_count(scalar(given, "k")), rate=positive("rate", scalar(given, "rate"))),
+            build=lambda given: Erlang(
+                k=stage_count(scalar(given, "k")), rate=positive("rate", scalar(given, "rate"))
+            ),
         ),
     ),
 )

@@ -9,7 +9,16 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
-from spn.core.distributions.family import Family, Form, Parameter, Role, assign, positive, scalar, spell
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Parameter,
+    Role,
+    assign,
+    positive,
+    scalar,
+    spell,
+)
 from spn.core.distributions.random import Source
 
 

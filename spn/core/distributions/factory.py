@@ -1,4 +1,6 @@
-"""Distributions by name, for Python users: the same families and parameters as in the model language."""
+"""Distributions by name, for Python users: the same families and parameters as in the model
+language.
+"""
 
 from __future__ import annotations
 
@@ -14,27 +16,43 @@ from spn.core.expr.nodes import exact
 
 
 def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
-    """A distribution of a family of the language, in base units: ``distribution("erlang", 4, mean=0.012)``, ``distribution("lognormal", mean=0.18, cv=0.08)``,
-    ``distribution("hyperexp", probs=[0.3, 0.7], rates=[1, 5])``. A :class:`ModelError` says what is wrong and lists the parameters."""
+    """A distribution of a family of the language, in base units: ``distribution("erlang", 4,
+    mean=0.012)``, ``distribution("lognormal", mean=0.18, cv=0.08)``, ``distribution("hyperexp",
+    probs=[0.3, 0.7], rates=[1, 5])``. A :class:`ModelError` says what is wrong and lists the
+    parameters.
+    """
     if not isinstance(family, str):
-        raise TypeError(f"the family of a distribution is given by its name, as in distribution('exp', mean=1), not by {family!r}")
+        raise TypeError(
+            "the family of a distribution is given by its name, as in distribution('exp', "
+            f"mean=1), not by {family!r}"
+        )
     known = FAMILIES.get(family)
     if known is None:
         near = closest_match(family, FAMILIES)
         hint = f"did you mean {near}?" if near else f"there are {', '.join(sorted(FAMILIES))}"
-        raise make_error(ModelError, "E0203", f"no family of distributions is called {family}", help=hint)
+        raise make_error(
+            ModelError, "E0203", f"no family of distributions is called {family}", help=hint
+        )
     try:
         given = {name: _argument(v) for name, v in _named(known, positional, named).items()}
         return known.build(given)
     except (TypeError, ValueError) as error:
-        raise make_error(ModelError, "E0401", f"{family}: {error}", help=f"write {known.signatures()}") from None
+        raise make_error(
+            ModelError, "E0401", f"{family}: {error}", help=f"write {known.signatures()}"
+        ) from None
 
 
 def _named(family: Family, positional: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any]:
-    """All arguments by name: the positional ones take the names of the first form that has them and the named ones."""
+    """All arguments by name: the positional ones take the names of the first form that has them and
+    the named ones.
+    """
     for form in family.forms:
         names = [p.name for p in form.parameters if p.positional][: len(positional)]
-        if len(names) == len(positional) and not set(names) & set(named) and form.takes(frozenset([*names, *named])):
+        if (
+            len(names) == len(positional)
+            and not set(names) & set(named)
+            and form.takes(frozenset([*names, *named]))
+        ):
             return {**dict(zip(names, positional, strict=True)), **named}
     given = [*(repr(v) for v in positional), *(f"{k}=" for k in named)]
     raise ValueError(f"none of its forms takes ({', '.join(given)})")

@@ -1,8 +1,9 @@
 """The table of families: every distribution by the name that the language gives it.
 
-``FAMILIES`` holds the families with parameters. The distributions made of other distributions have a grammar of their own in the language
-(``mix(0.9: a, 0.1: b)``, ``shift(d, by)``, ``scale(d, by)``) and are built by their constructors: :class:`Mixture`, :class:`Shifted`,
-:class:`Scaled`. All constructors check their values and raise ValueError with a text for people.
+``FAMILIES`` holds the families with parameters. The distributions made of other distributions have
+a grammar of their own in the language (``mix(0.9: a, 0.1: b)``, ``shift(d, by)``, ``scale(d, by)``)
+and are built by their constructors: :class:`Mixture`, :class:`Shifted`, :class:`Scaled`. All
+constructors check their values and raise ValueError with a text for people.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
-"""What the model language must know of a family: its name, its alternative parameter lists, and how to build the distribution.
+"""What the model language must know of a family: its name, its alternative parameter lists, and how
+to build the distribution.
 
-A :class:`Family` has one or more :class:`Form`; the parameter names given decide which one is meant. Parameters are checked twice: here
-for their names, and in the distribution's constructor for their values. Both raise :class:`ValueError` with a text for people.
+A :class:`Family` has one or more :class:`Form`; the parameter names given decide which one is
+meant. Parameters are checked twice: here for their names, and in the distribution's constructor for
+their values. Both raise :class:`ValueError` with a text for people.
 """
 
 from __future__ import annotations
@@ -24,7 +26,9 @@ Given = Mapping[str, Argument]
 
 
 class Role(StrEnum):
-    """What a parameter measures, relative to the unit of the work (time, or bytes for a transfer)."""
+    """What a parameter measures, relative to the unit of the work (time, or bytes for a
+    transfer).
+    """
 
     WORK = "work"  # a time or a size
     RATE = "rate"  # 1 / work
@@ -40,7 +44,9 @@ class Shape(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parameter:
-    """One parameter of a form. ``positional``: may be given without its name, in the order of the form; ``whole``: an integer."""
+    """One parameter of a form. ``positional``: may be given without its name, in the order of the
+    form; ``whole``: an integer.
+    """
 
     name: str
     role: Role = Role.NUMBER
@@ -52,7 +58,9 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Form:
-    """One parametrisation. ``build`` takes the parameters by name, in base units, and raises ValueError for values out of range."""
+    """One parametrisation. ``build`` takes the parameters by name, in base units, and raises
+    ValueError for values out of range.
+    """
 
     parameters: tuple[Parameter, ...]
     build: Callable[[Given], Distribution]
@@ -68,7 +76,9 @@ class Form:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Family:
-    """A family of distributions under the name that the language gives it; ``summary`` is one line for documentation."""
+    """A family of distributions under the name that the language gives it; ``summary`` is one line
+    for documentation.
+    """
 
     name: str
     distribution: type[Distribution]
@@ -106,7 +116,8 @@ class Family:
 def is_extreme(value: Exact) -> bool:
     """Whether a finite, non-zero number is outside the supported range of magnitudes."""
     size = max(value, -value)
-    return 0 < size < 0.999 / MAX_MAGNITUDE or 1.001 * MAX_MAGNITUDE < size < math.inf  # with room for rounding
+    # with room for rounding
+    return 0 < size < 0.999 / MAX_MAGNITUDE or 1.001 * MAX_MAGNITUDE < size < math.inf
 
 
 def _check_magnitude(name: str, value: Argument) -> None:
@@ -182,7 +193,9 @@ def not_negative(name: str, value: Exact) -> float:
 
 
 def spread(name: str, value: Exact) -> float:
-    """A coefficient of variation or standard deviation: positive, for without spread the distribution is a constant."""
+    """A coefficient of variation or standard deviation: positive, for without spread the
+    distribution is a constant.
+    """
     if value == 0:
         raise ValueError(f"{name} is 0: a constant is det(value)")
     return positive(name, value)
@@ -232,7 +245,9 @@ def written(value: object, role: Role, style: Style) -> str:
 
 
 def digits(value: Exact | int, count: int) -> str:
-    """The decimal text of a number; the shortest that reads back the same float where ``count`` is ``FULL``."""
+    """The decimal text of a number; the shortest that reads back the same float where ``count`` is
+    ``FULL``.
+    """
     text = repr(float(value)) if count >= FULL else format(float(value), f".{count}g")
     text = re.sub(r"e\+?(-?)0*(\d)", r"e\1\2", text)
     return text[:-2] if text.endswith(".0") else text

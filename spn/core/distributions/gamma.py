@@ -10,13 +10,26 @@ import numpy as np
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.erlang import MAX_PHASES, stages
-from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, positive, scalar, spell, spread
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Given,
+    Parameter,
+    Role,
+    assign,
+    positive,
+    scalar,
+    spell,
+    spread,
+)
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gamma(Distribution):
-    """Density proportional to x^(shape-1) exp(-x/scale); mean shape * scale. Draw: standard_gamma(shape) * scale."""
+    """Density proportional to x^(shape-1) exp(-x/scale); mean shape * scale. Draw:
+    standard_gamma(shape) * scale.
+    """
 
     shape: float
     scale: float
@@ -34,12 +47,16 @@ class Gamma(Distribution):
     def cdf(self, x: Floats | float) -> Floats:
         from scipy.special import gammainc
 
-        return np.asarray(gammainc(self.shape, np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale))
+        return np.asarray(
+            gammainc(self.shape, np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale)
+        )
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import gammaincc
 
-        return np.asarray(gammaincc(self.shape, np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale))
+        return np.asarray(
+            gammaincc(self.shape, np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale)
+        )
 
     def quantile(self, p: Floats | float) -> Floats:
         from scipy.special import gammaincinv
@@ -51,13 +68,19 @@ class Gamma(Distribution):
 
     def phase_type(self) -> PhaseType | None:
         """Erlang's stages where the shape is an integer."""
-        return stages(int(self.shape), 1 / self.scale) if self.shape == int(self.shape) and self.shape <= MAX_PHASES else None
+        return (
+            stages(int(self.shape), 1 / self.scale)
+            if self.shape == int(self.shape) and self.shape <= MAX_PHASES
+            else None
+        )
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
         return kinds.GAMMA, (self.shape, self.scale)
 
     def spelling(self, style: Style) -> str:
-        return spell("gamma", style, ("mean", self.mean(), Role.WORK), ("cv", self.cv(), Role.NUMBER))
+        return spell(
+            "gamma", style, ("mean", self.mean(), Role.WORK), ("cv", self.cv(), Role.NUMBER)
+        )
 
 
 def by_moments(given: Given) -> Gamma:
@@ -70,10 +93,16 @@ FAMILY = Family(
     distribution=Gamma,
     summary="gamma, by mean and coefficient of variation or by shape and scale",
     forms=(
-        Form(parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")), build=by_moments),
+        Form(
+            parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")),
+            build=by_moments,
+        ),
         Form(
             parameters=(Parameter(name="shape"), Parameter(name="scale", role=Role.WORK)),
-            build=lambda given: Gamma(shape=positive("shape", scalar(given, "shape")), scale=positive("scale", scalar(given, "scale"))),
+            build=lambda given: Gamma(
+                shape=positive("shape", scalar(given, "shape")),
+                scale=positive("scale", scalar(given, "scale")),
+            ),
         ),
     ),
 )

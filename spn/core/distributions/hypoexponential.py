@@ -9,7 +9,18 @@ from typing import ClassVar
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.deterministic import Deterministic
-from spn.core.distributions.family import Family, Form, Given, Parameter, Role, Shape, assign, positive, spell, vector
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Given,
+    Parameter,
+    Role,
+    Shape,
+    assign,
+    positive,
+    spell,
+    vector,
+)
 from spn.core.distributions.hyperexponential import positive_rates
 from spn.core.distributions.inversion import unbounded
 from spn.core.distributions.markovian import absorbed, alive
@@ -18,7 +29,9 @@ from spn.core.distributions.random import Source
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HypoExponential(Distribution):
-    """The sum of independent exponentials of the given ``rates``. Draw: standard_exponential() / rate for each in order, added up."""
+    """The sum of independent exponentials of the given ``rates``. Draw: standard_exponential() /
+    rate for each in order, added up.
+    """
 
     rates: tuple[float, ...]
     family: ClassVar[str] = "hypoexp"
@@ -49,7 +62,10 @@ class HypoExponential(Distribution):
 
     def phase_type(self) -> PhaseType:
         n, r = len(self.rates), self.rates
-        rows = (tuple(-r[i] if j == i else r[i] if j == i + 1 else 0.0 for j in range(n)) for i in range(n))
+        rows = (
+            tuple(-r[i] if j == i else r[i] if j == i + 1 else 0.0 for j in range(n))
+            for i in range(n)
+        )
         return PhaseType(alpha=(1.0,) + (0.0,) * (n - 1), generator=tuple(rows))
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
@@ -75,6 +91,8 @@ FAMILY = Family(
             parameters=(Parameter(name="rates", role=Role.RATE, shape=Shape.LIST),),
             build=lambda given: HypoExponential(rates=positive_rates(vector(given, "rates"))),
         ),
-        Form(parameters=(Parameter(name="means", role=Role.WORK, shape=Shape.LIST),), build=_by_means),
+        Form(
+            parameters=(Parameter(name="means", role=Role.WORK, shape=Shape.LIST),), build=_by_means
+        ),
     ),
 )

@@ -9,11 +9,17 @@ import numpy as np
 from spn.core.distributions.base import Floats
 
 
-def invert(cdf: Callable[[Floats], Floats], p: Floats | float, low: Floats | float = 0.0, high: Floats | float = np.inf) -> Floats:
-    """The smallest double x in (low, high] with cdf(x) >= p, elementwise, to the last bit of ``cdf``.
+def invert(
+    cdf: Callable[[Floats], Floats],
+    p: Floats | float,
+    low: Floats | float = 0.0,
+    high: Floats | float = np.inf,
+) -> Floats:
+    """The smallest double x in (low, high] with cdf(x) >= p, elementwise, to the last bit of
+    ``cdf``.
 
-    Bisects the bit patterns, whose order is that of the non-negative doubles: 63 evaluations whatever the scale. Where no double
-    will do, ``high``.
+    Bisects the bit patterns, whose order is that of the non-negative doubles: 63 evaluations
+    whatever the scale. Where no double will do, ``high``.
     """
     wanted = np.ravel(np.asarray(p, dtype=float))
     below = np.broadcast_to(np.asarray(low, dtype=float), wanted.shape).copy().view(np.int64)

@@ -1,9 +1,11 @@
 # mypy: disable-error-code="no-any-return"
-"""The simulators' stream of random numbers and the draws of leaf distributions, compiled: equal draw for draw to :class:`spn.core.distributions.random.Random` and
+"""The simulators' stream of random numbers and the draws of leaf distributions, compiled: equal
+draw for draw to :class:`spn.core.distributions.random.Random` and
 :meth:`spn.core.distributions.base.Distribution.draw`.
 
-``d`` is the address of a stream: the four words of its state. ``p`` is the address of what :func:`spn.core.distributions.leaves.encode` made of a leaf:
-scale, shift, then the parameters of the family. Each branch draws in the very order of the family's own ``draw``.
+``d`` is the address of a stream: the four words of its state. ``p`` is the address of what
+:func:`spn.core.distributions.leaves.encode` made of a leaf: scale, shift, then the parameters of
+the family. Each branch draws in the very order of the family's own ``draw``.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ WIDTHS, ACCEPT, HEIGHTS = (np.array(t) for t in tables())
 NORMAL_WIDTHS, NORMAL_ACCEPT, NORMAL_HEIGHTS = (np.array(t) for t in normal_tables())
 
 
-# --- the stream -----------------------------------------------------------------------------------------------------------
+# --- the stream -----------------------------------------------------------------------------------
 
 
 @inlined
@@ -99,7 +101,11 @@ def exponential(d: int) -> float:
 def _normal_edge(d: int, layer: int, x: float) -> float:
     if layer > 0:
         low = NORMAL_HEIGHTS[layer]
-        return x if (NORMAL_HEIGHTS[layer - 1] - low) * uniform(d) + low < math.exp(-0.5 * x * x) else -1.0
+        return (
+            x
+            if (NORMAL_HEIGHTS[layer - 1] - low) * uniform(d) + low < math.exp(-0.5 * x * x)
+            else -1.0
+        )
     while True:
         x = exponential(d) / NORMAL_TAIL
         if 2.0 * exponential(d) > x * x:
@@ -134,7 +140,9 @@ def gamma_above_one(d: int, shape: float) -> float:
         v = v * v * v
         u = 1.0 - uniform(d)
         square = x * x
-        if u < 1.0 - 0.0331 * (square * square) or math.log(u) < 0.5 * square + a * (1.0 - v + math.log(v)):
+        if u < 1.0 - 0.0331 * (square * square) or math.log(u) < 0.5 * square + a * (
+            1.0 - v + math.log(v)
+        ):
             return a * v
 
 
@@ -149,7 +157,7 @@ def gamma(d: int, shape: float) -> float:
     return drawn * math.exp(-exponential(d) / shape)
 
 
-# --- distributions -----------------------------------------------------------------------------------------------------------------
+# --- distributions --------------------------------------------------------------------------------
 
 
 @helper
@@ -206,8 +214,9 @@ def beta(p: int, d: int) -> float:
 
 @helper
 def recorded(d: int) -> float:
-    """The next of a list of values, where the stream is (its address, how many are used, how many there are, whether more were asked for);
-    beyond its end the last one, and a mark."""
+    """The next of a list of values, where the stream is (its address, how many are used, how many
+    there are, whether more were asked for); beyond its end the last one, and a mark.
+    """
     i = geti(d, 1)
     n = geti(d, 2)
     if i >= n:
@@ -225,7 +234,9 @@ def draw(kind: int, p: int, count: int, d: int) -> float:
 
 @inlined
 def draw_base(kind: int, p: int, count: int, d: int) -> float:
-    """One value of the family itself, its ``count`` parameters at ``p``: the commonest families, and the others by a call."""
+    """One value of the family itself, its ``count`` parameters at ``p``: the commonest families,
+    and the others by a call.
+    """
     if kind == EXPONENTIAL:
         return exponential(d) / getf(p, 0)
     if kind == LOGNORMAL:
@@ -273,12 +284,14 @@ def draw_other(kind: int, p: int, count: int, d: int) -> float:
     return getf(p, 0)  # DETERMINISTIC
 
 
-# --- entry points that take arrays: for tests ------------------------------------------------------------------------------
+# --- entry points that take arrays: for tests -----------------------------------------------------
 
 
 @kernel
 def draws_of(kind: int, parameters: Floats, words: Ints, out: Floats) -> None:
-    """Fill ``out`` with values of an encoded leaf, drawn from the stream whose state is ``words``."""
+    """Fill ``out`` with values of an encoded leaf, drawn from the stream whose state is
+    ``words``.
+    """
     d = words.ctypes.data
     p = parameters.ctypes.data
     for i in range(len(out)):

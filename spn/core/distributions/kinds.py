@@ -1,4 +1,6 @@
-"""Numbers by which kernels know the leaf families. Append only: compiled kernels are cached, and the cache does not watch this file."""
+"""Numbers by which kernels know the leaf families. Append only: compiled kernels are cached, and
+the cache does not watch this file.
+"""
 
 from __future__ import annotations
 
@@ -19,4 +21,5 @@ BETA = 13
 EMPIRICAL = 14
 ERLANG = 15
 RECORDED = 16  # no family: works drawn before, in the place of a stream (spn.simulation.recorded)
-COLUMN = 17  # no family: a column of a row that several transitions share (spn.core.distributions.joint)
+# no family: a column of a row that several transitions share (spn.core.distributions.joint)
+COLUMN = 17

@@ -1,7 +1,7 @@
 """Every distribution flattened to a mixture of affine leaf distributions.
 
-Mixtures, shifts and scalings, however nested, vanish: what is left is a choice between ``shift + scale * X``, X of a family of its own.
-A constant takes shift and scale into its (exact) value.
+Mixtures, shifts and scalings, however nested, vanish: what is left is a choice between ``shift +
+scale * X``, X of a family of its own. A constant takes shift and scale into its (exact) value.
 """
 
 from __future__ import annotations
@@ -21,7 +21,9 @@ ONE, ZERO = Fraction(1), Fraction(0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Leaf:
-    """With probability ``prob`` the value is ``shift + scale * X``, X drawn from ``distribution``."""
+    """With probability ``prob`` the value is ``shift + scale * X``, X drawn from
+    ``distribution``.
+    """
 
     prob: float
     scale: Exact = ONE
@@ -30,7 +32,9 @@ class Leaf:
 
 
 def leaves(distribution: Distribution) -> tuple[Leaf, ...]:
-    """The leaves in the order written, their probabilities summing to 1; those of probability 0 are left out."""
+    """The leaves in the order written, their probabilities summing to 1; those of probability 0 are
+    left out.
+    """
     return tuple(_flatten(Leaf(prob=1.0, distribution=distribution)))
 
 
@@ -41,29 +45,47 @@ def _flatten(leaf: Leaf) -> list[Leaf]:
     flat = []
     for prob, scale, shift, distribution in components:
         if prob > 0:
-            flat += _flatten(Leaf(prob=leaf.prob * prob, scale=leaf.scale * scale, shift=leaf.shift + leaf.scale * shift, distribution=distribution))
+            flat += _flatten(
+                Leaf(
+                    prob=leaf.prob * prob,
+                    scale=leaf.scale * scale,
+                    shift=leaf.shift + leaf.scale * shift,
+                    distribution=distribution,
+                )
+            )
     return flat
 
 
 def _folded(leaf: Leaf) -> Leaf:
     if isinstance(leaf.distribution, Deterministic):
-        return Leaf(prob=leaf.prob, distribution=Deterministic(value=leaf.shift + leaf.scale * leaf.distribution.value))
+        return Leaf(
+            prob=leaf.prob,
+            distribution=Deterministic(value=leaf.shift + leaf.scale * leaf.distribution.value),
+        )
     return leaf
 
 
 def encode(leaf: Leaf) -> tuple[int, tuple[float, ...]]:
-    """Kind (:mod:`spn.core.distributions.kinds`) and parameters for :func:`spn.core.distributions.kernels.draw`, which draws the whole leaf: the first two
-    parameters are its scale and shift."""
+    """Kind (:mod:`spn.core.distributions.kinds`) and parameters for
+    :func:`spn.core.distributions.kernels.draw`, which draws the whole leaf: the first two
+    parameters are its scale and shift.
+    """
     kind, parameters = leaf.distribution.encoded()
     return kind, (float(leaf.scale), float(leaf.shift), *parameters)
 
 
 def draw(choice: Sequence[Leaf], rng: Source) -> float:
-    """One value: random() picks the leaf where there are several, then the leaf's own draw, times scale, plus shift."""
+    """One value: random() picks the leaf where there are several, then the leaf's own draw, times
+    scale, plus shift.
+    """
     leaf = choice[0]
     if len(choice) > 1:
         u = rng.random()
-        leaf = next(candidate for candidate, s in zip(choice, cumulative([c.prob for c in choice]), strict=True) if u < s)
+        leaf = next(
+            candidate
+            for candidate, s in zip(choice, cumulative([c.prob for c in choice]), strict=True)
+            if u < s
+        )
     return draw_leaf(leaf, rng)
 
 

@@ -10,7 +10,19 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, Style
-from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, finite, positive, scalar, spell, spread
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Given,
+    Parameter,
+    Role,
+    assign,
+    finite,
+    positive,
+    scalar,
+    spell,
+    spread,
+)
 from spn.core.distributions.random import Source
 
 MAX_SIGMA = 18.0  # beyond it the mean overflows
@@ -29,7 +41,8 @@ class Lognormal(Distribution):
         mu, sigma = finite("mu", self.mu), spread("sigma", self.sigma)
         if abs(mu) > 600 or sigma > MAX_SIGMA:
             raise ValueError(
-                f"lognormal(mu={mu:g}, sigma={sigma:g}) leaves the range of numbers; mu is ln(median), sigma at most {MAX_SIGMA:g}"
+                f"lognormal(mu={mu:g}, sigma={sigma:g}) leaves the range of numbers; mu is "
+                f"ln(median), sigma at most {MAX_SIGMA:g}"
             )
         assign(self, mu=mu, sigma=sigma)
 
@@ -43,13 +56,17 @@ class Lognormal(Distribution):
         from scipy.special import ndtr
 
         with np.errstate(divide="ignore"):
-            return np.asarray(ndtr((np.log(np.maximum(np.asarray(x, dtype=float), 0.0)) - self.mu) / self.sigma))
+            return np.asarray(
+                ndtr((np.log(np.maximum(np.asarray(x, dtype=float), 0.0)) - self.mu) / self.sigma)
+            )
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import ndtr
 
         with np.errstate(divide="ignore"):
-            return np.asarray(ndtr((self.mu - np.log(np.maximum(np.asarray(x, dtype=float), 0.0))) / self.sigma))
+            return np.asarray(
+                ndtr((self.mu - np.log(np.maximum(np.asarray(x, dtype=float), 0.0))) / self.sigma)
+            )
 
     def quantile(self, p: Floats | float) -> Floats:
         from scipy.special import ndtri
@@ -64,8 +81,15 @@ class Lognormal(Distribution):
 
     def spelling(self, style: Style) -> str:
         if not math.isfinite(self.variance()):
-            return spell("lognormal", style, ("mu", self.mu, Role.LOG), ("sigma", self.sigma, Role.NUMBER))
-        return spell("lognormal", style, ("mean", self.mean(), Role.WORK), ("cv", math.sqrt(math.expm1(self.sigma**2)), Role.NUMBER))
+            return spell(
+                "lognormal", style, ("mu", self.mu, Role.LOG), ("sigma", self.sigma, Role.NUMBER)
+            )
+        return spell(
+            "lognormal",
+            style,
+            ("mean", self.mean(), Role.WORK),
+            ("cv", math.sqrt(math.expm1(self.sigma**2)), Role.NUMBER),
+        )
 
 
 def _exp(x: float) -> float:
@@ -81,12 +105,18 @@ def _by_moments(given: Given) -> Lognormal:
 FAMILY = Family(
     name="lognormal",
     distribution=Lognormal,
-    summary="exponential of a normal, by its own mean and coefficient of variation or by mu and sigma of the logarithm",
+    summary="exponential of a normal, by its own mean and coefficient of variation or by mu and "
+    "sigma of the logarithm",
     forms=(
-        Form(parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")), build=_by_moments),
+        Form(
+            parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")),
+            build=_by_moments,
+        ),
         Form(
             parameters=(Parameter(name="mu", role=Role.LOG), Parameter(name="sigma")),
-            build=lambda given: Lognormal(mu=finite("mu", scalar(given, "mu")), sigma=spread("sigma", scalar(given, "sigma"))),
+            build=lambda given: Lognormal(
+                mu=finite("mu", scalar(given, "mu")), sigma=spread("sigma", scalar(given, "sigma"))
+            ),
         ),
     ),
 )

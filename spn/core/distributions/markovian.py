@@ -1,4 +1,6 @@
-"""Numbers of phase-type distributions: distribution function, moments, and the walk through the phases."""
+"""Numbers of phase-type distributions: distribution function, moments, and the walk through the
+phases.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +16,12 @@ from spn.core.distributions.base import Distribution, Floats, PhaseType
 from spn.core.distributions.inversion import unbounded
 
 BLOCK = 1 << 20  # numbers of a stack of matrices that are exponentiated at once
-MAX_STEPS = 4_096  # of uniformisation, which takes as many as the fastest phase may end by the time asked about; matrices beyond
+# of uniformisation, which takes as many as the fastest phase may end by the time asked about;
+# matrices beyond
+MAX_STEPS = 4_096
 LONGEST = 8.0  # in mean times of the fastest phase: what is exponentiated without halving it
-EXIT_ROUNDING = 1e-12  # an exit rate below this share of the total is rounding of a row that sums to 0
+# an exit rate below this share of the total is rounding of a row that sums to 0
+EXIT_ROUNDING = 1e-12
 
 
 def absorbed(chain: PhaseType, x: Floats | float) -> Floats:
@@ -25,7 +30,9 @@ def absorbed(chain: PhaseType, x: Floats | float) -> Floats:
 
 
 def alive(chain: PhaseType, x: Floats | float) -> Floats:
-    """P(not absorbed by x), elementwise; all that is added is positive, so that the tail keeps its digits."""
+    """P(not absorbed by x), elementwise; all that is added is positive, so that the tail keeps its
+    digits.
+    """
     found = np.clip(_by_parts(chain, x, _alive_soon, _alive_late), 0.0, 1.0)
     return np.where(np.asarray(x) <= 0, 1.0, found)
 
@@ -34,7 +41,9 @@ Figure = Callable[[PhaseType, Floats], Floats]
 
 
 def _by_parts(chain: PhaseType, x: Floats | float, soon: Figure, late: Figure) -> Floats:
-    """``soon`` for the times that uniformisation reaches in a few steps, ``late`` for the others."""
+    """``soon`` for the times that uniformisation reaches in a few steps, ``late`` for the
+    others.
+    """
     flat = np.maximum(np.ravel(np.asarray(x, dtype=float)), 0.0)
     reached = _steps(_fastest(chain) * flat) <= MAX_STEPS
     found = np.empty(flat.shape)
@@ -44,7 +53,7 @@ def _by_parts(chain: PhaseType, x: Floats | float, soon: Figure, late: Figure) -
     return found.reshape(np.shape(x))
 
 
-# --- one uniformisation for all times ---------------------------------------------------------------------------------------------
+# --- one uniformisation for all times -------------------------------------------------------------
 
 
 def _fastest(chain: PhaseType) -> float:
@@ -52,13 +61,17 @@ def _fastest(chain: PhaseType) -> float:
 
 
 def _steps(mean: Floats) -> Floats:
-    """Of a Poisson process with so many events on average: more than this have a chance below 1e-16."""
+    """Of a Poisson process with so many events on average: more than this have a chance below
+    1e-16.
+    """
     return np.asarray(mean + 10 * np.sqrt(mean) + 50)
 
 
 @lru_cache(maxsize=64)
 def _ended(chain: PhaseType, steps: int) -> tuple[Floats, float]:
-    """The chances of absorption at each of so many jumps of the chain that jumps at the rate of its fastest phase, and of none by then."""
+    """The chances of absorption at each of so many jumps of the chain that jumps at the rate of its
+    fastest phase, and of none by then.
+    """
     now = np.array(chain.alpha)
     jumps = np.maximum(np.array(chain.generator) / _fastest(chain) + np.eye(len(now)), 0.0)
     out = np.array(chain.exits()) / _fastest(chain)
@@ -93,10 +106,11 @@ def _alive_soon(chain: PhaseType, x: Floats) -> Floats:
     from scipy.special import pdtr
 
     ended, left = _table(chain, x)
-    return _weighted(ended, _fastest(chain) * x, pdtr) + left  # at most k jumps; by the last, there are no more for sure
+    # at most k jumps; by the last, there are no more for sure
+    return _weighted(ended, _fastest(chain) * x, pdtr) + left
 
 
-# --- by the matrix exponential ----------------------------------------------------------------------------------------------------
+# --- by the matrix exponential --------------------------------------------------------------------
 
 
 def _absorbed_late(chain: PhaseType, x: Floats) -> Floats:
@@ -104,16 +118,21 @@ def _absorbed_late(chain: PhaseType, x: Floats) -> Floats:
     from scipy.linalg import expm
 
     alpha, generator = np.array(chain.alpha), np.array(chain.generator)
-    times = np.minimum(x, 1e18 / np.abs(generator).max())  # far beyond any time scale of the chain all is absorbed; this keeps T x finite
+    # far beyond any time scale of the chain all is absorbed; this keeps T x finite
+    times = np.minimum(x, 1e18 / np.abs(generator).max())
     found = np.empty(len(x))
     step = max(1, BLOCK // generator.size)
     for start in range(0, len(x), step):
-        found[start : start + step] = 1 - expm(generator * times[start : start + step, None, None]).sum(axis=2) @ alpha
+        found[start : start + step] = (
+            1 - expm(generator * times[start : start + step, None, None]).sum(axis=2) @ alpha
+        )
     return found
 
 
 def _alive_late(chain: PhaseType, x: Floats) -> Floats:
-    """exp(T x) = (exp((T + q) x / 2^k) e^(-q x / 2^k))^(2^k) with q the largest rate, so that T + q has no negative entry."""
+    """exp(T x) = (exp((T + q) x / 2^k) e^(-q x / 2^k))^(2^k) with q the largest rate, so that T + q
+    has no negative entry.
+    """
     from scipy.linalg import expm
 
     alpha, generator = np.array(chain.alpha), np.array(chain.generator)
@@ -144,7 +163,9 @@ def moments(chain: PhaseType) -> tuple[float, float]:
 
 
 class Markovian(Distribution):
-    """A distribution without formulas of its own: all its figures are those of its phase-type representation."""
+    """A distribution without formulas of its own: all its figures are those of its phase-type
+    representation.
+    """
 
     __slots__ = ()
 
@@ -169,8 +190,9 @@ class Markovian(Distribution):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Walk:
-    """Tables for drawing: running sums of ``alpha``, the total rate of each phase, and running sums of the jump probabilities of each
-    phase (row by row); what a row leaves up to 1 is absorption."""
+    """Tables for drawing: running sums of ``alpha``, the total rate of each phase, and running sums
+    of the jump probabilities of each phase (row by row); what a row leaves up to 1 is absorption.
+    """
 
     first: tuple[float, ...]
     totals: tuple[float, ...]
@@ -190,7 +212,11 @@ def walk(chain: PhaseType) -> Walk:
         jumps.append(tuple(1.0 if never_absorbed and s == running else s for s in sums))
     first = list(np.cumsum(chain.alpha))
     last = max(i for i, a in enumerate(chain.alpha) if a > 0)
-    return Walk(first=tuple(float(s) for s in first[:last]) + (1.0,) * (len(first) - last), totals=tuple(totals), jumps=tuple(jumps))
+    return Walk(
+        first=tuple(float(s) for s in first[:last]) + (1.0,) * (len(first) - last),
+        totals=tuple(totals),
+        jumps=tuple(jumps),
+    )
 
 
 def reaches_end(chain: PhaseType) -> bool:
@@ -198,7 +224,11 @@ def reaches_end(chain: PhaseType) -> bool:
     exits = chain.exits()
     done = {i for i, e in enumerate(exits) if e > EXIT_ROUNDING * -chain.generator[i][i]}
     while True:
-        more = {i for i, row in enumerate(chain.generator) if i not in done and any(row[j] > 0 for j in done)}
+        more = {
+            i
+            for i, row in enumerate(chain.generator)
+            if i not in done and any(row[j] > 0 for j in done)
+        }
         if not more:
             return len(done) == len(exits)
         done |= more

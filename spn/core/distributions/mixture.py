@@ -18,7 +18,9 @@ from spn.core.expr.nodes import Exact
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mixture(Distribution):
-    """Each distribution of ``parts`` with its probability. Draw: see :func:`spn.core.distributions.leaves.draw`."""
+    """Each distribution of ``parts`` with its probability. Draw: see
+    :func:`spn.core.distributions.leaves.draw`.
+    """
 
     parts: tuple[tuple[float, Distribution], ...]
     leaves: tuple[Leaf, ...] = field(init=False, repr=False, compare=False)
@@ -26,7 +28,14 @@ class Mixture(Distribution):
 
     def __post_init__(self) -> None:
         probs = probabilities("the probabilities of mix", [p for p, _ in self.parts])
-        assign(self, parts=tuple((p, distribution) for p, (_, distribution) in zip(probs, self.parts, strict=True) if p > 0))
+        assign(
+            self,
+            parts=tuple(
+                (p, distribution)
+                for p, (_, distribution) in zip(probs, self.parts, strict=True)
+                if p > 0
+            ),
+        )
         assign(self, leaves=leaves(self))
 
     def mean(self) -> float:
@@ -36,7 +45,10 @@ class Mixture(Distribution):
         mean = self.mean()
         if not math.isfinite(mean):
             return math.inf
-        return math.fsum(p * (distribution.variance() + (distribution.mean() - mean) ** 2) for p, distribution in self.parts)
+        return math.fsum(
+            p * (distribution.variance() + (distribution.mean() - mean) ** 2)
+            for p, distribution in self.parts
+        )
 
     def cdf(self, x: Floats | float) -> Floats:
         return np.asarray(sum(p * distribution.cdf(x) for p, distribution in self.parts))
@@ -45,7 +57,9 @@ class Mixture(Distribution):
         return np.asarray(sum(p * distribution.survival(x) for p, distribution in self.parts))
 
     def quantile(self, p: Floats | float) -> Floats:
-        """Between the least and the greatest quantile of the parts, by bisection; an end that will do is taken as it is."""
+        """Between the least and the greatest quantile of the parts, by bisection; an end that will
+        do is taken as it is.
+        """
         ends = np.array([distribution.quantile(p) for _, distribution in self.parts])
         low, high = ends.min(axis=0), ends.max(axis=0)
         enough = (self.cdf(low) >= p) | (low == high)
@@ -59,7 +73,9 @@ class Mixture(Distribution):
         """The chains of the parts side by side, where every part has one."""
         chains = [distribution.phase_type() for _, distribution in self.parts]
         known = [c for c in chains if c is not None]
-        return _side_by_side([p for p, _ in self.parts], known) if len(known) == len(chains) else None
+        return (
+            _side_by_side([p for p, _ in self.parts], known) if len(known) == len(chains) else None
+        )
 
     def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
         merged: dict[Exact, float] = {}
@@ -75,7 +91,14 @@ class Mixture(Distribution):
         return tuple((p, ONE, ZERO, distribution) for p, distribution in self.parts)
 
     def spelling(self, style: Style) -> str:
-        return "mix(" + ", ".join(f"{written(p, Role.NUMBER, style)}: {distribution.spelling(style)}" for p, distribution in self.parts) + ")"
+        return (
+            "mix("
+            + ", ".join(
+                f"{written(p, Role.NUMBER, style)}: {distribution.spelling(style)}"
+                for p, distribution in self.parts
+            )
+            + ")"
+        )
 
 
 def _side_by_side(probs: list[float], chains: list[PhaseType]) -> PhaseType:

@@ -10,16 +10,29 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, Style
-from spn.core.distributions.family import Family, Form, Parameter, Role, assign, finite, scalar, spell, spread
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Parameter,
+    Role,
+    assign,
+    finite,
+    scalar,
+    spell,
+    spread,
+)
 from spn.core.distributions.random import Source
 
-MIN_SHARE = 1e-3  # of draws that are not negative: below it resampling is hopeless, and so is the model
+# of draws that are not negative: below it resampling is hopeless, and so is the model
+MIN_SHARE = 1e-3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TruncatedNormal(Distribution):
-    """A normal of mean ``mu`` and deviation ``sigma`` given that it is not negative: negative draws are drawn again. The resulting
-    :meth:`mean` is above ``mu``. Draw: mu + sigma * standard_normal(), again while negative."""
+    """A normal of mean ``mu`` and deviation ``sigma`` given that it is not negative: negative draws
+    are drawn again. The resulting :meth:`mean` is above ``mu``. Draw: mu + sigma *
+    standard_normal(), again while negative.
+    """
 
     mu: float
     sigma: float
@@ -29,7 +42,10 @@ class TruncatedNormal(Distribution):
         mu, sigma = finite("mean", self.mu), spread("sd", self.sigma)
         share = math.erfc(-mu / sigma / math.sqrt(2)) / 2
         if share < MIN_SHARE:
-            raise ValueError(f"normal(mean={mu:g}, sd={sigma:g}) is negative with probability {1 - share:.6g}: it cannot be a duration")
+            raise ValueError(
+                f"normal(mean={mu:g}, sd={sigma:g}) is negative with probability "
+                f"{1 - share:.6g}: it cannot be a duration"
+            )
         assign(self, mu=mu, sigma=sigma)
 
     def mean(self) -> float:
@@ -49,7 +65,10 @@ class TruncatedNormal(Distribution):
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import ndtr
 
-        return np.minimum(ndtr((self.mu - np.asarray(x, dtype=float)) / self.sigma) / ndtr(self.mu / self.sigma), 1.0)
+        return np.minimum(
+            ndtr((self.mu - np.asarray(x, dtype=float)) / self.sigma) / ndtr(self.mu / self.sigma),
+            1.0,
+        )
 
     def quantile(self, p: Floats | float) -> Floats:
         from scipy.special import ndtr, ndtri
@@ -82,8 +101,13 @@ FAMILY = Family(
     summary="normal cut at 0 by drawing again; the mean that results is reported",
     forms=(
         Form(
-            parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="sd", role=Role.WORK)),
-            build=lambda given: TruncatedNormal(mu=finite("mean", scalar(given, "mean")), sigma=spread("sd", scalar(given, "sd"))),
+            parameters=(
+                Parameter(name="mean", role=Role.WORK),
+                Parameter(name="sd", role=Role.WORK),
+            ),
+            build=lambda given: TruncatedNormal(
+                mu=finite("mean", scalar(given, "mean")), sigma=spread("sd", scalar(given, "sd"))
+            ),
         ),
     ),
 )

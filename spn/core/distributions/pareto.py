@@ -10,14 +10,25 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, Style
-from spn.core.distributions.family import Family, Form, Parameter, Role, assign, positive, scalar, spell
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Parameter,
+    Role,
+    assign,
+    positive,
+    scalar,
+    spell,
+)
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pareto(Distribution):
-    """P(X > x) = (scale/x)^alpha for x >= scale (Pareto of the first kind: ``scale`` is the smallest value). The mean is infinite for
-    alpha <= 1, the variance for alpha <= 2. Draw: scale * exp(standard_exponential() / alpha)."""
+    """P(X > x) = (scale/x)^alpha for x >= scale (Pareto of the first kind: ``scale`` is the
+    smallest value). The mean is infinite for alpha <= 1, the variance for alpha <= 2. Draw: scale *
+    exp(standard_exponential() / alpha).
+    """
 
     alpha: float
     scale: float
@@ -26,7 +37,9 @@ class Pareto(Distribution):
     def __post_init__(self) -> None:
         alpha = positive("alpha", self.alpha)
         if alpha < 0.1:
-            raise ValueError(f"alpha must be at least 0.1, not {alpha:g}: draws would leave the range of numbers")
+            raise ValueError(
+                f"alpha must be at least 0.1, not {alpha:g}: draws would leave the range of numbers"
+            )
         assign(self, alpha=alpha, scale=positive("scale", self.scale))
 
     def mean(self) -> float:
@@ -37,14 +50,26 @@ class Pareto(Distribution):
         return math.inf if a <= 2 else self.scale**2 * a / ((a - 1) ** 2 * (a - 2))
 
     def cdf(self, x: Floats | float) -> Floats:
-        return np.asarray(-np.expm1(-self.alpha * np.log(np.maximum(np.asarray(x, dtype=float), self.scale) / self.scale)))
+        return np.asarray(
+            -np.expm1(
+                -self.alpha
+                * np.log(np.maximum(np.asarray(x, dtype=float), self.scale) / self.scale)
+            )
+        )
 
     def survival(self, x: Floats | float) -> Floats:
-        return np.asarray(np.exp(-self.alpha * np.log(np.maximum(np.asarray(x, dtype=float), self.scale) / self.scale)))
+        return np.asarray(
+            np.exp(
+                -self.alpha
+                * np.log(np.maximum(np.asarray(x, dtype=float), self.scale) / self.scale)
+            )
+        )
 
     def quantile(self, p: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):
-            return np.asarray(self.scale * np.exp(-np.log1p(-np.asarray(p, dtype=float)) / self.alpha))
+            return np.asarray(
+                self.scale * np.exp(-np.log1p(-np.asarray(p, dtype=float)) / self.alpha)
+            )
 
     def draw(self, rng: Source) -> float:
         return self.scale * math.exp(rng.standard_exponential() / self.alpha)
@@ -53,7 +78,9 @@ class Pareto(Distribution):
         return kinds.PARETO, (self.alpha, self.scale)
 
     def spelling(self, style: Style) -> str:
-        return spell("pareto", style, ("alpha", self.alpha, Role.NUMBER), ("scale", self.scale, Role.WORK))
+        return spell(
+            "pareto", style, ("alpha", self.alpha, Role.NUMBER), ("scale", self.scale, Role.WORK)
+        )
 
 
 FAMILY = Family(
@@ -63,7 +90,10 @@ FAMILY = Family(
     forms=(
         Form(
             parameters=(Parameter(name="alpha"), Parameter(name="scale", role=Role.WORK)),
-            build=lambda given: Pareto(alpha=positive("alpha", scalar(given, "alpha")), scale=positive("scale", scalar(given, "scale"))),
+            build=lambda given: Pareto(
+                alpha=positive("alpha", scalar(given, "alpha")),
+                scale=positive("scale", scalar(given, "scale")),
+            ),
         ),
     ),
 )

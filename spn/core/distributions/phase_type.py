@@ -7,17 +7,32 @@ from typing import ClassVar
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import PhaseType, Style
-from spn.core.distributions.family import Family, Form, Given, Parameter, Role, Shape, assign, finite, matrix, probabilities, spell, vector
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Given,
+    Parameter,
+    Role,
+    Shape,
+    assign,
+    finite,
+    matrix,
+    probabilities,
+    spell,
+    vector,
+)
 from spn.core.distributions.markovian import EXIT_ROUNDING, Markovian, Walk, reaches_end, walk
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PhaseTypeDistribution(Markovian):
-    """The time to absorption of a chain that starts in phase i with probability ``alpha[i]`` and moves by the rates ``generator``
-    (row sums at most 0; what is missing to 0 is the rate of absorption).
+    """The time to absorption of a chain that starts in phase i with probability ``alpha[i]`` and
+    moves by the rates ``generator`` (row sums at most 0; what is missing to 0 is the rate of
+    absorption).
 
-    Draw: random() picks the first phase; in each phase standard_exponential() / total rate, then random() picks the next phase or the end.
+    Draw: random() picks the first phase; in each phase standard_exponential() / total rate, then
+    random() picks the next phase or the end.
     """
 
     alpha: tuple[float, ...]
@@ -31,7 +46,10 @@ class PhaseTypeDistribution(Markovian):
         _check(len(alpha), generator)
         chain = PhaseType(alpha=alpha, generator=generator)
         if not reaches_end(chain):
-            raise ValueError("some phase of ph never leads to completion: each needs a path to a row of T that sums to less than 0")
+            raise ValueError(
+                "some phase of ph never leads to completion: each needs a path to a row of T "
+                "that sums to less than 0"
+            )
         assign(self, alpha=alpha, generator=generator, walk=walk(chain))
 
     def draw(self, rng: Source) -> float:
@@ -46,10 +64,17 @@ class PhaseTypeDistribution(Markovian):
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
         rows = (value for row in self.walk.jumps for value in row)
-        return kinds.PHASE_TYPE, (float(len(self.alpha)), *self.walk.first, *self.walk.totals, *rows)
+        return kinds.PHASE_TYPE, (
+            float(len(self.alpha)),
+            *self.walk.first,
+            *self.walk.totals,
+            *rows,
+        )
 
     def spelling(self, style: Style) -> str:
-        return spell("ph", style, ("alpha", self.alpha, Role.NUMBER), ("T", self.generator, Role.RATE))
+        return spell(
+            "ph", style, ("alpha", self.alpha, Role.NUMBER), ("T", self.generator, Role.RATE)
+        )
 
 
 def _pick(sums: tuple[float, ...], u: float) -> int:
@@ -62,22 +87,30 @@ def _check(n: int, generator: tuple[tuple[float, ...], ...]) -> None:
         raise ValueError(f"T must be {n} rows of {n}, as alpha has {n} phases")
     for i, row in enumerate(generator):
         if row[i] >= 0:
-            raise ValueError(f"row {i + 1} of T needs a negative entry on the diagonal, not {row[i]:g}")
+            raise ValueError(
+                f"row {i + 1} of T needs a negative entry on the diagonal, not {row[i]:g}"
+            )
         if any(v < 0 for j, v in enumerate(row) if j != i):
             raise ValueError(f"row {i + 1} of T has a negative rate off the diagonal")
         if sum(row) > EXIT_ROUNDING * -row[i]:
-            raise ValueError(f"row {i + 1} of T sums to {sum(row):g}; it must not be above 0 (the diagonal is minus the total rate)")
+            raise ValueError(
+                f"row {i + 1} of T sums to {sum(row):g}; it must not be above 0 (the diagonal is "
+                "minus the total rate)"
+            )
 
 
 def _build(given: Given) -> PhaseTypeDistribution:
     rows = tuple(tuple(finite("an entry of T", v) for v in row) for row in matrix(given, "T"))
-    return PhaseTypeDistribution(alpha=probabilities("alpha", vector(given, "alpha")), generator=rows)
+    return PhaseTypeDistribution(
+        alpha=probabilities("alpha", vector(given, "alpha")), generator=rows
+    )
 
 
 FAMILY = Family(
     name="ph",
     distribution=PhaseTypeDistribution,
-    summary="phase-type: probabilities of the first phase and the matrix T of rates between phases, diagonal included",
+    summary="phase-type: probabilities of the first phase and the matrix T of rates between "
+    "phases, diagonal included",
     forms=(
         Form(
             parameters=(

@@ -1,9 +1,12 @@
-"""The simulators' own stream of random numbers, in plain Python: xoshiro256++, and ziggurats for the exponential and the normal distribution.
+"""The simulators' own stream of random numbers, in plain Python: xoshiro256++, and ziggurats for
+the exponential and the normal distribution.
 
-xoshiro256++ (D. Blackman and S. Vigna, ACM Trans. Math. Softw. 47(4), 2021; period 2^256 - 1). The ziggurats have 256 layers of equal
-area (G. Marsaglia and W. W. Tsang, J. Statist. Softw. 5(8), 2000), with 53 bits for the place in a layer and 8 others for the layer, so
-that the two are independent (J. A. Doornik's remark on the original, 2005). Gamma draws are those of G. Marsaglia and W. W. Tsang (ACM
-Trans. Math. Softw. 26(3), 2000). :mod:`spn.core.distributions.kernels` draws the same, compiled.
+xoshiro256++ (D. Blackman and S. Vigna, ACM Trans. Math. Softw. 47(4), 2021; period 2^256 - 1). The
+ziggurats have 256 layers of equal area (G. Marsaglia and W. W. Tsang, J. Statist. Softw. 5(8),
+2000), with 53 bits for the place in a layer and 8 others for the layer, so that the two are
+independent (J. A. Doornik's remark on the original, 2005). Gamma draws are those of G. Marsaglia
+and W. W. Tsang (ACM Trans. Math. Softw. 26(3), 2000). :mod:`spn.core.distributions.kernels` draws
+the same, compiled.
 """
 
 from __future__ import annotations
@@ -17,7 +20,9 @@ import numpy as np
 
 LAYERS = 256
 UNIT = 2**53
-TAIL = 7.69711747013104972  # of the exponential distribution: where the ziggurat's lowest layer turns into the tail, for 256 layers
+# of the exponential distribution: where the ziggurat's lowest layer turns into the tail, for 256
+# layers
+TAIL = 7.69711747013104972
 NORMAL_TAIL = 3.6541528853610088  # the same of the normal distribution
 _WORD = 2**64 - 1
 
@@ -26,7 +31,9 @@ Tables = tuple[tuple[float, ...], tuple[int, ...], tuple[float, ...]]
 
 
 class Source(Protocol):
-    """What distributions draw from: a :class:`Random`, or numpy's ``Generator``, which has the same methods."""
+    """What distributions draw from: a :class:`Random`, or numpy's ``Generator``, which has the same
+    methods.
+    """
 
     def random(self) -> float:
         """Uniform on [0, 1), a multiple of 2^-53."""
@@ -45,29 +52,46 @@ class Source(Protocol):
         ...
 
 
-def _tables(tail: float, area: float, density: Callable[[float], float], inverse: Callable[[float], float]) -> Tables:
-    """Of each layer: the width of one of 2^53 steps, the steps that need no look at the density, and the density at its right end."""
+def _tables(
+    tail: float, area: float, density: Callable[[float], float], inverse: Callable[[float], float]
+) -> Tables:
+    """Of each layer: the width of one of 2^53 steps, the steps that need no look at the density,
+    and the density at its right end.
+    """
     ends = [0.0] * LAYERS
     ends[LAYERS - 1] = tail
     for i in range(LAYERS - 2, 0, -1):
         ends[i] = inverse(area / ends[i + 1] + density(ends[i + 1]))
     lowest = area / density(tail)
     widths = (lowest / UNIT, *(x / UNIT for x in ends[1:]))
-    accept = (int(tail / lowest * UNIT), 0, *(int(ends[i - 1] / ends[i] * UNIT) for i in range(2, LAYERS)))
+    accept = (
+        int(tail / lowest * UNIT),
+        0,
+        *(int(ends[i - 1] / ends[i] * UNIT) for i in range(2, LAYERS)),
+    )
     return widths, accept, tuple(density(x) for x in ends)
 
 
 @cache
 def tables() -> Tables:
     """The ziggurat of the exponential distribution."""
-    return _tables(TAIL, TAIL * math.exp(-TAIL) + math.exp(-TAIL), lambda x: math.exp(-x), lambda y: -math.log(y))
+    return _tables(
+        TAIL,
+        TAIL * math.exp(-TAIL) + math.exp(-TAIL),
+        lambda x: math.exp(-x),
+        lambda y: -math.log(y),
+    )
 
 
 @cache
 def normal_tables() -> Tables:
     """The ziggurat of one half of the normal distribution."""
-    area = NORMAL_TAIL * math.exp(-0.5 * NORMAL_TAIL**2) + math.sqrt(math.pi / 2) * math.erfc(NORMAL_TAIL / math.sqrt(2))
-    return _tables(NORMAL_TAIL, area, lambda x: math.exp(-0.5 * x * x), lambda y: math.sqrt(-2 * math.log(y)))
+    area = NORMAL_TAIL * math.exp(-0.5 * NORMAL_TAIL**2) + math.sqrt(math.pi / 2) * math.erfc(
+        NORMAL_TAIL / math.sqrt(2)
+    )
+    return _tables(
+        NORMAL_TAIL, area, lambda x: math.exp(-0.5 * x * x), lambda y: math.sqrt(-2 * math.log(y))
+    )
 
 
 def seeded(sequence: np.random.SeedSequence) -> Words:
@@ -77,7 +101,9 @@ def seeded(sequence: np.random.SeedSequence) -> Words:
 
 
 def seeds_of(rng: np.random.Generator) -> Words:
-    """The words with which the stream begins that has the seed of a generator of numpy's; that is not drawn from."""
+    """The words with which the stream begins that has the seed of a generator of numpy's; that is
+    not drawn from.
+    """
     sequence = rng.bit_generator.seed_seq
     assert isinstance(sequence, np.random.SeedSequence)
     return seeded(sequence)
@@ -135,18 +161,24 @@ class Random:
             if layer == 0:
                 return sign * self._beyond()
             low = self._normal_heights[layer]
-            if (self._normal_heights[layer - 1] - low) * self.random() + low < math.exp(-0.5 * x * x):
+            if (self._normal_heights[layer - 1] - low) * self.random() + low < math.exp(
+                -0.5 * x * x
+            ):
                 return sign * x
 
     def _beyond(self) -> float:
-        """The normal distribution given that it is beyond its tail's beginning (G. Marsaglia, Technometrics 6(1), 1964)."""
+        """The normal distribution given that it is beyond its tail's beginning (G. Marsaglia,
+        Technometrics 6(1), 1964).
+        """
         while True:
             x = self.standard_exponential() / NORMAL_TAIL
             if 2 * self.standard_exponential() > x * x:
                 return NORMAL_TAIL + x
 
     def standard_gamma(self, shape: float) -> float:
-        """Gamma with the given shape and scale 1; shapes below 1 from the next shape and one exponential draw."""
+        """Gamma with the given shape and scale 1; shapes below 1 from the next shape and one
+        exponential draw.
+        """
         if shape < 1:
             drawn = self.standard_gamma(shape + 1)
             return drawn * math.exp(-self.standard_exponential() / shape)
@@ -162,5 +194,7 @@ class Random:
             v = v * v * v
             u = 1.0 - self.random()
             square = x * x
-            if u < 1.0 - 0.0331 * (square * square) or math.log(u) < 0.5 * square + d * (1.0 - v + math.log(v)):
+            if u < 1.0 - 0.0331 * (square * square) or math.log(u) < 0.5 * square + d * (
+                1.0 - v + math.log(v)
+            ):
                 return d * v

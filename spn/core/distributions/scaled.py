@@ -16,7 +16,9 @@ from spn.core.expr.nodes import Exact
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scaled(Distribution):
-    """by * X, X drawn from ``distribution``, ``by`` a positive number. Draw: see :func:`spn.core.distributions.leaves.draw`."""
+    """by * X, X drawn from ``distribution``, ``by`` a positive number. Draw: see
+    :func:`spn.core.distributions.leaves.draw`.
+    """
 
     distribution: Distribution
     by: Exact
@@ -50,7 +52,10 @@ class Scaled(Distribution):
         if chain is None:
             return None
         by = float(self.by)
-        return PhaseType(alpha=chain.alpha, generator=tuple(tuple(rate / by for rate in row) for row in chain.generator))
+        return PhaseType(
+            alpha=chain.alpha,
+            generator=tuple(tuple(rate / by for rate in row) for row in chain.generator),
+        )
 
     def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
         atoms = self.distribution.atoms()

@@ -16,7 +16,9 @@ from spn.core.expr.nodes import Exact
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shifted(Distribution):
-    """by + X, X drawn from ``distribution``. ``by`` may be negative as long as no value becomes so. Draw: see :func:`spn.core.distributions.leaves.draw`."""
+    """by + X, X drawn from ``distribution``. ``by`` may be negative as long as no value becomes so.
+    Draw: see :func:`spn.core.distributions.leaves.draw`.
+    """
 
     distribution: Distribution
     by: Exact
@@ -26,7 +28,9 @@ class Shifted(Distribution):
     def __post_init__(self) -> None:
         least = finite("the shift", self.by) + float(self.distribution.quantile(0.0))
         if least < 0:
-            raise ValueError(f"shift by {float(self.by):g} makes values negative, down to {least:g}")
+            raise ValueError(
+                f"shift by {float(self.by):g} makes values negative, down to {least:g}"
+            )
         assign(self, leaves=leaves(self))
 
     def mean(self) -> float:

@@ -10,14 +10,25 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, Style
-from spn.core.distributions.family import Family, Form, Parameter, Role, assign, finite, not_negative, scalar, spell
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Parameter,
+    Role,
+    assign,
+    finite,
+    not_negative,
+    scalar,
+    spell,
+)
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Triangular(Distribution):
-    """Density rising from ``low`` to ``mode`` and falling to ``high``, 0 <= low <= mode <= high, low < high.
-    Draw: the quantile at random()."""
+    """Density rising from ``low`` to ``mode`` and falling to ``high``, 0 <= low <= mode <= high,
+    low < high. Draw: the quantile at random().
+    """
 
     low: float
     mode: float
@@ -25,9 +36,16 @@ class Triangular(Distribution):
     family: ClassVar[str] = "triangular"
 
     def __post_init__(self) -> None:
-        low, mode, high = not_negative("low", self.low), finite("mode", self.mode), finite("high", self.high)
+        low, mode, high = (
+            not_negative("low", self.low),
+            finite("mode", self.mode),
+            finite("high", self.high),
+        )
         if not low <= mode <= high or low == high:
-            raise ValueError(f"triangular needs low <= mode <= high and low < high, not {low:g}, {mode:g}, {high:g}")
+            raise ValueError(
+                f"triangular needs low <= mode <= high and low < high, not {low:g}, {mode:g}, "
+                f"{high:g}"
+            )
         assign(self, low=low, mode=mode, high=high)
 
     def mean(self) -> float:
@@ -48,13 +66,21 @@ class Triangular(Distribution):
     def survival(self, x: Floats | float) -> Floats:
         at = np.clip(np.asarray(x, dtype=float), self.low, self.high)
         fall = max(self.high - self.mode, 5e-324)
-        right = ((self.high - at) / (self.high - self.low)) * (np.minimum(self.high - at, fall) / fall)
+        right = ((self.high - at) / (self.high - self.low)) * (
+            np.minimum(self.high - at, fall) / fall
+        )
         return np.asarray(np.where(at < self.mode, 1 - self.cdf(at), right))
 
     def quantile(self, p: Floats | float) -> Floats:
         u = np.asarray(p, dtype=float)
         width, rise, fall = self.high - self.low, self.mode - self.low, self.high - self.mode
-        return np.asarray(np.where(u * width < rise, self.low + np.sqrt(u * width * rise), self.high - np.sqrt((1 - u) * width * fall)))
+        return np.asarray(
+            np.where(
+                u * width < rise,
+                self.low + np.sqrt(u * width * rise),
+                self.high - np.sqrt((1 - u) * width * fall),
+            )
+        )
 
     def draw(self, rng: Source) -> float:
         u = rng.random()
@@ -67,7 +93,11 @@ class Triangular(Distribution):
         return kinds.TRIANGULAR, (self.low, self.mode, self.high)
 
     def spelling(self, style: Style) -> str:
-        return spell("triangular", style, *((n, getattr(self, n), Role.WORK) for n in ("low", "mode", "high")))
+        return spell(
+            "triangular",
+            style,
+            *((n, getattr(self, n), Role.WORK) for n in ("low", "mode", "high")),
+        )
 
 
 FAMILY = Family(
@@ -77,7 +107,9 @@ FAMILY = Family(
     forms=(
         Form(
             parameters=tuple(Parameter(name=n, role=Role.WORK) for n in ("low", "mode", "high")),
-            build=lambda given: Triangular(**{n: finite(n, scalar(given, n)) for n in ("low", "mode", "high")}),
+            build=lambda given: Triangular(
+                **{n: finite(n, scalar(given, n)) for n in ("low", "mode", "high")}
+            ),
         ),
     ),
 )

@@ -9,7 +9,17 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, Style
-from spn.core.distributions.family import Family, Form, Parameter, Role, assign, finite, not_negative, scalar, spell
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Parameter,
+    Role,
+    assign,
+    finite,
+    not_negative,
+    scalar,
+    spell,
+)
 from spn.core.distributions.random import Source
 
 
@@ -58,8 +68,13 @@ FAMILY = Family(
     summary="constant density between two bounds",
     forms=(
         Form(
-            parameters=(Parameter(name="low", role=Role.WORK, positional=True), Parameter(name="high", role=Role.WORK, positional=True)),
-            build=lambda given: Uniform(low=finite("low", scalar(given, "low")), high=finite("high", scalar(given, "high"))),
+            parameters=(
+                Parameter(name="low", role=Role.WORK, positional=True),
+                Parameter(name="high", role=Role.WORK, positional=True),
+            ),
+            build=lambda given: Uniform(
+                low=finite("low", scalar(given, "low")), high=finite("high", scalar(given, "high"))
+            ),
         ),
     ),
 )

@@ -10,7 +10,18 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
-from spn.core.distributions.family import Family, Form, Given, Parameter, Role, assign, positive, scalar, spell, spread
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Given,
+    Parameter,
+    Role,
+    assign,
+    positive,
+    scalar,
+    spell,
+    spread,
+)
 from spn.core.distributions.random import Source
 
 LOW_CV, HIGH_CV = 1e-4, 1e4
@@ -35,14 +46,20 @@ class Weibull(Distribution):
         return mean * mean * _exp_minus_1(log_second_ratio(self.shape))
 
     def cdf(self, x: Floats | float) -> Floats:
-        return np.asarray(-np.expm1(-((np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale) ** self.shape)))
+        return np.asarray(
+            -np.expm1(-((np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale) ** self.shape))
+        )
 
     def survival(self, x: Floats | float) -> Floats:
-        return np.asarray(np.exp(-((np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale) ** self.shape)))
+        return np.asarray(
+            np.exp(-((np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale) ** self.shape))
+        )
 
     def quantile(self, p: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):
-            return np.asarray(self.scale * np.abs(np.log1p(-np.asarray(p, dtype=float))) ** (1 / self.shape))
+            return np.asarray(
+                self.scale * np.abs(np.log1p(-np.asarray(p, dtype=float))) ** (1 / self.shape)
+            )
 
     def draw(self, rng: Source) -> float:
         return float(self.scale * rng.standard_exponential() ** (1 / self.shape))
@@ -55,7 +72,9 @@ class Weibull(Distribution):
         return kinds.WEIBULL, (self.shape, self.scale)
 
     def spelling(self, style: Style) -> str:
-        return spell("weibull", style, ("shape", self.shape, Role.NUMBER), ("scale", self.scale, Role.WORK))
+        return spell(
+            "weibull", style, ("shape", self.shape, Role.NUMBER), ("scale", self.scale, Role.WORK)
+        )
 
 
 def log_second_ratio(shape: float) -> float:
@@ -72,7 +91,9 @@ def _exp_minus_1(x: float) -> float:
 
 
 def _shape_of(cv: float) -> float:
-    """The shape with this coefficient of variation, by bisection of its logarithm (the ratio of moments falls with the shape)."""
+    """The shape with this coefficient of variation, by bisection of its logarithm (the ratio of
+    moments falls with the shape).
+    """
     target = math.log1p(cv * cv)
     low, high = math.log(0.02), math.log(1e6)
     while True:
@@ -86,7 +107,10 @@ def _shape_of(cv: float) -> float:
 
 
 def _by_shape(given: Given) -> Weibull:
-    distribution = Weibull(shape=positive("shape", scalar(given, "shape")), scale=positive("scale", scalar(given, "scale")))
+    distribution = Weibull(
+        shape=positive("shape", scalar(given, "shape")),
+        scale=positive("scale", scalar(given, "scale")),
+    )
     if math.isinf(distribution.mean()):
         raise ValueError(f"shape {distribution.shape:g} is too small: the mean overflows")
     return distribution
@@ -95,7 +119,10 @@ def _by_shape(given: Given) -> Weibull:
 def _by_moments(given: Given) -> Weibull:
     mean, cv = positive("mean", scalar(given, "mean")), spread("cv", scalar(given, "cv"))
     if not LOW_CV <= cv <= HIGH_CV:
-        raise ValueError(f"weibull(mean=, cv=) takes cv from {LOW_CV:g} to {HIGH_CV:g}, not {cv:g}; give shape= and scale=")
+        raise ValueError(
+            f"weibull(mean=, cv=) takes cv from {LOW_CV:g} to {HIGH_CV:g}, not {cv:g}; give "
+            "shape= and scale="
+        )
     shape = _shape_of(cv)
     return Weibull(shape=shape, scale=mean / math.exp(math.lgamma(1 + 1 / shape)))
 
@@ -109,6 +136,9 @@ FAMILY = Family(
             parameters=(Parameter(name="shape"), Parameter(name="scale", role=Role.WORK)),
             build=_by_shape,
         ),
-        Form(parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")), build=_by_moments),
+        Form(
+            parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")),
+            build=_by_moments,
+        ),
     ),
 )

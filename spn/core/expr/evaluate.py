@@ -1,7 +1,8 @@
 """The reference evaluator of expressions: exact where the numbers are exact.
 
-Rational arithmetic stays rational (so that three times 0.1 s meets 0.3 s); roots, logarithms and exponentials give floats. Undefined
-operations (division by zero, root of a negative number) raise :class:`UndefinedError`, whose text says what was undefined.
+Rational arithmetic stays rational (so that three times 0.1 s meets 0.3 s); roots, logarithms and
+exponentials give floats. Undefined operations (division by zero, root of a negative number) raise
+:class:`UndefinedError`, whose text says what was undefined.
 """
 
 from __future__ import annotations
@@ -12,7 +13,20 @@ from dataclasses import replace
 from fractions import Fraction
 from typing import ParamSpec
 
-from spn.core.expr.nodes import Atom, Binary, BinaryOp, Call, Conditional, Exact, Function, Node, Number, Tokens, Unary, UnaryOp
+from spn.core.expr.nodes import (
+    Atom,
+    Binary,
+    BinaryOp,
+    Call,
+    Conditional,
+    Exact,
+    Function,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    UnaryOp,
+)
 
 MAX_BITS = 4096  # of an exact power; beyond it the power is a float
 
@@ -22,7 +36,9 @@ class UndefinedError(ArithmeticError):
 
 
 def evaluate(node: Node, marking: Mapping[str, int]) -> Exact:
-    """The value of a marking expression; conditions give 1 or 0. A place that the marking lacks is a KeyError."""
+    """The value of a marking expression; conditions give 1 or 0. A place that the marking lacks is
+    a KeyError.
+    """
 
     def leaf(n: Node) -> Exact:
         assert isinstance(n, Tokens)
@@ -162,7 +178,9 @@ def _overflow_is_infinite(f: Callable[[float], float], x: float) -> float:
 
 
 def fold(node: Node) -> Node:
-    """The same tree with every constant part reduced to a number. Undefined constant parts are left as they are."""
+    """The same tree with every constant part reduced to a number. Undefined constant parts are left
+    as they are.
+    """
     match node:
         case Unary(operand=x):
             folded: Node = replace(node, operand=fold(x))

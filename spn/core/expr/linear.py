@@ -10,7 +10,9 @@ Linear = tuple[dict[str, Fraction], Fraction]  # coefficients of places, constan
 
 
 def linear_form(node: Node) -> Linear | None:
-    """Coefficients of the places and the constant of an expression that is linear in the marking, else None."""
+    """Coefficients of the places and the constant of an expression that is linear in the marking,
+    else None.
+    """
     match node:
         case Number(value=v):
             return ({}, Fraction(v)) if v - v == 0 else None
@@ -19,8 +21,14 @@ def linear_form(node: Node) -> Linear | None:
         case Unary(op=UnaryOp.NEGATE, operand=x):
             return scale_form(linear_form(x), Fraction(-1))
         case Binary(op=BinaryOp.ADD | BinaryOp.SUB as op, left=x, right=y):
-            return add_forms(linear_form(x), scale_form(linear_form(y), Fraction(1 if op is BinaryOp.ADD else -1)))
-        case Binary(op=BinaryOp.MUL, left=Number(value=v), right=x) | Binary(op=BinaryOp.MUL, left=x, right=Number(value=v)) if v - v == 0:
+            return add_forms(
+                linear_form(x),
+                scale_form(linear_form(y), Fraction(1 if op is BinaryOp.ADD else -1)),
+            )
+        case (
+            Binary(op=BinaryOp.MUL, left=Number(value=v), right=x)
+            | Binary(op=BinaryOp.MUL, left=x, right=Number(value=v))
+        ) if v - v == 0:
             return scale_form(linear_form(x), Fraction(v))
         case Binary(op=BinaryOp.DIV, left=x, right=Number(value=v)) if v and v - v == 0:
             return scale_form(linear_form(x), 1 / Fraction(v))
@@ -34,4 +42,6 @@ def scale_form(x: Linear | None, factor: Fraction) -> Linear | None:
 def add_forms(x: Linear | None, y: Linear | None) -> Linear | None:
     if x is None or y is None:
         return None
-    return {p: x[0].get(p, Fraction(0)) + y[0].get(p, Fraction(0)) for p in {**x[0], **y[0]}}, x[1] + y[1]
+    return {p: x[0].get(p, Fraction(0)) + y[0].get(p, Fraction(0)) for p in {**x[0], **y[0]}}, x[
+        1
+    ] + y[1]

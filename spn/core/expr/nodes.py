@@ -1,8 +1,9 @@
 """Typed trees of marking expressions.
 
-The nodes are plain frozen data. ``+ - * / < <= > >=`` and ``&``, ``|``, ``~`` on them build larger trees, so that Python users can
-write ``tokens("q") < 6``; equality is structural (``==`` compares trees), so an equation of markings is written
-:func:`equal`. True is 1 and false is 0. Constants are exact (:class:`fractions.Fraction`) wherever the text they come from is.
+The nodes are plain frozen data. ``+ - * / < <= > >=`` and ``&``, ``|``, ``~`` on them build larger
+trees, so that Python users can write ``tokens("q") < 6``; equality is structural (``==`` compares
+trees), so an equation of markings is written :func:`equal`. True is 1 and false is 0. Constants are
+exact (:class:`fractions.Fraction`) wherever the text they come from is.
 """
 
 from __future__ import annotations
@@ -51,7 +52,9 @@ class Function(StrEnum):
     EXP = "exp"
 
 
-COMPARISONS = frozenset({BinaryOp.EQ, BinaryOp.NE, BinaryOp.LT, BinaryOp.LE, BinaryOp.GT, BinaryOp.GE})
+COMPARISONS = frozenset(
+    {BinaryOp.EQ, BinaryOp.NE, BinaryOp.LT, BinaryOp.LE, BinaryOp.GT, BinaryOp.GE}
+)
 LOGICAL = frozenset({BinaryOp.AND, BinaryOp.OR})
 
 
@@ -118,7 +121,9 @@ class Operators:
         return Unary(UnaryOp.NOT, as_node(self))
 
     def __bool__(self) -> bool:
-        raise TypeError("an expression over markings has no truth value in Python; use & | ~ and equal(a, b)")
+        raise TypeError(
+            "an expression over markings has no truth value in Python; use & | ~ and equal(a, b)"
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,7 +185,9 @@ ONE = Number(Fraction(1))
 
 
 def as_node(value: Operand) -> Node:
-    """A tree from a tree or a Python number; a float becomes the decimal fraction that Python prints for it."""
+    """A tree from a tree or a Python number; a float becomes the decimal fraction that Python
+    prints for it.
+    """
     if isinstance(value, Number | Tokens | Unary | Binary | Conditional | Call | Atom):
         return value
     if isinstance(value, bool | int | Fraction):
@@ -191,7 +198,9 @@ def as_node(value: Operand) -> Node:
 
 
 def exact(value: float | int | Fraction) -> Exact:
-    """The exact decimal that a float prints as (``0.1`` is 1/10); infinities and nan stay floats."""
+    """The exact decimal that a float prints as (``0.1`` is 1/10); infinities and nan stay
+    floats.
+    """
     if isinstance(value, float):
         return Fraction(repr(value)) if value - value == 0 else value
     return Fraction(value)
@@ -203,17 +212,23 @@ def tokens(place: str) -> Tokens:
 
 
 def equal(left: Operand, right: Operand) -> Binary:
-    """The condition that two expressions are equal (``==`` on trees compares the trees themselves)."""
+    """The condition that two expressions are equal (``==`` on trees compares the trees
+    themselves).
+    """
     return Binary(BinaryOp.EQ, as_node(left), as_node(right))
 
 
 def conditional(test: Operand, then: Operand, otherwise: Operand) -> Conditional:
-    """``if(test, then, otherwise)``: only the branch taken is evaluated, so the other may be undefined in that marking."""
+    """``if(test, then, otherwise)``: only the branch taken is evaluated, so the other may be
+    undefined in that marking.
+    """
     return Conditional(as_node(test), as_node(then), as_node(otherwise))
 
 
 def call(function: Function | str, *arguments: Operand) -> Call:
-    """A function of the language by name: abs, floor, ceil, min, max, sqrt, ln or exp; ValueError for any other."""
+    """A function of the language by name: abs, floor, ceil, min, max, sqrt, ln or exp; ValueError
+    for any other.
+    """
     return Call(Function(function), tuple(as_node(a) for a in arguments))
 
 
@@ -246,5 +261,7 @@ def places_of(node: Node) -> frozenset[str]:
 
 
 def constant(node: Node) -> Exact | None:
-    """The value of a bare constant, else None (see :func:`spn.core.expr.evaluate.fold` to reduce a tree first)."""
+    """The value of a bare constant, else None (see :func:`spn.core.expr.evaluate.fold` to reduce a
+    tree first).
+    """
     return node.value if isinstance(node, Number) else None

@@ -1,7 +1,9 @@
-"""Marking expressions back to the text of the model language, with no parentheses that the grammar does not need.
+"""Marking expressions back to the text of the model language, with no parentheses that the grammar
+does not need.
 
-Constants are in base units, as the nodes hold them. A constant that no finite decimal states (1/3) is written as a quotient,
-and a negative one with a minus sign, so these two read back as the operation on plain numbers: equal in value, not in shape.
+Constants are in base units, as the nodes hold them. A constant that no finite decimal states (1/3)
+is written as a quotient, and a negative one with a minus sign, so these two read back as the
+operation on plain numbers: equal in value, not in shape.
 """
 
 from __future__ import annotations
@@ -11,16 +13,62 @@ from collections.abc import Callable
 from fractions import Fraction
 from typing import Final
 
-from spn.core.expr.nodes import Atom, Binary, BinaryOp, Call, Conditional, Exact, Node, Number, Tokens, Unary, UnaryOp
+from spn.core.expr.nodes import (
+    Atom,
+    Binary,
+    BinaryOp,
+    Call,
+    Conditional,
+    Exact,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    UnaryOp,
+)
 
-_IDENTIFIER: Final = re.compile(r"[^\W\d]\w*(?:\[-?\d+(?:,\d+)*\])?(?:\.[^\W\d]\w*(?:\[-?\d+(?:,\d+)*\])?)*\Z")
+_IDENTIFIER: Final = re.compile(
+    r"[^\W\d]\w*(?:\[-?\d+(?:,\d+)*\])?(?:\.[^\W\d]\w*(?:\[-?\d+(?:,\d+)*\])?)*\Z"
+)
 _RESERVED: Final = frozenset(
-    {"param", "dist", "link", "place", "timed", "immediate", "component", "use", "import", "for", "if", "else", "measure", "expect"}
-    | {"property", "sweep", "units", "flush", "join", "when", "weight", "priority", "resets", "in", "and", "or", "not", "mod", "div"}
+    {
+        "param",
+        "dist",
+        "link",
+        "place",
+        "timed",
+        "immediate",
+        "component",
+        "use",
+        "import",
+        "for",
+        "if",
+        "else",
+        "measure",
+        "expect",
+    }
+    | {
+        "property",
+        "sweep",
+        "units",
+        "flush",
+        "join",
+        "when",
+        "weight",
+        "priority",
+        "resets",
+        "in",
+        "and",
+        "or",
+        "not",
+        "mod",
+        "div",
+    }
     | {"true", "false"}
 )
 
-# How tightly each form binds; a child that binds more loosely than its place asks for is put in parentheses.
+# How tightly each form binds; a child that binds more loosely than its place asks for is put in
+# parentheses.
 _OR, _AND, _NOT, _COMPARE, _SUM, _PRODUCT, _NEGATE, _POWER, _ATOM = range(9)
 
 _BINDING: Final = {
@@ -47,18 +95,23 @@ Leaf = Callable[[Atom], str]
 def to_text(node: Node, leaf: Leaf | None = None) -> str:
     """The expression as the language writes it, for instance ``2 * #queue + 1``.
 
-    ``leaf`` writes leaves that other layers add (the measures); without it such a leaf is a TypeError.
+    ``leaf`` writes leaves that other layers add (the measures); without it such a leaf is a
+    TypeError.
     """
     return _write(node, leaf)[0]
 
 
 def name(text: str) -> str:
-    """A name as the language writes it: in backquotes unless it is a plain word, possibly indexed or dotted."""
+    """A name as the language writes it: in backquotes unless it is a plain word, possibly indexed
+    or dotted.
+    """
     return text if _IDENTIFIER.match(text) and text not in _RESERVED else f"`{text}`"
 
 
 def decimal(value: Exact) -> str:
-    """A constant: the shortest decimal that is exactly it, else a quotient of integers; floats as Python prints them."""
+    """A constant: the shortest decimal that is exactly it, else a quotient of integers; floats as
+    Python prints them.
+    """
     if isinstance(value, float):
         return repr(value).replace("e+", "e")
     if value.denominator == 1:

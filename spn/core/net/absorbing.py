@@ -11,8 +11,9 @@ from spn.core.net.model import Net, Timed, Transition
 def make_absorbing(net: Net, condition: Node) -> Net:
     """The same net, but in a tangible marking that meets the condition nothing happens any more.
 
-    Only timed transitions are guarded, so that vanishing markings are passed through. Until the condition holds for the first time the net
-    does what it did, draw for draw."""
+    Only timed transitions are guarded, so that vanishing markings are passed through. Until the
+    condition holds for the first time the net does what it did, draw for draw.
+    """
     going = Unary(UnaryOp.NOT, condition)
 
     def guarded(t: Transition) -> Transition:

@@ -1,4 +1,6 @@
-"""Building nets in Python; the only mutable thing about nets. It makes the very same nets as the language does."""
+"""Building nets in Python; the only mutable thing about nets. It makes the very same nets as the
+language does.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,20 @@ from spn.core.errors import ModelError, SpnError, make_error
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, Number, Operand, as_node, exact
 from spn.core.net.check import check
-from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Link, Memory, Net, Place, Servers, Timed, Transfer, Transition
+from spn.core.net.model import (
+    INFINITE,
+    Arc,
+    ArcKind,
+    Immediate,
+    Link,
+    Memory,
+    Net,
+    Place,
+    Servers,
+    Timed,
+    Transfer,
+    Transition,
+)
 
 Arcs = str | Iterable[str] | Mapping[str, Operand]
 
@@ -21,8 +36,9 @@ Arcs = str | Iterable[str] | Mapping[str, Operand]
 class NetBuilder:
     """Collects places, links and transitions; :meth:`build` checks them and returns the frozen net.
 
-    Arcs are given as one place name, several, or a mapping from place to multiplicity (a number or a marking expression):
-    ``inputs={"queue": 2, "gpu": 1}``. Quantities are in base units, seconds and bytes.
+    Arcs are given as one place name, several, or a mapping from place to multiplicity (a number or
+    a marking expression): ``inputs={"queue": 2, "gpu": 1}``. Quantities are in base units, seconds
+    and bytes.
 
     >>> b = NetBuilder("machine repairman")
     >>> b.place("up", 3); b.place("down")
@@ -37,11 +53,20 @@ class NetBuilder:
         self._links: list[Link] = []
         self._transitions: list[Transition] = []
 
-    def place(self, name: str, tokens: int = 0, *, capacity: int | None = None, doc: str = "") -> None:
+    def place(
+        self, name: str, tokens: int = 0, *, capacity: int | None = None, doc: str = ""
+    ) -> None:
         """A place with its initial tokens; a capacity disables what would exceed it."""
         what = f"place {_name('place', name)}"
         room = None if capacity is None else _count(f"the capacity of {what}", capacity)
-        self._places.append(Place(name=name, initial=_count(f"the initial marking of {what}", tokens), capacity=room, doc=doc))
+        self._places.append(
+            Place(
+                name=name,
+                initial=_count(f"the initial marking of {what}", tokens),
+                capacity=room,
+                doc=doc,
+            )
+        )
 
     def link(self, name: str, capacity: float | Fraction, *, doc: str = "") -> None:
         """A shared link; capacity in bytes/s."""
@@ -103,8 +128,9 @@ class NetBuilder:
     ) -> None:
         """A transition with clocks.
 
-        Give ``distribution`` (a bare number is a constant: seconds, or bytes ``over`` links) or ``rate`` for the exponential one, which may be a
-        marking expression: the rate of one clock. ``servers`` defaults to 1, over links to ``"inf"``.
+        Give ``distribution`` (a bare number is a constant: seconds, or bytes ``over`` links) or
+        ``rate`` for the exponential one, which may be a marking expression: the rate of one clock.
+        ``servers`` defaults to 1, over links to ``"inf"``.
         """
         transfer = _transfer(_name("transition", name), over, share, cap, latency)
         drawn, pace = _distribution_and_speed(name, distribution, rate, speed)
@@ -128,7 +154,12 @@ class NetBuilder:
 
     def build(self) -> Net:
         """The frozen net, or a :class:`ModelError` with all that is wrong with it."""
-        net = Net(name=self._name, places=tuple(self._places), links=tuple(self._links), transitions=tuple(self._transitions))
+        net = Net(
+            name=self._name,
+            places=tuple(self._places),
+            links=tuple(self._links),
+            transitions=tuple(self._transitions),
+        )
         problems = check(net)
         if problems:
             raise ModelError(*problems)
@@ -141,13 +172,22 @@ def _wrong(message: str, help: str = "") -> SpnError:
 
 def _name(kind: str, name: object) -> str:
     if not isinstance(name, str) or not name or "`" in name or "\n" in name:
-        raise _wrong(f"the name of a {kind} is {name!r}; it is a text that is not empty, on one line, without a backquote")
+        raise _wrong(
+            f"the name of a {kind} is {name!r}; it is a text that is not empty, on one line, "
+            "without a backquote"
+        )
     return name
 
 
 def _names(what: str, given: object) -> tuple[str, ...]:
     """One name or several."""
-    names = (given,) if isinstance(given, str) else tuple(given) if isinstance(given, Iterable) else None
+    names = (
+        (given,)
+        if isinstance(given, str)
+        else tuple(given)
+        if isinstance(given, Iterable)
+        else None
+    )
     if names is None or not all(isinstance(n, str) for n in names):
         raise _wrong(f"{what}: {given!r} is neither a name nor a list of names")
     return names
@@ -162,7 +202,13 @@ def _count(what: str, value: object) -> int:
 def _amount(what: str, value: object) -> Exact:
     if isinstance(value, bool) or not isinstance(value, Real):
         raise _wrong(f"{what} is {value!r}; it is a number in base units, seconds or bytes")
-    return exact(value if isinstance(value, Fraction) else int(value) if isinstance(value, Integral) else float(value))
+    return exact(
+        value
+        if isinstance(value, Fraction)
+        else int(value)
+        if isinstance(value, Integral)
+        else float(value)
+    )
 
 
 def _servers(name: str, servers: object, default: Servers) -> Servers:
@@ -189,12 +235,21 @@ def _optional(value: Operand | None) -> Node | None:
     return None if value is None else _quantity(value)
 
 
-def _distribution_and_speed(name: str, distribution: Distribution | float | Fraction | None, rate: Operand | None, speed: Operand) -> tuple[Distribution, Node]:
+def _distribution_and_speed(
+    name: str,
+    distribution: Distribution | float | Fraction | None,
+    rate: Operand | None,
+    speed: Operand,
+) -> tuple[Distribution, Node]:
     if (distribution is None) == (rate is None):
         raise TypeError(f"transition {name}: give either a distribution or a rate")
     pace = _quantity(speed)
     if distribution is not None:
-        return (distribution if isinstance(distribution, Distribution) else _deterministic(name, distribution)), pace
+        return (
+            distribution
+            if isinstance(distribution, Distribution)
+            else _deterministic(name, distribution)
+        ), pace
     assert rate is not None
     node = _quantity(rate)
     if isinstance(node, Number) and 0 < node.value < math.inf:
@@ -205,21 +260,34 @@ def _distribution_and_speed(name: str, distribution: Distribution | float | Frac
 def _deterministic(name: str, value: object) -> Distribution:
     work = _amount(f"the distribution of {name}", value)
     if not 0 <= work < math.inf:
-        raise _wrong(f"the distribution of {name} is {float(work):g}; a constant is finite and not negative")
+        raise _wrong(
+            f"the distribution of {name} is {float(work):g}; a constant is finite and not negative"
+        )
     return Deterministic(value=work)
 
 
 def _transfer(
-    name: str, over: str | Iterable[str], share: Operand, cap: float | Fraction | None, latency: float | Fraction
+    name: str,
+    over: str | Iterable[str],
+    share: Operand,
+    cap: float | Fraction | None,
+    latency: float | Fraction,
 ) -> Transfer | None:
     links = _names(f"the links of {name}", over)
     if not links:
         return None
     limit = None if cap is None else _amount(f"the cap of {name}", cap)
-    return Transfer(links=links, share=_quantity(share), cap=limit, latency=_amount(f"the latency of {name}", latency))
+    return Transfer(
+        links=links,
+        share=_quantity(share),
+        cap=limit,
+        latency=_amount(f"the latency of {name}", latency),
+    )
 
 
-def _all_arcs(inputs: Arcs, tests: Arcs, inhibitors: Arcs, flushes: Iterable[str], outputs: Arcs) -> tuple[Arc, ...]:
+def _all_arcs(
+    inputs: Arcs, tests: Arcs, inhibitors: Arcs, flushes: Iterable[str], outputs: Arcs
+) -> tuple[Arc, ...]:
     return (
         *_arcs(ArcKind.INPUT, inputs),
         *_arcs(ArcKind.TEST, tests),

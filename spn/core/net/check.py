@@ -17,21 +17,34 @@ MAX_COUNT = 2**63 - 1
 
 
 def check(net: Net) -> list[Diagnostic]:
-    """All that is wrong with a net and can be seen without visiting a marking; empty for a good one.
+    """All that is wrong with a net and can be seen without visiting a marking; empty for a good
+    one.
 
-    Names are unique per kind (a place and a transition may share one); every name used is declared; initial markings are whole, not
-    negative and within capacity; no constant multiplicity, rate or speed is 0, negative, infinite or nan. A weight
-    may be 0. Counts and magnitudes are within the range that the solvers support.
+    Names are unique per kind (a place and a transition may share one); every name used is declared;
+    initial markings are whole, not negative and within capacity; no constant multiplicity, rate or
+    speed is 0, negative, infinite or nan. A weight may be 0. Counts and magnitudes are within the
+    range that the solvers support.
     """
     places = {p.name for p in net.places}
     links = {link.name for link in net.links}
     transitions = {t.name for t in net.transitions}
-    found = [*_duplicates("place", net.places), *_duplicates("link", net.links), *_duplicates("transition", net.transitions)]
+    found = [
+        *_duplicates("place", net.places),
+        *_duplicates("link", net.links),
+        *_duplicates("transition", net.transitions),
+    ]
     for place in net.places:
         found.extend(_place(place))
     for link in net.links:
         if not 0 < link.capacity < math.inf:
-            found.append(_error("E0404", f"the capacity of link {link.name} is {_shown(link.capacity)}; it must be positive", link.span))
+            found.append(
+                _error(
+                    "E0404",
+                    f"the capacity of link {link.name} is {_shown(link.capacity)}; it must be "
+                    "positive",
+                    link.span,
+                )
+            )
     for t in net.transitions:
         found.extend(_transition(t, places, links, transitions))
     found.extend(_rows(net))
@@ -41,32 +54,50 @@ def check(net: Net) -> list[Diagnostic]:
 def _check_ranges(net: Net) -> Iterator[Diagnostic]:
     """Report constants that would overflow the integer or floating-point arithmetic of solvers."""
     counts: list[tuple[str, Place | Transition, Exact | int]] = []
-    magnitudes: list[tuple[str, Link | Transition, Exact]] = [("capacity", link, link.capacity) for link in net.links]
+    magnitudes: list[tuple[str, Link | Transition, Exact]] = [
+        ("capacity", link, link.capacity) for link in net.links
+    ]
     for p in net.places:
         counts += [("initial marking", p, p.initial), ("capacity", p, p.capacity or 0)]
     for t in net.transitions:
         totals: Counter[str] = Counter()  # parallel arcs add up
         for a in t.arcs:
             if isinstance(a.multiplicity, Number):
-                totals[f"multiplicity of the {a.kind} arc at {a.place}"] += int(a.multiplicity.value)
+                totals[f"multiplicity of the {a.kind} arc at {a.place}"] += int(
+                    a.multiplicity.value
+                )
         counts += [(what, t, total) for what, total in totals.items()]
         counts.append(("priority", t, t.priority))
-        magnitudes += [(what, t, node.value) for what, node, _ in _quantities(t) if isinstance(node, Number)]
+        magnitudes += [
+            (what, t, node.value) for what, node, _ in _quantities(t) if isinstance(node, Number)
+        ]
         if isinstance(t, Timed):
             counts.append(("number of servers", t, 0 if t.servers == INFINITE else t.servers))
             if t.transfer is not None:
-                magnitudes += [("cap", t, t.transfer.cap or 0.0), ("latency", t, t.transfer.latency)]
+                magnitudes += [
+                    ("cap", t, t.transfer.cap or 0.0),
+                    ("latency", t, t.transfer.latency),
+                ]
     # Replicas share their distribution, whose mean may be costly.
-    magnitudes += [("mean of the distribution", t, t.distribution.mean()) for t in {id(t.distribution): t for t in timed_transitions(net)}.values()]
+    magnitudes += [
+        ("mean of the distribution", t, t.distribution.mean())
+        for t in {id(t.distribution): t for t in timed_transitions(net)}.values()
+    ]
     for what, owner, count in counts:
         if count > MAX_COUNT:
             yield _error(
-                "E0401", f"the {what} of {owner.name} must be at most 2^63 - 1, got {_shown(count)}", owner.span, "count in larger units"
+                "E0401",
+                f"the {what} of {owner.name} must be at most 2^63 - 1, got {_shown(count)}",
+                owner.span,
+                "count in larger units",
             )
     for what, item, value in magnitudes:
         if is_extreme(value):
             yield _error(
-                "E0401", f"the {what} of {item.name} must be {SUPPORTED_RANGE}, got {_shown(value)}", item.span, "rescale the model"
+                "E0401",
+                f"the {what} of {item.name} must be {SUPPORTED_RANGE}, got {_shown(value)}",
+                item.span,
+                "rescale the model",
             )
 
 
@@ -75,9 +106,19 @@ def _rows(net: Net) -> Iterator[Diagnostic]:
     lengths: dict[str, int] = {}
     columns: dict[tuple[str, str], tuple[Exact, ...]] = {}
     for t, c in drawn(net):
-        if lengths.setdefault(c.row, len(c.values)) != len(c.values) or columns.setdefault((c.row, c.column), c.values) != c.values:
-            message = f"{t.name} draws {c.describe()} from another table than the transitions before it"
-            yield _error("E0415", message, t.distribution_span or t.span, "a row has one table: give the other one a row of another name")
+        if (
+            lengths.setdefault(c.row, len(c.values)) != len(c.values)
+            or columns.setdefault((c.row, c.column), c.values) != c.values
+        ):
+            message = (
+                f"{t.name} draws {c.describe()} from another table than the transitions before it"
+            )
+            yield _error(
+                "E0415",
+                message,
+                t.distribution_span or t.span,
+                "a row has one table: give the other one a row of another name",
+            )
 
 
 def _error(code: str, message: str, span: Span | None, help: str = "") -> Diagnostic:
@@ -95,15 +136,29 @@ def _duplicates(kind: str, items: Iterable[Place | Link | Transition]) -> Iterat
     seen: set[str] = set()
     for item in items:
         if item.name in seen:
-            yield _error("E0202", f"{kind} {item.name} is declared twice", item.span, "give one of them another name")
+            yield _error(
+                "E0202",
+                f"{kind} {item.name} is declared twice",
+                item.span,
+                "give one of them another name",
+            )
         seen.add(item.name)
 
 
 def _place(place: Place) -> Iterator[Diagnostic]:
     if place.initial < 0:
-        yield _error("E0402", f"place {place.name} starts with {place.initial} tokens; a count is never negative", place.span)
+        yield _error(
+            "E0402",
+            f"place {place.name} starts with {place.initial} tokens; a count is never negative",
+            place.span,
+        )
     if place.capacity is not None and place.initial > place.capacity:
-        yield _error("E0403", f"place {place.name} starts with {place.initial} tokens, above its capacity {place.capacity}", place.span)
+        yield _error(
+            "E0403",
+            f"place {place.name} starts with {place.initial} tokens, above its capacity "
+            f"{place.capacity}",
+            place.span,
+        )
 
 
 def _unknown(kind: str, name: str, user: str, known: set[str], span: Span | None) -> Diagnostic:
@@ -116,7 +171,9 @@ def _unknown(kind: str, name: str, user: str, known: set[str], span: Span | None
     )
 
 
-def _transition(t: Transition, places: set[str], links: set[str], transitions: set[str]) -> Iterator[Diagnostic]:
+def _transition(
+    t: Transition, places: set[str], links: set[str], transitions: set[str]
+) -> Iterator[Diagnostic]:
     for arc in t.arcs:
         if arc.place not in places:
             yield _unknown("place", arc.place, f"an arc of {t.name}", places, arc.span or t.span)
@@ -126,10 +183,20 @@ def _transition(t: Transition, places: set[str], links: set[str], transitions: s
             yield _unknown("transition", name, f"`resets` of {t.name}", transitions, t.span)
     for what, node, test in _quantities(t):
         for place in sorted(places_of(node) - places):
-            yield _unknown("place", place, f"the {what} of {t.name}", places, getattr(node, "span", None) or t.span)
+            yield _unknown(
+                "place",
+                place,
+                f"the {what} of {t.name}",
+                places,
+                getattr(node, "span", None) or t.span,
+            )
         if isinstance(node, Number) and not test(node.value):
             sign = "non-negative" if test(0.0) else "positive"
-            yield _error("E0404", f"the {what} of {t.name} is {_shown(node.value)}; it must be {sign} and finite", node.span or t.span)
+            yield _error(
+                "E0404",
+                f"the {what} of {t.name} is {_shown(node.value)}; it must be {sign} and finite",
+                node.span or t.span,
+            )
     if t.priority < 1:
         yield _error("E0405", f"the priority of {t.name} is {t.priority}; the lowest is 1", t.span)
     if isinstance(t, Timed):
@@ -138,9 +205,19 @@ def _transition(t: Transition, places: set[str], links: set[str], transitions: s
 
 def _arc(t: Transition, arc: Arc) -> Iterator[Diagnostic]:
     node = arc.multiplicity
-    if isinstance(node, Number) and not (0 < node.value < math.inf and node.value == int(node.value)):
-        message = f"the multiplicity of the {arc.kind} arc between {arc.place} and {t.name} is {_shown(node.value)}"
-        yield _error("E0404", message, node.span or arc.span or t.span, "a constant multiplicity is an integer of at least 1")
+    if isinstance(node, Number) and not (
+        0 < node.value < math.inf and node.value == int(node.value)
+    ):
+        message = (
+            f"the multiplicity of the {arc.kind} arc between {arc.place} and {t.name} is "
+            f"{_shown(node.value)}"
+        )
+        yield _error(
+            "E0404",
+            message,
+            node.span or arc.span or t.span,
+            "a constant multiplicity is an integer of at least 1",
+        )
 
 
 def _positive(value: Exact) -> bool:
@@ -174,12 +251,22 @@ def _timed(t: Timed, links: set[str]) -> Iterator[Diagnostic]:
         yield _error("E0407", f"the transfer of {t.name} names no link", t.transfer.span or t.span)
     for name in t.transfer.links:
         if name not in links:
-            yield _unknown("link", name, f"the transfer of {t.name}", links, t.transfer.span or t.span)
+            yield _unknown(
+                "link", name, f"the transfer of {t.name}", links, t.transfer.span or t.span
+            )
     if len(set(t.transfer.links)) < len(t.transfer.links):
-        yield _error("E0407", f"the transfer of {t.name} names a link twice", t.transfer.span or t.span)
+        yield _error(
+            "E0407", f"the transfer of {t.name} names a link twice", t.transfer.span or t.span
+        )
     if t.transfer.cap is not None and not _positive(t.transfer.cap):
-        yield _error("E0404", f"the cap of {t.name} is {_shown(t.transfer.cap)}; it must be positive", t.transfer.span or t.span)
+        yield _error(
+            "E0404",
+            f"the cap of {t.name} is {_shown(t.transfer.cap)}; it must be positive",
+            t.transfer.span or t.span,
+        )
     if not 0 <= t.transfer.latency < math.inf:
         yield _error(
-            "E0404", f"the latency of {t.name} is {_shown(t.transfer.latency)}; it must not be negative", t.transfer.span or t.span
+            "E0404",
+            f"the latency of {t.name} is {_shown(t.transfer.latency)}; it must not be negative",
+            t.transfer.span or t.span,
         )

@@ -1,4 +1,6 @@
-"""Independent parts of a net: what shares no place, link, condition, reset or row of works runs as if the rest were not there."""
+"""Independent parts of a net: what shares no place, link, condition, reset or row of works runs as
+if the rest were not there.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +15,13 @@ Name = tuple[str, str]  # what it is, and its name: a place and a transition may
 
 
 def independent_components(net: Net) -> tuple[Net, ...]:
-    """The connected parts of a net, in the order of their first places, links and transitions; the net itself where it is one piece.
+    """The connected parts of a net, in the order of their first places, links and transitions; the
+    net itself where it is one piece.
 
-    A transition belongs to all that its arcs, expressions, links and resets name. Priorities and weights bind nobody: they settle who of
-    several transitions fires first at one moment, which is the same for each part whoever of another one comes between."""
+    A transition belongs to all that its arcs, expressions, links and resets name. Priorities and
+    weights bind nobody: they settle who of several transitions fires first at one moment, which is
+    the same for each part whoever of another one comes between.
+    """
     names = [
         *(("place", p.name) for p in net.places),
         *(("link", link.name) for link in net.links),
@@ -24,7 +29,11 @@ def independent_components(net: Net) -> tuple[Net, ...]:
     ]
     root = _joined(names, _ties(net))
     found = dict.fromkeys(root[n] for n in names)
-    return (net,) if len(found) < 2 else tuple(_part(net, {n for n in names if root[n] == r}) for r in found)
+    return (
+        (net,)
+        if len(found) < 2
+        else tuple(_part(net, {n for n in names if root[n] == r}) for r in found)
+    )
 
 
 def _ties(net: Net) -> Iterator[tuple[Name, Name]]:
@@ -73,11 +82,21 @@ def _part(net: Net, names: set[Name]) -> Net:
         places=tuple(p for p in net.places if ("place", p.name) in names),
         links=tuple(link for link in net.links if ("link", link.name) in names),
         transitions=tuple(t for t in net.transitions if ("transition", t.name) in names),
-        replicas=tuple(r for r in net.replicas if all(_within(m.places, m.links, m.transitions, names) for m in r.members)),
+        replicas=tuple(
+            r
+            for r in net.replicas
+            if all(_within(m.places, m.links, m.transitions, names) for m in r.members)
+        ),
         instances=tuple(i for i in net.instances if _within((), i.links, i.transitions, names)),
     )
 
 
-def _within(places: tuple[str, ...], links: tuple[str, ...], transitions: tuple[str, ...], names: set[Name]) -> bool:
-    belonging = [("place", p) for p in places] + [("link", link) for link in links] + [("transition", t) for t in transitions]
+def _within(
+    places: tuple[str, ...], links: tuple[str, ...], transitions: tuple[str, ...], names: set[Name]
+) -> bool:
+    belonging = (
+        [("place", p) for p in places]
+        + [("link", link) for link in links]
+        + [("transition", t) for t in transitions]
+    )
     return names.issuperset(belonging)

@@ -1,14 +1,24 @@
 """Enabling of a transition, and how many of its clocks run, as expressions over markings.
 
-For methods that work on expressions: distances to a condition, rewards. What decides whether a transition fires is
-:mod:`spn.core.net.semantics`, which the tests hold these against.
+For methods that work on expressions: distances to a condition, rewards. What decides whether a
+transition fires is :mod:`spn.core.net.semantics`, which the tests hold these against.
 """
 
 from __future__ import annotations
 
 from functools import reduce
 
-from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Number, Tokens, as_node, call, conditional
+from spn.core.expr.nodes import (
+    ONE,
+    Binary,
+    BinaryOp,
+    Node,
+    Number,
+    Tokens,
+    as_node,
+    call,
+    conditional,
+)
 from spn.core.net.model import INFINITE, Arc, ArcKind, Net, Timed, Transition
 
 MANY = 2**31  # more clocks than any marking has: what stands for infinitely many servers
@@ -36,7 +46,9 @@ def enabling_condition(t: Transition, net: Net) -> Node:
 def clock_count_expression(t: Timed, net: Net) -> Node:
     """The number of running clocks of a transition, as an expression over markings."""
     most = MANY if t.servers == INFINITE else t.servers
-    limits = [conditional(a > 0, Tokens(p) // call("max", a, 1), most) for p, a in _inputs(t).items()]
+    limits = [
+        conditional(a > 0, Tokens(p) // call("max", a, 1), most) for p, a in _inputs(t).items()
+    ]
     degree = call("min", most, *limits) if limits else ONE
     return conditional(enabling_condition(t, net), degree, 0)
 
@@ -58,5 +70,7 @@ def _summed(t: Transition, kind: ArcKind) -> dict[str, Node]:
     found: dict[str, Node] = {}
     for arc in t.arcs:
         if arc.kind is kind:
-            found[arc.place] = found[arc.place] + arc.multiplicity if arc.place in found else arc.multiplicity
+            found[arc.place] = (
+                found[arc.place] + arc.multiplicity if arc.place in found else arc.multiplicity
+            )
     return found

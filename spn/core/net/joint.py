@@ -1,4 +1,6 @@
-"""The rows that a net draws (see :mod:`spn.core.distributions.joint`): which there are, their columns, and which transitions draw from them."""
+"""The rows that a net draws (see :mod:`spn.core.distributions.joint`): which there are, their
+columns, and which transitions draw from them.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,9 @@ from spn.core.net.model import Net, Timed
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JointDraw:
-    """A row by its name: the columns in use, in the order of the net, and the transitions whose distributions draw from them."""
+    """A row by its name: the columns in use, in the order of the net, and the transitions whose
+    distributions draw from them.
+    """
 
     name: str
     columns: tuple[Column, ...]
@@ -19,8 +23,10 @@ class JointDraw:
 
     @property
     def correlated(self) -> bool:
-        """Whether draws depend on one another. They do not where one column alone is in use: every draw then begins a new row, so the draws
-        are independent and have the column's own distribution."""
+        """Whether draws depend on one another. They do not where one column alone is in use: every
+        draw then begins a new row, so the draws are independent and have the column's own
+        distribution.
+        """
         return len(self.columns) > 1
 
 
@@ -31,7 +37,10 @@ def rows(net: Net) -> tuple[JointDraw, ...]:
     for t, c in drawn(net):
         columns.setdefault(c.row, {}).setdefault(c.column, c)
         drawing.setdefault(c.row, {}).setdefault(t.name, t)
-    return tuple(JointDraw(name=r, columns=tuple(found.values()), transitions=tuple(drawing[r].values())) for r, found in columns.items())
+    return tuple(
+        JointDraw(name=r, columns=tuple(found.values()), transitions=tuple(drawing[r].values()))
+        for r, found in columns.items()
+    )
 
 
 def correlated_rows(net: Net) -> tuple[JointDraw, ...]:

@@ -1,7 +1,8 @@
-"""The net: places, links, transitions and arcs, frozen. It computes nothing; :mod:`spn.core.net.semantics` says what it means.
+"""The net: places, links, transitions and arcs, frozen. It computes nothing;
+:mod:`spn.core.net.semantics` says what it means.
 
-All quantities are in base units (seconds, bytes). ``span`` rides along so that any later refusal still points at the source text;
-it takes no part in equality.
+All quantities are in base units (seconds, bytes). ``span`` rides along so that any later refusal
+still points at the source text; it takes no part in equality.
 """
 
 from __future__ import annotations
@@ -28,7 +29,9 @@ class ArcKind(StrEnum):
 
 
 class Memory(StrEnum):
-    """What becomes of a clock that is stopped before it expires (restart: prd, resume: prs, repeat: pri)."""
+    """What becomes of a clock that is stopped before it expires (restart: prd, resume: prs, repeat:
+    pri).
+    """
 
     RESTART = "restart"
     RESUME = "resume"
@@ -56,8 +59,10 @@ class Link:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Arc:
-    """An arc between the transition that holds it and ``place``. Several of one kind to one place are allowed and mean what
-    SEMANTICS says (inputs and outputs add, tests take the largest, inhibitors the smallest). A flush arc's multiplicity is 1 and unused."""
+    """An arc between the transition that holds it and ``place``. Several of one kind to one place
+    are allowed and mean what SEMANTICS says (inputs and outputs add, tests take the largest,
+    inhibitors the smallest). A flush arc's multiplicity is 1 and unused.
+    """
 
     kind: ArcKind
     place: str
@@ -90,9 +95,11 @@ class Immediate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Timed:
-    """A transition with clocks. Work drawn from ``distribution`` times ``scale`` (at the draw) runs down at ``speed`` times, for a transfer,
-    the rate that its links give. A marking-dependent rate ``exp(rate = f)`` is the distribution Exp(1) at speed ``f``.
-    ``priority`` and ``weight`` settle simultaneous expiry only."""
+    """A transition with clocks. Work drawn from ``distribution`` times ``scale`` (at the draw) runs
+    down at ``speed`` times, for a transfer, the rate that its links give. A marking-dependent rate
+    ``exp(rate = f)`` is the distribution Exp(1) at speed ``f``. ``priority`` and ``weight`` settle
+    simultaneous expiry only.
+    """
 
     name: str
     distribution: Distribution
@@ -126,11 +133,13 @@ class Member:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Replicas:
-    """What a model replicates over an index: instances ``w[i]``, or an array of places, links or transitions.
+    """What a model replicates over an index: instances ``w[i]``, or an array of places, links or
+    transitions.
 
-    A *candidate* for symmetry, which nothing here promises: member k of one may have another rate, or a neighbour of its own, so who
-    uses it verifies that a permutation of the members (with those of other arrays of the same indices) maps the net to itself.
-    Members list their names in one order. ``shifted``: the text reaches other indices than its own (``i mod n + 1``), so that
+    A *candidate* for symmetry, which nothing here promises: member k of one may have another rate,
+    or a neighbour of its own, so who uses it verifies that a permutation of the members (with those
+    of other arrays of the same indices) maps the net to itself. Members list their names in one
+    order. ``shifted``: the text reaches other indices than its own (``i mod n + 1``), so that
     rotations are the most to hope for.
     """
 
@@ -141,8 +150,9 @@ class Replicas:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Instance:
-    """An instance of a component that stands in the file itself, with all that belongs to it, instances inside it included. Names of its
-    parts begin with ``NAME.``."""
+    """An instance of a component that stands in the file itself, with all that belongs to it,
+    instances inside it included. Names of its parts begin with ``NAME.``.
+    """
 
     name: str
     component: str
@@ -152,8 +162,9 @@ class Instance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Net:
-    """A stochastic Petri net. The order of places fixes the order of a marking's components. ``replicas`` and ``instances`` tell where it
-    came from and take no part in equality."""
+    """A stochastic Petri net. The order of places fixes the order of a marking's components.
+    ``replicas`` and ``instances`` tell where it came from and take no part in equality.
+    """
 
     name: str = ""
     places: tuple[Place, ...] = ()

@@ -1,11 +1,12 @@
 """What a net means: enabling, firing, choice and speed, in plain Python.
 
-This is the one executable definition. The compiled kernels, the state space and the simulator are compared with it; every
-message about a marking that means nothing (a negative rate, weights that sum to 0) is written here.
+This is the one executable definition. The compiled kernels, the state space and the simulator are
+compared with it; every message about a marking that means nothing (a negative rate, weights that
+sum to 0) is written here.
 
-The order of evaluation is part of the definition, because an expression may be undefined where an earlier condition is false:
-guard, inputs, tests, inhibitors, then outputs into places of finite capacity; the first that fails disables the transition and
-the rest is not read.
+The order of evaluation is part of the definition, because an expression may be undefined where an
+earlier condition is false: guard, inputs, tests, inhibitors, then outputs into places of finite
+capacity; the first that fails disables the transition and the rest is not read.
 """
 
 from __future__ import annotations
@@ -19,7 +20,17 @@ from spn.core import budget
 from spn.core.errors import SemanticsError, SpnError, make_error
 from spn.core.expr.evaluate import UndefinedError, arithmetic
 from spn.core.expr.nodes import Atom, Exact, Node, Number, Tokens
-from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Marking, Net, Timed, Transition, place_index
+from spn.core.net.model import (
+    INFINITE,
+    Arc,
+    ArcKind,
+    Immediate,
+    Marking,
+    Net,
+    Timed,
+    Transition,
+    place_index,
+)
 from spn.core.source import Span
 
 NEARLY_FULL = 1e-12  # relative slack at which a link counts as full while rates rise together
@@ -27,7 +38,9 @@ NEARLY_FULL = 1e-12  # relative slack at which a link counts as full while rates
 
 @dataclass(frozen=True, slots=True)
 class PlaceArcs:
-    """All arcs of one kind between a transition and one place; ``constant`` is their combined multiplicity if it is one."""
+    """All arcs of one kind between a transition and one place; ``constant`` is their combined
+    multiplicity if it is one.
+    """
 
     place: int
     arcs: tuple[Arc, ...]
@@ -47,7 +60,9 @@ class TransitionRules:
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """A net with names resolved to indices: ``transitions[i]`` belongs to ``net.transitions[i]``."""
+    """A net with names resolved to indices: ``transitions[i]`` belongs to
+    ``net.transitions[i]``.
+    """
 
     net: Net
     places: Mapping[str, int]
@@ -59,7 +74,9 @@ class Rules:
 
 
 def rules(net: Net) -> Rules:
-    """Prepare a net. Names are taken as checked (by the language or the builder); an unknown one is a KeyError."""
+    """Prepare a net. Names are taken as checked (by the language or the builder); an unknown one is
+    a KeyError.
+    """
     budget.check()
     places = place_index(net)
     capacities = tuple(p.capacity for p in net.places)
@@ -76,7 +93,9 @@ def rules(net: Net) -> Rules:
     )
 
 
-def _prepare(t: Transition, places: Mapping[str, int], capacities: tuple[int | None, ...]) -> TransitionRules:
+def _prepare(
+    t: Transition, places: Mapping[str, int], capacities: tuple[int | None, ...]
+) -> TransitionRules:
     groups = {kind: _grouped(t.arcs, kind, places) for kind in ArcKind}
     outputs = groups[ArcKind.OUTPUT]
     return TransitionRules(
@@ -90,12 +109,16 @@ def _prepare(t: Transition, places: Mapping[str, int], capacities: tuple[int | N
     )
 
 
-def _grouped(arcs: tuple[Arc, ...], kind: ArcKind, places: Mapping[str, int]) -> tuple[PlaceArcs, ...]:
+def _grouped(
+    arcs: tuple[Arc, ...], kind: ArcKind, places: Mapping[str, int]
+) -> tuple[PlaceArcs, ...]:
     by_place: dict[int, list[Arc]] = {}
     for arc in arcs:
         if arc.kind is kind:
             by_place.setdefault(places[arc.place], []).append(arc)
-    return tuple(PlaceArcs(p, tuple(group), _constant(kind, group)) for p, group in by_place.items())
+    return tuple(
+        PlaceArcs(p, tuple(group), _constant(kind, group)) for p, group in by_place.items()
+    )
 
 
 def _constant(kind: ArcKind, group: list[Arc]) -> int | None:
@@ -106,7 +129,9 @@ def _constant(kind: ArcKind, group: list[Arc]) -> int | None:
 
 
 def _combine(kind: ArcKind, multiplicities: Iterable[int]) -> int:
-    """Several arcs of one kind at one place: inputs and outputs add, tests take the largest, inhibitors the smallest present."""
+    """Several arcs of one kind at one place: inputs and outputs add, tests take the largest,
+    inhibitors the smallest present.
+    """
     present = [k for k in multiplicities if k > 0]
     match kind:
         case ArcKind.TEST:
@@ -117,7 +142,7 @@ def _combine(kind: ArcKind, multiplicities: Iterable[int]) -> int:
             return sum(present)
 
 
-# --- markings ---------------------------------------------------------------------------------------------------------------
+# --- markings -------------------------------------------------------------------------------------
 
 
 def marking_text(net: Net, m: Marking) -> str:
@@ -126,7 +151,9 @@ def marking_text(net: Net, m: Marking) -> str:
 
 
 def value(r: Rules, node: Node, m: Marking) -> Exact:
-    """A marking expression in a marking; :class:`spn.core.expr.evaluate.UndefinedError` where it has no value."""
+    """A marking expression in a marking; :class:`spn.core.expr.evaluate.UndefinedError` where it
+    has no value.
+    """
     if isinstance(node, Number):
         return node.value
 
@@ -139,7 +166,9 @@ def value(r: Rules, node: Node, m: Marking) -> Exact:
     return arithmetic(node, leaf)
 
 
-def _wrong(r: Rules, t: Transition, m: Marking, what: str, problem: str, span: Span | None) -> SpnError:
+def _wrong(
+    r: Rules, t: Transition, m: Marking, what: str, problem: str, span: Span | None
+) -> SpnError:
     return make_error(
         SemanticsError,
         "E0501",
@@ -163,7 +192,7 @@ def _checked(r: Rules, t: Transition, node: Node, m: Marking, what: str) -> Exac
     return v
 
 
-# --- enabling and firing ----------------------------------------------------------------------------------------------------
+# --- enabling and firing --------------------------------------------------------------------------
 
 
 def _multiplicity(r: Rules, t: Transition, kind: ArcKind, group: PlaceArcs, m: Marking) -> int:
@@ -187,12 +216,15 @@ def _guarded(r: Rules, t: Transition, m: Marking) -> bool:
     try:
         return value(r, t.guard, m) != 0
     except UndefinedError as error:
-        raise _wrong(r, t, m, "guard", f"undefined ({error})", getattr(t.guard, "span", None)) from None
+        raise _wrong(
+            r, t, m, "guard", f"undefined ({error})", getattr(t.guard, "span", None)
+        ) from None
 
 
 def enabling_degree(r: Rules, t: int, m: Marking) -> int:
-    """How often a transition is enabled: 0 where disabled, else the largest k with k times every input multiplicity present, 1 where
-    no input limits it."""
+    """How often a transition is enabled: 0 where disabled, else the largest k with k times every
+    input multiplicity present, 1 where no input limits it.
+    """
     tr = r.transitions[t]
     transition = tr.transition
     if not _guarded(r, transition, m):
@@ -240,7 +272,9 @@ def _fits(r: Rules, t: int, m: Marking) -> bool:
 
 
 def fire(r: Rules, t: int, m: Marking) -> Marking:
-    """The marking after one firing of an enabled transition. All multiplicities are read in ``m``; all removals come first."""
+    """The marking after one firing of an enabled transition. All multiplicities are read in ``m``;
+    all removals come first.
+    """
     tr = r.transitions[t]
     new = list(m)
     for g in tr.inputs:
@@ -253,23 +287,29 @@ def fire(r: Rules, t: int, m: Marking) -> Marking:
 
 
 def moved(r: Rules, t: int, m: Marking) -> tuple[dict[int, int], dict[int, int]]:
-    """What one firing of an enabled transition takes from each place and what it brings there, so that :func:`fire` is the marking less the
-    one plus the other. A flush arc takes all that there is."""
+    """What one firing of an enabled transition takes from each place and what it brings there, so
+    that :func:`fire` is the marking less the one plus the other. A flush arc takes all that there
+    is.
+    """
     tr = r.transitions[t]
-    taken = {g.place: _multiplicity(r, tr.transition, ArcKind.INPUT, g, m) for g in tr.inputs} | {p: m[p] for p in tr.flushes}
+    taken = {g.place: _multiplicity(r, tr.transition, ArcKind.INPUT, g, m) for g in tr.inputs} | {
+        p: m[p] for p in tr.flushes
+    }
     brought = {g.place: _multiplicity(r, tr.transition, ArcKind.OUTPUT, g, m) for g in tr.outputs}
     return {p: n for p, n in taken.items() if n}, {p: n for p, n in brought.items() if n}
 
 
 def running_clocks(r: Rules, t: int, m: Marking) -> int:
-    """Clocks of a timed transition that run in a tangible marking: min(servers, enabling degree)."""
+    """Clocks of a timed transition that run in a tangible marking: min(servers, enabling
+    degree).
+    """
     degree = enabling_degree(r, t, m)
     transition = r.transitions[t].transition
     assert isinstance(transition, Timed)
     return degree if transition.servers == INFINITE else min(degree, transition.servers)
 
 
-# --- immediate transitions --------------------------------------------------------------------------------------------------
+# --- immediate transitions ------------------------------------------------------------------------
 
 
 def is_vanishing(r: Rules, m: Marking) -> bool:
@@ -277,8 +317,10 @@ def is_vanishing(r: Rules, m: Marking) -> bool:
 
 
 def enabled_immediates(r: Rules, m: Marking) -> list[tuple[int, Exact]]:
-    """The immediate transitions that may fire, ``(index, weight)`` in the order of the net: those of the highest priority enabled
-    whose weight is positive. Empty in a tangible marking; an error where all weights are 0."""
+    """The immediate transitions that may fire, ``(index, weight)`` in the order of the net: those
+    of the highest priority enabled whose weight is positive. Empty in a tangible marking; an error
+    where all weights are 0.
+    """
     priority: int | None = None
     enabled: list[int] = []
     for t in r.immediates:
@@ -292,7 +334,9 @@ def enabled_immediates(r: Rules, m: Marking) -> list[tuple[int, Exact]]:
 
 
 def positive_weights(r: Rules, candidates: list[int], m: Marking) -> list[tuple[int, Exact]]:
-    """Candidates of one choice with their positive weights; an error where there are candidates and all weigh 0."""
+    """Candidates of one choice with their positive weights; an error where there are candidates and
+    all weigh 0.
+    """
     weighted = [(t, tie_weight(r, t, m)) for t in candidates]
     chosen = [(t, w) for t, w in weighted if w > 0]
     if candidates and not chosen:
@@ -313,7 +357,7 @@ def tie_weight(r: Rules, t: int, m: Marking) -> Exact:
     return _checked(r, transition, transition.weight, m, "weight")
 
 
-# --- time -------------------------------------------------------------------------------------------------------------------
+# --- time -----------------------------------------------------------------------------------------
 
 
 def _timed(r: Rules, t: int) -> Timed:
@@ -335,21 +379,31 @@ def scale(r: Rules, t: int, m: Marking) -> Exact:
 
 
 def clock_rates(r: Rules, m: Marking) -> dict[int, float]:
-    """For every timed transition enabled in a tangible marking, the rate at which each of its running clocks works: speed, times for
-    a transfer the rate its links give when all running clocks of all transitions are on their links. Frozen clocks (speed 0) are
-    listed with 0 and take no share."""
+    """For every timed transition enabled in a tangible marking, the rate at which each of its
+    running clocks works: speed, times for a transfer the rate its links give when all running
+    clocks of all transitions are on their links. Frozen clocks (speed 0) are listed with 0 and take
+    no share.
+    """
     running = {t: n for t in r.timed if (n := running_clocks(r, t, m)) > 0}
     speeds = {t: float(speed(r, t, m)) for t in running}
-    moving = {t: running[t] for t, v in speeds.items() if v > 0 and _timed(r, t).transfer is not None}
+    moving = {
+        t: running[t] for t, v in speeds.items() if v > 0 and _timed(r, t).transfer is not None
+    }
     shares = link_rates(r, m, moving) if moving else {}
     return {t: v * shares.get(t, 1.0) for t, v in speeds.items()}
 
 
 def may_fire(r: Rules, m: Marking) -> list[int]:
-    """The transitions of which one fires next, in the order of the net: the immediates to choose among, or in a tangible marking the timed
-    ones whose clocks run down. Empty in a dead marking and in a stuck one."""
+    """The transitions of which one fires next, in the order of the net: the immediates to choose
+    among, or in a tangible marking the timed ones whose clocks run down. Empty in a dead marking
+    and in a stuck one.
+    """
     chosen = enabled_immediates(r, m)
-    return [t for t, _ in chosen] if chosen else sorted(t for t, rate in clock_rates(r, m).items() if rate > 0)
+    return (
+        [t for t, _ in chosen]
+        if chosen
+        else sorted(t for t, rate in clock_rates(r, m).items() if rate > 0)
+    )
 
 
 def is_dead(r: Rules, m: Marking) -> bool:
@@ -358,10 +412,13 @@ def is_dead(r: Rules, m: Marking) -> bool:
 
 
 def link_rates(r: Rules, m: Marking, transfers: Mapping[int, int]) -> dict[int, float]:
-    """Weighted max-min fair rates, bytes/s of ONE transfer of each transition; ``transfers`` counts those on the links.
+    """Weighted max-min fair rates, bytes/s of ONE transfer of each transition; ``transfers`` counts
+    those on the links.
 
-    All rates rise in proportion to their shares; a transfer stops at its cap or where one of its links is full (progressive
-    filling: Bertsekas and Gallager, Data Networks, 2nd ed., section 6.5.2)."""
+    All rates rise in proportion to their shares; a transfer stops at its cap or where one of its
+    links is full (progressive filling: Bertsekas and Gallager, Data Networks, 2nd ed., section
+    6.5.2).
+    """
     weight = {t: float(share(r, t, m)) for t, n in transfers.items() if n > 0}
     rate = {t: 0.0 for t in weight if weight[t] == 0}
     rising = [t for t in weight if weight[t] > 0]
@@ -388,15 +445,28 @@ def _cap(r: Rules, t: int) -> float:
 
 
 def _limits(
-    r: Rules, transfers: Mapping[int, int], weight: Mapping[int, float], rate: Mapping[int, float], rising: list[int]
+    r: Rules,
+    transfers: Mapping[int, int],
+    weight: Mapping[int, float],
+    rate: Mapping[int, float],
+    rising: list[int],
 ) -> dict[int, float]:
-    """The common level (rate per share) at which each rising transfer must stop, if all still rising go on to it."""
+    """The common level (rate per share) at which each rising transfer must stop, if all still
+    rising go on to it.
+    """
     level = {name: _full_at(r, name, transfers, weight, rate, rising) for name in r.links}
-    return {t: min([_cap(r, t) / weight[t], *(level[name] for name in _links(r, t))]) for t in rising}
+    return {
+        t: min([_cap(r, t) / weight[t], *(level[name] for name in _links(r, t))]) for t in rising
+    }
 
 
 def _full_at(
-    r: Rules, link: str, transfers: Mapping[int, int], weight: Mapping[int, float], rate: Mapping[int, float], rising: list[int]
+    r: Rules,
+    link: str,
+    transfers: Mapping[int, int],
+    weight: Mapping[int, float],
+    rate: Mapping[int, float],
+    rising: list[int],
 ) -> float:
     used = sum(transfers[t] * v for t, v in rate.items() if link in _links(r, t))
     demand = sum(transfers[t] * weight[t] for t in rising if link in _links(r, t))

@@ -17,7 +17,11 @@ def cdf_grid(found: Cumulative) -> Table:
     """A row a time: the probability that it takes at most so long."""
     unit, factor = common_unit(found.times, TIME)
     head = "" if found.confidence is None else f"{percent(found.confidence)} interval"
-    columns = (Column(f"t [{unit}]", Align.POINT), Column("P(T <= t)", Align.POINT), Column(head, Align.POINT))
+    columns = (
+        Column(f"t [{unit}]", Align.POINT),
+        Column("P(T <= t)", Align.POINT),
+        Column(head, Align.POINT),
+    )
     rows = []
     for t, share, half in zip(found.times, found.shares, found.half_widths, strict=True):
         shown, width = estimate(share, half)
@@ -27,7 +31,11 @@ def cdf_grid(found: Cumulative) -> Table:
 
 def cdf_lines(found: Cumulative) -> tuple[str, ...]:
     """How it was answered, and what must be known."""
-    return (headline(found.result), *(f"note: {w}" for w in warnings_of(found.result)), figures(found.result))
+    return (
+        headline(found.result),
+        *(f"note: {w}" for w in warnings_of(found.result)),
+        figures(found.result),
+    )
 
 
 def cdf_text(found: Cumulative) -> str:

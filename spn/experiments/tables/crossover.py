@@ -44,7 +44,11 @@ def crossing_lines(found: Crossings) -> tuple[str, ...]:
     lines = [_count(found), *(_described(c, found) for c in found.crossings)]
     if found.confidence is not None:
         sure = f"all of this holds together with {percent(found.confidence)}"
-        lines.append(f"{sure}, if nothing happens twice between two points of the scan" if not found.whole else sure)
+        lines.append(
+            f"{sure}, if nothing happens twice between two points of the scan"
+            if not found.whole
+            else sure
+        )
     lines.append(_how(found))
     return (*lines, *(f"note: {n}" for n in found.notes))
 
@@ -57,7 +61,10 @@ def _count(found: Crossings) -> str:
         return f"the curves of {found.measure} cross {times} for {found.over} from {span}"
     told = {p.larger for p in found.points if p.larger}
     if len(told) == 1:
-        return f"no crossing is seen for {found.over} from {span}: {found.measure} of {told.pop()} is larger at every point that is told"
+        return (
+            f"no crossing is seen for {found.over} from {span}: {found.measure} of {told.pop()} "
+            "is larger at every point that is told"
+        )
     return f"no crossing is seen for {found.over} from {span}: which is larger is told nowhere"
 
 
@@ -69,14 +76,24 @@ def _described(c: Crossing, found: Crossings) -> str:
     if c.at is None:
         return f"  between {found.over} = {_at(c.low, found)} and {high}: {sides}"
     where, _ = estimate(c.at / found.over_factor, (c.high - c.low) / 2 / found.over_factor)
-    return f"  at {found.over} = {with_unit(where, found.over_unit)}, between {low} and {high}: {sides}"
+    return (
+        f"  at {found.over} = {with_unit(where, found.over_unit)}, between {low} and {high}: "
+        f"{sides}"
+    )
 
 
 def _how(found: Crossings) -> str:
-    over = "in the long run" if found.horizon is None else f"over {number(found.warmup)} s to {number(found.horizon)} s"
+    over = (
+        "in the long run"
+        if found.horizon is None
+        else f"over {number(found.warmup)} s to {number(found.horizon)} s"
+    )
     if found.confidence is None:
         return f"{found.measure} {over}, exactly ({found.reason})"
-    drawn = f"{found.replications} replications at each value with common random numbers, seed {found.seed}"
+    drawn = (
+        f"{found.replications} replications at each value with common random numbers, seed "
+        f"{found.seed}"
+    )
     return f"{found.measure} {over}, {drawn} ({found.reason})"
 
 

@@ -14,7 +14,9 @@ if TYPE_CHECKING:
 
 
 def differences_grid(found: Differences) -> Table:
-    """One row an alternative: the difference and the ratio with their intervals, and the gain in variance."""
+    """One row an alternative: the difference and the ratio with their intervals, and the gain in
+    variance.
+    """
     unit = f", {found.unit}" if found.unit else ""
     head = f"{percent(found.each)} interval"
     columns = (
@@ -31,20 +33,32 @@ def differences_grid(found: Differences) -> Table:
 def contrast_grid(over: str, points: Sequence[tuple[str, Differences]]) -> Table:
     """The same at several values of a parameter, which stand in the first column."""
     columns = (Column(over, Align.RIGHT), *differences_grid(points[0][1]).columns)
-    return Table(columns, tuple((at, *row) for at, found in points for row in differences_grid(found).rows))
+    return Table(
+        columns, tuple((at, *row) for at, found in points for row in differences_grid(found).rows)
+    )
 
 
 def _row(d: Difference, factor: float) -> tuple[str, ...]:
     apart, width = estimate(d.difference / factor, d.half_width / factor)
     ratio, ratio_width = estimate(d.ratio, d.ratio_half_width)
-    return d.alternative, apart, f"± {width}", ratio, f"± {ratio_width}", f"{number(d.gain, 3)}x" if math.isfinite(d.gain) else ""
+    return (
+        d.alternative,
+        apart,
+        f"± {width}",
+        ratio,
+        f"± {ratio_width}",
+        f"{number(d.gain, 3)}x" if math.isfinite(d.gain) else "",
+    )
 
 
 def differences_lines(found: Differences) -> tuple[str, ...]:
     """How it was done, and what a reader must know."""
     how = "common random numbers" if found.synchronised else "independent random numbers"
     span = f"{number(found.warmup)} s to {number(found.horizon)} s"
-    lines = [f"{found.measure} over {span}, {found.replications} replications with {how}, seed {found.seed}"]
+    lines = [
+        f"{found.measure} over {span}, {found.replications} replications with {how}, seed "
+        f"{found.seed}"
+    ]
     if len(found.rows) > 1:
         lines.append(f"all differences together hold with {percent(found.confidence)}")
     return (*lines, *(f"note: {n}" for n in found.notes))

@@ -1,4 +1,6 @@
-"""Sensitivities as a table: what each measure depends on, strongest first, and the bottleneck by name."""
+"""Sensitivities as a table: what each measure depends on, strongest first, and the bottleneck by
+name.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,10 @@ SAME = 1e-8  # relative difference below which two elasticities are one
 
 def sensitivity_grid(found: Sensitivities, names: Sequence[str] | None = None) -> Table:
     """A row a measure and parameter, then its transitions' speeds, strongest first."""
-    dimensions = {p.name: (p.value, NUMBER if found.model.unitless else p.dimension, p.kind) for p in found.model.parameters}
+    dimensions = {
+        p.name: (p.value, NUMBER if found.model.unitless else p.dimension, p.kind)
+        for p in found.model.parameters
+    }
     rows = []
     for measure in names or found.result.measures:
         for s in (*found.parameters, *found.speeds):
@@ -28,7 +33,13 @@ def sensitivity_grid(found: Sensitivities, names: Sequence[str] | None = None) -
                 at = "" if s.kind == "speed" else quantity(value, dimension)
                 what = s.note or ("for the other value" if kind == "bool" else KINDS[s.kind])
                 rows.append((measure, s.parameter, at, _elasticity(s), what))
-    columns = (Column("measure"), Column("depends on"), Column("at", Align.RIGHT), Column("elasticity", Align.POINT), Column("of what"))
+    columns = (
+        Column("measure"),
+        Column("depends on"),
+        Column("at", Align.RIGHT),
+        Column("elasticity", Align.POINT),
+        Column("of what"),
+    )
     return Table(columns, tuple(rows))
 
 
@@ -43,9 +54,18 @@ def sensitivity_notes(found: Sensitivities) -> Iterator[str]:
     strongest = {(s.measure, s.parameter): s.elasticity for s in found.speeds}
     for measure, transition in found.bottleneck.items():
         elasticity = strongest[measure, transition]
-        alike = [t for (m, t), e in strongest.items() if m == measure and abs(abs(e) - abs(elasticity)) <= SAME * abs(elasticity)]
-        which = f"speed of {transition}" if len(alike) == 1 else f"speeds of {_some(alike)}, each alike"
-        yield f"of the transitions, {measure} depends most on the {which}: 1 % faster changes it by {number(elasticity, 3)} %"
+        alike = [
+            t
+            for (m, t), e in strongest.items()
+            if m == measure and abs(abs(e) - abs(elasticity)) <= SAME * abs(elasticity)
+        ]
+        which = (
+            f"speed of {transition}" if len(alike) == 1 else f"speeds of {_some(alike)}, each alike"
+        )
+        yield (
+            f"of the transitions, {measure} depends most on the {which}: 1 % faster changes it "
+            f"by {number(elasticity, 3)} %"
+        )
     if not found.converged:
         yield f"NOT CONVERGED: the estimated error is {number(found.residual, 2)}"
     yield from found.notes

@@ -1,4 +1,6 @@
-"""Studies as tables: a row a curve with its end in figures, where curves cross, and what is proved."""
+"""Studies as tables: a row a curve with its end in figures, where curves cross, and what is
+proved.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,15 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from spn.core.formatting import estimate, number, percent, with_unit
-from spn.core.result_format import COST, FAILED, comparison_grid, holds_text, leaders, marked, marking_text
+from spn.core.result_format import (
+    COST,
+    FAILED,
+    comparison_grid,
+    holds_text,
+    leaders,
+    marked,
+    marking_text,
+)
 from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
@@ -19,7 +29,9 @@ MAX_CROSSINGS = 20
 
 
 def points_grids(study: Study) -> Iterator[Table]:
-    """The measure of the study at every point, and the cost where there are prices: a table for each slice."""
+    """The measure of the study at every point, and the cost where there are prices: a table for
+    each slice.
+    """
     priced = [COST] if study.prices and study.measure != COST else []
     for s in (s for measure in (study.measure, *priced) for s in study.slices(measure)):
         grid = comparison_grid(s)
@@ -27,11 +39,15 @@ def points_grids(study: Study) -> Iterator[Table]:
 
 
 def _shown(v: Estimate) -> tuple[str, str]:
-    return estimate(v.value / v.unit_factor, None if v.half_width is None else v.half_width / v.unit_factor)
+    return estimate(
+        v.value / v.unit_factor, None if v.half_width is None else v.half_width / v.unit_factor
+    )
 
 
 def curves_grid(study: Study) -> Table:
-    """A row a mechanism and combination of the other parameters: where it saturates, and its figures at the last value of the first."""
+    """A row a mechanism and combination of the other parameters: where it saturates, and its
+    figures at the last value of the first.
+    """
     first, *others = study.axes
     columns = (
         Column("mechanism"),
@@ -53,7 +69,12 @@ def curves_grid(study: Study) -> Table:
     for c in study.curves:
         p = study.end(c)
         saturated = "" if c.saturation is None else number(c.saturation / first.factor)
-        where = (with_unit(number(c.parameters[a.name] / a.factor), a.unit) if a.name in c.parameters else "" for a in others)
+        where = (
+            with_unit(number(c.parameters[a.name] / a.factor), a.unit)
+            if a.name in c.parameters
+            else ""
+            for a in others
+        )
         name = marked(c.mechanism, uneven)
         if p is None:
             rows.append((name, *where, FAILED if study.complete else "", "", saturated, *[""] * 7))
@@ -71,8 +92,12 @@ def curves_grid(study: Study) -> Table:
                 _share(p.measures, "server"),
                 _share(p.measures, "waiting"),
                 number(p.measures["staleness"].value, 3) if "staleness" in p.measures else "",
-                ", ".join(str(quantile(p.staleness, level)) for level in (0.5, 0.9, 0.99)) if p.staleness else "",
-                number(p.measures[COST].value, 4) if COST in p.measures and study.measure != COST else "",
+                ", ".join(str(quantile(p.staleness, level)) for level in (0.5, 0.9, 0.99))
+                if p.staleness
+                else "",
+                number(p.measures[COST].value, 4)
+                if COST in p.measures and study.measure != COST
+                else "",
             )
         )
     return Table(columns, tuple(rows), f"at {first.name} = {last}:")
@@ -94,12 +119,20 @@ def _share(measures: Mapping[str, Estimate], name: str) -> str:
 
 def bottleneck_text(b: Bottleneck) -> str:
     """Its name and why it is one."""
-    return f"{b.name}, {b.share:.2f}" if b.by == "sensitivity" else f"{b.name}, busy {percent(b.share, 2)}"
+    return (
+        f"{b.name}, {b.share:.2f}"
+        if b.by == "sensitivity"
+        else f"{b.name}, busy {percent(b.share, 2)}"
+    )
 
 
 def at_text(parameters: Mapping[str, float], axes: Iterable[Axis]) -> str:
     """Values of parameters with their units: ``shards = 2, bandwidth = 10 Gbit/s``."""
-    return ", ".join(f"{a.name} = {with_unit(number(parameters[a.name] / a.factor), a.unit)}" for a in axes if a.name in parameters)
+    return ", ".join(
+        f"{a.name} = {with_unit(number(parameters[a.name] / a.factor), a.unit)}"
+        for a in axes
+        if a.name in parameters
+    )
 
 
 def answer_lines(study: Study) -> Iterator[str]:
@@ -122,8 +155,14 @@ def _crossing(c: Crossing, measure: str, first: Axis, others: list[Axis]) -> str
     common = {n: v for n, v in c.higher_parameters.items() if c.lower_parameters.get(n, v) == v}
     higher, lower = c.higher, c.lower
     if c.higher == c.lower:
-        higher = f"with {at_text({n: v for n, v in c.higher_parameters.items() if n not in common}, others)}"
-        lower = f"with {at_text({n: v for n, v in c.lower_parameters.items() if n not in common}, others)}"
+        higher = (
+            "with "
+            f"{at_text({n: v for n, v in c.higher_parameters.items() if n not in common}, others)}"
+        )
+        lower = (
+            "with "
+            f"{at_text({n: v for n, v in c.lower_parameters.items() if n not in common}, others)}"
+        )
         if measure == COST:
             lower = f"{c.lower} {lower}"
         else:
@@ -131,8 +170,14 @@ def _crossing(c: Crossing, measure: str, first: Axis, others: list[Axis]) -> str
     start, end = (with_unit(number(x / first.factor), first.unit) for x in (c.after, c.before))
     where = f", {at_text(common, others)}" if common else ""
     if measure == COST:
-        return f"{lower} has a lower cost than {higher} from {first.name} = {start} on, a higher one up to {end}{where}"
-    return f"{higher} has more {measure} than {lower} from {first.name} = {start} on, less up to {end}{where}"
+        return (
+            f"{lower} has a lower cost than {higher} from {first.name} = {start} on, a higher "
+            f"one up to {end}{where}"
+        )
+    return (
+        f"{higher} has more {measure} than {lower} from {first.name} = {start} on, less up to "
+        f"{end}{where}"
+    )
 
 
 def proofs_grid(study: Study) -> Table | None:
@@ -142,7 +187,14 @@ def proofs_grid(study: Study) -> Table | None:
     together: dict[tuple[str, str, bool | None], list[Proof]] = {}
     for p in study.proofs:
         together.setdefault((p.mechanism, p.name, p.holds), []).append(p)
-    columns = (Column("mechanism"), Column("property"), Column("found"), Column("by"), Column("at"), Column("because"))
+    columns = (
+        Column("mechanism"),
+        Column("property"),
+        Column("found"),
+        Column("by"),
+        Column("at"),
+        Column("because"),
+    )
     return Table(columns, tuple(_proof(found, study) for found in together.values()))
 
 
@@ -150,12 +202,21 @@ def _proof(found: Sequence[Proof], study: Study) -> tuple[str, ...]:
     p, at = found[-1], [q for f in found for q in f.parameters]
     every = sum(q.mechanism == p.mechanism for q in study.points)
     where = "all points" if len(at) == every else _span(at, study.axes[0])
-    return p.mechanism, p.name, holds_text(p.holds), ", ".join(dict.fromkeys(f.how for f in found)), where, _cut(p.reason)
+    return (
+        p.mechanism,
+        p.name,
+        holds_text(p.holds),
+        ", ".join(dict.fromkeys(f.how for f in found)),
+        where,
+        _cut(p.reason),
+    )
 
 
 def _span(at: Sequence[Mapping[str, float]], first: Axis) -> str:
     values = sorted({q[first.name] / first.factor for q in at})
-    return f"{first.name} = {number(values[0])}" + (f" … {number(values[-1])}" if len(values) > 1 else "")
+    return f"{first.name} = {number(values[0])}" + (
+        f" … {number(values[-1])}" if len(values) > 1 else ""
+    )
 
 
 def _cut(reason: str, most: int = 60) -> str:
@@ -182,5 +243,9 @@ def study_lines(study: Study) -> Iterator[str]:
 
 def study_text(study: Study) -> str:
     """The whole study as plain text."""
-    grids = [*points_grids(study), curves_grid(study), *([g] if (g := proofs_grid(study)) is not None else [])]
+    grids = [
+        *points_grids(study),
+        curves_grid(study),
+        *([g] if (g := proofs_grid(study)) is not None else []),
+    ]
     return "\n\n".join([*map(format_table, grids), "\n".join(study_lines(study))])

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.formatting import estimate, quantity
 from spn.core.result_format import holds_text, unit_text
-from spn.core.table import Align, Column, format_table
-from spn.core.table import Table as Grid
+from spn.core.table import Align, Column, Table, format_table
 
 if TYPE_CHECKING:
     from spn.core.model import Model
@@ -28,7 +27,7 @@ class Point(Protocol):
     def result(self) -> Result: ...
 
 
-class Table(Protocol):
+class SweepTable(Protocol):
     """A sweep and its points."""
 
     @property
@@ -41,38 +40,54 @@ class Table(Protocol):
     def complete(self) -> bool: ...
 
 
-def sweep_grid(table: Table) -> Grid:
-    """The parameters, then every measure with its half-width where it is estimated, then every property."""
+def sweep_grid(table: SweepTable) -> Table:
+    """The parameters, then every measure with its half-width where it is estimated, then every
+    property.
+    """
     measures = dict.fromkeys(n for r in table.rows for n in r.result.measures)
     properties = dict.fromkeys(n for r in table.rows for n in r.result.properties)
     columns = [Column(name, Align.RIGHT) for name in table.names]
     for name in measures:
-        unit = next(unit_text(r.result.measures[name].unit) for r in table.rows if name in r.result.measures)
+        unit = next(
+            unit_text(r.result.measures[name].unit) for r in table.rows if name in r.result.measures
+        )
         columns += [Column(f"{name} [{unit}]" if unit else name, Align.POINT), Column("", gap=1)]
     columns += [Column(name) for name in properties]
     dimensions = _dimensions(table.model)
     rows = tuple(
         (
             *(quantity(r.parameters[n], dimensions[n]) for n in table.names),
-            *(cell for n in measures for cell in _cells(r.result.measures.get(n), r.result.converged)),
+            *(
+                cell
+                for n in measures
+                for cell in _cells(r.result.measures.get(n), r.result.converged)
+            ),
             *(_found(r.result.properties.get(n)) for n in properties),
         )
         for r in table.rows
     )
-    return Grid(tuple(columns), rows)
+    return Table(tuple(columns), rows)
 
 
-def sweep_list(table: Table) -> Grid:
+def sweep_list(table: SweepTable) -> Table:
     """The same figures, a row a point and a measure or property: for narrow terminals."""
     dimensions = _dimensions(table.model)
-    columns = (*(Column(n, Align.RIGHT) for n in table.names), Column("question"), Column("value", Align.POINT), Column("", gap=1))
+    columns = (
+        *(Column(n, Align.RIGHT) for n in table.names),
+        Column("question"),
+        Column("value", Align.POINT),
+        Column("", gap=1),
+    )
     rows: list[tuple[str, ...]] = []
     for r in table.rows:
         point = tuple(quantity(r.parameters[n], dimensions[n]) for n in table.names)
         for name, value in r.result.measures.items():
             rows.append((*point, name, *_cells(value, r.result.converged), unit_text(value.unit)))
-        rows.extend((*point, name, holds_text(found.holds), "", "") for name, found in r.result.properties.items())
-    return Grid((*columns, Column("unit")), tuple(rows))
+        rows.extend(
+            (*point, name, holds_text(found.holds), "", "")
+            for name, found in r.result.properties.items()
+        )
+    return Table((*columns, Column("unit")), tuple(rows))
 
 
 def _dimensions(model: Model) -> dict[str, Dimension]:
@@ -92,7 +107,7 @@ def _found(finding: PropertyResult | None) -> str:
     return "" if finding is None else holds_text(finding.holds)
 
 
-def sweep_notes(table: Table) -> Iterable[str]:
+def sweep_notes(table: SweepTable) -> Iterable[str]:
     """How the points were answered, and what must be known of them."""
     methods = dict.fromkeys(r.result.method for r in table.rows)
     yield f"{len(table.rows)} points, method {', '.join(methods)}"
@@ -103,7 +118,7 @@ def sweep_notes(table: Table) -> Iterable[str]:
         yield "interrupted or out of time: the rows are those that were done"
 
 
-def _notes_of_points(table: Table) -> Iterable[str]:
+def _notes_of_points(table: SweepTable) -> Iterable[str]:
     """What is said of some points only, the first few."""
     dimensions = _dimensions(table.model)
     said = [(r, note) for r in table.rows for note in r.result.notes]
@@ -117,6 +132,8 @@ def _notes_of_points(table: Table) -> Iterable[str]:
     yield from sorted(everywhere)
 
 
-def sweep_text(table: Table) -> str:
+def sweep_text(table: SweepTable) -> str:
     """The whole sweep as plain text."""
-    return "\n".join([format_table(sweep_grid(table)), "", *(f"note: {line}" for line in sweep_notes(table))])
+    return "\n".join(
+        [format_table(sweep_grid(table)), "", *(f"note: {line}" for line in sweep_notes(table))]
+    )

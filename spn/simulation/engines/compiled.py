@@ -24,7 +24,12 @@ from spn.simulation.engines.snapshot import Snapshot, kind
 from spn.simulation.engines.zero_time import zero_time_loop
 
 Words = NDArray[np.int64]
-ENDINGS = {z.DONE: StopReason.FIRINGS, z.HORIZON: StopReason.HORIZON, z.STILL: StopReason.STILL, z.CROSSED: StopReason.CROSSED}
+ENDINGS = {
+    z.DONE: StopReason.FIRINGS,
+    z.HORIZON: StopReason.HORIZON,
+    z.STILL: StopReason.STILL,
+    z.CROSSED: StopReason.CROSSED,
+}
 LOOK = 1000  # further firings watched to see who takes part in a zero-time loop
 FIRST_ROOM = 4  # clocks for which a transition of several servers has room at first
 
@@ -43,7 +48,9 @@ class _Block:
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """Where the integral of a primitive is found: a track, a station's count of clocks, a count of firings, a sum of rewards."""
+    """Where the integral of a primitive is found: a track, a station's count of clocks, a count of
+    firings, a sum of rewards.
+    """
 
     kind: str
     offset: int
@@ -51,7 +58,9 @@ class _Place:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Start:
-    """The state block before anything has happened, and where the primitives' integrals will be in it."""
+    """The state block before anything has happened, and where the primitives' integrals will be in
+    it.
+    """
 
     state: Words
     places: tuple[_Place, ...]
@@ -63,13 +72,19 @@ def beginning(compiled: CompiledNet, primitives: Sequence[Primitive]) -> Start:
 
 
 class CompiledTrajectory:
-    """One trajectory by the kernel: the :class:`spn.simulation.engines.protocol.Engine` that is fast.
+    """One trajectory by the kernel: the :class:`spn.simulation.engines.protocol.Engine` that is
+    fast.
 
-    ``compiled`` must have been compiled with :func:`spn.simulation.engines.setup.expressions_of` of the same primitives; ``start`` is its
-    :func:`beginning`, which many trajectories can share."""
+    ``compiled`` must have been compiled with :func:`spn.simulation.engines.setup.expressions_of` of
+    the same primitives; ``start`` is its :func:`beginning`, which many trajectories can share.
+    """
 
     def __init__(
-        self, compiled: CompiledNet, primitives: Sequence[Primitive], rng: np.random.Generator, start: Start | None = None
+        self,
+        compiled: CompiledNet,
+        primitives: Sequence[Primitive],
+        rng: np.random.Generator,
+        start: Start | None = None,
     ) -> None:
         self.compiled = compiled
         self.primitives = tuple(primitives)
@@ -82,7 +97,9 @@ class CompiledTrajectory:
         self.reseed(rng)
 
     def reseed(self, rng: np.random.Generator) -> None:
-        """Draw from the stream that has the seed of another generator from now on. What is drawn already stays."""
+        """Draw from the stream that has the seed of another generator from now on. What is drawn
+        already stays.
+        """
         self.rng = rng
         self.begun = stream_words(seeds_of(rng))
         self.state[self._generator : self._generator + 4] = self.begun
@@ -97,15 +114,26 @@ class CompiledTrajectory:
         """Whether anything was drawn."""
         return bool((self.state[self._generator : self._generator + 4] != self.begun).any())
 
-    def separate(self, works: Sequence[Stream], choices: Sequence[Stream], rows: Sequence[Stream] = ()) -> None:
-        """Before the first event: give each transition a stream of its own for its works, and one for the choices among several
-        transitions of which it is the first; and each row of a joint distribution one, where ``rows`` has them, in the order of the compiled net's.
-        Choices among clocks and suspended clocks stay with the common stream. ``drew`` and ``words`` tell of that one alone."""
+    def separate(
+        self, works: Sequence[Stream], choices: Sequence[Stream], rows: Sequence[Stream] = ()
+    ) -> None:
+        """Before the first event: give each transition a stream of its own for its works, and one
+        for the choices among several transitions of which it is the first; and each row of a joint
+        distribution one, where ``rows`` has them, in the order of the compiled net's. Choices among
+        clocks and suspended clocks stay with the common stream. ``drew`` and ``words`` tell of that
+        one alone.
+        """
         begin = len(self.state)
         self.state[z.Z_SEPARATE] = 1
-        self.state = aligned(np.concatenate([self.state, *map(stream_words, (*works, *choices, *rows))]))
-        for k, (row, _) in enumerate(zip(self.compiled.clockwork.joint.values(), rows, strict=False)):
-            self.state[int(self.state[z.Z_JOINT]) + row.offset + layout.J_STREAM] = begin + 4 * (len(works) + len(choices) + k)
+        self.state = aligned(
+            np.concatenate([self.state, *map(stream_words, (*works, *choices, *rows))])
+        )
+        for k, (row, _) in enumerate(
+            zip(self.compiled.clockwork.joint.values(), rows, strict=False)
+        ):
+            self.state[int(self.state[z.Z_JOINT]) + row.offset + layout.J_STREAM] = begin + 4 * (
+                len(works) + len(choices) + k
+            )
         for word, first in ((z.S_STREAM, begin), (z.S_CHOICES, begin + 4 * len(works))):
             for t in range(len(self.compiled.net.transitions)):
                 self.state[int(self.state[z.Z_STATIONS]) + t * z.S_SIZE + word] = first + 4 * t
@@ -131,11 +159,15 @@ class CompiledTrajectory:
         return self.ending(status, until, horizon)
 
     def ending(self, status: int, until: int, horizon: float) -> StopReason:
-        """What a kernel's status means; an error where it is one. The run was to make ``until`` firings in all, or come to the horizon."""
+        """What a kernel's status means; an error where it is one. The run was to make ``until``
+        firings in all, or come to the horizon.
+        """
         if status == z.LOOP:
             raise self._loop(until, horizon)
         if status < 0:
-            raise explain(self.compiled.net, self.marking, int(self.state[z.Z_PROBLEM]), self.primitives)
+            raise explain(
+                self.compiled.net, self.marking, int(self.state[z.Z_PROBLEM]), self.primitives
+            )
         return ENDINGS[status]
 
     def _call(self, until: int, horizon: float) -> int:
@@ -154,7 +186,9 @@ class CompiledTrajectory:
         return zero_time_loop(self.compiled.net, self.marking, fired, self.time)
 
     def counts(self) -> Words:
-        """How often each transition has fired: a view into the state, which holds until the next run."""
+        """How often each transition has fired: a view into the state, which holds until the next
+        run.
+        """
         begin = int(self.state[z.Z_COUNTS])
         return self.state[begin : begin + len(self.compiled.net.transitions)]
 
@@ -166,28 +200,52 @@ class CompiledTrajectory:
         words, floats, o = self.state, self.state.view(np.float64), place.offset
         match place.kind:
             case "track":
-                return float(floats[o + z.X_INTEGRAL] + floats[o + z.X_VALUE] * (self.time - floats[o + z.X_SINCE]))
+                return float(
+                    floats[o + z.X_INTEGRAL]
+                    + floats[o + z.X_VALUE] * (self.time - floats[o + z.X_SINCE])
+                )
             case "clocks":
-                return float(floats[o + z.S_INTEGRAL] + words[o + z.S_RUNNING] * (self.time - floats[o + z.S_SINCE]))
+                return float(
+                    floats[o + z.S_INTEGRAL]
+                    + words[o + z.S_RUNNING] * (self.time - floats[o + z.S_SINCE])
+                )
             case "count":
                 return float(words[o])
         return float(floats[o])
 
     def place(self, k: int) -> tuple[str, int]:
-        """Where the integral of primitive ``k`` is found in ``state``: track, clocks, count or sum, and the offset."""
+        """Where the integral of primitive ``k`` is found in ``state``: track, clocks, count or sum,
+        and the offset.
+        """
         return self._places[k].kind, self._places[k].offset
 
     def counters(self) -> Floats:
         """See :meth:`spn.simulation.engines.protocol.Engine.counters`."""
         count, time = len(self.compiled.net.transitions), self.time
-        stations = self.state[self.state[z.Z_STATIONS] :][: count * z.S_SIZE].reshape(count, z.S_SIZE).T
-        activity = self.state[self.state[z.Z_ACTIVITY] :][: count * z.A_SIZE].view(np.float64).reshape(count, z.A_SIZE).T
+        stations = (
+            self.state[self.state[z.Z_STATIONS] :][: count * z.S_SIZE].reshape(count, z.S_SIZE).T
+        )
+        activity = (
+            self.state[self.state[z.Z_ACTIVITY] :][: count * z.A_SIZE]
+            .view(np.float64)
+            .reshape(count, z.A_SIZE)
+            .T
+        )
         doubles = stations.view(np.float64)
         clock_time = doubles[z.S_INTEGRAL] + stations[z.S_RUNNING] * (time - doubles[z.S_SINCE])
         progress_time = activity[z.X_INTEGRAL] + activity[z.X_VALUE] * (time - activity[z.X_SINCE])
         if not self.state[z.Z_DIRECT]:
             progress_time = progress_time[self._group_leaders]
-        return np.array([self.counts(), clock_time, progress_time, stations[z.S_STARTS], activity[z.A_OFFERS], activity[z.A_EXPECTED]])
+        return np.array(
+            [
+                self.counts(),
+                clock_time,
+                progress_time,
+                stations[z.S_STARTS],
+                activity[z.A_OFFERS],
+                activity[z.A_EXPECTED],
+            ]
+        )
 
     @cached_property
     def _group_leaders(self) -> Words:
@@ -235,7 +293,12 @@ class CompiledTrajectory:
         sizes = _region_sizes(wanted)
         begin = len(self.state)
         state = aligned(np.concatenate([self.state, np.zeros(sum(sizes), dtype=np.int64)]))
-        for word, size, old_size in zip((z.S_CLOCKS, z.S_PARK, z.S_WORKING, z.S_ENTERING), sizes, _region_sizes(room), strict=True):
+        for word, size, old_size in zip(
+            (z.S_CLOCKS, z.S_PARK, z.S_WORKING, z.S_ENTERING),
+            sizes,
+            _region_sizes(room),
+            strict=True,
+        ):
             old = int(state[s + word])
             state[begin : begin + old_size] = state[old : old + old_size]
             state[s + word] = begin
@@ -325,7 +388,9 @@ def _crowds(compiled: CompiledNet, block: _Block) -> None:
         record = int(compiled.image[layout.H_CROWD]) + k * layout.W_SIZE
         place, gated, fewest, most = compiled.image[record : record + layout.W_SIZE].tolist()
         if gated:
-            words[words[z.Z_CROWDS] + k] = begin = block.reserve(2 + len(compiled.net.transitions) // z.BITS + 1)
+            words[words[z.Z_CROWDS] + k] = begin = block.reserve(
+                2 + len(compiled.net.transitions) // z.BITS + 1
+            )
             words[begin] = int(fewest <= compiled.initial[place] <= most)
             for t in crowd.members:
                 words[words[z.Z_STATIONS] + t * z.S_SIZE + z.S_ACTIVE] = 0
@@ -343,7 +408,12 @@ def _stations(compiled: CompiledNet, block: _Block, begin: int) -> None:
         room = FIRST_ROOM if t.servers == INFINITE else min(FIRST_ROOM, t.servers)
         regions = [block.reserve(size) for size in _region_sizes(room)]
         block.words[s + z.S_ROOM] = room
-        block.words[s + z.S_CLOCKS], block.words[s + z.S_PARK], block.words[s + z.S_WORKING], block.words[s + z.S_ENTERING] = regions
+        (
+            block.words[s + z.S_CLOCKS],
+            block.words[s + z.S_PARK],
+            block.words[s + z.S_WORKING],
+            block.words[s + z.S_ENTERING],
+        ) = regions
 
 
 def _paces(compiled: CompiledNet, block: _Block, begin: int, stations: int) -> None:
@@ -358,7 +428,9 @@ def _paces(compiled: CompiledNet, block: _Block, begin: int, stations: int) -> N
 
 
 def _places(compiled: CompiledNet, primitives: Sequence[Primitive], block: _Block) -> list[_Place]:
-    """Where each primitive's integral will be. Expressions are compiled in the order of :func:`expressions_of`."""
+    """Where each primitive's integral will be. Expressions are compiled in the order of
+    :func:`expressions_of`.
+    """
     names = {t.name: i for i, t in enumerate(compiled.net.transitions)}
     links = {link.name: i for i, link in enumerate(compiled.net.links)}
     words = block.words

@@ -27,7 +27,9 @@ def check_token_counts(net: Net, marking: Marking) -> None:
 
 
 def explain(net: Net, m: Marking, t: int, primitives: Sequence[Primitive]) -> SpnError:
-    """The error that the definition raises in a marking in which the kernel gave up; ``t`` is the transition concerned, if known."""
+    """The error that the definition raises in a marking in which the kernel gave up; ``t`` is the
+    transition concerned, if known.
+    """
     r = semantics.rules(net)
     try:
         check_token_counts(net, m)
@@ -41,7 +43,8 @@ def explain(net: Net, m: Marking, t: int, primitives: Sequence[Primitive]) -> Sp
     return make_error(
         AnalysisError,
         "E0703",
-        f"a quantity left the range of double precision in marking {semantics.marking_text(net, m)}",
+        "a quantity left the range of double precision in marking "
+        f"{semantics.marking_text(net, m)}",
         help="the net may be unbounded, or a delay, rate or multiplicity may be too large",
     )
 

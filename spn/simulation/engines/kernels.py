@@ -1,8 +1,11 @@
-"""The compiled trajectory. It does what :class:`spn.simulation.engines.reference.Trajectory` does, draw for draw.
+"""The compiled trajectory. It does what :class:`spn.simulation.engines.reference.Trajectory` does,
+draw for draw.
 
-``net`` is the address of a compiled net's image, ``z`` that of the state block (:mod:`spn.simulation.engines.layout`). What may happen next is kept in an
-indexed binary heap over transitions of constant speed, speed groups, and transfers in their latency; each transition keeps a heap of its
-clocks, each group one of its members. After a firing only what the dependency graph names is looked at.
+``net`` is the address of a compiled net's image, ``z`` that of the state block
+(:mod:`spn.simulation.engines.layout`). What may happen next is kept in an indexed binary heap over
+transitions of constant speed, speed groups, and transfers in their latency; each transition keeps a
+heap of its clocks, each group one of its members. After a firing only what the dependency graph
+names is looked at.
 """
 
 from __future__ import annotations
@@ -186,7 +189,7 @@ def set_instant(block: int, word: int, instant: Instant) -> None:
     setf(block, word + 1, instant[1])
 
 
-# --- heaps of ids ordered by key, then id ---------------------------------------------------------------------------------
+# --- heaps of ids ordered by key, then id ---------------------------------------------------------
 
 
 @helper
@@ -311,7 +314,7 @@ def heap_ties(keys: int, stride: int, heap: int, out: int) -> int:
     return found
 
 
-# --- draws ----------------------------------------------------------------------------------------------------------------
+# --- draws ----------------------------------------------------------------------------------------
 
 
 @inlined
@@ -326,7 +329,7 @@ def pick(z: int, n: int) -> int:
     return int(uniform(address(z, Z_STREAM)) * n) if n > 1 else 0
 
 
-# --- addresses ------------------------------------------------------------------------------------------------------------
+# --- addresses ------------------------------------------------------------------------------------
 
 
 @inlined
@@ -344,7 +347,7 @@ def copy_key(keys: int, to: int, source: int) -> None:
     set_instant(keys, to, get_instant(source, K_VALUE))
 
 
-# --- groups ---------------------------------------------------------------------------------------------------------------
+# --- groups ---------------------------------------------------------------------------------------
 
 
 @inlined
@@ -390,7 +393,9 @@ def end_work(net: int, z: int, g: int) -> None:
 
 @helper
 def read_group(net: int, z: int, g: int) -> int:
-    """Read speed and share of a group; 1 where it takes part in sharing links, 0 where not, or WRONG."""
+    """Read speed and share of a group; 1 where it takes part in sharing links, 0 where not, or
+    WRONG.
+    """
     p = pace(z, g)
     r = group_record(net, g)
     setf(p, P_SHARE, 0.0)
@@ -481,7 +486,11 @@ def share_links(net: int, z: int, component: int, rising: int) -> None:
             g = geti(net, i)
             p = pace(z, g)
             if geti(p, P_RISING) != 0 and getf(p, P_LIMIT) <= level * (1 + NEARLY_FULL):
-                setf(p, P_SHARE, min(level * getf(p, P_WEIGHT), getf(net, group_record(net, g) + G_CAP)))
+                setf(
+                    p,
+                    P_SHARE,
+                    min(level * getf(p, P_WEIGHT), getf(net, group_record(net, g) + G_CAP)),
+                )
                 seti(p, P_RISING, 0)
                 rising -= 1
 
@@ -515,7 +524,9 @@ def next_finish(net: int, z: int, g: int) -> None:
 
 @inlined
 def pace_alone(net: int, z: int, g: int) -> int:
-    """The rate of a group that shares its links with no other: the very sums of the general case, without its loops."""
+    """The rate of a group that shares its links with no other: the very sums of the general case,
+    without its loops.
+    """
     p = pace(z, g)
     r = group_record(net, g)
     takes_part = read_group(net, z, g)
@@ -540,7 +551,11 @@ def pace_alone(net: int, z: int, g: int) -> int:
         next_finish(net, z, g)
         seti(p, P_TOUCHED, 0)
     for k in range(links + 1, links + 1 + count):
-        track(address(z, Z_LINK_TRACKS) + 8 * X_SIZE * geti(net, k), n * getf(p, P_SHARE), getf(z, Z_TIME))
+        track(
+            address(z, Z_LINK_TRACKS) + 8 * X_SIZE * geti(net, k),
+            n * getf(p, P_SHARE),
+            getf(z, Z_TIME),
+        )
     return 0
 
 
@@ -596,7 +611,7 @@ def pace_all(net: int, z: int) -> int:
     return 0
 
 
-# --- clocks ---------------------------------------------------------------------------------------------------------------
+# --- clocks ---------------------------------------------------------------------------------------
 
 
 @helper
@@ -635,8 +650,10 @@ def remove_clock(z: int, s: int, slot: int) -> None:
 
 @helper
 def draw_column(net: int, z: int, p: int) -> float:
-    """What the current row of a joint distribution has in a column; where the column was given of it before, a new row is drawn first. ``p``: scale
-    and shift, the row, the column's mark, the number of rows of the table, and the values."""
+    """What the current row of a joint distribution has in a column; where the column was given of
+    it before, a new row is drawn first. ``p``: scale and shift, the row, the column's mark, the
+    number of rows of the table, and the values.
+    """
     row = address(z, Z_JOINT) + 8 * geti(p, 2)
     mark = geti(p, 3)
     if geti(row, mark) == geti(row, J_DRAWN):
@@ -676,7 +693,9 @@ def draw_work(net: int, z: int, t: int) -> float:
 
 @helper
 def join_group(net: int, z: int, g: int, entering: int) -> Instant:
-    """Return the origin of a starting clock: the attained work of the group that it joins, or now."""
+    """Return the origin of a starting clock: the attained work of the group that it joins, or
+    now.
+    """
     if g < 0 or entering != 0:
         return get_instant(z, Z_NOW)
     begin_work(net, z, g)
@@ -690,7 +709,14 @@ def start_work(net: int, z: int, t: int, work: float) -> None:
     latency = getf(net, r + F_LATENCY)
     entering = 1 if latency > 0.0 else 0
     origin = join_group(net, z, geti(net, r + F_GROUP), entering)
-    add_clock(z, station(z, t), add(origin, latency if entering else work), work, get_instant(z, Z_NOW), entering)
+    add_clock(
+        z,
+        station(z, t),
+        add(origin, latency if entering else work),
+        work,
+        get_instant(z, Z_NOW),
+        entering,
+    )
 
 
 @helper
@@ -716,7 +742,14 @@ def start_one(net: int, z: int, t: int) -> int:
     if geti(net, r + F_MEMORY) == REPEAT:
         start_work(net, z, t, total)
     else:
-        add_clock(z, s, add(add(join_group(net, z, g, entering), left[0]), left[1]), total, started, entering)
+        add_clock(
+            z,
+            s,
+            add(add(join_group(net, z, g, entering), left[0]), left[1]),
+            total,
+            started,
+            entering,
+        )
     return 0
 
 
@@ -921,7 +954,9 @@ def read_affected(net: int, z: int, t: int) -> int:
 
 @helper
 def find_wrong(net: int, z: int, listed: int, count: int) -> int:
-    """WRONG where the enabling of a transition in a list is undefined: to be known before anything is drawn."""
+    """WRONG where the enabling of a transition in a list is undefined: to be known before anything
+    is drawn.
+    """
     for i in range(count):
         t = geti(listed, i)
         if look(net, z, t) < 0:
@@ -967,7 +1002,7 @@ def settle(net: int, z: int) -> int:
     return 0
 
 
-# --- firing ---------------------------------------------------------------------------------------------------------------
+# --- firing ---------------------------------------------------------------------------------------
 
 
 @inlined
@@ -1063,7 +1098,7 @@ def fire_immediates(net: int, z: int, counted: bool) -> int:
     return 0
 
 
-# --- the course of events -------------------------------------------------------------------------------------------------
+# --- the course of events -------------------------------------------------------------------------
 
 
 @helper
@@ -1102,7 +1137,9 @@ def advance(net: int, z: int, key: int) -> None:
 
 @helper
 def settle_group(net: int, z: int, g: int) -> None:
-    """A group whose next finish is now: its attained work is exactly that of the clock that finishes."""
+    """A group whose next finish is now: its attained work is exactly that of the clock that
+    finishes.
+    """
     p = pace(z, g)
     first = z + 8 * (geti(p, P_KEYS) + K_SIZE * geti(z + 8 * geti(p, P_HEAP), 2))
     set_instant(p, P_ATTAINED, get_instant(first, K_VALUE))
@@ -1145,7 +1182,9 @@ def enter_station(net: int, z: int, t: int) -> None:
 
 @helper
 def gather_expired(net: int, z: int, ties: int, found: int, out: int) -> int:
-    """The transitions that expire now, those of the highest priority only, ascending, into ``out``."""
+    """The transitions that expire now, those of the highest priority only, ascending, into
+    ``out``.
+    """
     transitions = geti(net, H_TRANSITIONS)
     members = ties + 8 * found
     kept = 0
@@ -1159,7 +1198,11 @@ def gather_expired(net: int, z: int, ties: int, found: int, out: int) -> int:
             p = pace(z, g)
             count = heap_ties(z + 8 * geti(p, P_KEYS), K_SIZE, z + 8 * geti(p, P_HEAP), members)
         for k in range(count):
-            t = e if g < 0 else geti(net, geti(net, group_record(net, g) + G_MEMBERS) + 1 + geti(members, k))
+            t = (
+                e
+                if g < 0
+                else geti(net, geti(net, group_record(net, g) + G_MEMBERS) + 1 + geti(members, k))
+            )
             priority = geti(net, record(net, t) + F_PRIORITY)
             if priority > rank:
                 rank = priority
@@ -1195,8 +1238,9 @@ def hold(z: int, horizon: float) -> None:
 
 @helper
 def contend(net: int, z: int) -> int:
-    """What happens at an instant at which a group or a latency ends, or several transitions expire: the transition that fires, LINKED
-    where transfers enter their links instead, or WRONG."""
+    """What happens at an instant at which a group or a latency ends, or several transitions expire:
+    the transition that fires, LINKED where transfers enter their links instead, or WRONG.
+    """
     ties = address(z, Z_TIES)
     found = heap_ties(address(z, Z_KEYS), K_SIZE, address(z, Z_HEAP), ties)
     transitions = geti(net, H_TRANSITIONS)
@@ -1225,7 +1269,9 @@ def finishes_alone(net: int, z: int, g: int) -> bool:
 
 @inlined
 def step(net: int, z: int) -> int:
-    """The next event up to the marking after it: 0, LINKED where transfers entered their links, or why not."""
+    """The next event up to the marking after it: 0, LINKED where transfers entered their links, or
+    why not.
+    """
     heap = address(z, Z_HEAP)
     t = geti(heap, 2)
     advance(net, z, address(z, Z_KEYS) + 8 * K_SIZE * t)
@@ -1233,7 +1279,12 @@ def step(net: int, z: int) -> int:
     alone = is_alone(heap)
     if alone and g >= 0 and finishes_alone(net, z, g):
         settle_group(net, z, g)
-        t = geti(net, geti(net, group_record(net, g) + G_MEMBERS) + 1 + geti(z + 8 * geti(pace(z, g), P_HEAP), 2))
+        t = geti(
+            net,
+            geti(net, group_record(net, g) + G_MEMBERS)
+            + 1
+            + geti(z + 8 * geti(pace(z, g), P_HEAP), 2),
+        )
     elif not alone or g >= 0:
         t = contend(net, z)
         if t == LINKED:
@@ -1246,7 +1297,10 @@ def step(net: int, z: int) -> int:
     seti(z, Z_FIRED, t)
     if fire_one(net, z, t, True) < 0:
         return WRONG
-    if geti(net, record(net, t) + F_CERTAIN) == 0 and geti(net, geti(net, record(net, t) + F_CROWDS_TIMED)) > 0:
+    if (
+        geti(net, record(net, t) + F_CERTAIN) == 0
+        and geti(net, geti(net, record(net, t) + F_CROWDS_TIMED)) > 0
+    ):
         mark_dirty(net, z, t)
         seti(z, Z_FIRED, -1)
     seti(z, Z_PHASE, FIRING)

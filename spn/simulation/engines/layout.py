@@ -1,8 +1,11 @@
-"""The memory picture of a trajectory's state: one block of 64-bit words that the simulation kernel works on.
+"""The memory picture of a trajectory's state: one block of 64-bit words that the simulation kernel
+works on.
 
-``Z_`` are words of the header, ``S_`` words of a station's record (the clocks of one transition), ``C_`` of a clock's, ``K_`` of a
-key's (what heaps order by), ``Q_`` of a suspended clock's, ``P_`` of a pace's (a speed group), ``X_`` of a track's (an integral over time).
-A heap is its number of items, then pairs: the first number of an item's key, and its id. A stream is the state of a generator: four words.
+``Z_`` are words of the header, ``S_`` words of a station's record (the clocks of one transition),
+``C_`` of a clock's, ``K_`` of a key's (what heaps order by), ``Q_`` of a suspended clock's, ``P_``
+of a pace's (a speed group), ``X_`` of a track's (an integral over time). A heap is its number of
+items, then pairs: the first number of an item's key, and its id. A stream is the state of a
+generator: four words.
 """
 
 from __future__ import annotations
@@ -14,36 +17,47 @@ Z_FIRINGS = 3
 Z_INSTANT = 4  # firings since time last passed
 Z_LIMIT = 5  # of them
 Z_PHASE = 6
-Z_FIRED = 7  # the only transition fired since the last tangible marking, -1 where there were several (then see the dirty bits)
+# the only transition fired since the last tangible marking, -1 where there were several (then see
+# the dirty bits)
+Z_FIRED = 7
 Z_PROBLEM = 8  # transition that stopped the kernel
 Z_MARKING = 9  # offsets from here on
 Z_STATIONS = 10
 Z_PACES = 11
-Z_KEYS = 12  # of what may happen next: transitions, then groups, then transitions again (for entering links)
+# of what may happen next: transitions, then groups, then transitions again (for entering links)
+Z_KEYS = 12
 Z_HEAP = 13
 Z_STACK = 14
 Z_OUT = 15  # pairs (transition, weight)
 Z_COUNTS = 16  # firings of each transition
-Z_DIRTY = 17  # bits of the timed transitions to look at, 62 a word: a word for each 62 words that says which are not 0, then the words
+# bits of the timed transitions to look at, 62 a word: a word for each 62 words that says which are
+# not 0, then the words
+Z_DIRTY = 17
 Z_DIRTY_WORDS = 18  # number of the former
-Z_ENABLED = 19  # number of enabled immediates, then their bits in the order of the compiled net's list, 62 a word
+# number of enabled immediates, then their bits in the order of the compiled net's list, 62 a word
+Z_ENABLED = 19
 Z_LOOK = 20  # room for a list of transitions
 Z_TRACKS = 21  # of the expressions
 Z_DIRTY_EXPRESSIONS = 22  # list, then one flag each
 Z_DIRTY_PACES = 23  # list
 Z_TIES = 24  # room for ids
-Z_REWARDS = 25  # of each transition: offset of a list of pairs (program or 0 for one, sum), 0 for none
+# of each transition: offset of a list of pairs (program or 0 for one, sum), 0 for none
+Z_REWARDS = 25
 Z_LINK_TRACKS = 26
 Z_LINK_WORK = 27  # two doubles a link: used, demand
 Z_BAD = 28  # per transition: 1 where its enabling was found undefined
 Z_STREAM = 29  # the stream of choices among clocks; at first that of everything
-Z_CROWDS = 30  # for each crowd the offset of the list of the memberships of those that its place alone may disable;
+# for each crowd the offset of the list of the memberships of those that its place alone may
+# disable;
+Z_CROWDS = 30
 # of one with a gate: whether it is open, their number, and their bits as those of the enabled
-Z_DIRECT = 31  # offset of the part of the direct method (spn.simulation.engines.direct.layout), where it is used
+# offset of the part of the direct method (spn.simulation.engines.direct.layout), where it is used
+Z_DIRECT = 31
 Z_MEMBER_AT = 32  # place of each membership in that list, -1 outside
 Z_SEPARATE = 35  # 1 where transitions have streams of their own
 Z_TARGET = 34  # clocks for which it has no room (GROW)
-Z_JOINT = 36  # of the rows that joint distributions draw: a record each, and the columns of each after it
+# of the rows that joint distributions draw: a record each, and the columns of each after it
+Z_JOINT = 36
 Z_ACTIVITY = 33  # one A_ record per transition
 Z_SIZE = 40
 

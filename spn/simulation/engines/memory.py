@@ -6,7 +6,8 @@ from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.net.model import Transition
 from spn.statespace.space import SHARE_OF_MEMORY, available_memory
 
-BYTES_PER_CLOCK = 1200  # of the few trajectories that run side by side, while their blocks are enlarged
+# of the few trajectories that run side by side, while their blocks are enlarged
+BYTES_PER_CLOCK = 1200
 ALWAYS = 100_000  # clocks for which there is room on any machine
 
 

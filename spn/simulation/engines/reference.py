@@ -1,26 +1,31 @@
-"""The reference simulator: what a trajectory is, in plain Python on top of :mod:`spn.core.net.semantics`.
+"""The reference simulator: what a trajectory is, in plain Python on top of
+:mod:`spn.core.net.semantics`.
 
-It defines the dynamics; the kernel (:mod:`spn.simulation.engines.kernels`) is compared with it draw for draw, so the order of everything that draws
-or compares is fixed here.
+It defines the dynamics; the kernel (:mod:`spn.simulation.engines.kernels`) is compared with it draw
+for draw, so the order of everything that draws or compares is fixed here.
 
-*Time* and work are counted in ticks, with the exact addition of :mod:`spn.simulation.engines.instants`. Three delays of 0.1 s therefore tie with one
-of 0.3 s, and deterministic nets do not drift.
+*Time* and work are counted in ticks, with the exact addition of
+:mod:`spn.simulation.engines.instants`. Three delays of 0.1 s therefore tie with one of 0.3 s, and
+deterministic nets do not drift.
 
-*Virtual time.* Transitions whose clocks always run at the same rate (one speed expression; for transfers also one share, cap and set of
-links) form a group. A group keeps the work attained per clock, its clocks keep the attained work at which they finish: a change of rate
-touches no clock. (Fair queueing's virtual time: Demers, Keshav, Shenker, SIGCOMM 1989.) The attained work begins at 0 whenever the group
-was idle.
+*Virtual time.* Transitions whose clocks always run at the same rate (one speed expression; for
+transfers also one share, cap and set of links) form a group. A group keeps the work attained per
+clock, its clocks keep the attained work at which they finish: a change of rate touches no clock.
+(Fair queueing's virtual time: Demers, Keshav, Shenker, SIGCOMM 1989.) The attained work begins at 0
+whenever the group was idle.
 
-*Order of draws.* After each firing (with the immediates that it enables) the timed transitions are brought in line in the order of the
-net: clocks in excess are stopped, missing ones are started. A choice among n draws one uniform number where n > 1 and none otherwise.
-A distribution with several alternatives draws one uniform number to pick one. A column of a joint distribution takes its value from the current row; a row is
-drawn by one uniform number where the table has more than one.
+*Order of draws.* After each firing (with the immediates that it enables) the timed transitions are
+brought in line in the order of the net: clocks in excess are stopped, missing ones are started. A
+choice among n draws one uniform number where n > 1 and none otherwise. A distribution with several
+alternatives draws one uniform number to pick one. A column of a joint distribution takes its value
+from the current row; a row is drawn by one uniform number where the table has more than one.
 
-*Choices made here.* At a tie the competitors are transitions, not clocks: two clocks of one transition that expire together do not
-double its weight; a weight is read only where two or more of the highest priority compete. The latency of a transfer passes in real
-time, whatever its speed; resumed, what is left of it goes on; under repeat it is waited for anew. Firings that resolve a vanishing
-initial marking are not counted: at time 0 the initial tangible distribution holds. Scaled discrete work stays exact where it is a whole
-number of ticks.
+*Choices made here.* At a tie the competitors are transitions, not clocks: two clocks of one
+transition that expire together do not double its weight; a weight is read only where two or more of
+the highest priority compete. The latency of a transfer passes in real time, whatever its speed;
+resumed, what is left of it goes on; under repeat it is waited for anew. Firings that resolve a
+vanishing initial marking are not counted: at time 0 the initial tangible distribution holds. Scaled
+discrete work stays exact where it is a whole number of ticks.
 """
 
 from __future__ import annotations
@@ -51,13 +56,16 @@ from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_s
 from spn.simulation.engines.zero_time import zero_time_loop
 
 Item = TypeVar("Item")
-PROGRESS = ("attained", "since", "rate", "share", "working", "due", "touched")  # what changes of a pace
+# what changes of a pace
+PROGRESS = ("attained", "since", "rate", "share", "working", "due", "touched")
 
 
 @dataclass(slots=True)
 class Clock:
-    """A running clock. ``due`` is the instant of expiry at a constant speed, the attained work at expiry in a group, and the instant of
-    entering the links while ``entering``; ``total`` is the work drawn."""
+    """A running clock. ``due`` is the instant of expiry at a constant speed, the attained work at
+    expiry in a group, and the instant of entering the links while ``entering``; ``total`` is the
+    work drawn.
+    """
 
     due: Instant
     total: float
@@ -91,7 +99,9 @@ class TransitionClocks:
 
 @dataclass(slots=True)
 class CurrentRow:
-    """The current row of a joint distribution: which of the table's, and the columns given of it."""
+    """The current row of a joint distribution: which of the table's, and the columns given of
+    it.
+    """
 
     at: int | None = None
     given: set[str] = field(default_factory=set)
@@ -99,8 +109,10 @@ class CurrentRow:
 
 @dataclass(slots=True)
 class SpeedGroup:
-    """The common progress of a group: attained work ``attained`` at instant ``since``, growing at ``rate``; ``share`` is the links'
-    part of the rate; ``due`` is the real instant of the next finish."""
+    """The common progress of a group: attained work ``attained`` at instant ``since``, growing at
+    ``rate``; ``share`` is the links' part of the rate; ``due`` is the real instant of the next
+    finish.
+    """
 
     members: tuple[int, ...]
     transfer: bool
@@ -114,19 +126,31 @@ class SpeedGroup:
 
 
 class Trajectory:
-    """One trajectory of a compiled net; the :class:`spn.simulation.engines.protocol.Engine` in plain Python.
+    """One trajectory of a compiled net; the :class:`spn.simulation.engines.protocol.Engine` in
+    plain Python.
 
-    It draws from the stream (:class:`spn.core.distributions.random.Random`) that has the seed of ``rng``, as the kernel does; with ``library`` from
-    ``rng`` itself. Streams of their own for single transitions can be put into ``work_streams`` and ``choice_streams`` (for choices among
-    several of which it is the first), and for the rows of joint distributions into ``row_streams``."""
+    It draws from the stream (:class:`spn.core.distributions.random.Random`) that has the seed of
+    ``rng``, as the kernel does; with ``library`` from ``rng`` itself. Streams of their own for
+    single transitions can be put into ``work_streams`` and ``choice_streams`` (for choices among
+    several of which it is the first), and for the rows of joint distributions into ``row_streams``.
+    """
 
-    def __init__(self, compiled: CompiledNet, primitives: Sequence[Primitive], rng: np.random.Generator, *, library: bool = False) -> None:
+    def __init__(
+        self,
+        compiled: CompiledNet,
+        primitives: Sequence[Primitive],
+        rng: np.random.Generator,
+        *,
+        library: bool = False,
+    ) -> None:
         self.compiled = compiled
         self.library = library
         self.work_streams: dict[int, Source] = {}
         self.choice_streams: dict[int, Source] = {}
         self.row_streams: dict[str, Source] = {}
-        self.current: dict[str, CurrentRow] = {name: CurrentRow() for name in compiled.clockwork.joint}
+        self.current: dict[str, CurrentRow] = {
+            name: CurrentRow() for name in compiled.clockwork.joint
+        }
         self.random: Source
         self.reseed(rng)
         self.rules = semantics.rules(compiled.net)
@@ -135,8 +159,14 @@ class Trajectory:
         self.time = 0.0
         self.firings = 0
         self.marking: Marking = initial_marking(compiled.net)
-        self.stations = {i: self._station(i, t) for i, t in enumerate(compiled.net.transitions) if isinstance(t, Timed)}
-        self.paces = [SpeedGroup(members=g.members, transfer=bool(g.links)) for g in compiled.groups]
+        self.stations = {
+            i: self._station(i, t)
+            for i, t in enumerate(compiled.net.transitions)
+            if isinstance(t, Timed)
+        }
+        self.paces = [
+            SpeedGroup(members=g.members, transfer=bool(g.links)) for g in compiled.groups
+        ]
         self.meter = RewardAccumulator(self.rules, primitives)
         self.on_firing: Callable[[int, Marking, float], None] | None = None
         self.expired: Clock | None = None  # the clock whose transition fired last
@@ -158,7 +188,7 @@ class Trajectory:
             latency=latency(t, self.compiled.clockwork),
         )
 
-    # --- the course of events ------------------------------------------------------------------------------------------
+    # --- the course of events ---------------------------------------------------------------------
 
     def run(self, firings: int, horizon: float) -> StopReason:
         """See :meth:`spn.simulation.engines.protocol.Engine.run`."""
@@ -214,33 +244,60 @@ class Trajectory:
                 set_source(source, state)
         self.now, self.time, self.firings = _instant(rest["now"]), rest["time"], rest["firings"]
         self.marking = tuple(rest["marking"])
-        self._started, self._limit, self._at_instant = rest["started"], rest["limit"], list(rest["at_instant"])
-        for s, running, suspended in zip(self.stations.values(), rest["running"], rest["suspended"], strict=True):
-            s.running = [Clock(_instant(due), total, _instant(started), entering) for due, total, started, entering in running]
-            s.suspended = [SuspendedClock(_instant(left), total, _instant(started), entering) for left, total, started, entering in suspended]
+        self._started, self._limit, self._at_instant = (
+            rest["started"],
+            rest["limit"],
+            list(rest["at_instant"]),
+        )
+        for s, running, suspended in zip(
+            self.stations.values(), rest["running"], rest["suspended"], strict=True
+        ):
+            s.running = [
+                Clock(_instant(due), total, _instant(started), entering)
+                for due, total, started, entering in running
+            ]
+            s.suspended = [
+                SuspendedClock(_instant(left), total, _instant(started), entering)
+                for left, total, started, entering in suspended
+            ]
         for pace, held in zip(self.paces, rest["paces"], strict=True):
             for name in PROGRESS:
-                setattr(pace, name, _instant(held[name]) if isinstance(held[name], Sequence) else held[name])
+                setattr(
+                    pace,
+                    name,
+                    _instant(held[name]) if isinstance(held[name], Sequence) else held[name],
+                )
         for row, (at, given) in zip(self.current.values(), rest["rows"], strict=True):
             row.at, row.given = at, set(given)
         self.meter.hold(rest["meter"])
 
     def _sources(self) -> list[Source]:
         """All that it draws from."""
-        return [self.random, *self.work_streams.values(), *self.choice_streams.values(), *self.row_streams.values()]
+        return [
+            self.random,
+            *self.work_streams.values(),
+            *self.choice_streams.values(),
+            *self.row_streams.values(),
+        ]
 
     def reseed(self, rng: np.random.Generator) -> None:
-        """Draw from the stream that has the seed of another generator from now on. What is drawn already stays."""
+        """Draw from the stream that has the seed of another generator from now on. What is drawn
+        already stays.
+        """
         self.rng = rng
         self.random = rng if self.library else Random(seeds_of(rng))
 
     @property
     def drew(self) -> bool:
-        """Whether anything was drawn from the common stream; that of the library is taken to have been."""
+        """Whether anything was drawn from the common stream; that of the library is taken to have
+        been.
+        """
         return not isinstance(self.random, Random) or self.random.drew
 
     def forget(self, most: int) -> None:
-        """Drop what is remembered of markings, once it is of more than ``most``: it can be computed anew."""
+        """Drop what is remembered of markings, once it is of more than ``most``: it can be computed
+        anew.
+        """
         for known in (self._clocks, self._choices):
             if len(known) > most:
                 known.clear()
@@ -251,7 +308,9 @@ class Trajectory:
 
     def _start(self) -> None:
         self._started = True
-        self._limit = zero_time_limit(len(self.marking), len(self.rules.transitions), sum(self.marking))
+        self._limit = zero_time_limit(
+            len(self.marking), len(self.rules.transitions), sum(self.marking)
+        )
         self._settle(set(), counted=False)
 
     def _hold(self, horizon: float) -> None:
@@ -272,7 +331,7 @@ class Trajectory:
             if pace.due == instant:
                 pace.attained, pace.since = min(self._finishes(pace)), instant
 
-    # --- what happens next ---------------------------------------------------------------------------------------------
+    # --- what happens next ------------------------------------------------------------------------
 
     def _next(self) -> Instant | None:
         return min(self._dues(), default=None)
@@ -297,7 +356,11 @@ class Trajectory:
                 if c.entering and c.due == self.now:
                     assert s.group is not None
                     self._begin_work(self.paces[s.group])
-                    c.due, c.entering, entered = add(self.paces[s.group].attained, c.total), False, True
+                    c.due, c.entering, entered = (
+                        add(self.paces[s.group].attained, c.total),
+                        False,
+                        True,
+                    )
         if entered:
             self._pace_all()
             self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
@@ -332,9 +395,11 @@ class Trajectory:
         best = [t for t in candidates if transitions[t].transition.priority == highest]
         if len(best) == 1:
             return best[0]
-        return self._choose([(t, float(w)) for t, w in semantics.positive_weights(self.rules, best, self.marking)])
+        return self._choose(
+            [(t, float(w)) for t, w in semantics.positive_weights(self.rules, best, self.marking)]
+        )
 
-    # --- firing --------------------------------------------------------------------------------------------------------
+    # --- firing -----------------------------------------------------------------------------------
 
     def _fire(self, t: int) -> None:
         reset: set[int] = set()
@@ -346,10 +411,14 @@ class Trajectory:
         self.marking = semantics.fire(self.rules, t, before)
         check_token_counts(self.compiled.net, self.marking)
         names = self.rules.transitions[t].transition.resets
-        reset.update(i for i, tr in enumerate(self.rules.transitions) if tr.transition.name in names)
+        reset.update(
+            i for i, tr in enumerate(self.rules.transitions) if tr.transition.name in names
+        )
         self._at_instant.append(t)
         if len(self._at_instant) > self._limit:
-            raise zero_time_loop(self.compiled.net, self.marking, self._at_instant[-1000:], self.time)
+            raise zero_time_loop(
+                self.compiled.net, self.marking, self._at_instant[-1000:], self.time
+            )
         if counted:
             self.firings += 1
             self.meter.fired(t, before)
@@ -363,7 +432,9 @@ class Trajectory:
         self._align(reset)
 
     def _align(self, reset: set[int]) -> None:
-        """Bring the clocks in line with a new tangible marking: those of ``reset`` end, those in excess are stopped, missing ones start."""
+        """Bring the clocks in line with a new tangible marking: those of ``reset`` end, those in
+        excess are stopped, missing ones start.
+        """
         needed = self._needed()
         for t, s in self.stations.items():
             if t in reset:
@@ -380,14 +451,18 @@ class Trajectory:
     def _immediates(self) -> list[tuple[int, float]]:
         found = self._choices.get(self.marking)
         if found is None:
-            found = [(t, float(w)) for t, w in semantics.enabled_immediates(self.rules, self.marking)]
+            found = [
+                (t, float(w)) for t, w in semantics.enabled_immediates(self.rules, self.marking)
+            ]
             self._choices[self.marking] = found
         return found
 
     def _needed(self) -> dict[int, int]:
         found = self._clocks.get(self.marking)
         if found is None:
-            found = {t: semantics.running_clocks(self.rules, t, self.marking) for t in self.stations}
+            found = {
+                t: semantics.running_clocks(self.rules, t, self.marking) for t in self.stations
+            }
             self._clocks[self.marking] = found
         return found
 
@@ -407,7 +482,7 @@ class Trajectory:
     def _pick(self, n: int) -> int:
         return int(self.random.random() * n) if n > 1 else 0
 
-    # --- clocks --------------------------------------------------------------------------------------------------------
+    # --- clocks -----------------------------------------------------------------------------------
 
     def _forget(self, s: TransitionClocks) -> None:
         while s.running:
@@ -427,7 +502,14 @@ class Trajectory:
             reached = self.now
         _take(s.running, which)
         if s.transition.memory is Memory.RESUME:
-            s.suspended.append(SuspendedClock(add(add(clock.due, -reached[0]), -reached[1]), clock.total, clock.started, clock.entering))
+            s.suspended.append(
+                SuspendedClock(
+                    add(add(clock.due, -reached[0]), -reached[1]),
+                    clock.total,
+                    clock.started,
+                    clock.entering,
+                )
+            )
         elif s.transition.memory is Memory.REPEAT:
             s.suspended.append(SuspendedClock(ZERO, clock.total, clock.started))
 
@@ -440,7 +522,10 @@ class Trajectory:
         if s.transition.memory is Memory.REPEAT:
             self._start_work(s, suspended.total)
         else:
-            due = add(add(self._join_group(s, entering=suspended.entering), suspended.left[0]), suspended.left[1])
+            due = add(
+                add(self._join_group(s, entering=suspended.entering), suspended.left[0]),
+                suspended.left[1],
+            )
             s.running.append(Clock(due, suspended.total, suspended.started, suspended.entering))
 
     def _start_work(self, s: TransitionClocks, work: float) -> None:
@@ -450,7 +535,9 @@ class Trajectory:
         s.running.append(Clock(due, work, self.now, entering))
 
     def _join_group(self, s: TransitionClocks, *, entering: bool) -> Instant:
-        """Return the origin of a starting clock: the attained work of the group that it joins, or now."""
+        """Return the origin of a starting clock: the attained work of the group that it joins, or
+        now.
+        """
         if s.group is None or entering:
             return self.now
         self._begin_work(self.paces[s.group])
@@ -458,7 +545,10 @@ class Trajectory:
 
     def _draw(self, s: TransitionClocks) -> float:
         """Draw the work of a new clock, in ticks."""
-        rows, source = self.compiled.clockwork.rows[s.index], self.work_streams.get(s.index, self.random)
+        rows, source = (
+            self.compiled.clockwork.rows[s.index],
+            self.work_streams.get(s.index, self.random),
+        )
         row = rows[0]
         if len(rows) > 1:
             u = source.random()
@@ -471,18 +561,28 @@ class Trajectory:
         return snap(round(ticks, 0) * scale) if discrete else ticks * scale
 
     def _draw_leaf(self, leaf: Leaf, source: Source) -> float:
-        return self._draw_column(leaf, leaf.distribution) if isinstance(leaf.distribution, Column) else draw_leaf(leaf, source)
+        return (
+            self._draw_column(leaf, leaf.distribution)
+            if isinstance(leaf.distribution, Column)
+            else draw_leaf(leaf, source)
+        )
 
     def _draw_column(self, leaf: Leaf, column: Column) -> float:
-        """From the current row; where it has given this column already, or there is none yet, a new row is drawn first."""
+        """From the current row; where it has given this column already, or there is none yet, a new
+        row is drawn first.
+        """
         row, many = self.current[column.row], len(column.values)
         if row.at is None or column.column in row.given:
-            row.at = int(self.row_streams.get(column.row, self.random).random() * many) if many > 1 else 0
+            row.at = (
+                int(self.row_streams.get(column.row, self.random).random() * many)
+                if many > 1
+                else 0
+            )
             row.given.clear()
         row.given.add(column.column)
         return float(leaf.shift) + float(leaf.scale) * float(column.values[row.at])
 
-    # --- groups --------------------------------------------------------------------------------------------------------
+    # --- groups -----------------------------------------------------------------------------------
 
     def _touch(self, pace: SpeedGroup) -> None:
         """Bring the attained work of a group up to now."""
@@ -503,7 +603,10 @@ class Trajectory:
 
     def _pace_all(self) -> None:
         """New rates for the groups that work, and the next finish of those that changed."""
-        speeds = [float(semantics.speed(self.rules, p.members[0], self.marking)) if p.working else 0.0 for p in self.paces]
+        speeds = [
+            float(semantics.speed(self.rules, p.members[0], self.marking)) if p.working else 0.0
+            for p in self.paces
+        ]
         shares = self._shares(speeds)
         for pace, speed in zip(self.paces, speeds, strict=True):
             pace.share = shares.get(pace.members[0], 0.0) if pace.transfer else 1.0
@@ -530,14 +633,23 @@ class Trajectory:
         return used
 
     def _shares(self, speeds: Sequence[float]) -> dict[int, float]:
-        """The links' rate for one transfer of each group (by its first member); frozen ones take no part."""
-        transfers = {p.members[0]: p.working for p, v in zip(self.paces, speeds, strict=True) if p.transfer and p.working and v > 0}
+        """The links' rate for one transfer of each group (by its first member); frozen ones take no
+        part.
+        """
+        transfers = {
+            p.members[0]: p.working
+            for p, v in zip(self.paces, speeds, strict=True)
+            if p.transfer and p.working and v > 0
+        }
         return semantics.link_rates(self.rules, self.marking, transfers) if transfers else {}
 
     def _due(self, pace: SpeedGroup) -> Instant | None:
         if not pace.working or pace.rate == 0:
             return None
-        clock = min((c for t in pace.members for c in self.stations[t].running if not c.entering), key=lambda c: c.due)
+        clock = min(
+            (c for t in pace.members for c in self.stations[t].running if not c.entering),
+            key=lambda c: c.due,
+        )
         work = elapsed(pace.attained, clock.due)
         if work <= 0:
             return self.now

@@ -26,7 +26,8 @@ def evaluate_reward(r: Rules, node: Node, m: Marking) -> float:
         raise make_error(
             SemanticsError,
             "E0702",
-            f"a measure reads an expression that is undefined ({error}) in marking {semantics.marking_text(r.net, m)}",
+            f"a measure reads an expression that is undefined ({error}) in marking "
+            f"{semantics.marking_text(r.net, m)}",
             span=getattr(node, "span", None),
             help="guard the expression with if(...)",
         ) from None
@@ -61,7 +62,13 @@ class RewardAccumulator:
         if len(self._known) > most:
             self._known.clear()
 
-    def changed(self, m: Marking, running: Mapping[str, int], used: Mapping[str, float], progressing: Sequence[int]) -> None:
+    def changed(
+        self,
+        m: Marking,
+        running: Mapping[str, int],
+        used: Mapping[str, float],
+        progressing: Sequence[int],
+    ) -> None:
         """The state has changed: read the rates at which the integrals grow."""
         self._clocks = [(self._index[name], n) for name, n in running.items() if n]
         self._progressing = progressing

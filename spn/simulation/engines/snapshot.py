@@ -1,4 +1,6 @@
-"""Where a trajectory has arrived, as data: to go on from there later, elsewhere, more than once, or with other random numbers."""
+"""Where a trajectory has arrived, as data: to go on from there later, elsewhere, more than once, or
+with other random numbers.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +17,13 @@ from spn.core.distributions.random import Random, Source
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Snapshot:
-    """The state of one trajectory, that of its generator included; independent of the trajectory, which may go on.
+    """The state of one trajectory, that of its generator included; independent of the trajectory,
+    which may go on.
 
-    ``engine`` names the kind of trajectory it is of, ``firings`` how far it had come; ``arrays`` and ``rest`` are its state: arrays of
-    plain numbers, and numbers, text, lists and dictionaries with text as keys. So it can be pickled, and written without."""
+    ``engine`` names the kind of trajectory it is of, ``firings`` how far it had come; ``arrays``
+    and ``rest`` are its state: arrays of plain numbers, and numbers, text, lists and dictionaries
+    with text as keys. So it can be pickled, and written without.
+    """
 
     engine: str
     firings: int
@@ -26,9 +31,13 @@ class Snapshot:
     rest: Mapping[str, Any]
 
     def of(self, engine: object) -> Snapshot:
-        """The snapshot itself, once it is certain that it is of this kind of trajectory; else ValueError."""
+        """The snapshot itself, once it is certain that it is of this kind of trajectory; else
+        ValueError.
+        """
         if self.engine != kind(engine):
-            raise ValueError(f"a snapshot of a {self.engine} cannot be restored into a {kind(engine)}")
+            raise ValueError(
+                f"a snapshot of a {self.engine} cannot be restored into a {kind(engine)}"
+            )
         return self
 
 

@@ -58,10 +58,15 @@ class ActivityLog:
         self._stored = [self._latest]
 
     def record(self, observation: Floats) -> int:
-        """Store the result of :func:`spn.simulation.record.now_of` and return where its counters start."""
+        """Store the result of :func:`spn.simulation.record.now_of` and return where its counters
+        start.
+        """
         end = len(observation) - len(self._initial)
         start = end - self._shape[0] * self._shape[1]
-        if self._latest[1][Counter.FIRINGS].sum() > SPACING * self._stored[-1][1][Counter.FIRINGS].sum():
+        if (
+            self._latest[1][Counter.FIRINGS].sum()
+            > SPACING * self._stored[-1][1][Counter.FIRINGS].sum()
+        ):
             self._stored = [*self._stored[1 - STORED :], self._latest]
         self._latest = float(observation[0]), observation[start:end].reshape(self._shape)
         self._marking = observation[end:]
@@ -74,9 +79,13 @@ class ActivityLog:
         self._times, self._token_changes = self._times[1::2], self._token_changes[1::2]
 
     def summarise(self, warm_up: int, groups: int) -> Activity:
-        """Return the activity after the first ``warm_up`` batches, with markings in ``groups`` groups."""
+        """Return the activity after the first ``warm_up`` batches, with markings in ``groups``
+        groups.
+        """
         earliest = self._times[warm_up - 1] if warm_up else 0.0
-        start, before = next((stored for stored in self._stored if stored[0] >= earliest), self._stored[-1])
+        start, before = next(
+            (stored for stored in self._stored if stored[0] >= earliest), self._stored[-1]
+        )
         end, counters = self._latest
         markings = self._initial + np.array(self._token_changes)
         return Activity(
@@ -84,6 +93,11 @@ class ActivityLog:
             counters=counters - before,
             total_firings=float(counters[Counter.FIRINGS].sum()),
             tokens=regroup(markings[warm_up:], groups) / ((len(markings) - warm_up) // groups),
-            extremes=np.array([(-part.min(axis=0), part.max(axis=0)) for part in (markings[: len(markings) // 4], markings)]),
+            extremes=np.array(
+                [
+                    (-part.min(axis=0), part.max(axis=0))
+                    for part in (markings[: len(markings) // 4], markings)
+                ]
+            ),
             marking=self._marking,
         )

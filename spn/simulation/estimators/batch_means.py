@@ -1,11 +1,15 @@
-"""Two ways to a sample: batches of long runs, and independent replications. (A third joins them: :mod:`spn.simulation.estimators.mixture`.)
+"""Two ways to a sample: batches of long runs, and independent replications. (A third joins them:
+:mod:`spn.simulation.estimators.mixture`.)
 
-*Batches.* ``STREAMS`` independent long runs are cut into batches of equally many firings; batches are joined in pairs as the runs grow, so
-that a run always has between ``BATCHES`` and twice as many, each ever longer. A warm-up, found by the marginal standard error rule on the
-batches averaged over the streams, is left out; the rest is regrouped into ``GROUPS`` groups a stream: their sums are the sample's rows.
+*Batches.* ``STREAMS`` independent long runs are cut into batches of equally many firings; batches
+are joined in pairs as the runs grow, so that a run always has between ``BATCHES`` and twice as
+many, each ever longer. A warm-up, found by the marginal standard error rule on the batches averaged
+over the streams, is left out; the rest is regrouped into ``GROUPS`` groups a stream: their sums are
+the sample's rows.
 
-*Replications.* Each runs from the initial marking: over a horizon, or, where the net may end in different long runs, until it has settled
-in one. A replication that reaches an absorbing marking counts with the values there for ever after.
+*Replications.* Each runs from the initial marking: over a horizon, or, where the net may end in
+different long runs, until it has settled in one. A replication that reaches an absorbing marking
+counts with the values there for ever after.
 """
 
 from __future__ import annotations
@@ -21,7 +25,17 @@ from spn.core.net.model import Marking
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.estimators.activity import Activity
-from spn.simulation.estimators.intervals import UNLIKE, Function, Interval, averages, disagreement, halves, interval, regroup, warm_up
+from spn.simulation.estimators.intervals import (
+    UNLIKE,
+    Function,
+    Interval,
+    averages,
+    disagreement,
+    halves,
+    interval,
+    regroup,
+    warm_up,
+)
 from spn.simulation.estimators.recurrent_classes import ClosedClass
 from spn.simulation.executors import Signal
 from spn.simulation.parallel import Runs, extend
@@ -33,7 +47,9 @@ BATCHES = 64
 FIRST_BATCH = 64  # firings
 GROUPS = 16  # rows of the sample a stream
 REPLICATIONS = 64  # of the first round; and the number of rows to which more are joined
-SETTLE = 10_000  # firings of a replication that are left out, and as many that are measured; fewer in small known classes
+# firings of a replication that are left out, and as many that are measured; fewer in small known
+# classes
+SETTLE = 10_000
 SETTLE_LEAST = 1000
 SETTLE_PER_MARKING = 20
 NEVER_SETTLES = 100  # times as many firings, in which a small net must have come to a closed class
@@ -43,7 +59,9 @@ DISAGREE = 1e-6  # level at which streams with different long runs are told apar
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ended:
-    """Where a replication ended: a key that is equal for equal classes, its marking, whether nothing happens there any more."""
+    """Where a replication ended: a key that is equal for equal classes, its marking, whether
+    nothing happens there any more.
+    """
 
     key: object
     marking: Marking
@@ -53,8 +71,10 @@ class Ended:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
-    """A class in which runs end: its ``probability``, a ``marking`` of it, whether nothing happens there any more, how many markings it
-    has (0 where that is unknown), and the averages of the primitives in it."""
+    """A class in which runs end: its ``probability``, a ``marking`` of it, whether nothing happens
+    there any more, how many markings it has (0 where that is unknown), and the averages of the
+    primitives in it.
+    """
 
     probability: float
     marking: Marking
@@ -65,11 +85,14 @@ class Group:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample:
-    """Rows for :mod:`spn.simulation.estimators.intervals`, from ``streams`` independent runs, one after the other. ``warmed`` says that what was left out was
-    a minor part and that the rest passes the check by ``halves`` (:func:`spn.simulation.estimators.intervals.halves`). ``later`` (long runs only): the sums
-    over all runs begun later, by up to a row. ``ends`` and ``each`` (replications only): where every replication ended, and its row.
-    ``exposure``: seconds in which an event would have been seen, 0 where that is not known. ``random``: whether anything was drawn; if
-    not, every run is the same."""
+    """Rows for :mod:`spn.simulation.estimators.intervals`, from ``streams`` independent runs, one
+    after the other. ``warmed`` says that what was left out was a minor part and that the rest
+    passes the check by ``halves`` (:func:`spn.simulation.estimators.intervals.halves`). ``later``
+    (long runs only): the sums over all runs begun later, by up to a row. ``ends`` and ``each``
+    (replications only): where every replication ended, and its row. ``exposure``: seconds in which
+    an event would have been seen, 0 where that is not known. ``random``: whether anything was
+    drawn; if not, every run is the same.
+    """
 
     rows: Floats
     streams: int
@@ -84,17 +107,22 @@ class Sample:
     exposure: float = 0.0
     random: bool = True
     activity: tuple[tuple[Activity, ...], ...] = ()  # of each long run, by recurrent class
-    mean_activity: Floats | None = None  # of the first replications: final time and flattened counters
+    # of the first replications: final time and flattened counters
+    mean_activity: Floats | None = None
     disagree: bool = False  # the long runs persistently have different means
 
     def averages(self) -> Floats:
         """The averages of the primitives."""
         return averages(self.rows)
 
-    def interval(self, function: Function, confidence: float, magnitude: Function | None = None) -> Interval:
+    def interval(
+        self, function: Function, confidence: float, magnitude: Function | None = None
+    ) -> Interval:
         """The estimate of a function of the averages; ``magnitude`` is that of its terms."""
         size = magnitude(self.averages()) if magnitude is not None else 0.0
-        return interval(self.rows, function, confidence, streams=self.streams, magnitude=size, later=self.later)
+        return interval(
+            self.rows, function, confidence, streams=self.streams, magnitude=size, later=self.later
+        )
 
     def constant(self, column: int) -> float | None:
         """The value of a primitive that was the same in all rows, None where it was not."""
@@ -106,7 +134,10 @@ class Sample:
         members: dict[object, list[int]] = {}
         for k, end in enumerate(self.ends):
             members.setdefault(end.key, []).append(k)
-        return [self._group(numbers) for numbers in sorted(members.values(), key=lambda numbers: -len(numbers))]
+        return [
+            self._group(numbers)
+            for numbers in sorted(members.values(), key=lambda numbers: -len(numbers))
+        ]
 
     def _group(self, numbers: Sequence[int]) -> Group:
         end = self.ends[numbers[0]]
@@ -133,7 +164,9 @@ class Outcome(Protocol):
     @property
     def halves(self) -> float: ...
     def averages(self) -> Floats: ...
-    def interval(self, function: Function, confidence: float, magnitude: Function | None = None) -> Interval: ...
+    def interval(
+        self, function: Function, confidence: float, magnitude: Function | None = None
+    ) -> Interval: ...
     @property
     def exposure(self) -> float: ...
     @property
@@ -157,7 +190,9 @@ class Collector(Protocol):
 
 
 class Irregular(Signal):
-    """Batches of long runs are no way to this model's values: a run came to rest, or the runs disagree. Internal."""
+    """Batches of long runs are no way to this model's values: a run came to rest, or the runs
+    disagree. Internal.
+    """
 
     def __init__(self, why: str) -> None:
         super().__init__(why)
@@ -174,11 +209,17 @@ class Batches:
         streams: Sequence[Stream] | None = None,
         watched: Callable[[], list[list[int]]] | None = None,
     ) -> None:
-        """``watched`` returns the groups of primitives, by index, whose sums must be stationary. The default is every primitive."""
+        """``watched`` returns the groups of primitives, by index, whose sums must be stationary.
+        The default is every primitive.
+        """
         self.simulator = simulator
         self.watched = watched
         self.warmup = warmup
-        self.streams = list(streams) if streams is not None else [Stream(simulator, k, FIRST_BATCH) for k in range(STREAMS)]
+        self.streams = (
+            list(streams)
+            if streams is not None
+            else [Stream(simulator, k, FIRST_BATCH) for k in range(STREAMS)]
+        )
         refuse_equal([generator(simulator.seed, s.number) for s in self.streams])
         self.count = BATCHES
         self._disagreed = 0
@@ -188,7 +229,9 @@ class Batches:
         return len(self.streams) * self.count * self.streams[0].batch
 
     def grow(self, factors: Sequence[float]) -> bool:
-        """Make the runs longer by a factor; False where the limit on firings does not allow any more."""
+        """Make the runs longer by a factor; False where the limit on firings does not allow any
+        more.
+        """
         factor = min(factors[0], self.simulator.control.max_firings / self.planned())
         self.count = int(self.count * factor)
         if factor < 1.02:
@@ -216,7 +259,11 @@ class Batches:
         kept = [regroup(run[cut:], GROUPS) for run in runs if n - cut >= GROUPS]
         if not kept:
             return None
-        self._disagreed = self._disagreed + 1 if disagreement([self._watched(run) for run in kept]) < DISAGREE else 0
+        self._disagreed = (
+            self._disagreed + 1
+            if disagreement([self._watched(run) for run in kept]) < DISAGREE
+            else 0
+        )
         differ = halves([self._watched(run) for run in kept])
         time = float(np.mean([run[:cut, 0].sum() for run in runs]))
         return Sample(
@@ -237,12 +284,18 @@ class Batches:
     def _watched(self, run: Floats) -> Floats:
         if self.watched is None:
             return run
-        return np.column_stack([run[:, 0], *(run[:, 1:][:, group].sum(axis=1) for group in self.watched())])
+        return np.column_stack(
+            [run[:, 0], *(run[:, 1:][:, group].sum(axis=1) for group in self.watched())]
+        )
 
     def _cut(self, runs: Sequence[Floats]) -> int:
         """Batches to leave out."""
         if self.warmup is not None:
-            return int(max(np.searchsorted(np.cumsum(run[:, 0]), self.warmup) + 1 for run in runs)) if self.warmup > 0 else 0
+            return (
+                int(max(np.searchsorted(np.cumsum(run[:, 0]), self.warmup) + 1 for run in runs))
+                if self.warmup > 0
+                else 0
+            )
         return warm_up(np.mean([run[:, 1:] / run[:, :1] for run in runs], axis=0))
 
     def summarise(self, warm_up: int) -> tuple[Activity, ...]:
@@ -255,15 +308,26 @@ def _later(runs: Sequence[Floats], cut: int) -> Floats:
     size = (len(runs[0]) - cut) // GROUPS
     begin = len(runs[0]) - size * GROUPS
     ends = np.sum([run[begin:].sum(axis=0) for run in runs], axis=0)
-    return np.asarray(ends - np.cumsum(np.sum([run[begin : begin + size] for run in runs], axis=0), axis=0))
+    return np.asarray(
+        ends - np.cumsum(np.sum([run[begin : begin + size] for run in runs], axis=0), axis=0)
+    )
 
 
 class Replications:
-    """Independent replications, ever more of them. ``task`` makes of a simulator what runs a replication and gives its row (1, averages) and
-    where it ended; ``span`` is the time that each averages over, 0 where they differ. Each row is the mean of ``repeats``
-    trajectories."""
+    """Independent replications, ever more of them. ``task`` makes of a simulator what runs a
+    replication and gives its row (1, averages) and where it ended; ``span`` is the time that each
+    averages over, 0 where they differ. Each row is the mean of ``repeats`` trajectories.
+    """
 
-    def __init__(self, simulator: Simulator, task: Task, fixed: int | None, *, span: float = 0.0, repeats: int = 1) -> None:
+    def __init__(
+        self,
+        simulator: Simulator,
+        task: Task,
+        fixed: int | None,
+        *,
+        span: float = 0.0,
+        repeats: int = 1,
+    ) -> None:
         self.simulator = simulator
         self.runs = Runs(simulator, task, repeats)
         self.fixed = fixed
@@ -278,7 +342,9 @@ class Replications:
         return self.count
 
     def grow(self, factors: Sequence[float]) -> bool:
-        """Ask for more replications, by a factor; False where their number is fixed or the limit on firings is reached."""
+        """Ask for more replications, by a factor; False where their number is fixed or the limit on
+        firings is reached.
+        """
         control = self.simulator.control
         factor = min(factors[0], control.max_firings / max(1, control.firings))
         if self.fixed is not None or factor < 1.02:
@@ -287,8 +353,9 @@ class Replications:
         return True
 
     def extend(self) -> None:
-        """Run the replications that are missing: the first alone, to see how long they are, and anew by the kernel if that is too long for
-        plain Python."""
+        """Run the replications that are missing: the first alone, to see how long they are, and
+        anew by the kernel if that is too long for plain Python.
+        """
         if not self.done:
             try:
                 with self.simulator.trial():
@@ -297,11 +364,15 @@ class Replications:
                 self.kernel = self.simulator.use_kernel(2**62)
                 self.runs.run([0], kernel=self.kernel)
         made = self.simulator.control.firings + len(self.done) * self.runs.repeats
-        self.kernel = self.kernel or self.simulator.use_kernel(made * self.count // max(1, len(self.done)))
+        self.kernel = self.kernel or self.simulator.use_kernel(
+            made * self.count // max(1, len(self.done))
+        )
         self.runs.run([k for k in range(self.count) if k not in self.done], kernel=self.kernel)
 
     def sample(self) -> Sample | None:
-        """The replications before the first that is missing (those that happen to be short are no fair sample)."""
+        """The replications before the first that is missing (those that happen to be short are no
+        fair sample).
+        """
         n = next((k for k in range(len(self.done) + 1) if k not in self.done), 0)
         if n < 2:
             return None
@@ -312,13 +383,17 @@ class Replications:
             exposure=n * self.span,
             random=any(f.drew for f in self.done.values()),
             replications=n * self.runs.repeats,
-            mean_activity=np.mean([a for k in range(n) if (a := self.done[k].activity) is not None], axis=0),
+            mean_activity=np.mean(
+                [a for k in range(n) if (a := self.done[k].activity) is not None], axis=0
+            ),
             ends=tuple(self.done[k].end for k in range(n)),
             each=each,
         )
 
 
-def over_horizon(simulator: Simulator, horizon: float, start: float) -> Callable[[Engine], tuple[Floats, Ended]]:
+def over_horizon(
+    simulator: Simulator, horizon: float, start: float
+) -> Callable[[Engine], tuple[Floats, Ended]]:
     """Replications averaged over the time from ``start`` to ``horizon``."""
 
     def one(engine: Engine) -> tuple[Floats, Ended]:
@@ -328,21 +403,27 @@ def over_horizon(simulator: Simulator, horizon: float, start: float) -> Callable
             before = engine.totals()
         ending = simulator.run(engine, 2**62, horizon)
         rates = (engine.totals() - before) / (horizon - start)
-        return np.array([1.0, *rates]), Ended(key=None, marking=engine.marking, still=ending is StopReason.STILL, size=0)
+        return np.array([1.0, *rates]), Ended(
+            key=None, marking=engine.marking, still=ending is StopReason.STILL, size=0
+        )
 
     return one
 
 
 def settling_length(classes: Sequence[ClosedClass] | None) -> int:
     """Return the first guess of the firings that a replication needs to reach its steady state."""
-    firings = SETTLE if classes is None else SETTLE_PER_MARKING * max(len(c.markings) for c in classes)
+    firings = (
+        SETTLE if classes is None else SETTLE_PER_MARKING * max(len(c.markings) for c in classes)
+    )
     return min(SETTLE, max(SETTLE_LEAST, firings))
 
 
 def until_settled(
     simulator: Simulator, classes: Sequence[ClosedClass] | None, warmup: float | None, length: int
 ) -> Callable[[Engine], tuple[Floats, Ended]]:
-    """Return a task that discards a warm-up of ``length`` firings and averages over as many more."""
+    """Return a task that discards a warm-up of ``length`` firings and averages over as many
+    more.
+    """
 
     def settle(engine: Engine) -> bool:
         """Whether the engine came to rest."""
@@ -360,7 +441,8 @@ def until_settled(
             time, before = engine.time, engine.totals()
             ending = simulator.run(engine, length, np.inf)
             while ending is not StopReason.STILL and engine.time == time:
-                ending = simulator.run(engine, length, np.inf)  # until time passes, or the engine says that it never does
+                # until time passes, or the engine says that it never does
+                ending = simulator.run(engine, length, np.inf)
             if ending is not StopReason.STILL:
                 row = np.array([1.0, *(engine.totals() - before) / (engine.time - time)])
                 return row, _ended(classes, engine.marking, still=False)
@@ -376,15 +458,22 @@ def _class_of(classes: Sequence[ClosedClass], m: Marking) -> int | None:
 def _ended(classes: Sequence[ClosedClass] | None, m: Marking, *, still: bool) -> Ended:
     known = None if classes is None else _class_of(classes, m)
     if known is not None and classes is not None:
-        return Ended(key=known, marking=m, still=still, size=1 if still else len(classes[known].markings))
-    return Ended(key=("still", m) if still else "recurrent", marking=m, still=still, size=1 if still else 0)
+        return Ended(
+            key=known, marking=m, still=still, size=1 if still else len(classes[known].markings)
+        )
+    return Ended(
+        key=("still", m) if still else "recurrent", marking=m, still=still, size=1 if still else 0
+    )
 
 
-def collect(collector: Collector, judge: Callable[[Outcome], Sequence[float]], control: Control) -> Outcome | None:
-    """Grow the sample until ``judge`` asks for no more: it gives, for each independent source, the factor by which the work should grow,
-    none above 1 when done.
+def collect(
+    collector: Collector, judge: Callable[[Outcome], Sequence[float]], control: Control
+) -> Outcome | None:
+    """Grow the sample until ``judge`` asks for no more: it gives, for each independent source, the
+    factor by which the work should grow, none above 1 when done.
 
-    Ends early at a limit or an interruption, with what there is by then."""
+    Ends early at a limit or an interruption, with what there is by then.
+    """
     last: Outcome | None = None
     try:
         while True:
@@ -392,7 +481,11 @@ def collect(collector: Collector, judge: Callable[[Outcome], Sequence[float]], c
             sample = collector.sample()
             last = sample or last
             factors = judge(sample) if sample is not None else [2.0]
-            if max(factors) <= 1 or control.exhausted() or not collector.grow([min(f, 4.0) for f in factors]):
+            if (
+                max(factors) <= 1
+                or control.exhausted()
+                or not collector.grow([min(f, 4.0) for f in factors])
+            ):
                 return sample
     except SimulationStoppedError:
         pass

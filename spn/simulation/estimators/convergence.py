@@ -34,7 +34,8 @@ MIN_FIRINGS = 200  # of a slow transition and its replicas together: its rate is
 MIN_RENEWALS = 4  # per run, of each replica and each running clock
 MIN_RARE_EVENTS = 25  # Cochran's rule n > 25 skewness^2, applied to a rare event
 RARE = 0.01  # more probable values of a distribution need no special attention
-MAX_TOKEN_CORRELATION = 0.65  # about 0 for a stationary series, 0.87 for a random walk, 0.98 for a trend
+# about 0 for a stationary series, 0.87 for a random walk, 0.98 for a trend
+MAX_TOKEN_CORRELATION = 0.65
 RULE_OF_THREE = 3.0  # 95 % upper bound on the expected number of events if none was observed
 IMPOSSIBLE = 1e-12  # probability below which a timeout is taken never to expire
 PATIENCE = 4_000_000  # firings spent on a suspicion before it is reported
@@ -76,12 +77,16 @@ class ConvergenceChecker:
         Requested relative half-width, which decides what is negligible.
     """
 
-    def __init__(self, compiled: CompiledNet, measures: Sequence[Measure], precision: float) -> None:
+    def __init__(
+        self, compiled: CompiledNet, measures: Sequence[Measure], precision: float
+    ) -> None:
         net = self._net = compiled.net
         self._precision = precision
         self._graph = InfluenceGraph(net)
         self._measured = {m.name: set(measured_elements(m.body, net)) for m in measures}
-        self._cones = {name: self._graph.cone(elements) for name, elements in self._measured.items()}
+        self._cones = {
+            name: self._graph.cone(elements) for name, elements in self._measured.items()
+        }
         self._index = transition_index(net)
         self._rules = semantics.rules(net)
         self._typical_marking = tuple(max(1, tokens) for tokens in initial_marking(net))
@@ -96,11 +101,15 @@ class ConvergenceChecker:
         self._place_families = family_labels(p.name for p in net.places)
 
     def check_long_runs(self, runs: Sequence[Activity], max_growth: float) -> list[Problem]:
-        """Return the problems of independent long runs that can grow by at most the factor ``max_growth``."""
+        """Return the problems of independent long runs that can grow by at most the factor
+        ``max_growth``.
+        """
         counters = np.sum([run.counters for run in runs], axis=0)
         duration = sum(run.duration for run in runs)
         problems = [
-            *self._check_moments(counters, MIN_RENEWALS * len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration)),
+            *self._check_moments(
+                counters, MIN_RENEWALS * len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration)
+            ),
             *self._check_places(runs),
             *self._check_resolution(counters, duration),
             *self._check_firings(runs, counters, duration, max_growth),
@@ -109,16 +118,24 @@ class ConvergenceChecker:
         return [problem for problem in problems if problem.measures]
 
     def made_irreversible_choice(self, runs: Sequence[Activity]) -> bool:
-        """Return whether a run has permanently disabled a relevant transition that was in a conflict."""
+        """Return whether a run has permanently disabled a relevant transition that was in a
+        conflict.
+        """
         if not self._conflicting:
             return False
         return any(self._conflicting - self._graph.potentially_firable(run.marking) for run in runs)
 
     @cached_property
     def _conflicting(self) -> set[int]:
-        return {i for i in self._graph.conflicting() if self._affected(("transition", self._net.transitions[i].name))}
+        return {
+            i
+            for i in self._graph.conflicting()
+            if self._affected(("transition", self._net.transitions[i].name))
+        }
 
-    def check_replications(self, counters: Floats, duration: float, count: int, *, open_ended: bool) -> list[Problem]:
+    def check_replications(
+        self, counters: Floats, duration: float, count: int, *, open_ended: bool
+    ) -> list[Problem]:
         """Return the problems of ``count`` independent replications.
 
         ``counters`` and ``duration`` (seconds) are the means per replication. An event can change
@@ -129,20 +146,56 @@ class ConvergenceChecker:
         leverage = 1.0
         if open_ended and duration > 0:
             firable = self._graph.potentially_firable(initial_marking(self._net))
-            leverage = max([1.0, *(self._mean_delay(i) / duration for i in self._timed if i in firable and not active[i])])
+            leverage = max(
+                [
+                    1.0,
+                    *(
+                        self._mean_delay(i) / duration
+                        for i in self._timed
+                        if i in firable and not active[i]
+                    ),
+                ]
+            )
         problems = list(self._check_moments(counters, np.zeros_like(active))) if open_ended else []
         for i, transition in enumerate(self._net.transitions):
             events = [(self._expected_firings(i, counters), leverage, "fires")]
-            if counters[Counter.STARTS, i] and (probability := self._tail_probability(i, 1.0)) < RARE:
-                events.append((counters[Counter.STARTS, i] * probability, math.inf if open_ended else 1.0, "draws a very long delay"))
+            if (
+                counters[Counter.STARTS, i]
+                and (probability := self._tail_probability(i, 1.0)) < RARE
+            ):
+                events.append(
+                    (
+                        counters[Counter.STARTS, i] * probability,
+                        math.inf if open_ended else 1.0,
+                        "draws a very long delay",
+                    )
+                )
             for expected, weight, verb in events:
                 rate = float(expected * self._replicas[i])
-                if rate < 0.1 and rate * weight > self._precision / 100 and count * rate < MIN_RARE_EVENTS:
-                    message = f"{transition.name} {verb} only about once in {1 / expected:.3g} replications; run more of them"
-                    severity = Severity.UNSAMPLED if rate * weight > self._precision / 10 else Severity.SUSPICION
+                if (
+                    rate < 0.1
+                    and rate * weight > self._precision / 100
+                    and count * rate < MIN_RARE_EVENTS
+                ):
+                    message = (
+                        f"{transition.name} {verb} only about once in {1 / expected:.3g} "
+                        "replications; run more of them"
+                    )
+                    severity = (
+                        Severity.UNSAMPLED
+                        if rate * weight > self._precision / 10
+                        else Severity.SUSPICION
+                    )
                     problems.append(self._problem(i, severity, message))
-            if active[i] and not counters[Counter.FIRINGS, i] and count * self._precision < RULE_OF_THREE * leverage:
-                message = f"{transition.name} is enabled but rarely or never fires; {count:,} replications may miss its effect"
+            if (
+                active[i]
+                and not counters[Counter.FIRINGS, i]
+                and count * self._precision < RULE_OF_THREE * leverage
+            ):
+                message = (
+                    f"{transition.name} is enabled but rarely or never fires; {count:,} "
+                    "replications may miss its effect"
+                )
                 problems.append(self._problem(i, Severity.SUSPICION, message))
         return [problem for problem in problems if problem.measures]
 
@@ -155,19 +208,34 @@ class ConvergenceChecker:
             mean, variance = self._moments[id(transition.distribution)]
             if math.isfinite(variance) or not counters[Counter.CLOCK_TIME, i]:
                 continue
-            message = f"the distribution of {transition.name} has an infinite {'variance' if math.isfinite(mean) else 'mean'}"
+            message = (
+                f"the distribution of {transition.name} has an infinite "
+                f"{'variance' if math.isfinite(mean) else 'mean'}"
+            )
             if counters[Counter.STARTS, i] > counters[Counter.FIRINGS, i] + pending[i]:
-                yield self._problem(i, Severity.NOTE, f"{message}; the intervals assume that its long delays are always preempted")
+                yield self._problem(
+                    i,
+                    Severity.NOTE,
+                    f"{message}; the intervals assume that its long delays are always preempted",
+                )
             else:
                 yield self._problem(
-                    i, Severity.HOPELESS, f"{message}, so no confidence interval is valid; bound the delay or set a horizon"
+                    i,
+                    Severity.HOPELESS,
+                    f"{message}, so no confidence interval is valid; bound the delay or set a "
+                    "horizon",
                 )
 
     def _check_resolution(self, counters: Floats, duration: float) -> Iterator[Problem]:
-        """Report delays that vanish in the time averages, which are accumulated in double precision."""
+        """Report delays that vanish in the time averages, which are accumulated in double
+        precision.
+        """
         for i, transition in self._timed.items():
             if counters[Counter.FIRINGS, i] and 0 < self._mean_delay(i) < math.ulp(duration):
-                message = f"the delay of {transition.name} is below the time resolution of the run; make it an immediate transition"
+                message = (
+                    f"the delay of {transition.name} is below the time resolution of the run; "
+                    "make it an immediate transition"
+                )
                 yield Problem(Severity.HOPELESS, message, self._measuring([i]))
 
     def _check_places(self, runs: Sequence[Activity]) -> Iterator[Problem]:
@@ -177,7 +245,9 @@ class ConvergenceChecker:
         variance = (tokens - tokens[:, :1]).var(axis=1, ddof=1).mean(axis=0)
         drifting = (steps**2).mean(axis=(0, 1)) < 2 * (1 - MAX_TOKEN_CORRELATION) * variance
         growing, shrinking = steps.min(axis=1).max(axis=0) > 0, steps.max(axis=1).min(axis=0) < 0
-        saturated = tokens[:, 1:].min(axis=(0, 1)) > [self._graph.saturation[place.name] for place in self._net.places]
+        saturated = tokens[:, 1:].min(axis=(0, 1)) > [
+            self._graph.saturation[place.name] for place in self._net.places
+        ]
         # Growth may end when another place runs empty or reaches a threshold.
         may_end = (shrinking | (growing & ~saturated)).any()
         long_enough = sum(run.total_firings for run in runs) >= PATIENCE
@@ -186,27 +256,42 @@ class ConvergenceChecker:
             affected = self._affected(("place", name))
             direct = self._measuring((), ("place", name))
             if not growing[p]:
-                message = f"the token count of {name} still drifts: there is no steady state, or reaching it takes a longer run"
-                yield Problem(Severity.UNSAMPLED, message, affected if shrinking[p] or not self._is_balanced(int(p), runs) else direct)
+                message = (
+                    f"the token count of {name} still drifts: there is no steady state, or "
+                    "reaching it takes a longer run"
+                )
+                yield Problem(
+                    Severity.UNSAMPLED,
+                    message,
+                    affected if shrinking[p] or not self._is_balanced(int(p), runs) else direct,
+                )
                 continue
             message = (
-                f"the token count of {name} keeps growing (now {max(run.marking[p] for run in runs):,.0f}): no steady state was reached"
+                f"the token count of {name} keeps growing (now "
+                f"{max(run.marking[p] for run in runs):,.0f}): no steady state was reached"
             )
             if saturated[p]:
                 # Further tokens change nothing, so only measures of this place are undefined.
                 yield Problem(Severity.NOTE, message, affected)
                 affected = direct
-            yield Problem(Severity.HOPELESS if long_enough and not may_end else Severity.UNSAMPLED, message, affected)
+            yield Problem(
+                Severity.HOPELESS if long_enough and not may_end else Severity.UNSAMPLED,
+                message,
+                affected,
+            )
 
     def _is_balanced(self, p: int, runs: Sequence[Activity]) -> bool:
-        """Return whether a place is a plain buffer whose inflow and outflow agree within the precision.
+        """Return whether a place is a plain buffer whose inflow and outflow agree within the
+        precision.
 
         If such a buffer runs empty, it slows its consumers by no more than that difference.
         """
         name = self._net.places[p].name
         writers = [self._index[writer] for writer in self._graph.writers(name)]
         flow = sum(run.counters[Counter.FIRINGS, writers].sum() for run in runs) / 2
-        return self._graph.saturation[name] <= 1 and bool(sum(np.ptp(run.tokens[:, p]) for run in runs) < self._precision * flow / 2)
+        return self._graph.saturation[name] <= 1 and bool(
+            sum(np.ptp(run.tokens[:, p]) for run in runs) < self._precision * flow / 2
+        )
 
     def _exploring(self, runs: Sequence[Activity]) -> NDArray[np.bool_]:
         """Return which places, together with their replicas, still reach new token counts.
@@ -215,12 +300,22 @@ class ConvergenceChecker:
         autocorrelation of the measures shows whether it matters.
         """
         extremes = np.full((len(self._net.places), 2, 2), -np.inf)
-        np.maximum.at(extremes, self._place_families, np.max([run.extremes for run in runs], axis=0).transpose(2, 0, 1))
+        np.maximum.at(
+            extremes,
+            self._place_families,
+            np.max([run.extremes for run in runs], axis=0).transpose(2, 0, 1),
+        )
         return np.asarray((extremes[:, 1] > extremes[:, 0]).any(axis=1))[self._place_families]
 
-    def _check_firings(self, runs: Sequence[Activity], counters: Floats, duration: float, max_growth: float) -> Iterator[Problem]:
+    def _check_firings(
+        self, runs: Sequence[Activity], counters: Floats, duration: float, max_growth: float
+    ) -> Iterator[Problem]:
         """Report transitions that fired too rarely for their effect to be known."""
-        firings, offers, active = counters[Counter.FIRINGS], counters[Counter.OFFERS], self._active_time(counters)
+        firings, offers, active = (
+            counters[Counter.FIRINGS],
+            counters[Counter.OFFERS],
+            self._active_time(counters),
+        )
         required = np.maximum(MIN_FIRINGS / self._replicas, MIN_RENEWALS * len(runs))
         scarce = np.flatnonzero(firings < required).tolist()
         if not scarce:
@@ -235,9 +330,16 @@ class ConvergenceChecker:
         }
         detours, cycle = DetourFinder(self._net, set(scarce)), duration / max(1.0, busiest)
         on_harmless_detour: set[int] = set()
-        for i in sorted(scarce, key=lambda i: not (active[i] or offers[i])):  # causes before their consequences
+        # causes before their consequences
+        for i in sorted(scarce, key=lambda i: not (active[i] or offers[i])):
             name = self._net.transitions[i].name
-            fired = f"fired only {firings[i]:.0f} times" if firings[i] > 1 else "fired only once" if firings[i] else "never fired"
+            fired = (
+                f"fired only {firings[i]:.0f} times"
+                if firings[i] > 1
+                else "fired only once"
+                if firings[i]
+                else "never fired"
+            )
             expected, evident = self._expected_firings(i, counters), True
             slow = active[i] and self._mean_delay(i) * RARE > cycle
             if offers[i] > significant * busiest or (offers[i] and long_delays):
@@ -248,80 +350,155 @@ class ConvergenceChecker:
                     on_harmless_detour.update(detours.find(i) or ())
                     continue
                 expected = expected or (probability or 0.0) * counters[Counter.STARTS, i]
-                message, evident = f"the timeout {name} {fired}, so its effect is unknown", expected > 0
+                message, evident = (
+                    f"the timeout {name} {fired}, so its effect is unknown",
+                    expected > 0,
+                )
             elif slow or active[i] > significant * duration:
-                message = f"the slow transition {name} {fired} although it was enabled for {active[i]:.3g} s"
+                message = (
+                    f"the slow transition {name} {fired} although it was enabled for "
+                    f"{active[i]:.3g} s"
+                )
             elif i in long_delays and i not in on_harmless_detour:
-                message, evident = f"{name} {fired}, and its delay of about {self._mean_delay(i):.3g} s is assumed not to matter", False
+                message, evident = (
+                    f"{name} {fired}, and its delay of about {self._mean_delay(i):.3g} s is "
+                    "assumed not to matter",
+                    False,
+                )
             else:
                 continue
-            # Only a transition that runs beside the usual behaviour can be ignored, not one that holds it up.
+            # Only a transition that runs beside the usual behaviour can be ignored, not one that
+            # holds it up.
             beside = offers[i] or i in timeouts or (slow and not firings[i] and expected)
             rate = (expected or RULE_OF_THREE) / duration
-            if beside and (detour := detours.find(i)) is not None and rate * self._lost_time(detour, cycle) < self._precision / 100:
+            if (
+                beside
+                and (detour := detours.find(i)) is not None
+                and rate * self._lost_time(detour, cycle) < self._precision / 100
+            ):
                 on_harmless_detour.update(detour)
-                yield Problem(Severity.SUSPICION, message, self._measuring(detour, ("transition", name)))
+                yield Problem(
+                    Severity.SUSPICION, message, self._measuring(detour, ("transition", name))
+                )
                 continue
             hopeless = (expected or RULE_OF_THREE) * max_growth < MIN_RENEWALS * len(runs)
-            yield self._problem(i, Severity.SUSPICION if not evident else Severity.HOPELESS if hopeless else Severity.UNSAMPLED, message)
+            yield self._problem(
+                i,
+                Severity.SUSPICION
+                if not evident
+                else Severity.HOPELESS
+                if hopeless
+                else Severity.UNSAMPLED,
+                message,
+            )
 
     def _lost_time(self, detour: Iterable[int], cycle: float) -> float:
         """Estimate the seconds that a detour costs, given the seconds between frequent firings."""
         seconds = cycle + sum(self._mean_delay(j) for j in detour if j in self._timed)
         # Queues can build up during an outage, which weights it by their length.
-        has_source = any(all(arc.kind is not ArcKind.INPUT for arc in t.arcs) and changed_places(t) for t in self._net.transitions)
-        return seconds * min(seconds / cycle, math.inf if has_source else max(self._typical_marking, default=1))
+        has_source = any(
+            all(arc.kind is not ArcKind.INPUT for arc in t.arcs) and changed_places(t)
+            for t in self._net.transitions
+        )
+        return seconds * min(
+            seconds / cycle, math.inf if has_source else max(self._typical_marking, default=1)
+        )
 
-    def _timeout_probability(self, i: int, competitors: Iterable[int], counters: Floats) -> float | None:
-        """Bound the probability that a timeout expires before the work that it guards; None if that work is unknown."""
+    def _timeout_probability(
+        self, i: int, competitors: Iterable[int], counters: Floats
+    ) -> float | None:
+        """Bound the probability that a timeout expires before the work that it guards; None if that
+        work is unknown.
+        """
         deadline = float(self._timed[i].distribution.quantile(IMPOSSIBLE)) * self._time_scale(i)
         guarded = [
             j
             for j in competitors
-            if math.isclose(counters[Counter.CLOCK_TIME, j], counters[Counter.CLOCK_TIME, i]) and not {i, j} & self._varying_speed
+            if math.isclose(counters[Counter.CLOCK_TIME, j], counters[Counter.CLOCK_TIME, i])
+            and not {i, j} & self._varying_speed
         ]
-        return min((float(self._timed[j].distribution.survival(deadline / self._time_scale(j))) for j in guarded), default=None)
+        return min(
+            (
+                float(self._timed[j].distribution.survival(deadline / self._time_scale(j)))
+                for j in guarded
+            ),
+            default=None,
+        )
 
-    def _check_draws(self, counters: Floats, duration: float, runs: int, max_growth: float) -> Iterator[Problem]:
-        """Report distributions whose tails were not sampled, and clocks that were hardly renewed."""
+    def _check_draws(
+        self, counters: Floats, duration: float, runs: int, max_growth: float
+    ) -> Iterator[Problem]:
+        """Report distributions whose tails were not sampled, and clocks that were hardly
+        renewed.
+        """
         for i, transition in self._timed.items():
             draws, clocks = counters[Counter.STARTS, i], counters[Counter.CLOCK_TIME, i] / duration
-            if not draws or not clocks or memoryless(transition) or math.isinf(self._moments[id(transition.distribution)][1]):
+            if (
+                not draws
+                or not clocks
+                or memoryless(transition)
+                or math.isinf(self._moments[id(transition.distribution)][1])
+            ):
                 continue
             if clocks > 1 and draws < MIN_RENEWALS * runs * clocks:
-                yield self._problem(i, Severity.UNSAMPLED, f"the delays of {transition.name} are long compared with the run")
+                yield self._problem(
+                    i,
+                    Severity.UNSAMPLED,
+                    f"the delays of {transition.name} are long compared with the run",
+                )
             probability = self._tail_probability(i, min(1.0, clocks * self._replicas[i]))
             expected = draws * self._replicas[i] * probability
             if probability < RARE and expected < MIN_RARE_EVENTS:
-                message = f"{transition.name} has rare long delays (probability {probability:.2g}) that {draws:,.0f} draws do not sample"
-                yield self._problem(i, Severity.HOPELESS if expected * max_growth < MIN_RARE_EVENTS else Severity.UNSAMPLED, message)
+                message = (
+                    f"{transition.name} has rare long delays (probability {probability:.2g}) "
+                    f"that {draws:,.0f} draws do not sample"
+                )
+                yield self._problem(
+                    i,
+                    Severity.HOPELESS
+                    if expected * max_growth < MIN_RARE_EVENTS
+                    else Severity.UNSAMPLED,
+                    message,
+                )
 
     def _problem(self, i: int, severity: Severity, message: str) -> Problem:
-        return Problem(severity, message, self._affected(("transition", self._net.transitions[i].name)))
+        return Problem(
+            severity, message, self._affected(("transition", self._net.transitions[i].name))
+        )
 
     def _measuring(self, indices: Iterable[int], *others: Element) -> frozenset[str]:
-        """Return the measures that directly read these transitions, their input places or the other elements."""
+        """Return the measures that directly read these transitions, their input places or the other
+        elements.
+        """
         elements = set(others)
         for transition in (self._net.transitions[i] for i in indices):
             elements.add(("transition", transition.name))
-            elements.update(("place", arc.place) for arc in transition.arcs if arc.kind is ArcKind.INPUT)
+            elements.update(
+                ("place", arc.place) for arc in transition.arcs if arc.kind is ArcKind.INPUT
+            )
         return frozenset(name for name, read in self._measured.items() if read & elements)
 
     def _affected(self, element: Element) -> frozenset[str]:
         return frozenset(name for name, cone in self._cones.items() if element in cone)
 
     def _active_time(self, counters: Floats) -> Floats:
-        """Return the seconds for which each transition's clocks ran at a positive speed (an upper bound)."""
+        """Return the seconds for which each transition's clocks ran at a positive speed (an upper
+        bound).
+        """
         active: Floats = counters[Counter.CLOCK_TIME].copy()
         varying = list(self._varying_speed)
         active[varying] = np.minimum(active[varying], counters[Counter.PROGRESS_TIME, varying])
         return active
 
     def _expected_firings(self, i: int, counters: Floats) -> float:
-        """Estimate the expected number of firings, from the net if none was observed; 0 if unknown."""
+        """Estimate the expected number of firings, from the net if none was observed; 0 if
+        unknown.
+        """
         expected = max(counters[Counter.FIRINGS, i], counters[Counter.EXPECTED, i])
         if not expected and i in self._timed and memoryless(self._timed[i]):
-            enabled = counters[Counter.PROGRESS_TIME if i in self._varying_speed else Counter.CLOCK_TIME, i]
+            enabled = counters[
+                Counter.PROGRESS_TIME if i in self._varying_speed else Counter.CLOCK_TIME, i
+            ]
             return float(min(enabled, counters[Counter.CLOCK_TIME, i]) / self._mean_delay(i))
         return float(expected)
 
@@ -340,7 +517,9 @@ class ConvergenceChecker:
             return 1.0
         if id(distribution) not in self._tails:
             self._tails[id(distribution)] = Tail(distribution)
-        return self._tails[id(distribution)].critical_probability(self._precision / 100 / time_share)
+        return self._tails[id(distribution)].critical_probability(
+            self._precision / 100 / time_share
+        )
 
     def _mean_delay(self, i: int) -> float:
         transition = self._timed[i]
@@ -357,6 +536,8 @@ class ConvergenceChecker:
             except SpnError:  # the marking need not be reachable
                 speed = scale = 1.0
             if transfer := self._timed[i].transfer:
-                speed *= float(min(transfer.cap or math.inf, *(rules.links[name] for name in transfer.links)))
+                speed *= float(
+                    min(transfer.cap or math.inf, *(rules.links[name] for name in transfer.links))
+                )
             self._time_scales[i] = scale / speed
         return self._time_scales[i]

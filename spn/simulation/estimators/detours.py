@@ -36,17 +36,27 @@ class DetourFinder:
 
     def competitors(self, i: int) -> set[int]:
         """Return the other transitions that take tokens from an input place of transition ``i``."""
-        return {j for arc in self._net.transitions[i].arcs if arc.kind is ArcKind.INPUT for j in self._consumers[arc.place]} - {i}
+        return {
+            j
+            for arc in self._net.transitions[i].arcs
+            if arc.kind is ArcKind.INPUT
+            for j in self._consumers[arc.place]
+        } - {i}
 
     def find(self, i: int) -> list[int] | None:
         """Return the transitions that undo a firing of ``i``, or None if they are not evident."""
         transitions, effect = self._net.transitions, self._effects[i]
-        if effect is None or any(isinstance(t := transitions[j], Timed) and t.memory is Memory.REPEAT for j in self.competitors(i)):
+        if effect is None or any(
+            isinstance(t := transitions[j], Timed) and t.memory is Memory.REPEAT
+            for j in self.competitors(i)
+        ):
             return None  # repeated work can be preempted again and again
         change = effect.copy()
         detour: list[int] = []
         for _ in range(MAX_LENGTH):
-            exits = next((c for place in +change if (c := self._consumers[place]) and c <= self._rare), None)
+            exits = next(
+                (c for place in +change if (c := self._consumers[place]) and c <= self._rare), None
+            )
             if exits is None:
                 return detour if self._preserves_invariants(change) else None
             j = min(exits)
@@ -58,7 +68,9 @@ class DetourFinder:
 
     def _preserves_invariants(self, change: Counter[str]) -> bool:
         """Return whether a change of marking is a linear combination of frequent firings."""
-        frequent = [effect for i, effect in enumerate(self._effects) if effect and i not in self._rare]
+        frequent = [
+            effect for i, effect in enumerate(self._effects) if effect and i not in self._rare
+        ]
         if not any(change.values()) or change in frequent:
             return True
         from scipy.sparse import dok_array
@@ -68,7 +80,12 @@ class DetourFinder:
         for column, effect in enumerate(frequent):
             for place, tokens in effect.items():
                 incidence[self._places[place], column] = tokens
-        residual = lsqr(incidence.tocsr(), np.array([float(change[place]) for place in self._places]), atol=1e-10, btol=1e-10)[3]
+        residual = lsqr(
+            incidence.tocsr(),
+            np.array([float(change[place]) for place in self._places]),
+            atol=1e-10,
+            btol=1e-10,
+        )[3]
         return bool(residual < 1e-6)
 
 
@@ -85,7 +102,14 @@ def _effect(transition: Transition) -> Counter[str] | None:
 
 
 def _is_unconditional(transition: Transition) -> bool:
-    """Return whether one token always makes a transition fire, after a delay that ignores the marking."""
-    if isinstance(transition, Timed) and (not constant(transition.speed) or constant(transition.scale) is None):
+    """Return whether one token always makes a transition fire, after a delay that ignores the
+    marking.
+    """
+    if isinstance(transition, Timed) and (
+        not constant(transition.speed) or constant(transition.scale) is None
+    ):
         return False
-    return transition.guard is None and sum(arc.kind is not ArcKind.OUTPUT for arc in transition.arcs) == 1
+    return (
+        transition.guard is None
+        and sum(arc.kind is not ArcKind.OUTPUT for arc in transition.arcs) == 1
+    )

@@ -20,7 +20,12 @@ def histogram_grid(found: Histogram) -> Table:
     rows = tuple(_row(b, most) for b in found.bins)
     head = f"{percent(found.confidence)} interval"
     share = "of time" if found.given is None else "of firings"
-    columns = (Column(found.expression, Align.RIGHT), Column(share, Align.POINT), Column(head, Align.POINT), Column(""))
+    columns = (
+        Column(found.expression, Align.RIGHT),
+        Column(share, Align.POINT),
+        Column(head, Align.POINT),
+        Column(""),
+    )
     return Table(columns, rows)
 
 
@@ -43,9 +48,16 @@ def _values(b: Bin) -> str:
 
 def histogram_lines(found: Histogram) -> tuple[str, ...]:
     """What a reader must know, then the figures of the run."""
-    notes = () if found.converged else ("NOT CONVERGED: some shares did not reach the accuracy asked for",)
+    notes = (
+        ()
+        if found.converged
+        else ("NOT CONVERGED: some shares did not reach the accuracy asked for",)
+    )
     seed = found.provenance.seed if found.provenance is not None else None
-    run = f"{count(found.details.get('firings', 0), 'firing')}, seed {seed}, {duration(found.seconds)}"
+    run = (
+        f"{count(found.details.get('firings', 0), 'firing')}, seed {seed}, "
+        f"{duration(found.seconds)}"
+    )
     return (*(f"note: {n}" for n in (*notes, *found.notes)), run)
 
 

@@ -1,4 +1,6 @@
-"""Structural facts used by the convergence checks: what can affect a measure, and what can still fire."""
+"""Structural facts used by the convergence checks: what can affect a measure, and what can still
+fire.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +10,17 @@ from typing import Literal
 
 from spn.core.compiled.dependency import changed_places, enabling_reads, reads
 from spn.core.expr.nodes import Node, constant
-from spn.core.measure import Delay, FiringRate, Horizon, LinkRate, Passage, Quantile, RunningClocks, TimeAverage, primitives
+from spn.core.measure import (
+    Delay,
+    FiringRate,
+    Horizon,
+    LinkRate,
+    Passage,
+    Quantile,
+    RunningClocks,
+    TimeAverage,
+    primitives,
+)
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed, Transition, initial_marking
 
 Element = tuple[Literal["place", "transition", "link"], str]
@@ -18,9 +30,16 @@ def measured_elements(body: Node, net: Net) -> Iterator[Element]:
     """Yield the places, transitions and links that a measure reads directly."""
     for primitive in primitives(body, net):
         match primitive:
-            case TimeAverage(value=value) | Passage(condition=value) | Quantile(value=value, given=None):
+            case (
+                TimeAverage(value=value)
+                | Passage(condition=value)
+                | Quantile(value=value, given=None)
+            ):
                 yield from (("place", name) for name in reads(value))
-            case FiringRate(transition=transition, value=value) | Quantile(given=str(transition), value=value):
+            case (
+                FiringRate(transition=transition, value=value)
+                | Quantile(given=str(transition), value=value)
+            ):
                 yield "transition", transition
                 yield from (("place", name) for name in reads(value))
             case RunningClocks(transition=transition):
@@ -55,7 +74,9 @@ class InfluenceGraph:
     def _add(self, transition: Transition, capped: frozenset[str]) -> None:
         node: Element = ("transition", transition.name)
         in_expressions = reads(*_expressions(transition))
-        self._sources[node].update(("place", name) for name in enabling_reads(transition, capped) | in_expressions)
+        self._sources[node].update(
+            ("place", name) for name in enabling_reads(transition, capped) | in_expressions
+        )
         for name in changed_places(transition):
             self._sources["place", name].add(node)
         for name in transition.resets:
@@ -87,20 +108,33 @@ class InfluenceGraph:
         return cone
 
     def conflicting(self) -> set[int]:
-        """Return the indices of the potentially firable transitions that compete with another for tokens."""
+        """Return the indices of the potentially firable transitions that compete with another for
+        tokens.
+        """
         consumers = defaultdict(set)
         for index in self.potentially_firable(initial_marking(self._net)):
             transition = self._net.transitions[index]
-            for place in changed_places(transition) & {arc.place for arc in transition.arcs if arc.kind is ArcKind.INPUT}:
+            for place in changed_places(transition) & {
+                arc.place for arc in transition.arcs if arc.kind is ArcKind.INPUT
+            }:
                 consumers[place].add(index)
         return {index for group in consumers.values() if len(group) > 1 for index in group}
 
     def potentially_firable(self, marking: Iterable[float]) -> set[int]:
         """Return the indices of the transitions that no empty siphon disables in ``marking``."""
         transitions = self._net.transitions
-        marked = {place.name for place, tokens in zip(self._net.places, marking, strict=True) if tokens > 0}
+        marked = {
+            place.name
+            for place, tokens in zip(self._net.places, marking, strict=True)
+            if tokens > 0
+        }
         missing = [
-            {arc.place for arc in t.arcs if arc.kind in (ArcKind.INPUT, ArcKind.TEST) and constant(arc.multiplicity)} - marked
+            {
+                arc.place
+                for arc in t.arcs
+                if arc.kind in (ArcKind.INPUT, ArcKind.TEST) and constant(arc.multiplicity)
+            }
+            - marked
             for t in transitions
         ]
         waiting = defaultdict(list)

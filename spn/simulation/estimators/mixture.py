@@ -1,10 +1,13 @@
-"""The third way to a sample: the chances of ending in each closed class, and one long run inside each.
+"""The third way to a sample: the chances of ending in each closed class, and one long run inside
+each.
 
-Where all closed classes are known beforehand, what a net does in the long run falls into independent parts: in which class it ends, and
-the averages inside each. The chances are exact where :func:`spn.simulation.estimators.absorption.chances` knows them, else those of many short runs, each
-only until it is in a class. A class in which nothing happens has the values of its marking; for each other one, long runs are cut into
-batches. The averages of the primitives are mixed with the chances; the variance of a measure is the sum of what each part contributes
-(a jackknife over the rows of each, which is the delta method with numeric derivatives).
+Where all closed classes are known beforehand, what a net does in the long run falls into
+independent parts: in which class it ends, and the averages inside each. The chances are exact where
+:func:`spn.simulation.estimators.absorption.chances` knows them, else those of many short runs, each
+only until it is in a class. A class in which nothing happens has the values of its marking; for
+each other one, long runs are cut into batches. The averages of the primitives are mixed with the
+chances; the variance of a measure is the sum of what each part contributes (a jackknife over the
+rows of each, which is the delta method with numeric derivatives).
 """
 
 from __future__ import annotations
@@ -23,14 +26,32 @@ from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.absorption import chances, entries
 from spn.simulation.estimators.activity import Activity
-from spn.simulation.estimators.batch_means import FIRST_BATCH, REPLICATIONS, STREAMS, Batches, Ended, Group, Irregular, Sample
-from spn.simulation.estimators.intervals import Function, Interval, Part, averages, combined, jackknife
+from spn.simulation.estimators.batch_means import (
+    FIRST_BATCH,
+    REPLICATIONS,
+    STREAMS,
+    Batches,
+    Ended,
+    Group,
+    Irregular,
+    Sample,
+)
+from spn.simulation.estimators.intervals import (
+    Function,
+    Interval,
+    Part,
+    averages,
+    combined,
+    jackknife,
+)
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.parallel import Runs
 from spn.simulation.streams import Simulator, Stream
 
 MAX_CLASSES = 16  # with long runs inside; more are left to replications
-EVADED = 2**14  # firings without a class, after which runs that times may keep out of all of them are left to replications
+# firings without a class, after which runs that times may keep out of all of them are left to
+# replications
+EVADED = 2**14
 
 
 class Evaded(Irregular):
@@ -39,8 +60,10 @@ class Evaded(Irregular):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mixture:
-    """A :class:`spn.simulation.estimators.batch_means.Outcome`: ``chance`` of each class; ``ends`` counts the runs that ended in each, where the chances are
-    estimated; ``inside`` is the sample of each class with long runs, ``resting`` the averages of each where nothing happens."""
+    """A :class:`spn.simulation.estimators.batch_means.Outcome`: ``chance`` of each class; ``ends``
+    counts the runs that ended in each, where the chances are estimated; ``inside`` is the sample of
+    each class with long runs, ``resting`` the averages of each where nothing happens.
+    """
 
     chance: Floats
     ends: Floats | None
@@ -66,15 +89,21 @@ class Mixture:
         return {**self.resting, **{c: averages(s.rows) for c, s in self.inside.items()}}
 
     def _mixed(self, chance: Floats, known: dict[int, Floats]) -> Floats:
-        return np.asarray(sum(chance[c] * x for c, x in known.items() if chance[c] > 0), dtype=np.float64)
+        return np.asarray(
+            sum(chance[c] * x for c, x in known.items() if chance[c] > 0), dtype=np.float64
+        )
 
-    def interval(self, function: Function, confidence: float, magnitude: Function | None = None) -> Interval:
+    def interval(
+        self, function: Function, confidence: float, magnitude: Function | None = None
+    ) -> Interval:
         known = self._known()
         mixed = self._mixed(self.chance, known)
         centre = function(mixed)
         parts = [self._of_chances(function, known)] if self.ends is not None else []
         parts += [self._of_class(c, function, known, centre) for c in self.inside]
-        samples = sum(len(s.rows) for s in self.inside.values()) + (self.replications if self.ends is not None else 0)
+        samples = sum(len(s.rows) for s in self.inside.values()) + (
+            self.replications if self.ends is not None else 0
+        )
         size = magnitude(mixed) if magnitude is not None else 0.0
         return combined(centre, parts, confidence, samples=samples, magnitude=size)
 
@@ -92,15 +121,25 @@ class Mixture:
         variance = (n - 1) / n * float((weights * (np.array(without) - mean) ** 2).sum())
         return Part(variance=variance, freedom=n - 1)
 
-    def _of_class(self, c: int, function: Function, known: dict[int, Floats], centre: float) -> Part:
+    def _of_class(
+        self, c: int, function: Function, known: dict[int, Floats], centre: float
+    ) -> Part:
         sample = self.inside[c]
         return jackknife(
-            sample.rows, lambda x: function(self._mixed(self.chance, {**known, c: x})), centre, streams=sample.streams, later=sample.later
+            sample.rows,
+            lambda x: function(self._mixed(self.chance, {**known, c: x})),
+            centre,
+            streams=sample.streams,
+            later=sample.later,
         )
 
     def constant(self, column: int) -> float | None:
-        """The value of a primitive that was the same in all rows and classes, None where it was not."""
-        values = {s.constant(column) for s in self.inside.values()} | {float(x[column]) for x in self.resting.values()}
+        """The value of a primitive that was the same in all rows and classes, None where it was
+        not.
+        """
+        values = {s.constant(column) for s in self.inside.values()} | {
+            float(x[column]) for x in self.resting.values()
+        }
         return values.pop() if len(values) == 1 else None
 
     def groups(self) -> list[Group]:
@@ -119,7 +158,9 @@ class Mixture:
 
 
 class ByClass:
-    """The collector of a :class:`Mixture`. Its sources of variance, in order: the chances where they are estimated, then the classes."""
+    """The collector of a :class:`Mixture`. Its sources of variance, in order: the chances where
+    they are estimated, then the classes.
+    """
 
     def __init__(self, simulator: Simulator, graph: MarkingGraph, warmup: float | None) -> None:
         self.simulator = simulator
@@ -128,10 +169,17 @@ class ByClass:
         self.home = graph.class_of()
         self.exact = chances(graph)
         self.ends: dict[int, int] = {}  # of each run, its class
-        self.arrivals = Runs(simulator, partial(until_inside, home=self.home, most=EVADED if graph.evadable else None))
+        self.arrivals = Runs(
+            simulator,
+            partial(until_inside, home=self.home, most=EVADED if graph.evadable else None),
+        )
         self.count = REPLICATIONS
         self.inside: dict[int, Batches] = {}
-        self.resting = {c: resting(simulator.net, simulator.primitives, next(iter(k.markings))) for c, k in enumerate(graph.closed) if k.absorbing}
+        self.resting = {
+            c: resting(simulator.net, simulator.primitives, next(iter(k.markings)))
+            for c, k in enumerate(graph.closed)
+            if k.absorbing
+        }
 
     def extend(self) -> None:
         """Bring every part to the size that is planned for it."""
@@ -143,7 +191,9 @@ class ByClass:
             batches.extend()
 
     def grow(self, factors: Sequence[float]) -> bool:
-        """Make each source larger by its factor (a single one is for all); False where the limit on firings allows none."""
+        """Make each source larger by its factor (a single one is for all); False where the limit on
+        firings allows none.
+        """
         sources = len(self.inside) + (self.exact is None)
         of_classes = list(factors) if len(factors) == sources else [max(factors)] * sources
         grown = False
@@ -161,7 +211,11 @@ class ByClass:
         done = next((k for k in range(len(self.ends) + 1) if k not in self.ends), 0)
         if self.exact is None and done < 2:
             return None
-        counts = None if self.exact is not None else np.bincount([self.ends[k] for k in range(done)], minlength=len(self.graph.closed))
+        counts = (
+            None
+            if self.exact is not None
+            else np.bincount([self.ends[k] for k in range(done)], minlength=len(self.graph.closed))
+        )
         chance = self.exact if counts is None else counts / counts.sum()
         assert chance is not None
         inside = {c: s for c, s in found.items() if s is not None}
@@ -173,7 +227,9 @@ class ByClass:
             inside=inside,
             resting=self.resting,
             members=tuple((min(k.markings), len(k.markings)) for k in self.graph.closed),
-            replications=done if counts is not None else sum(s.replications for s in inside.values()),
+            replications=done
+            if counts is not None
+            else sum(s.replications for s in inside.values()),
             batches=sum(s.batches for s in inside.values()),
             warm_up=max((s.warm_up for s in inside.values()), default=0.0),
             halves=max((s.halves for s in inside.values()), default=0.0),
@@ -183,19 +239,24 @@ class ByClass:
             still=frozenset(self.resting),
         )
 
-    # --- exact chances: every class is entered afresh ------------------------------------------------------------------
+    # --- exact chances: every class is entered afresh ---------------------------------------------
 
     def _enter(self, chance: Floats) -> None:
-        """Long runs from the markings in which a class is entered. Nothing but memoryless clocks ran before, so they all start there."""
+        """Long runs from the markings in which a class is entered. Nothing but memoryless clocks
+        ran before, so they all start there.
+        """
         for c in np.flatnonzero(chance).tolist():
             if c in self.inside or c in self.resting:
                 continue
             doors = entries(self.graph, c)
             simulators = [self.simulator.starting_in(m) for m in doors[:STREAMS]]
-            streams = [Stream(simulators[k % len(simulators)], c * STREAMS + k, FIRST_BATCH) for k in range(STREAMS)]
+            streams = [
+                Stream(simulators[k % len(simulators)], c * STREAMS + k, FIRST_BATCH)
+                for k in range(STREAMS)
+            ]
             self.inside[c] = Batches(self.simulator, self.warmup, streams)
 
-    # --- estimated chances: many runs into a class ---------------------------------------------------------------------
+    # --- estimated chances: many runs into a class ------------------------------------------------
 
     def _arrive(self) -> None:
         if not self.ends:
@@ -205,7 +266,10 @@ class ByClass:
         self._run([k for k in range(self.count) if k not in self.ends], kernel=kernel)
         for c in sorted(set(self.ends.values()) - set(self.inside) - set(self.resting)):
             first = [k for k in sorted(self.ends) if self.ends[k] == c][:STREAMS]
-            streams = [Stream(self.simulator, k, FIRST_BATCH, self._arrived(k, kernel=kernel)) for k in first]
+            streams = [
+                Stream(self.simulator, k, FIRST_BATCH, self._arrived(k, kernel=kernel))
+                for k in first
+            ]
             self.inside[c] = Batches(self.simulator, self.warmup, streams)
 
     def _run(self, numbers: Sequence[int], *, kernel: bool = False) -> None:
@@ -219,9 +283,13 @@ class ByClass:
         return engine
 
 
-def until_inside(simulator: Simulator, home: Mapping[Marking, int], most: int | None = None) -> Callable[[Engine], tuple[Floats, Ended]]:
-    """Runs until in a class: the row is its index in ``home``, which gives the class of markings. They look ever more rarely whether they
-    are: a class is never left. After more than ``most`` firings without one they are taken never to get there."""
+def until_inside(
+    simulator: Simulator, home: Mapping[Marking, int], most: int | None = None
+) -> Callable[[Engine], tuple[Floats, Ended]]:
+    """Runs until in a class: the row is its index in ``home``, which gives the class of markings.
+    They look ever more rarely whether they are: a class is never left. After more than ``most``
+    firings without one they are taken never to get there.
+    """
 
     def one(engine: Engine) -> tuple[Floats, Ended]:
         firings = 1
@@ -229,7 +297,9 @@ def until_inside(simulator: Simulator, home: Mapping[Marking, int], most: int | 
             still = simulator.run(engine, firings, math.inf) is StopReason.STILL
             c = home.get(engine.marking)
             if c is not None:
-                return np.array([float(c)]), Ended(key=c, marking=engine.marking, still=still, size=0)
+                return np.array([float(c)]), Ended(
+                    key=c, marking=engine.marking, still=still, size=0
+                )
             if still:
                 raise Irregular("a run came to rest in a marking in which more could happen")
             if most is not None and firings > most:

@@ -1,11 +1,12 @@
 """Quantiles with confidence intervals, by inversion of a band of the distribution function.
 
-*Independent times*: order statistics, whose ranks are those of the binomial distribution (David and Nagaraja, Order Statistics, 3rd ed., 2003,
-section 7.1); the interval holds for every distribution, also one with atoms and one that is infinite with some probability.
+*Independent times*: order statistics, whose ranks are those of the binomial distribution (David and
+Nagaraja, Order Statistics, 3rd ed., 2003, section 7.1); the interval holds for every distribution,
+also one with atoms and one that is infinite with some probability.
 
-*Long-run distributions*: the fraction of time (or of firings) at or below each of some *cuts*, each with its Student interval over
-batches or replications. The quantile is above every cut whose whole interval is below the level, and at most the first cut whose whole
-interval is not.
+*Long-run distributions*: the fraction of time (or of firings) at or below each of some *cuts*, each
+with its Student interval over batches or replications. The quantile is above every cut whose whole
+interval is below the level, and at most the first cut whose whole interval is not.
 """
 
 from __future__ import annotations
@@ -17,7 +18,19 @@ from dataclasses import dataclass
 import numpy as np
 
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import COMPARISONS, LOGICAL, Binary, BinaryOp, Call, Conditional, Function, Node, Number, Tokens, Unary
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    LOGICAL,
+    Binary,
+    BinaryOp,
+    Call,
+    Conditional,
+    Function,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+)
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.intervals import Interval, student
 
@@ -28,9 +41,11 @@ WHOLE = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.IDIV, *COM
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuantileInterval(Interval):
-    """A quantile between ``low`` and ``high``; ``half_width`` is the longer of the two sides. ``share``: where nothing but two
-    neighbouring values is left, how well the distribution function is known there, relative to the smaller of level and 1 - level (a
-    quantile at which it hits the level exactly is never told from the next value); else inf."""
+    """A quantile between ``low`` and ``high``; ``half_width`` is the longer of the two sides.
+    ``share``: where nothing but two neighbouring values is left, how well the distribution function
+    is known there, relative to the smaller of level and 1 - level (a quantile at which it hits the
+    level exactly is never told from the next value); else inf.
+    """
 
     low: float
     high: float
@@ -42,11 +57,19 @@ class QuantileInterval(Interval):
 
 
 def between(
-    value: float, ends: Iterable[float], *, confidence: float, samples: int, share: float = math.inf, source: Interval | None = None
+    value: float,
+    ends: Iterable[float],
+    *,
+    confidence: float,
+    samples: int,
+    share: float = math.inf,
+    source: Interval | None = None,
 ) -> QuantileInterval:
     """The interval that spans the ``ends``; ``source`` tells how the variance comes about."""
     known = [*ends, value]
-    low, high = (min(known), max(known)) if not any(math.isnan(x) for x in known) else (math.nan, math.nan)
+    low, high = (
+        (min(known), max(known)) if not any(math.isnan(x) for x in known) else (math.nan, math.nan)
+    )
     sides = [abs(value - x) if value != x else 0.0 for x in (low, high)]
     return QuantileInterval(
         value=value,
@@ -60,14 +83,16 @@ def between(
     )
 
 
-# --- independent times ------------------------------------------------------------------------------------------------------------
+# --- independent times ----------------------------------------------------------------------------
 
 
 def ranks(n: int, level: float, confidence: float) -> tuple[int, int, int]:
-    """Which order statistics (from 1 on) of ``n`` are the quantile and the ends of its interval; 0 and n + 1 where there is none.
+    """Which order statistics (from 1 on) of ``n`` are the quantile and the ends of its interval; 0
+    and n + 1 where there is none.
 
-    The interval from rank l to rank u misses the quantile below with probability P(B < l) and above with P(B >= u), B binomial(n, level):
-    each is at most half of what ``confidence`` leaves."""
+    The interval from rank l to rank u misses the quantile below with probability P(B < l) and above
+    with P(B >= u), B binomial(n, level): each is at most half of what ``confidence`` leaves.
+    """
     from scipy.special import bdtr
 
     below = bdtr(np.arange(n + 1), n, level)  # P(B <= k)
@@ -77,21 +102,30 @@ def ranks(n: int, level: float, confidence: float) -> tuple[int, int, int]:
     return min(n, max(1, math.ceil(n * level * (1 - SLACK)))), low, high
 
 
-def of_times(times: Floats, level: float, confidence: float, function: Callable[[float], float]) -> QuantileInterval:
-    """A function of a quantile of independent times, none below 0, infinite ones among them: an interval for the values that it takes
-    between the ends of the quantile's."""
+def of_times(
+    times: Floats, level: float, confidence: float, function: Callable[[float], float]
+) -> QuantileInterval:
+    """A function of a quantile of independent times, none below 0, infinite ones among them: an
+    interval for the values that it takes between the ends of the quantile's.
+    """
     n, ordered = len(times), np.sort(times)
     middle, low, high = ranks(n, level, confidence)
     inside = np.unique(ordered[max(low, 1) - 1 : min(high, n)]).tolist()
     outside = [0.0] * (low < 1) + [math.inf] * (high > n)
     known = math.inf
     if len(inside) <= 2 and not outside:
-        known = student(confidence, math.inf) * math.sqrt(level * (1 - level) / n) / min(level, 1 - level)
+        known = (
+            student(confidence, math.inf)
+            * math.sqrt(level * (1 - level) / n)
+            / min(level, 1 - level)
+        )
     ends = [function(x) for x in (*outside, *inside)]
-    return between(function(float(ordered[middle - 1])), ends, confidence=confidence, samples=n, share=known)
+    return between(
+        function(float(ordered[middle - 1])), ends, confidence=confidence, samples=n, share=known
+    )
 
 
-# --- long-run distributions -------------------------------------------------------------------------------------------------------
+# --- long-run distributions -----------------------------------------------------------------------
 
 
 def integral(node: Node) -> bool:
@@ -104,38 +138,50 @@ def integral(node: Node) -> bool:
         case Unary(operand=x):
             return integral(x)
         case Binary(op=op, left=a, right=b):
-            return op in COMPARISONS or op in LOGICAL or (op in WHOLE and integral(a) and integral(b))
+            return (
+                op in COMPARISONS or op in LOGICAL or (op in WHOLE and integral(a) and integral(b))
+            )
         case Conditional(then=a, otherwise=b):
             return integral(a) and integral(b)
         case Call(function=f, arguments=args):
-            return f in (Function.FLOOR, Function.CEIL) or (f in (Function.ABS, Function.MIN, Function.MAX) and all(map(integral, args)))
+            return f in (Function.FLOOR, Function.CEIL) or (
+                f in (Function.ABS, Function.MIN, Function.MAX) and all(map(integral, args))
+            )
     return False
 
 
 @dataclass(frozen=True, slots=True)
 class Support:
-    """The values that an expression can have: ``values`` are all of them (``complete``), or those seen so far; ``whole``: between and
-    beyond those there may be any integer."""
+    """The values that an expression can have: ``values`` are all of them (``complete``), or those
+    seen so far; ``whole``: between and beyond those there may be any integer.
+    """
 
     values: tuple[float, ...]
     whole: bool
     complete: bool
 
     def inside(self, low: float, high: float) -> list[float]:
-        """At most ``MAX_CUTS`` possible values above ``low`` and below ``high``, which may be infinite; evenly spread if there are more,
-        ever further apart where there is no end."""
+        """At most ``MAX_CUTS`` possible values above ``low`` and below ``high``, which may be
+        infinite; evenly spread if there are more, ever further apart where there is no end.
+        """
         if self.complete or not self.whole:
             return _thinned([x for x in self.values if low < x < high])
         known = [x for x in self.values if low < x < high]
         first = low + 1 if math.isfinite(low) else min(known, default=high)
         last = high - 1 if math.isfinite(high) else max(known, default=low)
-        found = _thinned([float(x) for x in np.unique(np.round(np.linspace(first, last, MAX_CUTS)))]) if first <= last else []
+        found = (
+            _thinned([float(x) for x in np.unique(np.round(np.linspace(first, last, MAX_CUTS)))])
+            if first <= last
+            else []
+        )
         steps = [math.ceil(max(1.0, last - first, abs(last) / 4) * 2**k) for k in range(4)]
         below = [first - s for s in reversed(steps)] if math.isinf(low) else []
         return below + found + ([last + s for s in steps] if math.isinf(high) else [])
 
     def after(self, x: float) -> float:
-        """The next possible value above ``x`` (``x`` itself where there is none); for -inf the least."""
+        """The next possible value above ``x`` (``x`` itself where there is none); for -inf the
+        least.
+        """
         if self.whole and not self.complete and math.isfinite(x):
             return x + 1
         return next((v for v in self.values if v > x), x)
@@ -144,13 +190,17 @@ class Support:
 def _thinned(values: Sequence[float]) -> list[float]:
     if len(values) <= MAX_CUTS:
         return list(values)
-    return [values[i] for i in sorted({round(k) for k in np.linspace(0, len(values) - 1, MAX_CUTS)})]
+    return [
+        values[i] for i in sorted({round(k) for k in np.linspace(0, len(values) - 1, MAX_CUTS)})
+    ]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Crossing:
-    """Where a band of a distribution function crosses a level: the first cut at which the estimate has reached it (inf: none), the last
-    cut that is certainly below (-inf: none), the first that certainly is not (inf: none)."""
+    """Where a band of a distribution function crosses a level: the first cut at which the estimate
+    has reached it (inf: none), the last cut that is certainly below (-inf: none), the first that
+    certainly is not (inf: none).
+    """
 
     at: float
     before: float
@@ -167,6 +217,8 @@ def crossing(cuts: Sequence[float], shares: Sequence[Interval], level: float) ->
     return Crossing(
         at=at,
         before=max((x for x in cuts if x < at), default=-math.inf),
-        below=max((x for x, s in pairs if s.value + s.half_width < wanted and x < at), default=-math.inf),
+        below=max(
+            (x for x, s in pairs if s.value + s.half_width < wanted and x < at), default=-math.inf
+        ),
         reached=reached,
     )

@@ -1,8 +1,11 @@
-"""The closed classes of a net's markings, where the net is small enough to see all of them before a run.
+"""The closed classes of a net's markings, where the net is small enough to see all of them before a
+run.
 
-Only markings are looked at, not clocks: a transition that can fire in a marking is taken to fire there sooner or later. So more may look
-possible than the distributions allow, never less; a net with one closed class that is no single absorbing marking has one long run. Where two clocks
-of bounded times run at once on a circle outside of the closed classes, that need not be so: a run may go round there for ever.
+Only markings are looked at, not clocks: a transition that can fire in a marking is taken to fire
+there sooner or later. So more may look possible than the distributions allow, never less; a net
+with one closed class that is no single absorbing marking has one long run. Where two clocks of
+bounded times run at once on a circle outside of the closed classes, that need not be so: a run may
+go round there for ever.
 """
 
 from __future__ import annotations
@@ -20,7 +23,9 @@ BUDGET = 20_000  # enablings looked at
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClosedClass:
-    """Markings that, once entered, are never left. ``absorbing``: a single marking in which nothing ever fires."""
+    """Markings that, once entered, are never left. ``absorbing``: a single marking in which nothing
+    ever fires.
+    """
 
     markings: frozenset[Marking]
     absorbing: bool
@@ -38,7 +43,11 @@ class MarkingGraph:
     @property
     def lasting(self) -> tuple[Marking, ...]:
         """The markings that may count in the long run."""
-        return tuple(self.successors) if self.evadable else tuple(m for c in self.closed for m in c.markings)
+        return (
+            tuple(self.successors)
+            if self.evadable
+            else tuple(m for c in self.closed for m in c.markings)
+        )
 
     @property
     def one_long_run(self) -> bool:
@@ -47,7 +56,9 @@ class MarkingGraph:
 
     @property
     def ergodic(self) -> bool:
-        """Whether all runs provably have the same long-run averages, because timing excludes no firing."""
+        """Whether all runs provably have the same long-run averages, because timing excludes no
+        firing.
+        """
         return self.one_long_run and not any(map(_is_bounded, self.net.transitions))
 
     def class_of(self) -> dict[Marking, int]:
@@ -56,8 +67,9 @@ class MarkingGraph:
 
 
 def marking_graph(net: Net) -> MarkingGraph | None:
-    """The markings reachable from the initial one; None where the net is too large, or means nothing in some marking (which the run will
-    report if it gets there)."""
+    """The markings reachable from the initial one; None where the net is too large, or means
+    nothing in some marking (which the run will report if it gets there).
+    """
     r = semantics.rules(net)
     try:
         graph = _graph(r)
@@ -65,23 +77,34 @@ def marking_graph(net: Net) -> MarkingGraph | None:
             return None
         components = [frozenset(c) for c in _components(graph)]
         closed = [c for c in components if all(set(graph[m]) <= c for m in c)]
-        passing = [c for c in components if c not in closed and any(s in c for m in c for s in graph[m])]
+        passing = [
+            c for c in components if c not in closed and any(s in c for m in c for s in graph[m])
+        ]
         evadable = any(_timed_apart(r, m) for c in passing for m in c)
     except SpnError:
         return None
     return MarkingGraph(
         net=net,
         successors=graph,
-        closed=tuple(ClosedClass(markings=c, absorbing=len(c) == 1 and not graph[next(iter(c))]) for c in closed),
+        closed=tuple(
+            ClosedClass(markings=c, absorbing=len(c) == 1 and not graph[next(iter(c))])
+            for c in closed
+        ),
         evadable=evadable,
     )
 
 
 def _timed_apart(r: Rules, m: Marking) -> bool:
-    """Whether two clocks whose times are bounded, below or above, run in a tangible marking, so that one may always be first."""
+    """Whether two clocks whose times are bounded, below or above, run in a tangible marking, so
+    that one may always be first.
+    """
     if semantics.enabled_immediates(r, m):
         return False
-    running = (semantics.running_clocks(r, t, m) for t in r.timed if _is_bounded(r.transitions[t].transition))
+    running = (
+        semantics.running_clocks(r, t, m)
+        for t in r.timed
+        if _is_bounded(r.transitions[t].transition)
+    )
     return sum(running) > 1
 
 

@@ -1,8 +1,10 @@
-"""Quantiles of what an expression over markings is in the long run: a run that follows its distribution function at some cuts.
+"""Quantiles of what an expression over markings is in the long run: a run that follows its
+distribution function at some cuts.
 
-A short trial run shows which values occur. Where the band in which the quantile is found has become so narrow that few cuts are in it,
-with more possible values between, the run begins anew with cuts there. As a band narrows with the root of the work, all such beginnings
-together cost a small part of the run that counts.
+A short trial run shows which values occur. Where the band in which the quantile is found has become
+so narrow that few cuts are in it, with more possible values between, the run begins anew with cuts
+there. As a band narrows with the root of the work, all such beginnings together cost a small part
+of the run that counts.
 """
 
 from __future__ import annotations
@@ -12,7 +14,17 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, exact
-from spn.core.measure import Average, FiringRate, Measure, Primitive, Quantile, TimeAverage, atoms, ratio, value
+from spn.core.measure import (
+    Average,
+    FiringRate,
+    Measure,
+    Primitive,
+    Quantile,
+    TimeAverage,
+    atoms,
+    ratio,
+    value,
+)
 from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.simulation.engines.protocol import Floats
@@ -26,7 +38,8 @@ from spn.simulation.streams import Choice, Simulator
 
 ROUNDS = 40  # at most so many beginnings
 NEIGHBOURS = 6  # cuts kept on either side of those that are looked at more closely
-FEW_CUTS = 8  # in the band about a quantile, below which there should be more: a third of what was there at first
+# in the band about a quantile, below which there should be more: a third of what was there at first
+FEW_CUTS = 8
 CLOSE = 1e-9  # relative: values that are no integers are equal but for rounding
 
 
@@ -45,7 +58,9 @@ def at_most(expression: Node, x: float, given: str | None) -> Average:
 
 
 def _share(body: Average, net: Net, wanted: Sequence[Primitive]) -> Function:
-    """The value of such a measure, from the averages of the primitives; nan where nothing was seen."""
+    """The value of such a measure, from the averages of the primitives; nan where nothing was
+    seen.
+    """
     r = ratio(body, net)
     top = wanted.index(r.numerators[0])
     if r.denominators is None:
@@ -55,14 +70,20 @@ def _share(body: Average, net: Net, wanted: Sequence[Primitive]) -> Function:
 
 
 class SteadyStateQuantiles(_Run):
-    """Measures that are quantiles of one expression, over time or over the firings of one transition."""
+    """Measures that are quantiles of one expression, over time or over the firings of one
+    transition.
+    """
 
     def _simulator(self, engine: Choice) -> Simulator:
-        self.quantiles = {m.name: q for m in self.model.measures for q in atoms(m.body) if isinstance(q, Quantile)}
+        self.quantiles = {
+            m.name: q for m in self.model.measures for q in atoms(m.body) if isinstance(q, Quantile)
+        }
         one = next(iter(self.quantiles.values()))
         self.expression, self.given = one.value, one.given
         o = self.options
-        self.trial = Trial(self.model.net, self.expression, self.given, o.seed, o.horizon, self.control, engine)
+        self.trial = Trial(
+            self.model.net, self.expression, self.given, o.seed, o.horizon, self.control, engine
+        )
         self.finer: set[float] = set()
         self.enough = 0  # firings that a run must have made before the next may begin
         self.support = self.trial.support(self.graph)
@@ -76,7 +97,9 @@ class SteadyStateQuantiles(_Run):
         return [least, *self.support.inside(least, math.inf)]
 
     def _with_cuts(self, at: list[float]) -> Simulator:
-        """A simulator that follows the distribution function at these cuts; the measures are read off it."""
+        """A simulator that follows the distribution function at these cuts; the measures are read
+        off it.
+        """
         net = self.model.net
         bodies = [at_most(self.expression, x, self.given) for x in at]
         self.wanted = required_primitives(bodies, Model(name=self.model.name, net=net))
@@ -95,11 +118,16 @@ class SteadyStateQuantiles(_Run):
 
         def function(known: Floats) -> float:
             shares = [share(known) for share in self.cuts.shares]
-            return of(next((x for x, s in zip(self.cuts.at, shares, strict=True) if s >= level - CLOSE), math.nan))
+            return of(
+                next(
+                    (x for x, s in zip(self.cuts.at, shares, strict=True) if s >= level - CLOSE),
+                    math.nan,
+                )
+            )
 
         return function
 
-    # --- the run ----------------------------------------------------------------------------------------------------------------
+    # --- the run ----------------------------------------------------------------------------------
 
     def _sample(self) -> Outcome | None:
         for _ in range(ROUNDS):
@@ -109,15 +137,19 @@ class SteadyStateQuantiles(_Run):
                 break
             self.simulator = self._with_cuts(sorted(self.finer))
         over = "time" if self.given is None else f"the firings of {self.given}"
-        self.reason += f"; quantiles from the distribution over {over} at {len(self.cuts.at)} values"
+        self.reason += (
+            f"; quantiles from the distribution over {over} at {len(self.cuts.at)} values"
+        )
         return outcome
 
     def _watched(self) -> list[list[int]]:
         return [[k] for k in range(len(self.wanted))]
 
     def _judge(self, sample: Outcome) -> list[float]:
-        """A run that begins anew is first made as long as the last one, and twice as long before the next beginning: a short one knows less
-        of where to look than the one before it, and all beginnings together cost no more than the run that counts."""
+        """A run that begins anew is first made as long as the last one, and twice as long before
+        the next beginning: a short one knows less of where to look than the one before it, and all
+        beginnings together cost no more than the run that counts.
+        """
         factors = list(super()._judge(sample))
         if not self.finer:
             return factors
@@ -150,26 +182,44 @@ class SteadyStateQuantiles(_Run):
         low = self.support.after(at.below)
         near = [x for x in self.cuts.at if low <= x <= at.reached]
         ends = [of(x) for x in (low, *near, at.reached)]
-        source = max((s for x, s in zip(self.cuts.at, shares, strict=True) if x in near), key=lambda s: s.half_width, default=shares[0])
+        source = max(
+            (s for x, s in zip(self.cuts.at, shares, strict=True) if x in near),
+            key=lambda s: s.half_width,
+            default=shares[0],
+        )
         two = math.isfinite(at.reached) and at.reached <= self.support.after(low)
         known = source.half_width / min(level, 1 - level) if two else math.inf
-        if sample.random and all(s.half_width == 0 and s.value in (0, 1) for s in shares) and self._more():
+        if (
+            sample.random
+            and all(s.half_width == 0 and s.value in (0, 1) for s in shares)
+            and self._more()
+        ):
             self.unseen[m.name] = (TimeAverage(self.expression),)
         return between(of(at.at), ends, confidence=c, samples=n, share=known, source=source)
 
     def _more(self) -> bool:
         """Whether the expression may have another value than the one that it had all the time."""
-        return self.control.firings < FEW and (not self.support.complete or len(self.support.values) > 1)
+        return self.control.firings < FEW and (
+            not self.support.complete or len(self.support.values) > 1
+        )
 
     def _finer(self, shares: list[Interval]) -> set[float]:
-        """Other cuts, where the level is reached between two that have possible values between, or beyond all; else none."""
+        """Other cuts, where the level is reached between two that have possible values between, or
+        beyond all; else none.
+        """
         if any(math.isnan(s.value) for s in shares):
             return set()
         levels = {float(q.level) for q in self.quantiles.values()}
         at = [crossing(self.cuts.at, shares, level) for level in levels]
-        if any(math.isinf(c.at) for c in at) and not self.support.complete and not self.support.whole:
+        if (
+            any(math.isinf(c.at) for c in at)
+            and not self.support.complete
+            and not self.support.whole
+        ):
             self.support = self.trial.longer()
-        return {x for c in at for x in self._around(c)} if any(self._coarse(c) for c in at) else set()
+        return (
+            {x for c in at for x in self._around(c)} if any(self._coarse(c) for c in at) else set()
+        )
 
     def _coarse(self, c: Crossing) -> bool:
         """Whether few cuts are in the band, with possible values between."""
@@ -178,7 +228,9 @@ class SteadyStateQuantiles(_Run):
         return bool(possible) and (len(within) < FEW_CUTS or math.isinf(c.at))
 
     def _around(self, c: Crossing) -> set[float]:
-        """Cuts all over the band and some of the present ones beside it; the largest of all values, where that is known."""
+        """Cuts all over the band and some of the present ones beside it; the largest of all values,
+        where that is known.
+        """
         before = [x for x in self.cuts.at if x <= c.below][-NEIGHBOURS:]
         after = [x for x in self.cuts.at if x >= c.reached][:NEIGHBOURS]
         last = self.support.values[-1:] if self.support.complete else ()

@@ -1,4 +1,6 @@
-"""Which values an expression over markings has: all of them where the markings are few, else those that a short trial run meets."""
+"""Which values an expression over markings has: all of them where the markings are few, else those
+that a short trial run meets.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,9 @@ FIRST = 2**40  # the number of the stream of the first trial: none of the runs'
 
 @dataclass(slots=True)
 class Trial:
-    """Looks for the values of an expression, over time or (``given``) over the firings of a transition."""
+    """Looks for the values of an expression, over time or (``given``) over the firings of a
+    transition.
+    """
 
     net: Net
     expression: Node
@@ -39,7 +43,9 @@ class Trial:
     seen: set[float] = field(default_factory=set)
 
     def support(self, graph: MarkingGraph | None) -> Support:
-        """All values, where all markings are known (in the long run those of closed classes); else those met in trial runs."""
+        """All values, where all markings are known (in the long run those of closed classes); else
+        those met in trial runs.
+        """
         if graph is not None:
             r = semantics.rules(graph.net)
             inside = graph.lasting if self.horizon is None else graph.successors
@@ -58,7 +64,9 @@ class Trial:
     def _met(self) -> Support:
         """The values in trial runs, each with its own random numbers."""
         of, given = self.expression, self.given
-        wanted: Sequence[Primitive] = (TimeAverage(of),) if given is None else (FiringRate(given), FiringRate(given, of))
+        wanted: Sequence[Primitive] = (
+            (TimeAverage(of),) if given is None else (FiringRate(given), FiringRate(given, of))
+        )
         simulator = Simulator(self.net, wanted, self.seed, self.control, self.engine)
         kernel = simulator.use_kernel(TRIALS * self.firings)
         for k in range(TRIALS):

@@ -23,10 +23,13 @@ class Tail:
                 probabilities = -np.diff(CELL_EDGES)
             else:
                 values, probabilities = np.array(atoms, dtype=np.float64).T
-            cells.append([float(leaf.shift) + float(leaf.scale) * values, leaf.prob * probabilities])
+            cells.append(
+                [float(leaf.shift) + float(leaf.scale) * values, leaf.prob * probabilities]
+            )
         table = np.concatenate(cells, axis=1)
         values, probabilities = table[:, np.argsort(-table[0])]
-        with np.errstate(all="ignore"):  # a mean of 0 or an overflow gives nan, which selects no cell
+        # a mean of 0 or an overflow gives nan, which selects no cell
+        with np.errstate(all="ignore"):
             excess = values / (probabilities @ values) - 1
             variance = np.cumsum(probabilities * excess**2)
             self._mean_share = np.cumsum(probabilities * excess)

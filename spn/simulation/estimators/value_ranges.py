@@ -1,7 +1,8 @@
 """What a simulation has not seen: is it impossible, or only rare?
 
-A transition that never fired in a run gives a throughput of 0 in every batch, so no spread, and an interval of width 0 would be a claim
-that nothing supports. Where all markings are known it can often be proved that the quantity never varies; else there is no interval.
+A transition that never fired in a run gives a throughput of 0 in every batch, so no spread, and an
+interval of width 0 would be a claim that nothing supports. Where all markings are known it can
+often be proved that the quantity never varies; else there is no interval.
 """
 
 from __future__ import annotations
@@ -22,8 +23,9 @@ Range = tuple[float, float]
 
 
 class Proofs:
-    """Asks whether a primitive without spread is one that cannot vary. ``closed`` says that only closed classes matter (long-run
-    averages); without a graph nothing can be proved."""
+    """Asks whether a primitive without spread is one that cannot vary. ``closed`` says that only
+    closed classes matter (long-run averages); without a graph nothing can be proved.
+    """
 
     def __init__(self, graph: MarkingGraph | None, *, closed: bool) -> None:
         self._ranges: dict[Primitive, Range | None] = {}
@@ -33,8 +35,10 @@ class Proofs:
             self._markings = graph.lasting if closed else tuple(graph.successors)
 
     def unseen(self, p: Primitive, value: float) -> bool:
-        """Whether a primitive that had the same ``value`` in all batches may yet have others: a firing rate of 0 though the transition can
-        fire, a time average at the end of the range of what it averages."""
+        """Whether a primitive that had the same ``value`` in all batches may yet have others: a
+        firing rate of 0 though the transition can fire, a time average at the end of the range of
+        what it averages.
+        """
         if isinstance(p, FiringRate) and value != 0:
             return False
         known = self.range(p)
@@ -47,7 +51,9 @@ class Proofs:
         """The least and the largest value over the markings, None where they are not known."""
         if p not in self._ranges:
             try:
-                self._ranges[p] = None if self._rules is None else _ends(self._values(self._rules, p))
+                self._ranges[p] = (
+                    None if self._rules is None else _ends(self._values(self._rules, p))
+                )
             except SpnError:
                 self._ranges[p] = None
         return self._ranges[p]
@@ -83,6 +89,9 @@ def _fires(r: semantics.Rules, t: int, m: Marking) -> bool:
 def _carries(r: semantics.Rules, link: str, m: Marking) -> bool:
     transitions = ((t, r.transitions[t].transition) for t in r.timed)
     return any(
-        isinstance(x, Timed) and x.transfer is not None and link in x.transfer.links and semantics.enabling_degree(r, t, m) > 0
+        isinstance(x, Timed)
+        and x.transfer is not None
+        and link in x.transfer.links
+        and semantics.enabling_degree(r, t, m) > 0
         for t, x in transitions
     )

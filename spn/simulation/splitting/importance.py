@@ -1,8 +1,10 @@
-"""Importance functions: how near a marking is to a rare condition. Given by the user, or derived from the condition.
+"""Importance functions: how near a marking is to a rare condition. Given by the user, or derived
+from the condition.
 
-The derived one is minus the *token deficit* of the condition: a distance that is 0 exactly where it holds. Of a comparison it is by how
-much it fails, of ``and`` the sum, of ``or`` the smallest of the parts; ``not`` is moved inwards. For the firings of a transition it is the
-deficit of its enabling: missing tokens of inputs and tests, tokens too many for inhibitors, the deficit of its guard.
+The derived one is minus the *token deficit* of the condition: a distance that is 0 exactly where it
+holds. Of a comparison it is by how much it fails, of ``and`` the sum, of ``or`` the smallest of the
+parts; ``not`` is moved inwards. For the firings of a transition it is the deficit of its enabling:
+missing tokens of inputs and tests, tokens too many for inhibitors, the deficit of its guard.
 """
 
 from __future__ import annotations
@@ -27,7 +29,16 @@ from spn.core.expr.nodes import (
     equal,
 )
 from spn.core.expr.text import to_text
-from spn.core.measure import Average, FiringRate, Horizon, Measure, Passage, TimeAverage, primitives, ratio
+from spn.core.measure import (
+    Average,
+    FiringRate,
+    Horizon,
+    Measure,
+    Passage,
+    TimeAverage,
+    primitives,
+    ratio,
+)
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.enabling import enabling_condition
@@ -46,31 +57,53 @@ _OPPOSITE = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Importance:
-    """``node``: the expression, larger where the rare event is nearer. ``how``: where it comes from, in words."""
+    """``node``: the expression, larger where the rare event is nearer. ``how``: where it comes
+    from, in words.
+    """
 
     node: Node
     how: str
 
 
 def given(model: Model, of: str | Operators) -> Importance:
-    """The user's own: a text in the model's language, or a tree. AnalysisError where it is no expression over markings."""
+    """The user's own: a text in the model's language, or a tree. AnalysisError where it is no
+    expression over markings.
+    """
     body = mean_of(model, of)
     if not isinstance(body, Average) or body.given is not None:
         help = "for instance '#q', or '#q1 + 2*#q2'"
-        raise make_error(AnalysisError, "E0731", f"importance is an expression over markings, not {of!r}", help=help)
-    return Importance(node=fold(body.value), how=f"{of if isinstance(of, str) else to_text(body.value)}, as given")
+        raise make_error(
+            AnalysisError,
+            "E0731",
+            f"importance is an expression over markings, not {of!r}",
+            help=help,
+        )
+    return Importance(
+        node=fold(body.value), how=f"{of if isinstance(of, str) else to_text(body.value)}, as given"
+    )
 
 
 def derived(measure: Measure, net: Net) -> Importance:
-    """Minus the token deficit of what a measure asks about; where it asks about several things, of what is farthest from the initial
-    marking. AnalysisError where it asks for no condition and no firing (E0731)."""
+    """Minus the token deficit of what a measure asks about; where it asks about several things, of
+    what is farthest from the initial marking. AnalysisError where it asks for no condition and no
+    firing (E0731).
+    """
     found = [(c, d) for c in _conditions(measure, net) if (d := deficit(c)) is not None]
     if not found:
-        help = "give an importance: an expression over markings that is larger the nearer the rare event is, such as '#q'"
-        message = f"no importance can be derived for {measure.name}: it asks about no condition and no firing"
+        help = (
+            "give an importance: an expression over markings that is larger the nearer the rare "
+            "event is, such as '#q'"
+        )
+        message = (
+            f"no importance can be derived for {measure.name}: it asks about no condition and no "
+            "firing"
+        )
         raise make_error(AnalysisError, "E0731", message, span=measure.span, help=help)
     condition, distance = max(found, key=lambda pair: _initially(pair[1], net))
-    how = f"minus the distance {to_text(distance)} to {to_text(condition)}, derived from {measure.name}"
+    how = (
+        f"minus the distance {to_text(distance)} to {to_text(condition)}, derived from "
+        f"{measure.name}"
+    )
     return Importance(node=fold(Unary(UnaryOp.NEGATE, distance)), how=how)
 
 
@@ -90,13 +123,17 @@ def _conditions(measure: Measure, net: Net) -> Iterator[Node]:
                 case TimeAverage(value=v):
                     yield v
                 case FiringRate(transition=t):
-                    yield fold(enabling_condition(next(u for u in net.transitions if u.name == t), net))
+                    yield fold(
+                        enabling_condition(next(u for u in net.transitions if u.name == t), net)
+                    )
                 case Passage(condition=c):
                     yield c
 
 
 def deficit(condition: Node) -> Node | None:
-    """A distance to a condition: 0 exactly where it holds; None where it is no condition (a number, such as ``#q``)."""
+    """A distance to a condition: 0 exactly where it holds; None where it is no condition (a number,
+    such as ``#q``).
+    """
     match condition:
         case Binary(op=op) if op in COMPARISONS:
             return fold(_of_comparison(condition))

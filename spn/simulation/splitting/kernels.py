@@ -1,4 +1,6 @@
-"""RESTART over the direct method's kernel: what :class:`spn.simulation.splitting.restart.Restart` does, draw for draw."""
+"""RESTART over the direct method's kernel: what :class:`spn.simulation.splitting.restart.Restart`
+does, draw for draw.
+"""
 
 from __future__ import annotations
 
@@ -120,7 +122,16 @@ def end_root(book: Ints, sums: Floats, tally: Floats, roots: Ints, carrying: Int
 
 
 @helper
-def climb(state: Ints, value: float, thresholds: Floats, factors: Ints, book: Ints, frames: Ints, stack: Ints, hits: Ints) -> None:
+def climb(
+    state: Ints,
+    value: float,
+    thresholds: Floats,
+    factors: Ints,
+    book: Ints,
+    frames: Ints,
+    stack: Ints,
+    hits: Ints,
+) -> None:
     """Split at every threshold that the present path has come up across."""
     while book[REGION] < len(thresholds) and value >= thresholds[book[REGION]]:
         k = book[REGION]
@@ -140,7 +151,9 @@ def climb(state: Ints, value: float, thresholds: Floats, factors: Ints, book: In
 
 @helper
 def back(state: Ints, d: int, book: Ints, frames: Ints, stack: Ints) -> None:
-    """The next copy from the last split, or the path that was split there; its generator goes on."""
+    """The next copy from the last split, or the path that was split there; its generator goes
+    on.
+    """
     top = book[DEPTH] - 1
     for i in range(len(state)):
         if i < d or i >= d + 4:
@@ -175,7 +188,9 @@ def restart(
     limit: int,
     horizon: float,
 ) -> int:
-    """Go on for ``until`` firings of the original path in all, or until ``limit`` have been made (LOOK), or the horizon."""
+    """Go on for ``until`` firings of the original path in all, or until ``limit`` have been made
+    (LOOK), or the horizon.
+    """
     z = state.ctypes.data
     d = geti(z, Z_DIRECT)
     watched = geti(z, d + D_WATCH) + X_VALUE

@@ -1,4 +1,6 @@
-"""A trajectory that can be followed until its importance crosses a bound, kept, and gone back to with fresh random numbers."""
+"""A trajectory that can be followed until its importance crosses a bound, kept, and gone back to
+with fresh random numbers.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,11 @@ class Stop(Enum):
 
 
 KINDS = {"track": TRACK, "clocks": CLOCKS, "count": COUNT}
-_STOPS = {StopReason.FIRINGS: Stop.FIRINGS, StopReason.HORIZON: Stop.HORIZON, StopReason.STILL: Stop.STILL}
+_STOPS = {
+    StopReason.FIRINGS: Stop.FIRINGS,
+    StopReason.HORIZON: Stop.HORIZON,
+    StopReason.STILL: Stop.STILL,
+}
 
 
 class Kept(Protocol):
@@ -46,14 +52,17 @@ class Path(Protocol):
         ...
 
     def advance(self, low: float, high: float, firings: int, horizon: float) -> Stop:
-        """Go on until the importance of a tangible marking is below ``low`` or at least ``high``, for so many firings at most, and not
-        beyond the horizon."""
+        """Go on until the importance of a tangible marking is below ``low`` or at least ``high``,
+        for so many firings at most, and not beyond the horizon.
+        """
         ...
 
     def keep(self) -> Kept: ...
 
     def back(self, kept: Kept) -> None:
-        """Go back to where this was kept; clocks go on with what they had left, the random numbers are fresh."""
+        """Go back to where this was kept; clocks go on with what they had left, the random numbers
+        are fresh.
+        """
         ...
 
 
@@ -114,7 +123,9 @@ class Watched:
     def places(self, count: int) -> NDArray[np.int64]:
         """Where the first ``count`` primitives' integrals are, (kind, offset) each, for kernels."""
         found = (self.engine.place(k) for k in range(count))
-        return np.array([(KINDS.get(kind, SUM), offset) for kind, offset in found], dtype=np.int64).reshape(count, 2)
+        return np.array(
+            [(KINDS.get(kind, SUM), offset) for kind, offset in found], dtype=np.int64
+        ).reshape(count, 2)
 
     def advance(self, low: float, high: float, firings: int, horizon: float) -> Stop:
         """See :meth:`Path.advance`."""
@@ -133,5 +144,7 @@ class Watched:
 
 
 def path_of(engine: Engine, seeds: np.random.SeedSequence) -> Path:
-    """The fastest way to follow an engine; ``seeds`` gives the random numbers of copies, where they take other streams."""
+    """The fastest way to follow an engine; ``seeds`` gives the random numbers of copies, where they
+    take other streams.
+    """
     return Watched(engine) if isinstance(engine, CompiledDirect) else Stepped(engine, seeds)

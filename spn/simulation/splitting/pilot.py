@@ -1,11 +1,13 @@
 """Thresholds and factors from a pilot: fixed effort, stage by stage.
 
-A stage has a number of *excursions*: paths from states in which others came up across the last threshold, until they fall below it again.
-The next threshold is the largest importance that a share ``SHARE`` of them reaches, and the share that does gives the factor, 1 / share:
-about as many paths then come up across each threshold as across the one before, which is near the optimum whatever the model
-(M. J. J. Garvels and D. P. Kroese, A comparison of RESTART implementations, Proc. 1998 Winter Simulation Conference,
-doi:10.1109/WSC.1998.745040). The stages end where that share of the excursions meets what the measures ask for. A trial of RESTART then
-corrects the factors by what came up across each threshold. What the pilot draws takes no part in the estimates.
+A stage has a number of *excursions*: paths from states in which others came up across the last
+threshold, until they fall below it again. The next threshold is the largest importance that a share
+``SHARE`` of them reaches, and the share that does gives the factor, 1 / share: about as many paths
+then come up across each threshold as across the one before, which is near the optimum whatever the
+model (M. J. J. Garvels and D. P. Kroese, A comparison of RESTART implementations, Proc. 1998 Winter
+Simulation Conference, doi:10.1109/WSC.1998.745040). The stages end where that share of the
+excursions meets what the measures ask for. A trial of RESTART then corrects the factors by what
+came up across each threshold. What the pilot draws takes no part in the estimates.
 """
 
 from __future__ import annotations
@@ -50,18 +52,26 @@ class _Enough(Exception):
 
 
 class Pilot:
-    """Finds levels for a simulator. ``horizon`` is that of its runs, inf for the long run; ``notes`` say what went wrong."""
+    """Finds levels for a simulator. ``horizon`` is that of its runs, inf for the long run;
+    ``notes`` say what went wrong.
+    """
 
     def __init__(self, simulator: SplittingSimulator, horizon: float) -> None:
         self.simulator, self.horizon = simulator, horizon
         self.notes: list[str] = []
-        self.random = np.random.default_rng(np.random.SeedSequence(simulator.seed, spawn_key=(FIRST,)))
+        self.random = np.random.default_rng(
+            np.random.SeedSequence(simulator.seed, spawn_key=(FIRST,))
+        )
         self.firings = 0
         self._streams = FIRST
 
     def find(self, thresholds: Sequence[float] | None = None) -> Levels:
         """Levels; at the thresholds given, with factors for those, where there are any."""
-        levels = self._staged() if thresholds is None else Levels(thresholds=tuple(thresholds), factors=(4,) * len(thresholds))
+        levels = (
+            self._staged()
+            if thresholds is None
+            else Levels(thresholds=tuple(thresholds), factors=(4,) * len(thresholds))
+        )
         for _ in range(2 if thresholds is None else 6):
             levels = self.corrected(levels)
         return levels
@@ -70,7 +80,7 @@ class Pilot:
         self._streams += 1
         return self.simulator.path(self._streams)
 
-    # --- stages -----------------------------------------------------------------------------------------------------------------
+    # --- stages -----------------------------------------------------------------------------------
 
     def _staged(self) -> Levels:
         thresholds: list[float] = []
@@ -82,7 +92,9 @@ class Pilot:
             if met >= SHARE or found is None:
                 if met == 0:
                     where = f"importance {low:g}" if thresholds else "where it starts"
-                    self.notes.append(f"the pilot never met what is asked for, and came no further than {where}")
+                    self.notes.append(
+                        f"the pilot never met what is asked for, and came no further than {where}"
+                    )
                 shares.append(met or SHARE)
                 break
             value, share = found
@@ -90,12 +102,21 @@ class Pilot:
             entrances = self._entrances(path, entrances, low, value)
             thresholds.append(value)
         else:
-            self.notes.append(f"the pilot set {MAX_LEVELS} thresholds, the most there may be, without coming to what is asked for")
+            self.notes.append(
+                f"the pilot set {MAX_LEVELS} thresholds, the most there may be, without coming "
+                "to what is asked for"
+            )
             shares.append(SHARE)
-        return Levels(thresholds=tuple(thresholds), factors=_factors(shares[1 : len(thresholds) + 1]))
+        return Levels(
+            thresholds=tuple(thresholds), factors=_factors(shares[1 : len(thresholds) + 1])
+        )
 
-    def _stage(self, path: Path, entrances: list[Kept], low: float) -> tuple[tuple[float, float] | None, float]:
-        """The next threshold with the share of excursions above ``low`` that reached it, and the share that met what is asked for."""
+    def _stage(
+        self, path: Path, entrances: list[Kept], low: float
+    ) -> tuple[tuple[float, float] | None, float]:
+        """The next threshold with the share of excursions above ``low`` that reached it, and the
+        share that met what is asked for.
+        """
         effort, excursions = EFFORT, list[Excursion]()
         while True:
             while len(excursions) < effort:
@@ -122,8 +143,9 @@ class Pilot:
         return found
 
     def _begun(self, path: Path, entrances: list[Kept]) -> tuple[Path, int]:
-        """A path at the beginning of an excursion (an entrance; in the first stage the start, or anywhere in a long run), and for how
-        many firings to follow it at most."""
+        """A path at the beginning of an excursion (an entrance; in the first stage the start, or
+        anywhere in a long run), and for how many firings to follow it at most.
+        """
         if entrances:
             path.back(entrances[int(self.random.integers(len(entrances)))])
             return path, LONG
@@ -158,10 +180,12 @@ class Pilot:
         self.simulator.made(path.engine.firings - before)
         return stop
 
-    # --- trials -----------------------------------------------------------------------------------------------------------------
+    # --- trials -----------------------------------------------------------------------------------
 
     def corrected(self, levels: Levels) -> Levels:
-        """The factors after a trial: as many paths should come up across each threshold as across the one before."""
+        """The factors after a trial: as many paths should come up across each threshold as across
+        the one before.
+        """
         if len(levels.thresholds) < 2:
             return levels
         hits = self._trial(levels)
@@ -169,13 +193,20 @@ class Pilot:
         for k, r in enumerate(levels.factors[:-1]):
             seen = hits[k] >= 20 and hits[k + 1] >= 10
             shares.append(hits[k + 1] / hits[k] / r if seen else 1.0 / r)
-        return Levels(thresholds=levels.thresholds, factors=_factors([*shares, 1.0 / levels.factors[-1]]))
+        return Levels(
+            thresholds=levels.thresholds, factors=_factors([*shares, 1.0 / levels.factors[-1]])
+        )
 
     def _trial(self, levels: Levels) -> list[int]:
-        """How often each threshold was crossed upwards from ``TRIAL`` roots, or until the firings are used up."""
+        """How often each threshold was crossed upwards from ``TRIAL`` roots, or until the firings
+        are used up.
+        """
         kept = self.simulator.levels
         self.simulator.set_levels(levels)
-        tally, limit = self.simulator.tally, TRIAL_FIRINGS // (100 if self.simulator.engine == "python" else 1)
+        tally, limit = (
+            self.simulator.tally,
+            TRIAL_FIRINGS // (100 if self.simulator.engine == "python" else 1),
+        )
 
         def watched(firings: int) -> None:
             self.simulator.made(firings)
@@ -204,7 +235,9 @@ class Pilot:
 
 
 def _next_threshold(highest: Sequence[float], low: float) -> tuple[float, float] | None:
-    """The largest value above ``low`` that a share ``SHARE`` reached, or else the lowest that enough reached; with the share that did."""
+    """The largest value above ``low`` that a share ``SHARE`` reached, or else the lowest that
+    enough reached; with the share that did.
+    """
     ranked = sorted((h for h in highest if h > low), reverse=True)
     wanted = math.ceil(SHARE * len(highest))
     lowest = min(highest)
@@ -220,7 +253,9 @@ def _next_threshold(highest: Sequence[float], low: float) -> tuple[float, float]
 
 
 def _factors(shares: Sequence[float]) -> tuple[int, ...]:
-    """Whole factors whose products stay as near as can be to those of 1 / share, so that rounding does not build up."""
+    """Whole factors whose products stay as near as can be to those of 1 / share, so that rounding
+    does not build up.
+    """
     found: list[int] = []
     wanted, made = 1.0, 1.0
     for share in shares:

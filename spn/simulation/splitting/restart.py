@@ -1,13 +1,16 @@
 """RESTART: a trajectory that is split where it gets nearer to a rare event.
 
-Thresholds t_1 < … < t_m on the importance cut the markings into regions 0 … m. Where a path comes up across t_k it is replaced by ``r_k``
-paths from there: all but one end when they fall below t_k again, one goes on. What is measured in region k counts 1 / (r_1 ⋯ r_k), for so
-many paths are there on average: every mean is what it would be without splitting, whatever the thresholds and factors (M. Villén-Altamirano
-and J. Villén-Altamirano, RESTART: a straightforward method for fast simulation of rare events, Proc. 1994 Winter Simulation Conference,
-doi:10.1109/WSC.1994.717150; the proof for splitting of any kind: M. J. J. Garvels, The splitting method in rare event simulation, thesis,
-Twente, 2000).
+Thresholds t_1 < … < t_m on the importance cut the markings into regions 0 … m. Where a path comes
+up across t_k it is replaced by ``r_k`` paths from there: all but one end when they fall below t_k
+again, one goes on. What is measured in region k counts 1 / (r_1 ⋯ r_k), for so many paths are there
+on average: every mean is what it would be without splitting, whatever the thresholds and factors
+(M. Villén-Altamirano and J. Villén-Altamirano, RESTART: a straightforward method for fast
+simulation of rare events, Proc. 1994 Winter Simulation Conference, doi:10.1109/WSC.1994.717150; the
+proof for splitting of any kind: M. J. J. Garvels, The splitting method in rare event simulation,
+thesis, Twente, 2000).
 
-Paths are followed one at a time, the copies that are still to come waiting as a number: no more than one state a threshold is kept.
+Paths are followed one at a time, the copies that are still to come waiting as a number: no more
+than one state a threshold is kept.
 """
 
 from __future__ import annotations
@@ -42,13 +45,15 @@ class Levels:
 
 
 class Tally:
-    """What became of the roots of many runs: a *root* is a stay of an original path above the first threshold, with all that it was
-    split into (of a run to a horizon: the whole run).
+    """What became of the roots of many runs: a *root* is a stay of an original path above the first
+    threshold, with all that it was split into (of a run to a horizon: the whole run).
 
-    ``hits[k]``: times that any path came up across threshold k; ``roots[k]``: roots of which one did. The rows of ``sums``
-    (:mod:`spn.simulation.splitting.layout`) have, by primitive, the sums of what roots contributed, of its squares, the largest, the squares
-    without splitting (estimated from the stays of all copies in the last region), and the whole estimate; ``carrying`` counts the roots
-    that contributed at all. ``original`` firings of ``made`` were of original paths."""
+    ``hits[k]``: times that any path came up across threshold k; ``roots[k]``: roots of which one
+    did. The rows of ``sums`` (:mod:`spn.simulation.splitting.layout`) have, by primitive, the sums
+    of what roots contributed, of its squares, the largest, the squares without splitting (estimated
+    from the stays of all copies in the last region), and the whole estimate; ``carrying`` counts
+    the roots that contributed at all. ``original`` firings of ``made`` were of original paths.
+    """
 
     def __init__(self, levels: Levels, width: int) -> None:
         m = len(levels.thresholds)
@@ -71,7 +76,9 @@ class Tally:
 
 @dataclass(slots=True)
 class _Frame:
-    """A split: where, what was the floor of the path that came up, and how many copies are still to be made."""
+    """A split: where, what was the floor of the path that came up, and how many copies are still to
+    be made.
+    """
 
     kept: Kept
     region: int
@@ -80,13 +87,24 @@ class _Frame:
 
 
 class Restart(ABC):
-    """One trajectory with RESTART: an :class:`spn.simulation.engines.protocol.Engine` whose ``time`` and ``firings`` are those of the original path, and
-    whose ``totals`` and, at a horizon, ``rates`` are weighted over all paths.
+    """One trajectory with RESTART: an :class:`spn.simulation.engines.protocol.Engine` whose
+    ``time`` and ``firings`` are those of the original path, and whose ``totals`` and, at a horizon,
+    ``rates`` are weighted over all paths.
 
-    ``made(n)`` is told of firings of whatever path; it may raise to stop the run. The path's last primitive is the importance, the others
-    count. ``whole``: a root is the run, which its caller then reports, not a stay above the first threshold."""
+    ``made(n)`` is told of firings of whatever path; it may raise to stop the run. The path's last
+    primitive is the importance, the others count. ``whole``: a root is the run, which its caller
+    then reports, not a stay above the first threshold.
+    """
 
-    def __init__(self, path: Path, levels: Levels, tally: Tally, made: Callable[[int], None], *, whole: bool = False) -> None:
+    def __init__(
+        self,
+        path: Path,
+        levels: Levels,
+        tally: Tally,
+        made: Callable[[int], None],
+        *,
+        whole: bool = False,
+    ) -> None:
         self.path, self.levels, self.tally, self.made = path, levels, tally, made
         self.width = tally.sums.shape[1]
         self.weights = levels.weights()
@@ -131,7 +149,8 @@ class Restart(ABC):
         return np.array(self.sums[at.ENDS])
 
     def snapshot(self) -> Snapshot:
-        raise NotImplementedError("a run with splitting is not kept")  # which --checkpoint with --splitting is refused for
+        # which --checkpoint with --splitting is refused for
+        raise NotImplementedError("a run with splitting is not kept")
 
     def restore(self, snapshot: Snapshot, *, draws: bool = True) -> None:
         raise NotImplementedError("a run with splitting is not kept")
@@ -141,7 +160,9 @@ class Restart(ABC):
         self.path.engine.reseed(rng)
 
     def run(self, firings: int, horizon: float) -> StopReason:
-        """Go on for so many firings of the original path, with all that it is split into on the way."""
+        """Go on for so many firings of the original path, with all that it is split into on the
+        way.
+        """
         self.sums[at.ENDS] = 0.0
         until = min(self.firings + firings, 2**62)
         if not self._begun:
@@ -162,7 +183,15 @@ class Restart(ABC):
 class PlainRestart(Restart):
     """RESTART in plain Python, over any path: the definition."""
 
-    def __init__(self, path: Path, levels: Levels, tally: Tally, made: Callable[[int], None], *, whole: bool = False) -> None:
+    def __init__(
+        self,
+        path: Path,
+        levels: Levels,
+        tally: Tally,
+        made: Callable[[int], None],
+        *,
+        whole: bool = False,
+    ) -> None:
         super().__init__(path, levels, tally, made, whole=whole)
         self.frames: list[_Frame] = []
         self.region = 0
@@ -260,7 +289,9 @@ class PlainRestart(Restart):
         return False
 
     def _next(self) -> None:
-        """The present path has ended: the next copy from the last split, or the path that was split there."""
+        """The present path has ended: the next copy from the last split, or the path that was split
+        there.
+        """
         frame = self.frames[-1]
         self.path.back(frame.kept)
         self.sums[at.BEFORE] = self.path.engine.totals()[: self.width]
@@ -279,7 +310,15 @@ class KernelRestart(Restart):
 
     path: Watched
 
-    def __init__(self, path: Watched, levels: Levels, tally: Tally, made: Callable[[int], None], *, whole: bool = False) -> None:
+    def __init__(
+        self,
+        path: Watched,
+        levels: Levels,
+        tally: Tally,
+        made: Callable[[int], None],
+        *,
+        whole: bool = False,
+    ) -> None:
         super().__init__(path, levels, tally, made, whole=whole)
         self.factors = np.array(levels.factors, dtype=np.int64)
         self.places: NDArray[np.int64] = path.places(self.width)
@@ -325,7 +364,9 @@ class KernelRestart(Restart):
                 return engine.ending(status, engine.firings, horizon)
 
 
-def restart_of(path: Path, levels: Levels, tally: Tally, made: Callable[[int], None], *, whole: bool) -> Restart:
+def restart_of(
+    path: Path, levels: Levels, tally: Tally, made: Callable[[int], None], *, whole: bool
+) -> Restart:
     """The fastest there is for a path."""
     if isinstance(path, Watched):
         return KernelRestart(path, levels, tally, made, whole=whole)

@@ -19,8 +19,10 @@ COPIES = 1  # marks the seeds of copies' streams
 
 
 class SplittingSimulator(Simulator):
-    """Trajectories by RESTART, once the ``levels`` are set; ``tally`` counts what became of them. With ``whole`` every trajectory is a
-    root of its own. They run one after the other, by the kernel unless plain Python is asked for."""
+    """Trajectories by RESTART, once the ``levels`` are set; ``tally`` counts what became of them.
+    With ``whole`` every trajectory is a root of its own. They run one after the other, by the
+    kernel unless plain Python is asked for.
+    """
 
     def __init__(
         self,
@@ -59,7 +61,13 @@ class SplittingSimulator(Simulator):
     def compile(self) -> None:
         """Have the kernels ready: what that takes is none of the run's time."""
         with self.control.uncounted():
-            restart_of(self.path(0), Levels(), Tally(Levels(), self.width), lambda _: None, whole=self.whole).run(0, 0.0)
+            restart_of(
+                self.path(0),
+                Levels(),
+                Tally(Levels(), self.width),
+                lambda _: None,
+                whole=self.whole,
+            ).run(0, 0.0)
 
     def made(self, firings: int) -> None:
         """Count firings; :class:`spn.simulation.control.SimulationStoppedError` at a limit."""

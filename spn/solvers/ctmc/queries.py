@@ -1,4 +1,5 @@
-"""Exact answers to questions that are no ratio of long-run averages: values at a time, first passage, quantiles.
+"""Exact answers to questions that are no ratio of long-run averages: values at a time, first
+passage, quantiles.
 
 :func:`refusals` is the one place that says which of them a method cannot answer.
 """
@@ -42,7 +43,14 @@ SLACK = 1e-12  # of a distribution's sum, which a quantile must not depend on
 def asked(model: Model) -> tuple[Special, ...]:
     """The special questions of a model's measures, in order."""
     bodies = [m.body for m in model.measures]
-    return tuple(dict.fromkeys(a for body in bodies for a in atoms(body) if isinstance(a, Horizon | Passage | Delay | Quantile)))
+    return tuple(
+        dict.fromkeys(
+            a
+            for body in bodies
+            for a in atoms(body)
+            if isinstance(a, Horizon | Passage | Delay | Quantile)
+        )
+    )
 
 
 def refusals(model: Model) -> Iterator[Diagnostic]:
@@ -54,13 +62,14 @@ def refusals(model: Model) -> Iterator[Diagnostic]:
             case Quantile(given=str(t), span=span) if t in immediate:
                 yield Diagnostic(
                     code="E0622",
-                    message=f"quantiles over the firings of {t}, an immediate transition, are not answered yet",
+                    message=f"quantiles over the firings of {t}, an immediate transition, are "
+                    "not answered yet",
                     span=span,
                     help="ask for the mean, E(… | t), or for a probability, P(… <= x | t)",
                 )
 
 
-# --- what they need ---------------------------------------------------------------------------------------------------------------
+# --- what they need -------------------------------------------------------------------------------
 
 
 def needed(questions: Iterable[Special], net: Net) -> tuple[Primitive, ...]:
@@ -88,7 +97,13 @@ class Answers:
     methods: list[str] = field(default_factory=list)
 
 
-def at_times(questions: Sequence[Horizon], net: Net, space: StateSpace, rewards: Mapping[Primitive, Floats], answers: Answers) -> None:
+def at_times(
+    questions: Sequence[Horizon],
+    net: Net,
+    space: StateSpace,
+    rewards: Mapping[Primitive, Floats],
+    answers: Answers,
+) -> None:
     """Values at times and over times, all along one course of the chain."""
     if not questions:
         return
@@ -126,7 +141,9 @@ def too_stiff(q: Special, stiff: TooStiff) -> SpnError:
     )
 
 
-def quantiles(questions: Sequence[Quantile], rewards: Mapping[Primitive, Floats], pi: Floats, answers: Answers) -> None:
+def quantiles(
+    questions: Sequence[Quantile], rewards: Mapping[Primitive, Floats], pi: Floats, answers: Answers
+) -> None:
     """Quantiles of long-run distributions, over time or over firings."""
     for q in questions:
         weights = pi if q.given is None else pi * rewards[FiringRate(q.given)]
@@ -134,7 +151,9 @@ def quantiles(questions: Sequence[Quantile], rewards: Mapping[Primitive, Floats]
 
 
 def quantile_of(values: Floats, weights: Floats, level: float) -> float:
-    """The smallest of some values such that the weights of those up to it make a fraction ``level`` of all; nan where all weights are 0."""
+    """The smallest of some values such that the weights of those up to it make a fraction ``level``
+    of all; nan where all weights are 0.
+    """
     seen = np.flatnonzero(weights > 0)
     if not len(seen):
         return math.nan
@@ -143,15 +162,19 @@ def quantile_of(values: Floats, weights: Floats, level: float) -> float:
     return float(values[order[min(int(np.searchsorted(reached, level - SLACK)), len(order) - 1)]])
 
 
-def propagated(m: Measure, net: Net, known: Mapping[Primitive, float], errors: Mapping[Primitive, float]) -> float | None:
-    """The error of a measure, to first order, by those of its primitives; None where none of these has one."""
+def propagated(
+    m: Measure, net: Net, known: Mapping[Primitive, float], errors: Mapping[Primitive, float]
+) -> float | None:
+    """The error of a measure, to first order, by those of its primitives; None where none of these
+    has one.
+    """
     asked = [p for p in primitives(m.body, net) if p in errors]
     right = value(m.body, net, known)
     moved = [value(m.body, net, {**known, p: known[p] + errors[p]}) for p in asked]
     return math.fsum(abs(v - right) for v in moved if v != right) if asked else None
 
 
-# --- first passage ----------------------------------------------------------------------------------------------------------------
+# --- first passage --------------------------------------------------------------------------------
 
 
 def by_condition(questions: Iterable[Special]) -> dict[Node, list[Passage]]:
@@ -172,8 +195,16 @@ def by_ends(questions: Iterable[Special]) -> list[list[Delay]]:
     return list(found.values())
 
 
-def passages(questions: Sequence[Passage], space: StateSpace, target: Bools, answers: Answers, tolerance: float) -> None:
-    """First passages into the ``target`` states, which meet one condition, in the state space of the net stopped there."""
+def passages(
+    questions: Sequence[Passage],
+    space: StateSpace,
+    target: Bools,
+    answers: Answers,
+    tolerance: float,
+) -> None:
+    """First passages into the ``target`` states, which meet one condition, in the state space of
+    the net stopped there.
+    """
     chain = Chain(space.rates, space.initial, target, tolerance)
     for q in questions:
         try:
@@ -195,7 +226,9 @@ def _passage(q: Passage, chain: Chain) -> float:
 
 def may_never(q: Passage, chance: float) -> str:
     """What is said of a condition that need not ever be met."""
-    return f"{_text(q)} is ever met with probability {chance:.6g}, so that the mean time is infinite"
+    return (
+        f"{_text(q)} is ever met with probability {chance:.6g}, so that the mean time is infinite"
+    )
 
 
 def _text(q: Passage) -> str:

@@ -13,7 +13,18 @@ import numpy as np
 from spn.core.errors import AnalysisError, Diagnostic, closest_match, make_error
 from spn.core.expr.nodes import Node, Number
 from spn.core.formatting import count
-from spn.core.measure import Delay, Horizon, Measure, Passage, Primitive, Quantile, Special, TimeAverage, primitives, value
+from spn.core.measure import (
+    Delay,
+    Horizon,
+    Measure,
+    Passage,
+    Primitive,
+    Quantile,
+    Special,
+    TimeAverage,
+    primitives,
+    value,
+)
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
@@ -35,9 +46,11 @@ TOLERANCE = 1e-10
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """``tolerance`` on the residual; ``max_states`` counts the markings stored, phases included; ``max_memory`` in bytes, None for
-    most of what is available. ``solver`` of the stationary vector: ``"auto"``, or one of gth, lu, sparse-gth, aggregation, idr, sor and
-    power, which is then the only one tried. ``lump`` is "auto" for interchangeable replicas to be lumped, or "off"."""
+    """``tolerance`` on the residual; ``max_states`` counts the markings stored, phases included;
+    ``max_memory`` in bytes, None for most of what is available. ``solver`` of the stationary
+    vector: ``"auto"``, or one of gth, lu, sparse-gth, aggregation, idr, sor and power, which is
+    then the only one tried. ``lump`` is "auto" for interchangeable replicas to be lumped, or "off".
+    """
 
     tolerance: float = TOLERANCE
     max_states: int = 20_000_000
@@ -48,25 +61,46 @@ class Options:
     def __post_init__(self) -> None:
         if self.solver not in ("auto", *METHODS):
             near = closest_match(str(self.solver), ["auto", *METHODS])
-            known = f"{f'did you mean {near}? ' if near else ''}known are auto, {', '.join(METHODS)}"
+            known = (
+                f"{f'did you mean {near}? ' if near else ''}known are auto, {', '.join(METHODS)}"
+            )
             raise make_error(AnalysisError, "E0616", f"unknown solver: {self.solver}", help=known)
         if self.lump not in ("auto", "off"):
             raise make_error(AnalysisError, "E0617", f"lump is {self.lump!r}; it is auto or off")
-        least = (("tolerance", self.tolerance, 0), ("max_states", self.max_states, 1), ("max_memory", self.max_memory, 0))
+        least = (
+            ("tolerance", self.tolerance, 0),
+            ("max_states", self.max_states, 1),
+            ("max_memory", self.max_memory, 0),
+        )
         for name, given, low in least:
             if given is None and name == "max_memory":
                 continue
-            if isinstance(given, bool) or not isinstance(given, int | float) or not low <= given < math.inf or given == 0:
-                raise make_error(AnalysisError, "E0617", f"{name} is {given!r}; it is a positive number{' from 1 on' if low else ''}")
+            if (
+                isinstance(given, bool)
+                or not isinstance(given, int | float)
+                or not low <= given < math.inf
+                or given == 0
+            ):
+                raise make_error(
+                    AnalysisError,
+                    "E0617",
+                    f"{name} is {given!r}; it is a positive number{' from 1 on' if low else ''}",
+                )
 
     def limits(self) -> Limits:
-        return Limits(states=self.max_states) if self.max_memory is None else Limits(states=self.max_states, memory=self.max_memory)
+        return (
+            Limits(states=self.max_states)
+            if self.max_memory is None
+            else Limits(states=self.max_states, memory=self.max_memory)
+        )
 
 
 def may(model: Model) -> list[Diagnostic]:
-    """All reasons why the net is no Markov chain, each with its place in the text; empty where the method applies.
+    """All reasons why the net is no Markov chain, each with its place in the text; empty where the
+    method applies.
 
-    That the net is bounded shows only while its state space is built."""
+    That the net is bounded shows only while its state space is built.
+    """
     own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
     return [*own, *queries.refusals(model), *token_delay.refusals(model.net, queries.asked(model))]
 
@@ -79,12 +113,14 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
             message=f"the distribution of {t.name} is {t.distribution.describe()}: not phase-type",
             span=t.distribution_span or t.span,
             label="no Markov chain",
-            help="use an exponential, Erlang, hypo-, hyperexponential, Coxian or phase-type distribution, or simulate",
+            help="use an exponential, Erlang, hypo-, hyperexponential, Coxian or phase-type "
+            "distribution, or simulate",
         )
     if t.memory is Memory.REPEAT:
         yield Diagnostic(
             code="E0611",
-            message=f"{t.name} repeats its drawn work (memory repeat), so that the drawn work is part of the state",
+            message=f"{t.name} repeats its drawn work (memory repeat), so that the drawn work is "
+            "part of the state",
             span=t.span,
             help="use memory restart or resume, or simulate",
         )
@@ -93,7 +129,8 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
             code="E0614",
             message=f"the transfer of {t.name} has a latency, a constant delay: not phase-type",
             span=t.transfer.span or t.span,
-            help="leave the latency out, model it as a transition of its own with a phase-type distribution, or simulate",
+            help="leave the latency out, model it as a transition of its own with a phase-type "
+            "distribution, or simulate",
         )
     yield from _scale_refusals(t)
 
@@ -117,15 +154,18 @@ def _scale_refusals(t: Timed) -> Iterator[Diagnostic]:
 
 
 def look(model: Model, limits: Limits) -> str:
-    """How many markings there are, without phases. AnalysisError where they are too many, or unbounded."""
+    """How many markings there are, without phases. AnalysisError where they are too many, or
+    unbounded.
+    """
     return count(states(model, max_states=limits.states).tangible, "marking")
 
 
 def compute(model: Model, options: Options | None = None, *, reason: str = "") -> Result:
     """The exact long-run values of all measures.
 
-    Raises AnalysisError where the method does not apply (all refusals at once), the net is unbounded, or a limit is reached;
-    SemanticsError where the net means nothing. An answer that misses the tolerance is returned with ``converged`` False.
+    Raises AnalysisError where the method does not apply (all refusals at once), the net is
+    unbounded, or a limit is reached; SemanticsError where the net means nothing. An answer that
+    misses the tolerance is returned with ``converged`` False.
     """
     began = time.perf_counter()
     options = options or Options()
@@ -136,11 +176,18 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     found = _Answer(model, options)
     classes = found.classes()
     if found.converged() and found.first is not None:
-        bounds_check.check(model.net, {p: found.known[p] for p in found.long_run if p in found.known}, found.first.space.n)
+        bounds_check.check(
+            model.net,
+            {p: found.known[p] for p in found.long_run if p in found.known},
+            found.first.space.n,
+        )
     return Result(
         method=NAME,
         reason=reason or "all distributions are exponential or phase-type",
-        measures={m.name: Estimate(value=found.value(m), unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures},
+        measures={
+            m.name: Estimate(value=found.value(m), unit=m.unit, unit_factor=float(m.unit_factor))
+            for m in model.measures
+        },
         residual=found.residual(),
         converged=found.converged(),
         classes=classes,
@@ -152,11 +199,17 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
 
 
 class _Answer:
-    """The values of all primitives: long-run averages and what is asked at times from one chain, first passages from chains that stop."""
+    """The values of all primitives: long-run averages and what is asked at times from one chain,
+    first passages from chains that stop.
+    """
 
     def __init__(self, model: Model, options: Options) -> None:
         self.model, self.options = model, options
-        wanted = tuple(dict.fromkeys(chain.from_iterable(primitives(m.body, model.net) for m in model.measures)))
+        wanted = tuple(
+            dict.fromkeys(
+                chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
+            )
+        )
         special = queries.asked(model)
         self.long_run = tuple(p for p in wanted if not isinstance(p, Special))
         self.others = queries.Answers()
@@ -185,7 +238,9 @@ class _Answer:
         timed = [q for q in special if isinstance(q, Horizon)]
         queries.at_times(timed, net, space, rewards, self.others)
         if self.long_run or lasting or not special:
-            self.solved = long_run(space.rates, space.initial, options.tolerance, solver=options.solver)
+            self.solved = long_run(
+                space.rates, space.initial, options.tolerance, solver=options.solver
+            )
             self.known = averages(rewards, self.long_run, self.solved.pi, found.alike)
             queries.quantiles(lasting, rewards, self.solved.pi, self.others)
             self.solvers.append(self.solved.method)
@@ -193,7 +248,9 @@ class _Answer:
     def _passages(self, condition: Node, asked: Sequence[Passage]) -> None:
         met = TimeAverage(condition)
         found = self._explored(make_absorbing(self.model.net, condition), (met,))
-        queries.passages(asked, found.space, found.rewards[met] != 0, self.others, self.options.tolerance)
+        queries.passages(
+            asked, found.space, found.rewards[met] != 0, self.others, self.options.tolerance
+        )
         self.first = self.first or found
         self.solvers.append("first passage")
 
@@ -213,14 +270,22 @@ class _Answer:
     def classes(self) -> tuple[RecurrentClass, ...]:
         if self.solved is None or self.first is None:
             return ()
-        lasting = tuple(m for m in self.model.measures if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net)))
+        lasting = tuple(
+            m
+            for m in self.model.measures
+            if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))
+        )
         told = tuple(m for m in lasting if linear_in(m.body, self.model.net, self.first.averaged))
-        return listed_classes(replace(self.model, measures=told), self.first, self.rewards, self.solved)
+        return listed_classes(
+            replace(self.model, measures=told), self.first, self.rewards, self.solved
+        )
 
     def details(self) -> dict[str, object]:
         if self.first is None:
             return {}
-        details = _details(self.first, ", ".join(dict.fromkeys([*self.solvers, *self.others.methods])))
+        details = _details(
+            self.first, ", ".join(dict.fromkeys([*self.solvers, *self.others.methods]))
+        )
         if self.solved is not None:
             details.update(flow_balance=self.solved.balance, estimated_error=self.solved.error)
             details.update(choice=self.solved.reasons, tried=self.solved.tried)
@@ -229,18 +294,33 @@ class _Answer:
     def notes(self, classes: Sequence[RecurrentClass]) -> list[str]:
         own = _notes(self.first, self.solved, classes) if self.first is not None else []
         broken = reasons(self.symmetry) if self.symmetry is not None else []
-        return [*undefined({m.name: self.value(m) for m in self.model.measures}), *own, *broken, *self.others.notes]
+        return [
+            *undefined({m.name: self.value(m) for m in self.model.measures}),
+            *own,
+            *broken,
+            *self.others.notes,
+        ]
 
 
-def _measures(model: Model, rewards: Mapping[Primitive, Floats], pi: Floats, alike: Mapping[Primitive, Primitive]) -> dict[str, float]:
+def _measures(
+    model: Model,
+    rewards: Mapping[Primitive, Floats],
+    pi: Floats,
+    alike: Mapping[Primitive, Primitive],
+) -> dict[str, float]:
     known = averages(rewards, rewards, pi, alike)
     return {m.name: value(m.body, model.net, known) for m in model.measures}
 
 
 def averages(
-    rewards: Mapping[Primitive, Floats], wanted: Iterable[Primitive], pi: Floats, alike: Mapping[Primitive, Primitive]
+    rewards: Mapping[Primitive, Floats],
+    wanted: Iterable[Primitive],
+    pi: Floats,
+    alike: Mapping[Primitive, Primitive],
 ) -> dict[Primitive, float]:
-    """The means of the rewards wanted over a distribution; primitives that are ``alike``, as those of replicas, cost one mean."""
+    """The means of the rewards wanted over a distribution; primitives that are ``alike``, as those
+    of replicas, cost one mean.
+    """
     done: dict[Primitive, float] = {}
     for p in wanted:
         first = alike.get(p, p)
@@ -251,25 +331,39 @@ def averages(
 
 
 def average(reward: Floats, pi: Floats) -> float:
-    """The mean of a reward over a distribution; what is undefined in a state of probability 0 does not matter."""
+    """The mean of a reward over a distribution; what is undefined in a state of probability 0 does
+    not matter.
+    """
     seen = pi > 0
     if len(pi) > LARGE:
         return float(np.sum(np.where(seen, reward, 0.0) * pi))  # in pairs: as good, and much faster
     return math.fsum((reward[seen] * pi[seen]).tolist())
 
 
-def listed_classes(model: Model, found: Explored, rewards: Mapping[Primitive, Floats], solved: LongRun) -> tuple[RecurrentClass, ...]:
-    """The recurrent classes that can be told apart, with the measures in each; none where there is one, in which things go on happening."""
+def listed_classes(
+    model: Model, found: Explored, rewards: Mapping[Primitive, Floats], solved: LongRun
+) -> tuple[RecurrentClass, ...]:
+    """The recurrent classes that can be told apart, with the measures in each; none where there is
+    one, in which things go on happening.
+    """
     space = found.space
-    kinds = {**dict.fromkeys(space.dead.tolist(), "dead"), **dict.fromkeys(space.stuck.tolist(), "stuck")}
+    kinds = {
+        **dict.fromkeys(space.dead.tolist(), "dead"),
+        **dict.fromkeys(space.stuck.tolist(), "stuck"),
+    }
     if len(solved.classes) == 1 and not kinds:
         return ()
     rewards = dict(rewards)
-    every = [_class(model, found, rewards, kinds.get(int(c.states[0]), "recurrent"), c) for c in solved.classes]
+    every = [
+        _class(model, found, rewards, kinds.get(int(c.states[0]), "recurrent"), c)
+        for c in solved.classes
+    ]
     return recurrent_classes.listed(every, lambda k: found.markings(solved.classes[k].states))
 
 
-def _class(model: Model, found: Explored, rewards: Mapping[Primitive, Floats], kind: str, c: Class) -> RecurrentClass:
+def _class(
+    model: Model, found: Explored, rewards: Mapping[Primitive, Floats], kind: str, c: Class
+) -> RecurrentClass:
     parts = {p: rewards[p][c.states] for p in rewards if found.alike.get(p, p) == p}
     inside = {p: parts[found.alike.get(p, p)] for p in rewards}
     return RecurrentClass(
@@ -283,7 +377,12 @@ def _class(model: Model, found: Explored, rewards: Mapping[Primitive, Floats], k
 
 def _details(found: Explored, solver: str) -> dict[str, object]:
     space = found.space
-    details: dict[str, object] = {"states": space.n, "arcs": space.arcs, "vanishing": space.vanishing, "solver": solver}
+    details: dict[str, object] = {
+        "states": space.n,
+        "arcs": space.arcs,
+        "vanishing": space.vanishing,
+        "solver": solver,
+    }
     if space.vanishing is None:  # passed over, and not counted
         del details["vanishing"]
     if found.stands_for > space.n:
@@ -295,7 +394,13 @@ def _details(found: Explored, solver: str) -> dict[str, object]:
 
 def _short(many: int) -> str:
     """A count, by its order of magnitude where it is beyond reading."""
-    return f"{many:,}" if many < 10**12 else f"10^{len(str(many)) - 1}" if many < 10**4000 else "very many"
+    return (
+        f"{many:,}"
+        if many < 10**12
+        else f"10^{len(str(many)) - 1}"
+        if many < 10**4000
+        else "very many"
+    )
 
 
 def undefined(measures: Mapping[str, float]) -> list[str]:
@@ -308,15 +413,23 @@ def _notes(found: Explored, solved: LongRun | None, classes: Sequence[RecurrentC
     notes = list(found.notes)
     if found.phases:
         phases = ", ".join(f"{t} ({n})" for t, n in found.phases.items())
-        notes.append(f"expanded exactly into phases: {phases}; states count markings with the phases of the clocks")
+        notes.append(
+            f"expanded exactly into phases: {phases}; states count markings with the phases of "
+            "the clocks"
+        )
     if solved is None:
         return notes
     notes.extend(recurrent_classes.notes(classes))
     if not solved.converged:
-        missed = f"the residual {solved.residual:.1e} and the estimated error {solved.error:.1e} miss the tolerance"
+        missed = (
+            f"the residual {solved.residual:.1e} and the estimated error {solved.error:.1e} miss "
+            "the tolerance"
+        )
         notes.append(f"not converged: {missed}; the figures are not to be trusted")
     if solved.tried:
-        notes.append(f"solved by {solved.method} after other methods fell short ({'; '.join(solved.tried)})")
+        notes.append(
+            f"solved by {solved.method} after other methods fell short ({'; '.join(solved.tried)})"
+        )
     return notes
 
 
@@ -325,7 +438,8 @@ def unsolved(result: Result) -> AnalysisError:
     error = make_error(
         AnalysisError,
         "E0615",
-        f"the steady state was not reached: residual {result.residual:.1e} with {result.details.get('solver')}",
+        f"the steady state was not reached: residual {result.residual:.1e} with "
+        f"{result.details.get('solver')}",
         help="raise the tolerance, or simulate",
     )
     assert isinstance(error, AnalysisError)

@@ -1,1 +1,3 @@
-"""Nets without chance in their delays: schedules enumerated in exact rational arithmetic, and cycle ratios of event graphs."""
+"""Nets without chance in their delays: schedules enumerated in exact rational arithmetic, and cycle
+ratios of event graphs.
+"""

@@ -1,11 +1,14 @@
-"""Timed event graphs: nets in which every place has one transition before and one after it, so that nothing competes for tokens.
+"""Timed event graphs: nets in which every place has one transition before and one after it, so that
+nothing competes for tokens.
 
-The n-th completion of a transition u is the latest of what its input places wait for, plus its delay: with m tokens in a place from t to u,
-x_u(n) >= x_t(n - m) + d_u, and k servers are a place from u to u with k tokens. These are linear equations over (max, +); in a strongly
-connected part the mean time between completions is the largest ratio of delays to tokens over its cycles, and a part fed by slower ones
-goes at their pace.
+The n-th completion of a transition u is the latest of what its input places wait for, plus its
+delay: with m tokens in a place from t to u, x_u(n) >= x_t(n - m) + d_u, and k servers are a place
+from u to u with k tokens. These are linear equations over (max, +); in a strongly connected part
+the mean time between completions is the largest ratio of delays to tokens over its cycles, and a
+part fed by slower ones goes at their pace.
 
-Source: F. Baccelli, G. Cohen, G. J. Olsder and J.-P. Quadrat, Synchronization and Linearity (Wiley, 1992), chapters 2 and 3.
+Source: F. Baccelli, G. Cohen, G. J. Olsder and J.-P. Quadrat, Synchronization and Linearity (Wiley,
+1992), chapters 2 and 3.
 """
 
 from __future__ import annotations
@@ -26,9 +29,11 @@ from spn.statespace.components import members, strong_components
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rhythm:
-    """Of each transition (by index) the mean time between completions: None where it stops for good. ``slowest``: of each transition the
-    critical cycle that sets its pace, None where nothing limits it or it stops; ``stopped``: a cycle without tokens or a place that nothing
-    fills, which stops it."""
+    """Of each transition (by index) the mean time between completions: None where it stops for
+    good. ``slowest``: of each transition the critical cycle that sets its pace, None where nothing
+    limits it or it stops; ``stopped``: a cycle without tokens or a place that nothing fills, which
+    stops it.
+    """
 
     between: tuple[Fraction | None, ...]
     slowest: tuple[Cycle | None, ...]
@@ -72,7 +77,10 @@ def _odd(t: Transition) -> Iterator[tuple[str, Span | None]]:
         yield f"{t.name} resets clocks", t.span
     for a in t.arcs:
         if a.kind not in (ArcKind.INPUT, ArcKind.OUTPUT):
-            yield f"{t.name} has {'an' if a.kind is ArcKind.INHIBITOR else 'a'} {a.kind} arc", a.span
+            yield (
+                f"{t.name} has {'an' if a.kind is ArcKind.INHIBITOR else 'a'} {a.kind} arc",
+                a.span,
+            )
         elif a.multiplicity != ONE:
             yield f"an arc of {t.name} moves other than one token", a.span
     for kind in (ArcKind.INPUT, ArcKind.OUTPUT):
@@ -88,7 +96,14 @@ def _odd(t: Transition) -> Iterator[tuple[str, Span | None]]:
 def _odd_clock(t: Timed) -> Iterator[tuple[str, Span | None]]:
     if delay(t) is None:
         constants = t.distribution.family == "det"
-        yield (f"the pace of {t.name} depends on the marking" if constants else f"the delay of {t.name} is {t.distribution.describe()}"), t.distribution_span
+        yield (
+            (
+                f"the pace of {t.name} depends on the marking"
+                if constants
+                else f"the delay of {t.name} is {t.distribution.describe()}"
+            ),
+            t.distribution_span,
+        )
     if t.transfer is not None:
         yield f"{t.name} shares a link", t.transfer.span
 
@@ -98,17 +113,27 @@ def delay(t: Transition) -> Fraction | None:
     if isinstance(t, Immediate):
         return Fraction(0)
     atoms = t.distribution.atoms()
-    if atoms is None or len(atoms) > 1 or not isinstance(t.speed, Number) or not isinstance(t.scale, Number) or not t.speed.value > 0:
+    if (
+        atoms is None
+        or len(atoms) > 1
+        or not isinstance(t.speed, Number)
+        or not isinstance(t.scale, Number)
+        or not t.speed.value > 0
+    ):
         return None
     found, pace = exact(atoms[0][0]), exact(t.speed.value)
     scale = exact(t.scale.value)
-    if not (isinstance(found, Fraction) and isinstance(pace, Fraction) and isinstance(scale, Fraction)):
+    if not (
+        isinstance(found, Fraction) and isinstance(pace, Fraction) and isinstance(scale, Fraction)
+    ):
         return None
     return found * scale / pace
 
 
 def edges_of(net: Net) -> tuple[list[Edge], dict[int, str]]:
-    """The edges, and the transitions that stop because one of their input places is never filled."""
+    """The edges, and the transitions that stop because one of their input places is never
+    filled.
+    """
     before, after = _ends(net.transitions, ArcKind.OUTPUT), _ends(net.transitions, ArcKind.INPUT)
     found, starved = [], {}
     for p in net.places:
@@ -117,13 +142,30 @@ def edges_of(net: Net) -> tuple[list[Edge], dict[int, str]]:
                 starved[after[p.name]] = f"nothing puts tokens into {p.name}"
             else:
                 u = after[p.name]
-                found.append(Edge(before[p.name], u, delay(net.transitions[u]) or Fraction(0), p.initial, p.name))
+                found.append(
+                    Edge(
+                        before[p.name],
+                        u,
+                        delay(net.transitions[u]) or Fraction(0),
+                        p.initial,
+                        p.name,
+                    )
+                )
     for k, t in enumerate(net.transitions):
         if isinstance(t, Timed):
             inputs = any(a.kind is ArcKind.INPUT for a in t.arcs)
-            servers = t.servers if t.servers != INFINITE else 0 if inputs else 1  # without inputs its degree is 1
+            # without inputs its degree is 1
+            servers = t.servers if t.servers != INFINITE else 0 if inputs else 1
             if servers:
-                found.append(Edge(k, k, delay(t) or Fraction(0), servers if inputs else 1, f"servers of {t.name}"))
+                found.append(
+                    Edge(
+                        k,
+                        k,
+                        delay(t) or Fraction(0),
+                        servers if inputs else 1,
+                        f"servers of {t.name}",
+                    )
+                )
     return found, starved
 
 
@@ -151,7 +193,9 @@ def rhythm(net: Net) -> Rhythm:
     return Rhythm(between=tuple(pace), slowest=tuple(slowest), stopped=tuple(stopped))
 
 
-def _upstream_first(count: int, label: np.ndarray[tuple[int], np.dtype[np.int64]], edges: list[Edge]) -> list[int]:
+def _upstream_first(
+    count: int, label: np.ndarray[tuple[int], np.dtype[np.int64]], edges: list[Edge]
+) -> list[int]:
     into: dict[int, set[int]] = {c: set() for c in range(count)}
     for e in edges:
         if label[e.tail] != label[e.head]:
@@ -177,14 +221,23 @@ def _paced(
     feeding = [e.tail for e in edges if label[e.head] == c and label[e.tail] != c]
     number = {v: k for k, v in enumerate(group)}
     local = [Edge(number[e.tail], number[e.head], e.weight, e.tokens, e.label) for e in inside]
-    why = next((starved[v] for v in group if v in starved), "") or next((stopped[t] for t in feeding if stopped[t]), "")
+    why = next((starved[v] for v in group if v in starved), "") or next(
+        (stopped[t] for t in feeding if stopped[t]), ""
+    )
     empty = tokenless_cycle(len(group), local)
     if empty:
         why = why or f"the cycle {', '.join(e.label for e in empty)} holds no token"
     own = maximum_cycle_ratio(len(group), local) if local and not why else None
     if own is not None:
-        own = Cycle(own.ratio, tuple(Edge(group[e.tail], group[e.head], e.weight, e.tokens, e.label) for e in own.edges))
-    candidates = [(pace[t] or Fraction(0), slowest[t]) for t in feeding] + ([(own.ratio, own)] if own else [])
+        own = Cycle(
+            own.ratio,
+            tuple(
+                Edge(group[e.tail], group[e.head], e.weight, e.tokens, e.label) for e in own.edges
+            ),
+        )
+    candidates = [(pace[t] or Fraction(0), slowest[t]) for t in feeding] + (
+        [(own.ratio, own)] if own else []
+    )
     best = max(candidates, key=lambda x: x[0], default=(Fraction(0), None))
     for v in group:
         stopped[v] = why

@@ -1,11 +1,14 @@
 """The maximum cycle ratio of a graph, exactly: policy iteration in rational arithmetic.
 
-Every edge has a weight w and a number of tokens m; the ratio of a cycle is the sum of its w over the sum of its m. Howard's algorithm keeps
-one edge out of every node (the policy). The best cycle among those edges gives a ratio and potentials; edges that promise more replace
-those of the policy, until none does. Then no cycle of the whole graph has a larger ratio, which is the proof of optimality.
+Every edge has a weight w and a number of tokens m; the ratio of a cycle is the sum of its w over
+the sum of its m. Howard's algorithm keeps one edge out of every node (the policy). The best cycle
+among those edges gives a ratio and potentials; edges that promise more replace those of the policy,
+until none does. Then no cycle of the whole graph has a larger ratio, which is the proof of
+optimality.
 
-Sources: J. Cochet-Terrasson, G. Cohen, S. Gaubert, M. McGettrick and J.-P. Quadrat, IFAC Proc. Vol. 31(18) (1998) 667,
-doi:10.1016/S1474-6670(17)42067-2; A. Dasdan, ACM Trans. Des. Autom. Electron. Syst. 9 (2004) 385, doi:10.1145/1027084.1027085.
+Sources: J. Cochet-Terrasson, G. Cohen, S. Gaubert, M. McGettrick and J.-P. Quadrat, IFAC Proc. Vol.
+31(18) (1998) 667, doi:10.1016/S1474-6670(17)42067-2; A. Dasdan, ACM Trans. Des. Autom. Electron.
+Syst. 9 (2004) 385, doi:10.1145/1027084.1027085.
 """
 
 from __future__ import annotations
@@ -67,7 +70,9 @@ def tokenless_cycle(n: int, edges: Sequence[Edge]) -> tuple[Edge, ...]:
 
 
 def maximum_cycle_ratio(n: int, edges: Sequence[Edge]) -> Cycle:
-    """The cycle of largest ratio of a strongly connected graph on nodes 0 … n-1 in which every cycle has a token."""
+    """The cycle of largest ratio of a strongly connected graph on nodes 0 … n-1 in which every
+    cycle has a token.
+    """
     unit = lcm(*(e.weight.denominator for e in edges))
     out: list[list[int]] = [[] for _ in range(n)]
     into: list[list[int]] = [[] for _ in range(n)]
@@ -95,7 +100,9 @@ def _ratio(edges: Sequence[Edge], weight: Sequence[int], cycle: Sequence[int]) -
     return Fraction(sum(weight[k] for k in cycle), sum(edges[k].tokens for k in cycle))
 
 
-def _best_cycle(edges: Sequence[Edge], weight: Sequence[int], policy: Sequence[int]) -> tuple[list[int], Fraction]:
+def _best_cycle(
+    edges: Sequence[Edge], weight: Sequence[int], policy: Sequence[int]
+) -> tuple[list[int], Fraction]:
     """Among the cycles of the policy one of largest ratio."""
     seen = [-1] * len(policy)
     best: list[int] = []
@@ -115,9 +122,15 @@ def _best_cycle(edges: Sequence[Edge], weight: Sequence[int], policy: Sequence[i
 
 
 def _potentials(
-    edges: Sequence[Edge], gain: Sequence[int], policy: list[int], cycle: Sequence[int], into: Sequence[Sequence[int]]
+    edges: Sequence[Edge],
+    gain: Sequence[int],
+    policy: list[int],
+    cycle: Sequence[int],
+    into: Sequence[Sequence[int]],
 ) -> list[int]:
-    """What each node gains on its way to the cycle along the policy. Nodes that do not lead there are led there (``policy`` changes)."""
+    """What each node gains on its way to the cycle along the policy. Nodes that do not lead there
+    are led there (``policy`` changes).
+    """
     root = edges[cycle[0]].tail
     for k in cycle:
         policy[edges[k].tail] = k
@@ -137,7 +150,11 @@ def _potentials(
 
 
 def _improved(
-    edges: Sequence[Edge], gain: Sequence[int], policy: Sequence[int], potential: Sequence[int], out: Sequence[Sequence[int]]
+    edges: Sequence[Edge],
+    gain: Sequence[int],
+    policy: Sequence[int],
+    potential: Sequence[int],
+    out: Sequence[Sequence[int]],
 ) -> list[int]:
     """The policy with the best edge out of every node, the present one where none is better."""
     found = []

@@ -1,4 +1,6 @@
-"""Exact throughputs of timed event graphs (marked graphs with constant delays): one over the largest cycle ratio."""
+"""Exact throughputs of timed event graphs (marked graphs with constant delays): one over the
+largest cycle ratio.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +25,13 @@ SHOWN = 8  # places of a cycle that are named
 
 
 def may(model: Model) -> list[Diagnostic]:
-    """All reasons why throughputs are not those of an event graph, each with its place in the text."""
-    return [*once(obstacles(model.net)), *chain.from_iterable(_unanswered(m, model) for m in model.measures)]
+    """All reasons why throughputs are not those of an event graph, each with its place in the
+    text.
+    """
+    return [
+        *once(obstacles(model.net)),
+        *chain.from_iterable(_unanswered(m, model) for m in model.measures),
+    ]
 
 
 def _unanswered(m: Measure, model: Model) -> Iterator[Diagnostic]:
@@ -32,7 +39,8 @@ def _unanswered(m: Measure, model: Model) -> Iterator[Diagnostic]:
         if not (isinstance(p, RunningClocks) or (isinstance(p, FiringRate) and p.value == ONE)):
             yield Diagnostic(
                 code="E0674",
-                message=f"measure {m.name} is not answered by the ratio of a cycle: throughputs and utilisations are",
+                message=f"measure {m.name} is not answered by the ratio of a cycle: throughputs "
+                "and utilisations are",
                 span=m.span,
                 help="use --method schedule, which enumerates the firings, or simulate",
             )
@@ -42,14 +50,18 @@ def _unanswered(m: Measure, model: Model) -> Iterator[Diagnostic]:
 def compute(model: Model, *, reason: str = "") -> Result:
     """The throughputs and utilisations asked for, exactly.
 
-    Raises AnalysisError with all refusals at once; SemanticsError (E0701) where a cycle takes no time."""
+    Raises AnalysisError with all refusals at once; SemanticsError (E0701) where a cycle takes no
+    time.
+    """
     began = time.perf_counter()
     refused = may(model)
     if refused:
         raise AnalysisError(*refused)
     found = rhythm(model.net)
     _timeless(model, found)
-    wanted = dict.fromkeys(chain.from_iterable(primitives(m.body, model.net) for m in model.measures))
+    wanted = dict.fromkeys(
+        chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
+    )
     known: dict[Primitive, Fraction | float] = {p: _value(p, model, found) for p in wanted}
     values = {m.name: exact_value(m.body, model.net, known) for m in model.measures}
     return Result(
@@ -74,7 +86,12 @@ def _value(p: Primitive, model: Model, found: Rhythm) -> Fraction:
 def _shown(m: Measure, found: Fraction | None) -> Estimate:
     factor = rational(m.unit_factor)
     value = float("nan") if found is None else float(found)
-    return Estimate(value=value, unit=m.unit, unit_factor=float(factor), note="" if found is None else fraction_text(found / factor))
+    return Estimate(
+        value=value,
+        unit=m.unit,
+        unit_factor=float(factor),
+        note="" if found is None else fraction_text(found / factor),
+    )
 
 
 def _timeless(model: Model, found: Rhythm) -> None:
@@ -85,22 +102,33 @@ def _timeless(model: Model, found: Rhythm) -> None:
 
 
 def _details(model: Model, found: Rhythm, values: dict[str, Fraction | None]) -> dict[str, object]:
-    details: dict[str, object] = {"transitions": len(model.net.transitions), "solver": "Howard", "arithmetic": "rational"}
+    details: dict[str, object] = {
+        "transitions": len(model.net.transitions),
+        "solver": "Howard",
+        "arithmetic": "rational",
+    }
     worst = max((c for c in found.slowest if c is not None), key=lambda c: c.ratio, default=None)
     if worst is not None:
-        details |= {"cycle_time": float(worst.ratio), "critical_cycle": [e.label for e in worst.edges]}
+        details |= {
+            "cycle_time": float(worst.ratio),
+            "critical_cycle": [e.label for e in worst.edges],
+        }
     details["exact"] = {n: str(v) for n, v in values.items() if v is not None}
     return details
 
 
 def _notes(model: Model, found: Rhythm) -> Iterator[str]:
     unit = "" if model.unitless else " s"
-    cycles = {id(c): c for c in found.slowest if c is not None}  # one object a part: hashing thousands of long cycles takes its time
+    # one object a part: hashing thousands of long cycles takes its time
+    cycles = {id(c): c for c in found.slowest if c is not None}
     for c in sorted(cycles.values(), key=lambda c: -c.ratio)[:3]:
         names = [model.net.transitions[e.head].name for e in c.edges]
         tokens = sum(e.tokens for e in c.edges)
         where = f"{_some(names)} (through {_some([e.label for e in c.edges])})"
-        yield f"critical cycle: {where}: {float(sum(e.weight for e in c.edges)):.10g}{unit} over {tokens} token{'s' * (tokens != 1)}"
+        yield (
+            f"critical cycle: {where}: {float(sum(e.weight for e in c.edges)):.10g}{unit} over "
+            f"{tokens} token{'s' * (tokens != 1)}"
+        )
     if len(cycles) > 1:
         yield f"{len(cycles)} parts have a pace of their own: tokens gather before the slower ones"
     for k, why in enumerate(found.stopped):
@@ -110,4 +138,6 @@ def _notes(model: Model, found: Rhythm) -> Iterator[str]:
 
 
 def _some(names: list[str]) -> str:
-    return ", ".join(names[:SHOWN]) + (f" and {len(names) - SHOWN} more" if len(names) > SHOWN else "")
+    return ", ".join(names[:SHOWN]) + (
+        f" and {len(names) - SHOWN} more" if len(names) > SHOWN else ""
+    )

@@ -1,4 +1,6 @@
-"""Measures in rational arithmetic, for the methods whose answers are exact, and refusals without repetition."""
+"""Measures in rational arithmetic, for the methods whose answers are exact, and refusals without
+repetition.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,9 @@ def rational(x: Exact) -> Fraction:
     return found
 
 
-def exact_value(body: Node, net: Net, known: Mapping[Primitive, Fraction | float]) -> Fraction | None:
+def exact_value(
+    body: Node, net: Net, known: Mapping[Primitive, Fraction | float]
+) -> Fraction | None:
     """The measure as a rational number; None where it is none, or has no finite value."""
 
     def leaf(atom: Node) -> Exact:

@@ -1,4 +1,6 @@
-"""Rates of transfers on links: :func:`spn.core.net.semantics.link_rates` in rational arithmetic, so that transfers end together exactly."""
+"""Rates of transfers on links: :func:`spn.core.net.semantics.link_rates` in rational arithmetic, so
+that transfers end together exactly.
+"""
 
 from __future__ import annotations
 
@@ -10,15 +12,20 @@ from spn.core.net.model import Marking, Timed, Transfer
 from spn.core.net.semantics import Rules, share
 
 
-def link_rates(r: Rules, m: Marking, transfers: Mapping[int, int], number: Callable[[Exact], Fraction]) -> dict[int, Fraction]:
-    """Weighted max-min fair rates, bytes/s of one transfer of each transition; ``transfers`` counts those on the links. ``number`` makes
-    a quantity rational."""
+def link_rates(
+    r: Rules, m: Marking, transfers: Mapping[int, int], number: Callable[[Exact], Fraction]
+) -> dict[int, Fraction]:
+    """Weighted max-min fair rates, bytes/s of one transfer of each transition; ``transfers`` counts
+    those on the links. ``number`` makes a quantity rational.
+    """
     weight = {t: number(share(r, t, m)) for t, n in transfers.items() if n > 0}
     capacity = {link.name: number(link.capacity) for link in r.net.links}
     rate = {t: Fraction(0) for t in weight if weight[t] == 0}
     rising = [t for t in weight if weight[t] > 0]
     while rising:
-        limits = {t: _limit(r, t, transfers, weight, rate, rising, capacity, number) for t in rising}
+        limits = {
+            t: _limit(r, t, transfers, weight, rate, rising, capacity, number) for t in rising
+        }
         level = min(limits.values())
         for t in [t for t in rising if limits[t] == level]:
             rate[t] = level * weight[t]
@@ -36,7 +43,9 @@ def _limit(
     capacity: Mapping[str, Fraction],
     number: Callable[[Exact], Fraction],
 ) -> Fraction:
-    """The level, rate per weight, at which a transfer stops rising: at its cap, or where one of its links is full."""
+    """The level, rate per weight, at which a transfer stops rising: at its cap, or where one of its
+    links is full.
+    """
     transfer = transfer_of(r, t)
     found = [] if transfer.cap is None else [number(transfer.cap) / weight[t]]
     for name in transfer.links:

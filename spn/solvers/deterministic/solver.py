@@ -1,8 +1,11 @@
-"""Exact values of nets whose delays take finitely many values: the schedule, enumerated until it repeats, in rational arithmetic.
+"""Exact values of nets whose delays take finitely many values: the schedule, enumerated until it
+repeats, in rational arithmetic.
 
-States are markings with the remaining work of every clock (:mod:`spn.solvers.deterministic`). Without chance there is one course, which ends in a
-cycle: long-run values are averages over its period. Where ties, immediates or delays of several values leave something to chance, the
-states form a finite Markov chain embedded at their changes, and values are averages over its closed classes by the time spent.
+States are markings with the remaining work of every clock (:mod:`spn.solvers.deterministic`).
+Without chance there is one course, which ends in a cycle: long-run values are averages over its
+period. Where ties, immediates or delays of several values leave something to chance, the states
+form a finite Markov chain embedded at their changes, and values are averages over its closed
+classes by the time spent.
 """
 
 from __future__ import annotations
@@ -41,7 +44,18 @@ from spn.core.result import Estimate, RecurrentClass, Result
 from spn.simulation.engines.zero_time import zero_time_loop
 from spn.solvers.ctmc import queries
 from spn.solvers.deterministic.rational_measures import exact_value, fraction_text, once, rational
-from spn.solvers.deterministic.state_graph import Class, Graph, TooMany, Weight, average, classes, explore, growing, lead, length
+from spn.solvers.deterministic.state_graph import (
+    Class,
+    Graph,
+    TooMany,
+    Weight,
+    average,
+    classes,
+    explore,
+    growing,
+    lead,
+    length,
+)
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO
 from spn.solvers.deterministic.transient import TooLong, at, between, first_met
 from spn.solvers.deterministic.unboundedness import Growth
@@ -52,17 +66,29 @@ NAME = "schedule"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """``max_states`` counts the markings with remaining times, those in which no time passes included."""
+    """``max_states`` counts the markings with remaining times, those in which no time passes
+    included.
+    """
 
     max_states: int = 200_000
 
     def __post_init__(self) -> None:
-        if isinstance(self.max_states, bool) or not isinstance(self.max_states, int) or self.max_states < 1:
-            raise make_error(AnalysisError, "E0617", f"max_states is {self.max_states!r}; it is an integer from 1 on")
+        if (
+            isinstance(self.max_states, bool)
+            or not isinstance(self.max_states, int)
+            or self.max_states < 1
+        ):
+            raise make_error(
+                AnalysisError,
+                "E0617",
+                f"max_states is {self.max_states!r}; it is an integer from 1 on",
+            )
 
 
 def may(model: Model) -> list[Diagnostic]:
-    """All reasons why there is no schedule, each with its place in the text. That it repeats shows only while it is enumerated."""
+    """All reasons why there is no schedule, each with its place in the text. That it repeats shows
+    only while it is enumerated.
+    """
     own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
     return [*once(own), *queries.refusals(model), *_questions(model)]
 
@@ -72,9 +98,11 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
     if t.distribution.atoms() is None:
         yield Diagnostic(
             code="E0670",
-            message=f"the delay of {t.name} is {t.distribution.describe()}: none of finitely many values, so that there is no schedule",
+            message=f"the delay of {t.name} is {t.distribution.describe()}: none of finitely "
+            "many values, so that there is no schedule",
             span=t.distribution_span or t.span,
-            help="use a constant or an empirical distribution, expand it into phases (--method phase-type), or simulate",
+            help="use a constant or an empirical distribution, expand it into phases (--method "
+            "phase-type), or simulate",
         )
 
 
@@ -83,14 +111,21 @@ def _questions(model: Model) -> Iterator[Diagnostic]:
         if isinstance(q, Delay) and not is_mean(q):
             yield Diagnostic(
                 code="E0672",
-                message=f"a schedule does not tell how the time from {q.first} to {q.second} is distributed",
+                message=f"a schedule does not tell how the time from {q.first} to {q.second} is "
+                "distributed",
                 span=q.span,
                 help="ask for its mean, or simulate",
             )
-        if isinstance(q, Horizon) and q.start is None and isinstance(q.measure, Atom) and _is_throughput(q, model):
+        if (
+            isinstance(q, Horizon)
+            and q.start is None
+            and isinstance(q.measure, Atom)
+            and _is_throughput(q, model)
+        ):
             yield Diagnostic(
                 code="E0672",
-                message="a throughput at one moment has no value where firings happen at moments known beforehand",
+                message="a throughput at one moment has no value where firings happen at "
+                "moments known beforehand",
                 span=q.span,
                 help="ask for it over a time, or for the firings in total",
             )
@@ -103,8 +138,10 @@ def _is_throughput(q: Horizon, model: Model) -> bool:
 def compute(model: Model, options: Options | None = None, *, reason: str = "") -> Result:
     """The exact values of all measures.
 
-    Raises AnalysisError with all refusals at once where the method does not apply, and E0671 where the states do not come to an end within
-    ``max_states``; SemanticsError where the net means nothing or time does not pass."""
+    Raises AnalysisError with all refusals at once where the method does not apply, and E0671 where
+    the states do not come to an end within ``max_states``; SemanticsError where the net means
+    nothing or time does not pass.
+    """
     began = time.perf_counter()
     options = options or Options()
     refused = may(model)
@@ -137,7 +174,8 @@ def _gathering(model: Model, growth: Growth) -> None:
                 raise make_error(
                     AnalysisError,
                     "E0695",
-                    f"measure {m.name} has no long-run value: {_gathered(growth, model)}, without end",
+                    f"measure {m.name} has no long-run value: {_gathered(growth, model)}, "
+                    "without end",
                     span=m.span,
                     help="make the net stable, or ask for a value at a time",
                 )
@@ -145,7 +183,9 @@ def _gathering(model: Model, growth: Growth) -> None:
 
 def _gathered(growth: Growth, model: Model) -> str:
     per = "time unit" if model.unitless else "second"
-    return "tokens gather in " + " and ".join(f"{name} ({k:.6g} a {per})" for name, k in growth.more.items())
+    return "tokens gather in " + " and ".join(
+        f"{name} ({k:.6g} a {per})" for name, k in growth.more.items()
+    )
 
 
 class _Answer:
@@ -158,10 +198,16 @@ class _Answer:
         self.classes = classes(graph)
         for c in self.classes:
             self._moving(c)
-        wanted = tuple(dict.fromkeys(chain.from_iterable(primitives(m.body, model.net) for m in model.measures)))
+        wanted = tuple(
+            dict.fromkeys(
+                chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
+            )
+        )
         self.lasting = [p for p in wanted if not isinstance(p, Special)]
         self.inside = [{p: self._average(c, p) for p in self.lasting} for c in self.classes]
-        self.known: dict[Primitive, Weight] = {p: self._mixed([own[p] for own in self.inside]) for p in self.lasting}
+        self.known: dict[Primitive, Weight] = {
+            p: self._mixed([own[p] for own in self.inside]) for p in self.lasting
+        }
         self.cut = False
         for q in wanted:
             if isinstance(q, Special):
@@ -205,7 +251,9 @@ class _Answer:
         if not isinstance(p, FiringRate):
             return None
         number, node = self.graph.steps.number[p.transition], p.value
-        return lambda i, fired: self._expression(node, self.graph.states[i].marking) if fired == number else ZERO
+        return lambda i, fired: (
+            self._expression(node, self.graph.states[i].marking) if fired == number else ZERO
+        )
 
     def _average(self, c: Class, p: Primitive) -> Weight:
         return average(self.graph, c, self.rate(p), self.firing(p))
@@ -227,7 +275,13 @@ class _Answer:
                     return self._quantile(q)
         except TooLong:
             message = "the time asked about lies too many firings ahead to be followed one by one"
-            raise make_error(AnalysisError, "E0672", message, span=q.span, help="ask about the long run, or simulate") from None
+            raise make_error(
+                AnalysisError,
+                "E0672",
+                message,
+                span=q.span,
+                help="ask about the long run, or simulate",
+            ) from None
         raise AssertionError("refused before")
 
     def _at_times(self, q: Horizon) -> Fraction:
@@ -243,7 +297,9 @@ class _Answer:
 
     def _passage(self, q: Passage) -> Weight:
         g = self.graph
-        holds = [s.kind == TANGIBLE and self._expression(q.condition, s.marking) != 0 for s in g.states]
+        holds = [
+            s.kind == TANGIBLE and self._expression(q.condition, s.marking) != 0 for s in g.states
+        ]
         met = first_met(g, holds, None if q.within is None else rational(q.within))
         self.cut = self.cut or not met.complete
         if q.within is not None:
@@ -275,7 +331,11 @@ class _Answer:
         number = None if q.given is None else g.steps.number[q.given]
         for i, v in zip(c.states, c.visits, strict=True):
             step = g.after[i]
-            share = step.wait or ZERO if number is None else sum((b.chance for b in step.branches if b.fired == number), ZERO)
+            share = (
+                step.wait or ZERO
+                if number is None
+                else sum((b.chance for b in step.branches if b.fired == number), ZERO)
+            )
             if share:
                 yield self._expression(q.value, g.states[i].marking), v * share / time
 
@@ -283,7 +343,11 @@ class _Answer:
 
     def shown(self, m: Measure) -> Estimate:
         found = exact_value(m.body, self.model.net, self.known)
-        value = value_of(m.body, self.model.net, {p: float(v) for p, v in self.known.items()}) if found is None else float(found)
+        value = (
+            value_of(m.body, self.model.net, {p: float(v) for p, v in self.known.items()})
+            if found is None
+            else float(found)
+        )
         factor = m.unit_factor
         note = "" if not isinstance(found, Fraction) else fraction_text(found / rational(factor))
         return Estimate(value=value, unit=m.unit, unit_factor=float(factor), note=note)
@@ -292,7 +356,11 @@ class _Answer:
         kinds = [self._kind(c) for c in self.classes]
         if len(kinds) == 1 and kinds[0] == "recurrent":
             return ()
-        lasting = [m for m in self.model.measures if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))]
+        lasting = [
+            m
+            for m in self.model.measures
+            if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))
+        ]
         net = self.model.net
         return tuple(
             RecurrentClass(
@@ -300,18 +368,27 @@ class _Answer:
                 size=sum(self.graph.states[i].kind == TANGIBLE for i in c.states),
                 kind=kind,
                 marking={p.name: k for p, k in zip(net.places, self._member(c), strict=True) if k},
-                measures={m.name: value_of(m.body, net, {p: float(v) for p, v in own.items()}) for m in lasting},
+                measures={
+                    m.name: value_of(m.body, net, {p: float(v) for p, v in own.items()})
+                    for m in lasting
+                },
             )
             for c, kind, own in zip(self.classes, kinds, self.inside, strict=True)
         )
 
     def _member(self, c: Class) -> Marking:
-        return next(self.graph.states[i].marking for i in c.states if self.graph.states[i].kind == TANGIBLE)
+        return next(
+            self.graph.states[i].marking for i in c.states if self.graph.states[i].kind == TANGIBLE
+        )
 
     def _kind(self, c: Class) -> str:
         if self.graph.after[c.states[0]].wait is not None:
             return "recurrent"
-        return "dead" if semantics.is_dead(self.graph.steps.rules, self.graph.states[c.states[0]].marking) else "stuck"
+        return (
+            "dead"
+            if semantics.is_dead(self.graph.steps.rules, self.graph.states[c.states[0]].marking)
+            else "stuck"
+        )
 
     def said(self) -> str:
         if all(t.distribution.family == "det" for t in timed_transitions(self.model.net)):
@@ -324,12 +401,18 @@ class _Answer:
         begins = lead(g) if g.growth is None else None
         if begins is not None:
             start, period = begins
-            found |= {"transient": float(start)} if period is None else {"period": float(period), "transient": float(start)}
+            found |= (
+                {"transient": float(start)}
+                if period is None
+                else {"period": float(period), "transient": float(start)}
+            )
         forks = sum(len(t) > 1 for t in g.targets)
         if forks:
             found["forks"] = forks
         found["arithmetic"] = "rational" if self._rational() else "double precision"
-        values = {m.name: exact_value(m.body, self.model.net, self.known) for m in self.model.measures}
+        values = {
+            m.name: exact_value(m.body, self.model.net, self.known) for m in self.model.measures
+        }
         found["exact"] = {n: str(v) for n, v in values.items() if isinstance(v, Fraction)}
         return found
 
@@ -341,13 +424,25 @@ class _Answer:
         begins = lead(g) if g.growth is None else None
         if begins is not None and begins[1] is not None:
             period, start = (_seconds(x, self.model) for x in (begins[1], begins[0]))
-            yield f"the schedule repeats every {period}, from {start} on; long-run values are averages over that time"
+            yield (
+                f"the schedule repeats every {period}, from {start} on; long-run values are "
+                "averages over that time"
+            )
         if g.growth is not None:
-            yield f"{_gathered(g.growth, self.model)}, without end; the values asked for do not depend on them"
+            yield (
+                f"{_gathered(g.growth, self.model)}, without end; the values asked for do not "
+                "depend on them"
+            )
         if len(self.classes) > 1:
-            yield f"{len(self.classes)} closed classes: values are mixed with the probabilities of ending in each"
+            yield (
+                f"{len(self.classes)} closed classes: values are mixed with the probabilities of "
+                "ending in each"
+            )
         if g.steps.rounded:
-            yield "some quantity is no rational number (a root, a logarithm): it was rounded to 17 digits"
+            yield (
+                "some quantity is no rational number (a root, a logarithm): it was rounded to "
+                "17 digits"
+            )
         if self.cut:
             yield "a first passage was followed up to a chance of 1e-18"
         undefined = [m.name for m in self.model.measures if math.isnan(self.shown(m).value)]
@@ -362,4 +457,10 @@ def _seconds(t: Weight, model: Model) -> str:
 def _undefined(model: Model, node: Node, m: Marking) -> Exception:
     shown = semantics.marking_text(model.net, m)
     message = f"an expression of a measure has no finite value in marking {shown}"
-    return make_error(AnalysisError, "E0672", message, span=getattr(node, "span", None), help="exclude the marking by a condition, or simulate")
+    return make_error(
+        AnalysisError,
+        "E0672",
+        message,
+        span=getattr(node, "span", None),
+        help="exclude the marking by a condition, or simulate",
+    )

@@ -1,8 +1,11 @@
-"""All states that a net with finitely many delays can reach, as a graph; its closed classes; exact averages over them.
+"""All states that a net with finitely many delays can reach, as a graph; its closed classes; exact
+averages over them.
 
-Most states have one successor: chance enters where a tie, an immediate or a delay has several outcomes. A class without chance is a cycle,
-and its averages are sums. In others the visits to the states with several successors (*forks*) are the stationary vector of a small
-chain, solved in rational numbers where that is cheap, else in double precision."""
+Most states have one successor: chance enters where a tie, an immediate or a delay has several
+outcomes. A class without chance is a cycle, and its averages are sums. In others the visits to the
+states with several successors (*forks*) are the stationary vector of a small chain, solved in
+rational numbers where that is cheap, else in double precision.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +32,10 @@ Weight = Fraction | float
 
 @dataclass(frozen=True, slots=True)
 class Graph:
-    """``states`` in the order met; ``after[i]``: what follows state i, its branches leading to the states ``targets[i]``. With
-    ``growth``, states of the long run only, with plenty of tokens where they gather."""
+    """``states`` in the order met; ``after[i]``: what follows state i, its branches leading to the
+    states ``targets[i]``. With ``growth``, states of the long run only, with plenty of tokens where
+    they gather.
+    """
 
     states: tuple[State, ...]
     after: tuple[Step, ...]
@@ -52,9 +57,11 @@ class TooMany(Exception):
 
 
 def explore(net: Net, most: int, *, growing: bool = False) -> Graph:
-    """All states; TooMany beyond ``most`` of them. With ``growing``, places in which tokens gather for ever are taken to hold plenty, where
-    that shows after a while, so that the states are those of the long run. Errors of markings that mean nothing are those of
-    :mod:`spn.core.net.semantics`."""
+    """All states; TooMany beyond ``most`` of them. With ``growing``, places in which tokens gather
+    for ever are taken to hold plenty, where that shows after a while, so that the states are those
+    of the long run. Errors of markings that mean nothing are those of
+    :mod:`spn.core.net.semantics`.
+    """
     steps = Steps(net)
     search = _Search(steps, steps.first(), frozenset())
     if growing and not search.to(min(most, LOOKED_AT)):
@@ -71,7 +78,9 @@ def explore(net: Net, most: int, *, growing: bool = False) -> Graph:
 
 
 class _Search:
-    """States met in breadth-first order, those in some places up to how many tokens they hold: ``gains`` of each branch."""
+    """States met in breadth-first order, those in some places up to how many tokens they hold:
+    ``gains`` of each branch.
+    """
 
     def __init__(self, steps: Steps, first: State, places: frozenset[int]) -> None:
         self.steps, self.places = steps, places
@@ -92,7 +101,9 @@ class _Search:
             self.after.append(step)
             self.targets.append(tuple(self._met(b.state) for b in step.branches))
             held = self.states[at].marking
-            self.gains.append(tuple({i: b.state.marking[i] - held[i] for i in self.places} for b in step.branches))
+            self.gains.append(
+                tuple({i: b.state.marking[i] - held[i] for i in self.places} for b in step.branches)
+            )
         return True
 
     def _met(self, s: State) -> int:
@@ -107,8 +118,12 @@ class _Search:
         return Graph(tuple(self.states), tuple(self.after), tuple(self.targets), self.steps)
 
 
-def _growth(g: Graph, net: Net, places: frozenset[int], gains: Sequence[Sequence[Mapping[int, int]]]) -> Growth | None:
-    """The mean flow into places taken to hold plenty, None where they do not all gain or there are several closed classes."""
+def _growth(
+    g: Graph, net: Net, places: frozenset[int], gains: Sequence[Sequence[Mapping[int, int]]]
+) -> Growth | None:
+    """The mean flow into places taken to hold plenty, None where they do not all gain or there are
+    several closed classes.
+    """
     found = classes(g)
     if len(found) > 1:
         return None
@@ -118,7 +133,13 @@ def _growth(g: Graph, net: Net, places: frozenset[int], gains: Sequence[Sequence
     for place in places:
         gained: Weight = ZERO
         for i, v in zip(c.states, c.visits, strict=True):
-            gained = gained + v * sum((b.chance * gain[place] for b, gain in zip(g.after[i].branches, gains[i], strict=True)), ZERO)
+            gained = gained + v * sum(
+                (
+                    b.chance * gain[place]
+                    for b, gain in zip(g.after[i].branches, gains[i], strict=True)
+                ),
+                ZERO,
+            )
         if not time or gained <= 0:
             return None
         more[net.places[place].name] = float(gained / time)
@@ -127,8 +148,9 @@ def _growth(g: Graph, net: Net, places: frozenset[int], gains: Sequence[Sequence
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Class:
-    """A closed class: its ``states``; the ``probability`` of ending in it; ``visits`` of each state, relative to one another. ``exact``
-    where they are rational."""
+    """A closed class: its ``states``; the ``probability`` of ending in it; ``visits`` of each
+    state, relative to one another. ``exact`` where they are rational.
+    """
 
     states: tuple[int, ...]
     probability: Weight
@@ -136,7 +158,9 @@ class Class:
 
     @property
     def exact(self) -> bool:
-        return isinstance(self.probability, Fraction) and all(isinstance(v, Fraction) for v in self.visits)
+        return isinstance(self.probability, Fraction) and all(
+            isinstance(v, Fraction) for v in self.visits
+        )
 
 
 def classes(g: Graph) -> tuple[Class, ...]:
@@ -146,26 +170,37 @@ def classes(g: Graph) -> tuple[Class, ...]:
     count, label = strong_components(indptr, columns)
     sources = np.repeat(np.arange(len(g.states)), np.diff(indptr))
     groups = members(count, label)
-    final = [tuple(x.tolist()) for x, shut in zip(groups, closed(count, label, sources, columns), strict=True) if shut]
+    final = [
+        tuple(x.tolist())
+        for x, shut in zip(groups, closed(count, label, sources, columns), strict=True)
+        if shut
+    ]
     final.sort(key=lambda c: c[0])
     visits = [_visits(g, c) for c in final]
     chances = [ONE] if len(final) == 1 else _chances(g, final)
-    return tuple(Class(states=c, probability=p, visits=v) for c, p, v in zip(final, chances, visits, strict=True))
+    return tuple(
+        Class(states=c, probability=p, visits=v)
+        for c, p, v in zip(final, chances, visits, strict=True)
+    )
 
 
-# --- visits within a class --------------------------------------------------------------------------------------------------------
+# --- visits within a class ------------------------------------------------------------------------
 
 
 def _visits(g: Graph, c: Sequence[int]) -> tuple[Weight, ...]:
     forks = [i for i in c if len(g.targets[i]) > 1]
     if not forks:
         return (ONE,) * len(c)
-    flow: dict[int, Weight] = dict(zip(forks, _stationary(_between(g, forks), len(forks)), strict=True))
+    flow: dict[int, Weight] = dict(
+        zip(forks, _stationary(_between(g, forks), len(forks)), strict=True)
+    )
     return _spread(g, c, flow)
 
 
 def _between(g: Graph, forks: Sequence[int]) -> list[dict[int, Fraction]]:
-    """The chances from fork to fork, by their places in the list; what leads elsewhere is left out."""
+    """The chances from fork to fork, by their places in the list; what leads elsewhere is left
+    out.
+    """
     place = {i: k for k, i in enumerate(forks)}
     known: dict[int, int] = {}
     rows = []
@@ -180,7 +215,9 @@ def _between(g: Graph, forks: Sequence[int]) -> list[dict[int, Fraction]]:
 
 
 def _next_stop(g: Graph, i: int, stops: Mapping[int, object], known: dict[int, int]) -> int:
-    """The first of the stops on the way from a state, or where the way ends or begins to repeat (its least state)."""
+    """The first of the stops on the way from a state, or where the way ends or begins to repeat
+    (its least state).
+    """
     way: list[int] = []
     seen: set[int] = set()
     while i not in stops and i not in known and i not in seen and g.targets[i]:
@@ -196,7 +233,9 @@ def _next_stop(g: Graph, i: int, stops: Mapping[int, object], known: dict[int, i
 
 
 def _stationary(rows: Sequence[Mapping[int, Fraction]], n: int) -> list[Weight]:
-    """The stationary vector of an irreducible chain, unscaled: rational where elimination is cheap, else in double precision."""
+    """The stationary vector of an irreducible chain, unscaled: rational where elimination is cheap,
+    else in double precision.
+    """
     exact = _eliminated(rows)
     if exact is not None:
         return list(exact)
@@ -209,8 +248,9 @@ def _stationary(rows: Sequence[Mapping[int, Fraction]], n: int) -> list[Weight]:
 
 
 def _eliminated(rows: Sequence[Mapping[int, Fraction]]) -> list[Fraction] | None:
-    """By sparse elimination without subtraction, the last state first (Grassmann, Taksar and Heyman, Oper. Res. 33 (1985) 1107,
-    doi:10.1287/opre.33.5.1107); None beyond ``MAX_WORK``."""
+    """By sparse elimination without subtraction, the last state first (Grassmann, Taksar and
+    Heyman, Oper. Res. 33 (1985) 1107, doi:10.1287/opre.33.5.1107); None beyond ``MAX_WORK``.
+    """
     p = [{j: x for j, x in row.items() if j != i} for i, row in enumerate(rows)]
     before: list[set[int]] = [set() for _ in rows]
     for i, row in enumerate(p):
@@ -236,7 +276,9 @@ def _eliminated(rows: Sequence[Mapping[int, Fraction]]) -> list[Fraction] | None
 
 
 def _spread(g: Graph, c: Sequence[int], flow: dict[int, Weight]) -> tuple[Weight, ...]:
-    """From the visits to the forks those to all states: what enters a state is the sum over those before it."""
+    """From the visits to the forks those to all states: what enters a state is the sum over those
+    before it.
+    """
     waiting = dict.fromkeys(c, 0)
     for i in c:
         for j in g.targets[i]:
@@ -255,7 +297,7 @@ def _spread(g: Graph, c: Sequence[int], flow: dict[int, Weight]) -> tuple[Weight
     return tuple(total[i] for i in c)
 
 
-# --- which class ------------------------------------------------------------------------------------------------------------------
+# --- which class ----------------------------------------------------------------------------------
 
 
 def _chances(g: Graph, final: Sequence[Sequence[int]]) -> list[Weight]:
@@ -279,9 +321,14 @@ def _chances(g: Graph, final: Sequence[Sequence[int]]) -> list[Weight]:
 
 
 def _absorbed(rows: list[dict[int, Fraction]], first: int, ends: int) -> list[Weight]:
-    """The chances of the ends n, n + 1, … from state ``first`` of a chain: as the visits to them when it starts anew from each."""
+    """The chances of the ends n, n + 1, … from state ``first`` of a chain: as the visits to them
+    when it starts anew from each.
+    """
     n = len(rows)
-    order = {first: 0, **{k: at for at, k in enumerate((k for k in range(n + ends) if k != first), start=1)}}
+    order = {
+        first: 0,
+        **{k: at for at, k in enumerate((k for k in range(n + ends) if k != first), start=1)},
+    }
     anew = [{first: ONE}] * ends
     renumbered: list[dict[int, Fraction]] = [{} for _ in order]
     for k, row in enumerate([*rows, *anew]):
@@ -303,7 +350,9 @@ def _reached(rows: list[dict[int, Fraction]]) -> list[dict[int, Fraction]]:
     return [row if k in met else {0: ONE} for k, row in enumerate(rows)]
 
 
-def _absorbed_in_doubles(rows: Sequence[Mapping[int, Fraction]], first: int, ends: int) -> list[Weight]:
+def _absorbed_in_doubles(
+    rows: Sequence[Mapping[int, Fraction]], first: int, ends: int
+) -> list[Weight]:
     n = len(rows)
     source = np.array([k for k, row in enumerate(rows) for _ in row], dtype=np.int64)
     target = np.array([j for row in rows for j in row], dtype=np.int64)
@@ -315,13 +364,21 @@ def _absorbed_in_doubles(rows: Sequence[Mapping[int, Fraction]], first: int, end
     return [chances.get(e, 0.0) for e in range(ends)]
 
 
-# --- averages ---------------------------------------------------------------------------------------------------------------------
+# --- averages -------------------------------------------------------------------------------------
 
 
-def average(g: Graph, c: Class, rate: Callable[[int], Weight] | None, firing: Callable[[int, int], Weight] | None) -> Weight:
-    """The mean per second, over a class, of a rate in each state and of what each firing (state, transition) brings.
+def average(
+    g: Graph,
+    c: Class,
+    rate: Callable[[int], Weight] | None,
+    firing: Callable[[int, int], Weight] | None,
+) -> Weight:
+    """The mean per second, over a class, of a rate in each state and of what each firing (state,
+    transition) brings.
 
-    A class in which nothing moves has the rate of its one state. ZeroTime where no time passes in the class."""
+    A class in which nothing moves has the rate of its one state. ZeroTime where no time passes in
+    the class.
+    """
     if g.after[c.states[0]].wait is None:
         return rate(c.states[0]) if rate is not None else ZERO
     time = length(g, c)
@@ -346,8 +403,10 @@ def length(g: Graph, c: Class) -> Weight:
 
 
 def lead(g: Graph) -> tuple[Fraction, Fraction | None] | None:
-    """When a course begins to repeat, and its period (None: it ends in a marking in which nothing happens any more). None where chance
-    decides what is met; ties whose outcomes lead to one and the same state decide nothing."""
+    """When a course begins to repeat, and its period (None: it ends in a marking in which nothing
+    happens any more). None where chance decides what is met; ties whose outcomes lead to one and
+    the same state decide nothing.
+    """
     seen: dict[int, Fraction] = {}
     time = ZERO
     i = _next_lasting(g, 0)
@@ -363,7 +422,9 @@ def lead(g: Graph) -> tuple[Fraction, Fraction | None] | None:
 
 
 def _next_lasting(g: Graph, i: int) -> int | None:
-    """The one state in which time passes that follows in zero time; None where there are several, or none."""
+    """The one state in which time passes that follows in zero time; None where there are several,
+    or none.
+    """
     found: set[int] = set()
     seen, work = {i}, [i]
     while work:
@@ -379,12 +440,16 @@ def _next_lasting(g: Graph, i: int) -> int | None:
 
 def growing(net: Net, state: State, most: int) -> SpnError:
     """The refusal where no end of states was found, naming the places that hold most tokens."""
-    full = sorted(((k, p) for p, k in zip(net.places, state.marking, strict=True) if k), key=lambda x: -x[0])[:3]
+    full = sorted(
+        ((k, p) for p, k in zip(net.places, state.marking, strict=True) if k), key=lambda x: -x[0]
+    )[:3]
     shown = ", ".join(f"{p.name}={k}" for k, p in full) or "(empty)"
     return make_error(
         AnalysisError,
         "E0671",
-        f"no schedule within {most:,} states: markings with remaining times do not repeat soon enough",
-        help="raise max_states, round the delays to a common unit, or simulate; a net whose tokens grow without end has no schedule",
+        f"no schedule within {most:,} states: markings with remaining times do not repeat soon "
+        "enough",
+        help="raise max_states, round the delays to a common unit, or simulate; a net whose "
+        "tokens grow without end has no schedule",
         notes=(f"one of the last markings: {shown}",),
     )

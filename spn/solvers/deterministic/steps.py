@@ -1,9 +1,12 @@
-"""The states of a net whose delays take finitely many values, and what follows each: the semantics in exact rational arithmetic.
+"""The states of a net whose delays take finitely many values, and what follows each: the semantics
+in exact rational arithmetic.
 
-A state is the marking with the remaining work of every clock, running or suspended. Clocks of one transition are exchangeable, so that they
-are kept sorted. Between two tangible states come settling ones, in which no time passes: immediates fire one by one, and then the clocks
-are brought in line. Every choice (of an immediate, of the winner of a tie, of a clock to stop, of a delay with several values) is a branch
-with its probability. What happens in which order is that of :mod:`spn.simulation.engines.reference`.
+A state is the marking with the remaining work of every clock, running or suspended. Clocks of one
+transition are exchangeable, so that they are kept sorted. Between two tangible states come settling
+ones, in which no time passes: immediates fire one by one, and then the clocks are brought in line.
+Every choice (of an immediate, of the winner of a tie, of a clock to stop, of a delay with several
+values) is a branch with its probability. What happens in which order is that of
+:mod:`spn.simulation.engines.reference`.
 """
 
 from __future__ import annotations
@@ -26,8 +29,9 @@ TANGIBLE, SETTLING, BEGINNING = 0, 1, 2
 
 
 class Clock(NamedTuple):
-    """``left``: of the latency while ``entering`` the links, else of the work. ``total``: the work drawn, where it still matters (before
-    the links are entered, and under memory `repeat`), else 0."""
+    """``left``: of the latency while ``entering`` the links, else of the work. ``total``: the work
+    drawn, where it still matters (before the links are entered, and under memory `repeat`), else 0.
+    """
 
     entering: bool
     left: Fraction
@@ -42,7 +46,9 @@ class Clocks(NamedTuple):
 
 
 class State(NamedTuple):
-    """``clocks`` in the order of the timed transitions; ``resets``: the transitions whose clocks end when all immediates have fired."""
+    """``clocks`` in the order of the timed transitions; ``resets``: the transitions whose clocks
+    end when all immediates have fired.
+    """
 
     kind: int
     marking: Marking
@@ -52,7 +58,9 @@ class State(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """Where a state goes with some probability; ``fired`` is the transition that fires on the way, None where only clocks change."""
+    """Where a state goes with some probability; ``fired`` is the transition that fires on the way,
+    None where only clocks change.
+    """
 
     chance: Fraction
     state: State
@@ -61,7 +69,9 @@ class Branch:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What follows a state: after ``wait`` (None: never), one of ``branches``. ``used``: the rate used on each link meanwhile."""
+    """What follows a state: after ``wait`` (None: never), one of ``branches``. ``used``: the rate
+    used on each link meanwhile.
+    """
 
     wait: Fraction | None
     branches: tuple[Branch, ...]
@@ -69,14 +79,18 @@ class Step:
 
 
 def likely(p: float) -> Fraction:
-    """The rational number of small denominator that a probability in double precision stands for, else the double itself."""
+    """The rational number of small denominator that a probability in double precision stands for,
+    else the double itself.
+    """
     near = Fraction(p).limit_denominator(MAX_DENOMINATOR)
     return near if float(near) == p else Fraction(p)
 
 
 class Steps:
-    """The steps of a net all of whose distributions have finitely many values; ``rounded`` tells whether some quantity was only known as a double
-    (a root, a logarithm), so that the arithmetic is exact for its decimal value."""
+    """The steps of a net all of whose distributions have finitely many values; ``rounded`` tells
+    whether some quantity was only known as a double (a root, a logarithm), so that the arithmetic
+    is exact for its decimal value.
+    """
 
     def __init__(self, net: Net) -> None:
         self.rules = semantics.rules(net)
@@ -88,13 +102,17 @@ class Steps:
         self._needed: dict[Marking, tuple[int, ...]] = {}
 
     def first(self) -> State:
-        """The state in which the initial marking has yet to settle; what fires then is not counted."""
-        return State(BEGINNING, initial_marking(self.rules.net), tuple(Clocks() for _ in self.timed))
+        """The state in which the initial marking has yet to settle; what fires then is not
+        counted.
+        """
+        return State(
+            BEGINNING, initial_marking(self.rules.net), tuple(Clocks() for _ in self.timed)
+        )
 
     def after(self, s: State) -> Step:
         return self._timed_step(s) if s.kind == TANGIBLE else self._settling_step(s)
 
-    # --- numbers -----------------------------------------------------------------------------------------------------------------
+    # --- numbers ----------------------------------------------------------------------------------
 
     def _rational(self, x: Exact) -> Fraction:
         if isinstance(x, Fraction):
@@ -117,15 +135,22 @@ class Steps:
         total = sum(p for p, _ in parts)
         return tuple((p / total, v) for p, v in parts)
 
-    # --- time passes -------------------------------------------------------------------------------------------------------------
+    # --- time passes ------------------------------------------------------------------------------
 
     def rates(self, s: State) -> tuple[list[Fraction], dict[str, Fraction]]:
-        """The rate at which each timed transition's working clocks run, and what is used on each link."""
+        """The rate at which each timed transition's working clocks run, and what is used on each
+        link.
+        """
         working = [sum(not c.entering for c in own.running) for own in s.clocks]
         speeds = [
-            self._rational(semantics.speed(self.rules, t, s.marking)) if n else ZERO for t, n in zip(self.timed, working, strict=True)
+            self._rational(semantics.speed(self.rules, t, s.marking)) if n else ZERO
+            for t, n in zip(self.timed, working, strict=True)
         ]
-        on = {t: n for t, n, v in zip(self.timed, working, speeds, strict=True) if n and v and self._transition(t).transfer is not None}
+        on = {
+            t: n
+            for t, n, v in zip(self.timed, working, speeds, strict=True)
+            if n and v and self._transition(t).transfer is not None
+        }
         used = {link.name: ZERO for link in self.rules.net.links}
         if not on:
             return speeds, used
@@ -140,11 +165,18 @@ class Steps:
 
     def _timed_step(self, s: State) -> Step:
         rates, used = self.rates(s)
-        waits = [w for own, rate in zip(s.clocks, rates, strict=True) for c in own.running if (w := _wait(c, rate)) is not None]
+        waits = [
+            w
+            for own, rate in zip(s.clocks, rates, strict=True)
+            for c in own.running
+            if (w := _wait(c, rate)) is not None
+        ]
         if not waits:
             return Step(None, (), used)
         wait = min(waits)
-        clocks = tuple(self._passed(own, rate, wait) for own, rate in zip(s.clocks, rates, strict=True))
+        clocks = tuple(
+            self._passed(own, rate, wait) for own, rate in zip(s.clocks, rates, strict=True)
+        )
         entering = any(c.entering and c.left == 0 for own in clocks for c in own.running)
         if entering:
             inside = tuple(self._entered(t, own) for t, own in zip(self.timed, clocks, strict=True))
@@ -154,36 +186,54 @@ class Steps:
     def _passed(self, own: Clocks, rate: Fraction, wait: Fraction) -> Clocks:
         if not own.running or not wait:
             return own
-        moved = (Clock(c.entering, c.left - (wait if c.entering else rate * wait), c.total) for c in own.running)
+        moved = (
+            Clock(c.entering, c.left - (wait if c.entering else rate * wait), c.total)
+            for c in own.running
+        )
         return Clocks(tuple(sorted(moved)), own.suspended)
 
     def _entered(self, t: int, own: Clocks) -> Clocks:
         """The transfers whose latency has passed are on their links."""
         keep = self._transition(t).memory is Memory.REPEAT
-        moved = (Clock(False, c.total, c.total if keep else ZERO) if c.entering and c.left == 0 else c for c in own.running)
+        moved = (
+            Clock(False, c.total, c.total if keep else ZERO) if c.entering and c.left == 0 else c
+            for c in own.running
+        )
         return Clocks(tuple(sorted(moved)), own.suspended)
 
-    def _expiries(self, m: Marking, clocks: tuple[Clocks, ...], rates: Sequence[Fraction]) -> Iterable[Branch]:
-        """One of the clocks with no work left fires: of the transitions the highest priority, then by weight."""
-        ready = [t for k, t in enumerate(self.timed) if rates[k] > 0 and any(not c.entering and c.left == 0 for c in clocks[k].running)]
+    def _expiries(
+        self, m: Marking, clocks: tuple[Clocks, ...], rates: Sequence[Fraction]
+    ) -> Iterable[Branch]:
+        """One of the clocks with no work left fires: of the transitions the highest priority, then
+        by weight.
+        """
+        ready = [
+            t
+            for k, t in enumerate(self.timed)
+            if rates[k] > 0 and any(not c.entering and c.left == 0 for c in clocks[k].running)
+        ]
         top = max(self._transition(t).priority for t in ready)
         best = [t for t in ready if self._transition(t).priority == top]
         weighted = [(t, ONE) for t in best]
         if len(best) > 1:
-            weighted = [(t, self._rational(w)) for t, w in semantics.positive_weights(self.rules, best, m)]
+            weighted = [
+                (t, self._rational(w)) for t, w in semantics.positive_weights(self.rules, best, m)
+            ]
         total = sum(w for _, w in weighted)
         for t, w in weighted:
             k, after = self.place[t], semantics.fire(self.rules, t, m)
             ended = Counter(c for c in clocks[k].running if not c.entering and c.left == 0)
             for c, n in ended.items():
                 own = Clocks(_without(clocks[k].running, c), clocks[k].suspended)
-                state = State(SETTLING, after, (*clocks[:k], own, *clocks[k + 1 :]), self._resets(t))
+                state = State(
+                    SETTLING, after, (*clocks[:k], own, *clocks[k + 1 :]), self._resets(t)
+                )
                 yield Branch(w / total * Fraction(n, ended.total()), state, t)
 
     def _resets(self, t: int) -> frozenset[int]:
         return frozenset(self.number[name] for name in self.rules.transitions[t].transition.resets)
 
-    # --- settling ----------------------------------------------------------------------------------------------------------------
+    # --- settling ---------------------------------------------------------------------------------
 
     def _settling_step(self, s: State) -> Step:
         choices = semantics.enabled_immediates(self.rules, s.marking)
@@ -193,7 +243,12 @@ class Steps:
         total = sum(w for _, w in weighted)
         found = []
         for t, w in weighted:
-            state = State(s.kind, semantics.fire(self.rules, t, s.marking), s.clocks, s.resets | self._resets(t))
+            state = State(
+                s.kind,
+                semantics.fire(self.rules, t, s.marking),
+                s.clocks,
+                s.resets | self._resets(t),
+            )
             found.append(Branch(w / total, state, t if s.kind == SETTLING else None))
         return Step(ZERO, tuple(found), {})
 
@@ -264,7 +319,9 @@ def _without(clocks: tuple[Clock, ...], c: Clock) -> tuple[Clock, ...]:
     return clocks[:i] + clocks[i + 1 :]
 
 
-def _spread(found: Mapping[Clocks, Fraction], step: Callable[[Clocks], Iterable[tuple[Fraction, Clocks]]]) -> dict[Clocks, Fraction]:
+def _spread(
+    found: Mapping[Clocks, Fraction], step: Callable[[Clocks], Iterable[tuple[Fraction, Clocks]]]
+) -> dict[Clocks, Fraction]:
     """One random change of each, the same outcomes merged."""
     after: dict[Clocks, Fraction] = {}
     for c, p in found.items():

@@ -1,4 +1,6 @@
-"""A schedule followed from the beginning: what has happened by a time, and when a condition is first met, with all chances exact."""
+"""A schedule followed from the beginning: what has happened by a time, and when a condition is
+first met, with all chances exact.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +31,9 @@ class Visit:
 
 
 def visits(g: Graph, goes_on: Callable[[int], bool] = lambda i: True) -> Iterator[Visit]:
-    """All visits in the order of time, those to one state at one time joined as far as they are met together; a state for which
-    ``goes_on`` is false is not followed."""
+    """All visits in the order of time, those to one state at one time joined as far as they are met
+    together; a state for which ``goes_on`` is false is not followed.
+    """
     chance = {(ZERO, 0): ONE}
     queue: list[tuple[Fraction, int]] = [(ZERO, 0)]
     done = 0
@@ -66,10 +69,15 @@ def at(g: Graph, time: Fraction, rate: Callable[[int], Fraction]) -> Fraction:
 
 
 def between(
-    g: Graph, start: Fraction, end: Fraction, rate: Callable[[int], Fraction] | None, firing: Callable[[int, int], Fraction] | None
+    g: Graph,
+    start: Fraction,
+    end: Fraction,
+    rate: Callable[[int], Fraction] | None,
+    firing: Callable[[int, int], Fraction] | None,
 ) -> Fraction:
-    """The mean of the integral of a rate over a time and of what the firings bring: those after ``start`` (from 0 on: at 0 as well) and
-    up to ``end``, both of its ends included."""
+    """The mean of the integral of a rate over a time and of what the firings bring: those after
+    ``start`` (from 0 on: at 0 as well) and up to ``end``, both of its ends included.
+    """
     total = ZERO
     for v in visits(g):
         if v.time > end:
@@ -78,7 +86,12 @@ def between(
         leaves = end if wait is None else v.time + wait
         if rate is not None and g.states[v.state].kind == TANGIBLE:
             total += v.chance * rate(v.state) * max(ZERO, min(leaves, end) - max(v.time, start))
-        if firing is not None and wait is not None and leaves <= end and (leaves > start or not start):
+        if (
+            firing is not None
+            and wait is not None
+            and leaves <= end
+            and (leaves > start or not start)
+        ):
             for b in g.after[v.state].branches:
                 if b.fired is not None:
                     total += v.chance * b.chance * firing(v.state, b.fired)
@@ -87,7 +100,9 @@ def between(
 
 @dataclass(frozen=True, slots=True)
 class Met:
-    """When a condition is first met: ``times`` with their chances, ascending, and the chance that it ``never`` is."""
+    """When a condition is first met: ``times`` with their chances, ascending, and the chance that
+    it ``never`` is.
+    """
 
     times: tuple[tuple[Fraction, Fraction], ...]
     never: Fraction
@@ -111,8 +126,10 @@ class Met:
 
 
 def first_met(g: Graph, holds: Sequence[bool], until: Fraction | None = None) -> Met:
-    """When a tangible state in which ``holds`` is entered first, up to ``until`` at least; ``complete`` is false where a chance of less
-    than 1e-18 was left out. TooLong where it takes too many states."""
+    """When a tangible state in which ``holds`` is entered first, up to ``until`` at least;
+    ``complete`` is false where a chance of less than 1e-18 was left out. TooLong where it takes too
+    many states.
+    """
     hopeful = _leading_to(g, holds)
     found: dict[Fraction, Fraction] = {}
     never, settled = ZERO, ZERO

@@ -1,9 +1,11 @@
-"""Schedules that repeat themselves while tokens gather: the same clocks again, in a marking with more tokens in places that nothing minds.
+"""Schedules that repeat themselves while tokens gather: the same clocks again, in a marking with
+more tokens in places that nothing minds.
 
-Where a course comes back to the same remaining times, with tokens added and none gone, the places that gained are taken to hold plenty for
-good, if no rule depends on how many there are: no arc but plain inputs and outputs, no capacity, and no expression that reads them (compare
-the coverability of R. M. Karp and R. E. Miller, J. Comput. Syst. Sci. 3 (1969) 147). The net with plenty there repeats itself, and the mean
-flow of tokens shows whether they gather indeed.
+Where a course comes back to the same remaining times, with tokens added and none gone, the places
+that gained are taken to hold plenty for good, if no rule depends on how many there are: no arc but
+plain inputs and outputs, no capacity, and no expression that reads them (compare the coverability
+of R. M. Karp and R. E. Miller, J. Comput. Syst. Sci. 3 (1969) 147). The net with plenty there
+repeats itself, and the mean flow of tokens shows whether they gather indeed.
 """
 
 from __future__ import annotations
@@ -28,8 +30,9 @@ class Growth:
 
 
 def gathering(net: Net, states: Sequence[State]) -> frozenset[int]:
-    """The places with more tokens in the last tangible state than in an earlier one with the same times left, none having fewer, if no rule
-    minds how many there are."""
+    """The places with more tokens in the last tangible state than in an earlier one with the same
+    times left, none having fewer, if no rule minds how many there are.
+    """
     lasting = [s for s in states if s.kind == TANGIBLE]
     for s in reversed(lasting[:-1]):
         gained = [b - a for a, b in zip(s.marking, lasting[-1].marking, strict=True)]
@@ -55,14 +58,26 @@ def repeatable_from(steps: Steps, path: Sequence[State]) -> tuple[int, int] | No
         budget.check()
         end = tangible[-1]
         places = gathering(r.net, [path[start], path[end]])
-        if places and all(max(s.marking) < PLENTY and activity(s) == activity(plenty(s, places)) for s in path[start:end]):
+        if places and all(
+            max(s.marking) < PLENTY and activity(s) == activity(plenty(s, places))
+            for s in path[start:end]
+        ):
             return start, end
     return None
 
 
 def _unminded(net: Net, places: set[str]) -> bool:
-    plain = all(a.kind in (ArcKind.INPUT, ArcKind.OUTPUT) for t in net.transitions for a in t.arcs if a.place in places)
-    return plain and not _reads(net) & places and all(p.capacity is None for p in net.places if p.name in places)
+    plain = all(
+        a.kind in (ArcKind.INPUT, ArcKind.OUTPUT)
+        for t in net.transitions
+        for a in t.arcs
+        if a.place in places
+    )
+    return (
+        plain
+        and not _reads(net) & places
+        and all(p.capacity is None for p in net.places if p.name in places)
+    )
 
 
 def plenty(s: State, places: frozenset[int]) -> State:
@@ -73,11 +88,17 @@ def plenty(s: State, places: frozenset[int]) -> State:
 
 def _reads(net: Net) -> frozenset[str]:
     """The places that an expression of a net reads."""
-    return frozenset(p for t in net.transitions for node in _expressions(t) for p in places_of(node))
+    return frozenset(
+        p for t in net.transitions for node in _expressions(t) for p in places_of(node)
+    )
 
 
 def _expressions(t: Transition) -> list[Node]:
-    found: list[Node] = [t.weight, *([t.guard] if t.guard is not None else []), *(a.multiplicity for a in t.arcs if _varies(a))]
+    found: list[Node] = [
+        t.weight,
+        *([t.guard] if t.guard is not None else []),
+        *(a.multiplicity for a in t.arcs if _varies(a)),
+    ]
     match t:
         case Timed(speed=speed, scale=scale, transfer=transfer):
             return [*found, speed, scale, *([transfer.share] if transfer is not None else [])]

@@ -77,7 +77,9 @@ class _Route:
 
     def arrival_time(self) -> Time:
         """Return the time to the first station, or to the barrier if there is none."""
-        return one_after_another([step.distribution for step in self.steps[: min(self.visits, default=None)]])
+        return one_after_another(
+            [step.distribution for step in self.steps[: min(self.visits, default=None)]]
+        )
 
     def tail_time(self) -> float:
         """Return the mean time from the last station to the barrier."""
@@ -105,29 +107,51 @@ class Contention:
         tokens = sorted(r.tokens for r in routes)
         conditions = {
             "the work there or a later delay is not constant": all(
-                isinstance(s.distribution, Deterministic) for r in routes for s in r.steps[r.visits[0] :]
+                isinstance(s.distribution, Deterministic)
+                for r in routes
+                for s in r.steps[r.visits[0] :]
             ),
-            "tokens bring different amounts of work": len({r.steps[r.visits[0]].distribution for r in routes}) == 1,
+            "tokens bring different amounts of work": len(
+                {r.steps[r.visits[0]].distribution for r in routes}
+            )
+            == 1,
             # Otherwise the last token to leave need not be the last to reach the barrier.
-            "tokens take different times from there to the barrier": len({r.tail_time() for r in routes}) == 1,
-            "a cap keeps a single transfer below the capacity": station.servers > 0 or station.token_rate == station.capacity,
-            "tokens pass more than one random delay before it": all(isinstance(r.arrival_time(), Distribution) for r in routes),
+            "tokens take different times from there to the barrier": len(
+                {r.tail_time() for r in routes}
+            )
+            == 1,
+            "a cap keeps a single transfer below the capacity": station.servers > 0
+            or station.token_rate == station.capacity,
+            "tokens pass more than one random delay before it": all(
+                isinstance(r.arrival_time(), Distribution) for r in routes
+            ),
             "tokens arrive by more than two different routes": len(routes) <= 2,
             f"more than {MAX_TOKENS} tokens queue there": sum(tokens) <= MAX_TOKENS,
-            f"both routes to it carry more than {MAX_MINORITY} tokens": sum(tokens[:-1]) <= MAX_MINORITY,
+            f"both routes to it carry more than {MAX_MINORITY} tokens": sum(tokens[:-1])
+            <= MAX_MINORITY,
         }
         return next((reason for reason, holds in conditions.items() if not holds), "")
 
     def needs_sojourn_time(self, reward: Primitive) -> bool:
         """Return whether a reward depends on how tokens divide between station and barrier."""
         branches = self.phase.branches
-        queues = [(branches[k].stages[r.steps[n].stage], branches[k].end) for r in self.routes for n in r.visits for k in r.branches]
+        queues = [
+            (branches[k].stages[r.steps[n].stage], branches[k].end)
+            for r in self.routes
+            for n in r.visits
+            for k in r.branches
+        ]
         match reward:
             case TimeAverage(value=expression):
                 weights = (linear_form(expression) or ({}, 0))[0]
-                return any(weights.get(stage.place, 0) != weights.get(barrier, 0) for stage, barrier in queues)
+                return any(
+                    weights.get(stage.place, 0) != weights.get(barrier, 0)
+                    for stage, barrier in queues
+                )
             case RunningClocks(transition=name):
-                return not self.station.servers and any(stage.transition == name for stage, _ in queues)
+                return not self.station.servers and any(
+                    stage.transition == name for stage, _ in queues
+                )
         return False
 
     def timing(self) -> Timing:
@@ -139,7 +163,9 @@ class Contention:
                     stages[k][step.stage] += step.distribution.mean()
         clocks = tuple(
             tuple(
-                self.times.mean(s.timed) if s.timed is not None and s.timed.transfer is None else seconds
+                self.times.mean(s.timed)
+                if s.timed is not None and s.timed.transfer is None
+                else seconds
                 for s, seconds in zip(branch.stages, row, strict=True)
             )
             for branch, row in zip(self.phase.branches, stages, strict=True)
@@ -149,7 +175,9 @@ class Contention:
 
     def _mean_length(self) -> tuple[float, float]:
         """Return the mean time until all tokens are at the barrier, and its absolute error."""
-        last_arrival, error = self.times.largest([(r.arrival_time(), r.tokens) for r in self.routes])
+        last_arrival, error = self.times.largest(
+            [(r.arrival_time(), r.tokens) for r in self.routes]
+        )
         routes = sorted(self.routes, key=lambda r: -r.tokens)
         first = routes[0]
         if not first.visits:
@@ -178,7 +206,11 @@ def find_contention(phase: Phase, times: Times) -> Contention | None:
         )
         groups.setdefault(steps, []).append(k)
     routes = [
-        _Route(branches=tuple(members), tokens=sum(phase.branches[k].tokens for k in members), steps=steps)
+        _Route(
+            branches=tuple(members),
+            tokens=sum(phase.branches[k].tokens for k in members),
+            steps=steps,
+        )
         for steps, members in groups.items()
     ]
     for link in dict.fromkeys(s for s in stations.values() if not s.servers):
@@ -191,16 +223,38 @@ def _find_stations(phase: Phase, times: Times) -> Iterator[tuple[str, Station]]:
     """Yield the name of each transition at which tokens can delay one another, with its station."""
     passing = _passing(phase)
     transfers = {link: sum(n for _, n, _ in users) for link, users in _users(phase).items()}
-    for t, place in ((s.timed, s.place) for b in phase.branches for s in b.stages if s.timed is not None):
+    for t, place in (
+        (s.timed, s.place) for b in phase.branches for s in b.stages if s.timed is not None
+    ):
         if t.transfer is not None and transfers[t.transfer.links[0]] > 1:
             (link,) = t.transfer.links
             capacity = float(times.capacities[link])
             rate = capacity if t.transfer.cap is None else min(capacity, float(t.transfer.cap))
             text = f"{t.name} shares link {link} with others"
-            yield t.name, Station(name=link, capacity=capacity, token_rate=rate, servers=0, transition=t, description=text)
+            yield (
+                t.name,
+                Station(
+                    name=link,
+                    capacity=capacity,
+                    token_rate=rate,
+                    servers=0,
+                    transition=t,
+                    description=text,
+                ),
+            )
         elif t.transfer is None and t.servers != INFINITE and t.servers < passing[place]:
             text = f"{t.name} has {t.servers} servers for {passing[place]} tokens"
-            yield t.name, Station(name=t.name, capacity=t.servers, token_rate=1.0, servers=t.servers, transition=t, description=text)
+            yield (
+                t.name,
+                Station(
+                    name=t.name,
+                    capacity=t.servers,
+                    token_rate=1.0,
+                    servers=t.servers,
+                    transition=t,
+                    description=text,
+                ),
+            )
 
 
 def _split_stage(stage: int, t: Timed, station: Station | None, times: Times) -> Iterator[_Step]:
@@ -213,17 +267,30 @@ def _split_stage(stage: int, t: Timed, station: Station | None, times: Times) ->
     if t.transfer is not None and t.transfer.latency:
         yield _Step(stage, Deterministic(value=t.transfer.latency))
     factor = work_factor(t)
-    yield _Step(stage, t.distribution if factor == 1 else Scaled(distribution=t.distribution, by=factor), station)
+    yield _Step(
+        stage,
+        t.distribution if factor == 1 else Scaled(distribution=t.distribution, by=factor),
+        station,
+    )
 
 
 def _replace_simultaneous_transfers(routes: Sequence[_Route], link: Station) -> list[_Route]:
     """Replace a link by a delay if all its transfers start together and have one constant size."""
     visits = [(r, n) for r in routes for n in r.visits if r.steps[n].station == link]
     prefix, *others = {tuple(s.distribution for s in r.steps[: n + 1]) for r, n in visits}
-    if others or any(n != r.visits[0] for r, n in visits) or not all(isinstance(distribution, Deterministic) for distribution in prefix):
+    if (
+        others
+        or any(n != r.visits[0] for r, n in visits)
+        or not all(isinstance(distribution, Deterministic) for distribution in prefix)
+    ):
         return list(routes)
-    delay = Deterministic(value=Fraction(link.batch_time(sum(r.tokens for r, _ in visits), prefix[-1].mean())))
-    return [replace(r, steps=tuple(_Step(s.stage, delay) if s.station == link else s for s in r.steps)) for r in routes]
+    delay = Deterministic(
+        value=Fraction(link.batch_time(sum(r.tokens for r, _ in visits), prefix[-1].mean()))
+    )
+    return [
+        replace(r, steps=tuple(_Step(s.stage, delay) if s.station == link else s for s in r.steps))
+        for r in routes
+    ]
 
 
 def unsupported_transfers(p: Phase) -> Iterator[tuple[Timed, str]]:
@@ -240,15 +307,23 @@ def unsupported_transfers(p: Phase) -> Iterator[tuple[Timed, str]]:
             elif not place:
                 yield t, f"{t.name} joins tokens over {link}, which it shares with other transfers"
             elif t.servers != INFINITE and t.servers < passing[place]:
-                yield t, f"{t.name} has {t.servers} servers for {passing[place]} tokens: transfers wait before their link"
+                yield (
+                    t,
+                    f"{t.name} has {t.servers} servers for {passing[place]} tokens: transfers "
+                    "wait before their link",
+                )
             elif len(kinds) > 1:
                 yield t, f"transfers over {link} have different shares, caps or speeds"
 
 
 def _users(p: Phase) -> dict[str, list[tuple[Timed, int, str]]]:
-    """The transfers of a phase over every link, with tokens and place, "" of a join. The last join has all links for itself."""
+    """The transfers of a phase over every link, with tokens and place, "" of a join. The last join
+    has all links for itself.
+    """
     found: dict[str, list[tuple[Timed, int, str]]] = {}
-    clocks = [(s.timed, b.tokens, s.place) for b in p.branches for s in b.stages] + [(j.timed, 1, "") for j in p.joins[:-1]]
+    clocks = [(s.timed, b.tokens, s.place) for b in p.branches for s in b.stages] + [
+        (j.timed, 1, "") for j in p.joins[:-1]
+    ]
     for t, tokens, place in clocks:
         for link in t.transfer.links if t is not None and t.transfer is not None else ():
             assert t is not None

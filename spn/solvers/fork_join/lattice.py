@@ -1,12 +1,17 @@
-"""The mean of the largest of independent times that are sums, or largest of others: times of series-parallel work.
+"""The mean of the largest of independent times that are sums, or largest of others: times of
+series-parallel work.
 
-Every distribution is spread over the multiples of a step h, each value over the two beside it so that its mean is kept. The chance of at most jh is
-then the average of the distribution function from jh to (j + 1)h, and sums are convolutions, by the fast Fourier transform. What is
-spread is larger in the convex order (Shaked and Shanthikumar 2007, Stochastic Orders, section 3.A, doi:10.1007/978-0-387-34675-5), and
-a largest of sums is convex in every distribution, so that the mean on a lattice is *never too small*, and falls as h is halved. Means at h, 2h, 4h
-and 8h are extrapolated by powers of h^2 (Romberg) as far as their differences shrink; twice the last difference is the error stated.
+Every distribution is spread over the multiples of a step h, each value over the two beside it so
+that its mean is kept. The chance of at most jh is then the average of the distribution function
+from jh to (j + 1)h, and sums are convolutions, by the fast Fourier transform. What is spread is
+larger in the convex order (Shaked and Shanthikumar 2007, Stochastic Orders, section 3.A,
+doi:10.1007/978-0-387-34675-5), and a largest of sums is convex in every distribution, so that the
+mean on a lattice is *never too small*, and falls as h is halved. Means at h, 2h, 4h and 8h are
+extrapolated by powers of h^2 (Romberg) as far as their differences shrink; twice the last
+difference is the error stated.
 
-h divides jumps and ends of the distributions where they have a common divisor that is not too small: then constants and discrete distributions are exact.
+h divides jumps and ends of the distributions where they have a common divisor that is not too
+small: then constants and discrete distributions are exact.
 """
 
 from __future__ import annotations
@@ -27,7 +32,8 @@ FIRST, LAST = 13, 18  # binary logarithms of the numbers of points
 ENOUGH = 1e-10  # relative error at which no more points are taken
 BEYOND = 1e-8  # chance of what is beyond the last point
 ROUNDING = 1e-13
-TRANSFORM = 1e-18  # error of a distribution function, for every point that a Fourier transform went over
+# error of a distribution function, for every point that a Fourier transform went over
+TRANSFORM = 1e-18
 NODES = 4
 
 
@@ -50,18 +56,24 @@ Time = Distribution | Sum | Largest
 
 
 def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, float]:
-    """The mean of the largest of ``n`` independent times of each kind, and an estimate of its absolute error; (inf, 0) where one of the
-    means is infinite."""
+    """The mean of the largest of ``n`` independent times of each kind, and an estimate of its
+    absolute error; (inf, 0) where one of the means is infinite.
+    """
     largest = Largest(parts=tuple(parts))
     distributions = tuple(_distributions(largest))
     if not all(math.isfinite(distribution.mean()) for distribution in distributions):
         return math.inf, 0.0
-    divisor = _divisor([x for distribution in distributions for x in _corners(distribution)] + list(_shifts(largest)))
+    divisor = _divisor(
+        [x for distribution in distributions for x in _corners(distribution)]
+        + list(_shifts(largest))
+    )
     top, many = _top(largest, divisor), _many(largest)
     best = math.nan, math.inf
     for bits in range(FIRST, LAST + 1):
         step, points = _grid(top, 1 << bits, divisor)
-        value, error = _extrapolated([_Lattice(step * 2**k, points >> k).mean(largest) for k in (3, 2, 1, 0)])
+        value, error = _extrapolated(
+            [_Lattice(step * 2**k, points >> k).mean(largest) for k in (3, 2, 1, 0)]
+        )
         error += ROUNDING * value + TRANSFORM * points * many * top
         best = min(best, (value, error), key=lambda found: found[1])
         if error <= ENOUGH * value:
@@ -70,7 +82,9 @@ def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, floa
 
 
 def _extrapolated(means: Sequence[float]) -> tuple[float, float]:
-    """The best column of Romberg's table of four means, by the last change in it, which twice is the error."""
+    """The best column of Romberg's table of four means, by the last change in it, which twice is
+    the error.
+    """
     column, best = list(means), (means[-1], math.inf)
     for order in range(1, 4):
         error = 2 * abs(column[-1] - column[-2])
@@ -111,7 +125,11 @@ def _corners(distribution: Distribution) -> Iterator[Exact]:
     for leaf in leaves(distribution):
         atoms = leaf.distribution.atoms()
         ends = leaf.distribution.quantile(np.array([0.0, 1.0])).tolist()
-        inner = [v for v, _ in atoms] if atoms is not None else [Fraction(repr(x)) for x in ends if math.isfinite(x)]
+        inner = (
+            [v for v, _ in atoms]
+            if atoms is not None
+            else [Fraction(repr(x)) for x in ends if math.isfinite(x)]
+        )
         yield from (leaf.shift + leaf.scale * x for x in inner)
 
 
@@ -120,12 +138,17 @@ def _divisor(corners: Sequence[Exact]) -> float:
     found = Fraction(0)
     for x in corners:
         y = x if isinstance(x, Fraction) else Fraction(repr(float(x)))
-        found = Fraction(math.gcd(found.numerator * y.denominator, y.numerator * found.denominator), found.denominator * y.denominator)
+        found = Fraction(
+            math.gcd(found.numerator * y.denominator, y.numerator * found.denominator),
+            found.denominator * y.denominator,
+        )
     return float(found)
 
 
 def _grid(top: float, points: int, divisor: float) -> tuple[float, int]:
-    """Step and number of points of a grid of about so many; eight steps divide the divisor, if that is long enough."""
+    """Step and number of points of a grid of about so many; eight steps divide the divisor, if that
+    is long enough.
+    """
     step = top / points
     if divisor >= 8 * step:
         step = divisor / (8 * math.ceil(divisor / (8 * step)))
@@ -185,7 +208,11 @@ class _Lattice:
     def _of(self, time: Time) -> tuple[Floats, float]:
         if time not in self._known:
             self._known[time] = (
-                self._sum(time) if isinstance(time, Sum) else self._largest(time) if isinstance(time, Largest) else self._distribution(time)
+                self._sum(time)
+                if isinstance(time, Sum)
+                else self._largest(time)
+                if isinstance(time, Largest)
+                else self._distribution(time)
             )
         return self._known[time]
 
@@ -199,10 +226,15 @@ class _Lattice:
         size = 1 << (2 * self.points - 1).bit_length()
         chances = [np.diff(self.below(part), prepend=0.0) for part in time.parts]
         whole = chances[0]
-        for chance in chances[1:]:  # one after another: what is beyond the points must not come round
-            whole = np.fft.irfft(np.fft.rfft(whole, size) * np.fft.rfft(chance, size), size)[: self.points]
+        # one after another: what is beyond the points must not come round
+        for chance in chances[1:]:
+            whole = np.fft.irfft(np.fft.rfft(whole, size) * np.fft.rfft(chance, size), size)[
+                : self.points
+            ]
         below = np.clip(np.cumsum(whole), 0.0, 1.0)
-        return self._later(below, float(time.shift)), float(time.shift) + math.fsum(self.mean(part) for part in time.parts)
+        return self._later(below, float(time.shift)), float(time.shift) + math.fsum(
+            self.mean(part) for part in time.parts
+        )
 
     def _later(self, below: Floats, shift: float) -> Floats:
         """The same a constant later, spread over the two points beside it."""
@@ -227,7 +259,9 @@ class _Lattice:
 
 
 def cell_averages(leaf: Leaf, step: float, points: int) -> Floats:
-    """The average of a distribution function over every cell from a point to the next. All in steps, so that widths do not round."""
+    """The average of a distribution function over every cell from a point to the next. All in
+    steps, so that widths do not round.
+    """
     cell = np.arange(points)
     scale, shift = float(leaf.scale), float(leaf.shift)
     atoms = leaf.distribution.atoms()
@@ -236,8 +270,12 @@ def cell_averages(leaf: Leaf, step: float, points: int) -> Floats:
         for v, p in atoms:
             found += p * np.clip(cell + 1 - (shift + scale * float(v)) / step, 0.0, 1.0)
         return found
-    first, last = ((shift + scale * float(x)) / step for x in leaf.distribution.quantile(np.array([0.0, 1.0])))
+    first, last = (
+        (shift + scale * float(x)) / step for x in leaf.distribution.quantile(np.array([0.0, 1.0]))
+    )
     a, b = np.clip(first - cell, 0.0, 1.0), np.clip(last - cell, 0.0, 1.0)
     x, w = np.polynomial.legendre.leggauss(NODES)
     at = (cell + (a + b) / 2)[:, None] + (b - a)[:, None] / 2 * x
-    return np.asarray(leaf.distribution.cdf((at * step - shift) / scale) @ w * (b - a) / 2 + (1.0 - b))
+    return np.asarray(
+        leaf.distribution.cdf((at * step - shift) / scale) @ w * (b - a) / 2 + (1.0 - b)
+    )

@@ -1,11 +1,14 @@
-"""When a station is empty at last that independent tokens come to, each with as much work as the others.
+"""When a station is empty at last that independent tokens come to, each with as much work as the
+others.
 
-A single server, or a link that all share, works whenever a token is there. So it is empty at t exactly if for every k the k-th token
-comes early enough for the work of all from it on: A_(k) <= t - (n - k + 1) s (the maximum over busy periods of Lindley 1952, Proc. Camb.
-Phil. Soc. 48, 277, doi:10.1017/S0305004100027638). With c servers in order and a constant time s each, A_(k) <= t - ceil((n - k + 1)/c) s.
-The chance that order statistics stay below such a boundary is found along it: how many tokens have come is a Markov chain, of a Poisson
-process given its total (Noe 1972, Ann. Math. Stat. 43, 58, doi:10.1214/aoms/1177692702). All terms are positive. What the service
-of any one token is does not matter, only that work is conserved.
+A single server, or a link that all share, works whenever a token is there. So it is empty at t
+exactly if for every k the k-th token comes early enough for the work of all from it on: A_(k) <= t
+- (n - k + 1) s (the maximum over busy periods of Lindley 1952, Proc. Camb. Phil. Soc. 48, 277,
+doi:10.1017/S0305004100027638). With c servers in order and a constant time s each, A_(k) <= t -
+ceil((n - k + 1)/c) s. The chance that order statistics stay below such a boundary is found along
+it: how many tokens have come is a Markov chain, of a Poisson process given its total (Noe 1972,
+Ann. Math. Stat. 43, 58, doi:10.1214/aoms/1177692702). All terms are positive. What the service of
+any one token is does not matter, only that work is conserved.
 """
 
 from __future__ import annotations
@@ -29,8 +32,10 @@ ROUNDING = 1e-13  # of chances
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Crowd:
-    """Tokens whose times of coming have the distribution functions ``distributions``, ``counts`` of each; the second kind is few. By t all are
-    through if ``needs[i][0]`` have come ``needs[i][1]`` before t, for all i, the longest times first."""
+    """Tokens whose times of coming have the distribution functions ``distributions``, ``counts`` of
+    each; the second kind is few. By t all are through if ``needs[i][0]`` have come ``needs[i][1]``
+    before t, for all i, the longest times first.
+    """
 
     distributions: tuple[Cdf, ...]
     counts: tuple[int, ...]
@@ -48,16 +53,23 @@ class Crowd:
     def _through(self, times: Floats) -> Floats:
         before = times[:, None] - np.array([w for _, w in self.needs])
         many = _came(self.distributions[0], before)
-        few = _came(self.distributions[1], before) if len(self.distributions) > 1 else np.ones(before.shape)
+        few = (
+            _came(self.distributions[1], before)
+            if len(self.distributions) > 1
+            else np.ones(before.shape)
+        )
         n, rest = self.counts[0], self.counts[1] if len(self.distributions) > 1 else 0
         first = 0
-        state = np.zeros((len(times), 1, rest + 1))  # chances of ``first`` + row tokens of the first kind, column of the second
+        # chances of ``first`` + row tokens of the first kind, column of the second
+        state = np.zeros((len(times), 1, rest + 1))
         state[:, 0, 0] = 1.0
         at, beside = np.zeros(len(times)), np.zeros(len(times))
         for (k, _), f, g in zip(self.needs, many.T, few.T, strict=True):
             state = _poisson(state, n * np.maximum(0.0, f - at), n - first + 1)
             if rest:
-                state = state @ _binomial(rest, np.divide(g - beside, 1 - beside, out=np.zeros(len(g)), where=beside < 1))
+                state = state @ _binomial(
+                    rest, np.divide(g - beside, 1 - beside, out=np.zeros(len(g)), where=beside < 1)
+                )
             at, beside = f, g
             have = first + np.arange(state.shape[1])[:, None] + np.arange(rest + 1)
             state = np.where(have >= k, state, 0.0)
@@ -104,7 +116,9 @@ def _stirling(n: int) -> float:
 
 
 def _binomial(n: int, p: Floats) -> Floats:
-    """Chances of y of n tokens from x of them, when each that is left comes with a chance; one matrix for every ``p``."""
+    """Chances of y of n tokens from x of them, when each that is left comes with a chance; one
+    matrix for every ``p``.
+    """
     made = np.zeros((len(p), n + 1, n + 1))
     row = np.ones((len(p), 1))
     for x in range(n, -1, -1):
@@ -117,10 +131,13 @@ def _binomial(n: int, p: Floats) -> Floats:
 
 
 def delayed(crowd: Crowd, points: Floats, size: float) -> tuple[float, float]:
-    """By how much later, on average, the last token is through than if it had met no other; and an estimate of the error, which is small
-    against ``size``. Between ascending ``points`` the times of coming are smooth, and what is beyond them is neglected.
+    """By how much later, on average, the last token is through than if it had met no other; and an
+    estimate of the error, which is small against ``size``. Between ascending ``points`` the times
+    of coming are smooth, and what is beyond them is neglected.
 
-    It falls faster than the chance that a single token is late, whose mean is best found alone (:mod:`spn.core.distributions.order_statistics`)."""
+    It falls faster than the chance that a single token is late, whose mean is best found alone
+    (:mod:`spn.core.distributions.order_statistics`).
+    """
     alone = crowd.needs[-1][1]
 
     def waits(t: Floats) -> Floats:
@@ -129,6 +146,12 @@ def delayed(crowd: Crowd, points: Floats, size: float) -> tuple[float, float]:
             met *= _came(distribution, t - alone) ** n
         return np.maximum(0.0, met - crowd.through(t))[None, :]
 
-    both = np.unique([*(points + alone), float(points[0]) + crowd.needs[0][1], float(points[-1]) + crowd.needs[0][1]])
+    both = np.unique(
+        [
+            *(points + alone),
+            float(points[0]) + crowd.needs[0][1],
+            float(points[-1]) + crowd.needs[0][1],
+        ]
+    )
     total, error = integrate(waits, both, ACCURATE, size)
     return float(total[0]), float(error[0]) + ROUNDING * size

@@ -20,8 +20,10 @@ from spn.structural.rounds import BEGINNING, Join, Path, Phase
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Timing:
-    """Mean times of one phase: ``stages``, how long a token stays in every stage of every branch, ``clocks``, how long a clock runs for it;
-    ``meets``, when the last token comes to every join; ``error`` of the sum of all."""
+    """Mean times of one phase: ``stages``, how long a token stays in every stage of every branch,
+    ``clocks``, how long a clock runs for it; ``meets``, when the last token comes to every join;
+    ``error`` of the sum of all.
+    """
 
     stages: tuple[tuple[float, ...], ...]
     clocks: tuple[tuple[float, ...], ...]
@@ -40,10 +42,14 @@ class Times:
         """The mean time of a clock, alone on its links; 0 of an immediate."""
         if t is None:
             return 0.0
-        return t.distribution.mean() * float(self._by(t)) + (float(t.transfer.latency) if t.transfer is not None else 0.0)
+        return t.distribution.mean() * float(self._by(t)) + (
+            float(t.transfer.latency) if t.transfer is not None else 0.0
+        )
 
     def distribution(self, stages: Sequence[Timed | None]) -> Time:
-        """The distribution of the time of clocks that run one after another, each alone on its links."""
+        """The distribution of the time of clocks that run one after another, each alone on its
+        links.
+        """
         distributions: list[Distribution] = []
         for t in (t for t in stages if t is not None):
             by = self._by(t)
@@ -52,7 +58,9 @@ class Times:
             if isinstance(t.distribution, Deterministic):
                 distributions.append(Deterministic(value=t.distribution.value * by))
             else:
-                distributions.append(t.distribution if by == 1 else Scaled(distribution=t.distribution, by=by))
+                distributions.append(
+                    t.distribution if by == 1 else Scaled(distribution=t.distribution, by=by)
+                )
         return one_after_another(distributions)
 
     def phase(self, p: Phase) -> Timing:
@@ -71,14 +79,20 @@ class Times:
         together: dict[Time, int] = {}
         for part, n in parts:
             together[part] = together.get(part, 0) + n
-        distributions = [(part, n) for part, n in together.items() if isinstance(part, Distribution)]
+        distributions = [
+            (part, n) for part, n in together.items() if isinstance(part, Distribution)
+        ]
         if len(distributions) == len(together):
             return expected_maximum(distributions)
         self.grids = True
         return mean_of_largest_time(list(together.items()))
 
-    def _meets(self, p: Phase, join: Join, meets: Sequence[float], stages: Sequence[Sequence[float]]) -> tuple[float, float]:
-        """When all tokens of a join are there, on average. The time of the join that they all go back to is added."""
+    def _meets(
+        self, p: Phase, join: Join, meets: Sequence[float], stages: Sequence[Sequence[float]]
+    ) -> tuple[float, float]:
+        """When all tokens of a join are there, on average. The time of the join that they all go
+        back to is added.
+        """
         began = self.fired(p, join.since, meets)
         if sum(p.branches[k].tokens for k in join.branches) == 1:
             return began + math.fsum(stages[join.branches[0]]), 0.0
@@ -99,7 +113,9 @@ class Times:
             return self.distribution([s.timed for s in b.stages]), b.tokens
         join = p.joins[path.join]
         clock = [] if join.timed is None else [self.distribution([join.timed])]
-        before, after = (Largest(parts=tuple(self._paths(p, side))) for side in (join.paths, path.onto))
+        before, after = (
+            Largest(parts=tuple(self._paths(p, side))) for side in (join.paths, path.onto)
+        )
         return Sum(parts=(before, *clock, after)), 1
 
     def _by(self, t: Timed) -> Exact:

@@ -1,9 +1,12 @@
-"""Fork and join: long-run values of nets that go through rounds, from the means of the largest of independent times, for any distributions.
+"""Fork and join: long-run values of nets that go through rounds, from the means of the largest of
+independent times, for any distributions.
 
-What nets these are, :mod:`spn.structural.rounds` says. The throughput of a barrier of n workers is one over the mean of the largest of n
-computations: no state space, whatever n is. Every value is linear in the mean times at which joins fire. Where single distributions meet, a
-quadrature gives these (:mod:`spn.core.distributions.order_statistics`), where sums of distributions do, or joins inside of joins, a grid (:mod:`spn.solvers.fork_join.lattice`).
-Shared links and servers are handled by :mod:`spn.solvers.fork_join.contention`.
+What nets these are, :mod:`spn.structural.rounds` says. The throughput of a barrier of n workers is
+one over the mean of the largest of n computations: no state space, whatever n is. Every value is
+linear in the mean times at which joins fire. Where single distributions meet, a quadrature gives
+these (:mod:`spn.core.distributions.order_statistics`), where sums of distributions do, or joins
+inside of joins, a grid (:mod:`spn.solvers.fork_join.lattice`). Shared links and servers are handled
+by :mod:`spn.solvers.fork_join.contention`.
 """
 
 from __future__ import annotations
@@ -17,7 +20,16 @@ from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, constant, places_of
-from spn.core.measure import FiringRate, LinkRate, Measure, Primitive, RunningClocks, TimeAverage, primitives, value
+from spn.core.measure import (
+    FiringRate,
+    LinkRate,
+    Measure,
+    Primitive,
+    RunningClocks,
+    TimeAverage,
+    primitives,
+    value,
+)
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed
 from spn.core.provenance import provenance
@@ -32,12 +44,16 @@ SAID = 1e-9  # from which the error is told
 
 
 def may(model: Model) -> list[Diagnostic]:
-    """All reasons why the net does not go through rounds of this kind, or a measure does not follow from them; empty where it applies."""
+    """All reasons why the net does not go through rounds of this kind, or a measure does not follow
+    from them; empty where it applies.
+    """
     found = rounds(model.net)
     phases = tuple(p for p in found if isinstance(p, Phase))
     if not phases:
         return [d for d in found if isinstance(d, Diagnostic)]
-    if transfers := {t.name: _unsupported(reason, t) for p in phases for t, reason in unsupported_transfers(p)}:
+    if transfers := {
+        t.name: _unsupported(reason, t) for p in phases for t, reason in unsupported_transfers(p)
+    }:
         return list(transfers.values())
     times = Times(model.net)
     contended = [c for p in phases if (c := find_contention(p, times)) is not None]
@@ -56,16 +72,24 @@ def has_contention(net: Net) -> bool:
 
 def _unsupported(reason: str, transition: Timed) -> Diagnostic:
     help = f"use another method; see `spn check --explain {CODE}`"
-    return Diagnostic(code=CODE, message=f"no exact round time: {reason}", span=transition.span, help=help)
+    return Diagnostic(
+        code=CODE, message=f"no exact round time: {reason}", span=transition.span, help=help
+    )
 
 
-def _check_measure(m: Measure, model: Model, phases: Sequence[Phase], contended: Sequence[Contention]) -> Iterator[Diagnostic]:
+def _check_measure(
+    m: Measure, model: Model, phases: Sequence[Phase], contended: Sequence[Contention]
+) -> Iterator[Diagnostic]:
     """Yield the reason why a measure does not follow from the means of a round, if any."""
     gates = {q.gate.transition for q in phases}
     for p in primitives(m.body, model.net):
         if any(c.needs_sojourn_time(p) for c in contended):
-            message = f"measure {m.name} depends on the time that tokens spend at a shared link or server"
-            help = "use --method auto, which simulates only the measures that have no exact solution"
+            message = (
+                f"measure {m.name} depends on the time that tokens spend at a shared link or server"
+            )
+            help = (
+                "use --method auto, which simulates only the measures that have no exact solution"
+            )
             yield Diagnostic(code=CODE, message=message, span=m.span, help=help)
             return
         match p:
@@ -77,7 +101,10 @@ def _check_measure(m: Measure, model: Model, phases: Sequence[Phase], contended:
                 pass
             case _:
                 message = f"measure {m.name} does not follow from the means of a round"
-                help = "ask for throughputs, utilisations, sojourn times and mean numbers of tokens; or use another method"
+                help = (
+                    "ask for throughputs, utilisations, sojourn times and mean numbers of "
+                    "tokens; or use another method"
+                )
                 yield Diagnostic(code=CODE, message=message, span=m.span, help=help)
                 return
 
@@ -87,7 +114,9 @@ def _check_measure(m: Measure, model: Model, phases: Sequence[Phase], contended:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Round:
-    """Sums over one cycle: seconds, token seconds of each place, firings and clock seconds of each transition, bytes over each link."""
+    """Sums over one cycle: seconds, token seconds of each place, firings and clock seconds of each
+    transition, bytes over each link.
+    """
 
     seconds: float
     error: float
@@ -98,9 +127,11 @@ class Round:
 
 
 def compute(model: Model, *, reason: str = "") -> Result:
-    """The long-run values of a net that goes through rounds of fork and join, exact but for a quadrature whose error is estimated.
+    """The long-run values of a net that goes through rounds of fork and join, exact but for a
+    quadrature whose error is estimated.
 
-    AnalysisError E0656, with all reasons, where the net or a measure is not of this kind."""
+    AnalysisError E0656, with all reasons, where the net or a measure is not of this kind.
+    """
     began = time.perf_counter()
     refused = may(model)
     if refused:
@@ -113,11 +144,16 @@ def compute(model: Model, *, reason: str = "") -> Result:
     error = done.error / done.seconds
     return Result(
         method=NAME,
-        reason=reason or "rounds of fork and join of independent times: means of the largest of them",
+        reason=reason
+        or "rounds of fork and join of independent times: means of the largest of them",
         measures=measures,
         residual=error,
         converged=error <= ACCURATE,
-        details={"solver": "grid" if times.grids else "quadrature", "phases": len(phases), "tokens": most_tokens(phases)},
+        details={
+            "solver": "grid" if times.grids else "quadrature",
+            "phases": len(phases),
+            "tokens": most_tokens(phases),
+        },
         notes=(f"estimated relative error {error:.1e}",) if error > SAID else (),
         seconds=time.perf_counter() - began,
         provenance=provenance(model, {"method": NAME}),
@@ -129,9 +165,18 @@ def answers(model: Model, done: Round, phases: Sequence[Phase]) -> dict[str, Est
     if not done.seconds > 0:
         span = next((t.span for t in model.net.transitions), None)
         help = "give one of the transitions in the round a delay above 0"
-        raise make_error(AnalysisError, "E0701", "a round of fork and join takes no time", span=span, help=help)
-    known = {p: _value(p, done, phases) for m in model.measures for p in primitives(m.body, model.net)}
-    return {m.name: Estimate(value=value(m.body, model.net, known), unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures}
+        raise make_error(
+            AnalysisError, "E0701", "a round of fork and join takes no time", span=span, help=help
+        )
+    known = {
+        p: _value(p, done, phases) for m in model.measures for p in primitives(m.body, model.net)
+    }
+    return {
+        m.name: Estimate(
+            value=value(m.body, model.net, known), unit=m.unit, unit_factor=float(m.unit_factor)
+        )
+        for m in model.measures
+    }
 
 
 def most_tokens(phases: Sequence[Phase]) -> int:
@@ -142,7 +187,9 @@ def most_tokens(phases: Sequence[Phase]) -> int:
 def summed(phases: Sequence[Phase], timings: Sequence[Timing], times: Times) -> Round:
     """The sums over a cycle of phases."""
     done = Round(
-        seconds=math.fsum(t.meets[-1] + times.mean(p.gate.timed) for p, t in zip(phases, timings, strict=True)),
+        seconds=math.fsum(
+            t.meets[-1] + times.mean(p.gate.timed) for p, t in zip(phases, timings, strict=True)
+        ),
         error=math.fsum(t.error for t in timings),
         tokens={},
         firings={},
@@ -185,7 +232,15 @@ def _value(p: Primitive, done: Round, phases: Sequence[Phase]) -> float:
         case TimeAverage(value=v):
             found = linear_form(v)
             assert found is not None
-            return math.fsum([float(found[1]), *(float(c) * done.tokens.get(q, 0.0) / done.seconds for q, c in found[0].items())])
+            return math.fsum(
+                [
+                    float(found[1]),
+                    *(
+                        float(c) * done.tokens.get(q, 0.0) / done.seconds
+                        for q, c in found[0].items()
+                    ),
+                ]
+            )
         case FiringRate(transition=t, value=v):
             if (fixed := constant(v)) is not None:
                 return float(fixed) * done.firings.get(t, 0.0) / done.seconds

@@ -1,4 +1,6 @@
-"""How far a vector is from the stationary one, computed from the rates alone and without cancellation."""
+"""How far a vector is from the stationary one, computed from the rates alone and without
+cancellation.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +16,11 @@ LEVELS = 6  # thresholds looked at, from the slowest up
 
 
 def imbalance(rates: Rates, pi: Floats, jumps: Jumps | None = None) -> float:
-    """Sum over states of |flow in - flow out|, relative to the total flow: 0 for the stationary vector.
+    """Sum over states of |flow in - flow out|, relative to the total flow: 0 for the stationary
+    vector.
 
-    nan where the vector holds a nan. ``jumps`` of the same chain make it faster."""
+    nan where the vector holds a nan. ``jumps`` of the same chain make it faster.
+    """
     if jumps is not None:
         return unbalance(jumps, pi * jumps.exits)
     flow = pi[rates.sources()] * rates.values
@@ -29,14 +33,18 @@ def imbalance(rates: Rates, pi: Floats, jumps: Jumps | None = None) -> float:
 def aggregate_imbalance(rates: Rates, pi: Floats) -> float:
     """The worst relative difference between flow into and out of an aggregate of states.
 
-    Aggregates are the strongly connected components under the rates above a threshold, for several thresholds: the groups among which a
-    stiff chain moves seldom. The flows across their borders are summed by themselves, so that an error in the weights of the groups shows
-    even where the global residual is drowned by the fast rates inside."""
+    Aggregates are the strongly connected components under the rates above a threshold, for several
+    thresholds: the groups among which a stiff chain moves seldom. The flows across their borders
+    are summed by themselves, so that an error in the weights of the groups shows even where the
+    global residual is drowned by the fast rates inside.
+    """
     return max((_border(rates, pi, label) for label in aggregates(rates)), default=0.0)
 
 
 def aggregates(rates: Rates) -> list[Ints]:
-    """Partitions of the states (labels), finest first: components under the rates above each of some thresholds; trivial ones left out."""
+    """Partitions of the states (labels), finest first: components under the rates above each of
+    some thresholds; trivial ones left out.
+    """
     if rates.n < 2 or len(rates.values) == 0:
         return []
     low, high = np.log10(rates.values.min()), np.log10(rates.values.max())

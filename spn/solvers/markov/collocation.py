@@ -1,4 +1,6 @@
-"""Gauss points on (0, 1) and the Lagrange polynomials through them: values, slopes and integrals."""
+"""Gauss points on (0, 1) and the Lagrange polynomials through them: values, slopes and
+integrals.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +17,12 @@ FINER = 6  # more points than polynomials, of the rule for integrals of their sl
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """``points`` (m) and ``weights`` (m) of the Gauss-Legendre rule on (0, 1); ``integrals`` (m, m): of each polynomial (columns) from 0 up
-    to each point; ``fine_points`` and ``fine_weights``: of a rule with more points; ``ends`` (m + 1): Chebyshev points, the ends 0 and 1
-    among them. ``basis`` (m, m) and ``slope`` (m - 1, m): the polynomials and their slopes in Legendre polynomials of 2 x - 1."""
+    """``points`` (m) and ``weights`` (m) of the Gauss-Legendre rule on (0, 1); ``integrals`` (m,
+    m): of each polynomial (columns) from 0 up to each point; ``fine_points`` and ``fine_weights``:
+    of a rule with more points; ``ends`` (m + 1): Chebyshev points, the ends 0 and 1 among them.
+    ``basis`` (m, m) and ``slope`` (m - 1, m): the polynomials and their slopes in Legendre
+    polynomials of 2 x - 1.
+    """
 
     points: Floats
     weights: Floats
@@ -38,8 +43,9 @@ class Rule:
         return np.asarray(legendre.legvander(2 * x - 1, len(self.slope) - 1) @ self.slope)
 
     def density(self, cumulated: Floats, h: float) -> Floats:
-        """The derivative at the points of a function given at ``ends``, stretched to a length ``h``: its integral is the difference of the
-        function at the two ends but for rounding."""
+        """The derivative at the points of a function given at ``ends``, stretched to a length
+        ``h``: its integral is the difference of the function at the two ends but for rounding.
+        """
         return np.asarray(self.differences @ (cumulated - cumulated[0]) / h)
 
 

@@ -15,9 +15,12 @@ ROUNDING = 2.3e-16
 
 
 def flow_matrix(rates: Rates, pinned: int) -> Any:
-    """I - P^T with the row of one state replaced by that of the identity (scipy CSC), P the jump probabilities.
+    """I - P^T with the row of one state replaced by that of the identity (scipy CSC), P the jump
+    probabilities.
 
-    Its solution for the unit vector of the pinned state is the flow through every state, relative to that through the pinned one."""
+    Its solution for the unit vector of the pinned state is the flow through every state, relative
+    to that through the pinned one.
+    """
     from scipy.sparse import csc_array
 
     exits = rates.exits()
@@ -31,11 +34,14 @@ def flow_matrix(rates: Rates, pinned: int) -> Any:
 
 
 def by_lu(rates: Rates, pinned: int = 0) -> Solved:
-    """Stationary probabilities of an irreducible chain by sparse LU with a minimum-degree ordering, refined.
+    """Stationary probabilities of an irreducible chain by sparse LU with a minimum-degree ordering,
+    refined.
 
-    The system is solved for the flows through the states, relative to that through a pinned one; if that proves improbable, again with
-    the most probable one pinned. The error stated is the last correction. Raises MemoryError where the factors do not fit, RuntimeError
-    where they are singular."""
+    The system is solved for the flows through the states, relative to that through a pinned one; if
+    that proves improbable, again with the most probable one pinned. The error stated is the last
+    correction. Raises MemoryError where the factors do not fit, RuntimeError where they are
+    singular.
+    """
     flow, error = _solve(rates, pinned)
     best = int(np.argmax(flow))
     if flow[best] > 1e4 * flow[pinned]:
@@ -45,13 +51,20 @@ def by_lu(rates: Rates, pinned: int = 0) -> Solved:
 
 
 def _solve(rates: Rates, pinned: int) -> tuple[Floats, float]:
-    """The flows, and the relative size of the correction that was left when it stopped shrinking."""
+    """The flows, and the relative size of the correction that was left when it stopped
+    shrinking.
+    """
     from scipy.sparse.linalg import splu
 
     matrix = flow_matrix(rates, pinned)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        lu = splu(matrix, permc_spec="MMD_AT_PLUS_A", diag_pivot_thresh=0.0, options={"SymmetricMode": True})
+        lu = splu(
+            matrix,
+            permc_spec="MMD_AT_PLUS_A",
+            diag_pivot_thresh=0.0,
+            options={"SymmetricMode": True},
+        )
     unit = np.zeros(rates.n)
     unit[pinned] = 1.0
     flow: Floats = lu.solve(unit)

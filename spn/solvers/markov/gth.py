@@ -1,7 +1,9 @@
-"""The algorithm of Grassmann, Taksar and Heyman: the stationary vector of a small irreducible chain without a subtraction.
+"""The algorithm of Grassmann, Taksar and Heyman: the stationary vector of a small irreducible chain
+without a subtraction.
 
-Every figure is a sum, product or quotient of positive numbers, so each probability is right to a relative error of about n times
-the rounding unit, however far apart the rates are (O'Cinneide, Numer. Math. 65 (1993) 109).
+Every figure is a sum, product or quotient of positive numbers, so each probability is right to a
+relative error of about n times the rounding unit, however far apart the rates are (O'Cinneide,
+Numer. Math. 65 (1993) 109).
 """
 
 from __future__ import annotations
@@ -27,7 +29,9 @@ def gth(rates: Rates) -> Floats:
 
 
 def _unfold(a: Floats) -> Floats:
-    """Probabilities one after the other, each from those before; rescaled on the way, so that nothing overflows."""
+    """Probabilities one after the other, each from those before; rescaled on the way, so that
+    nothing overflows.
+    """
     pi = np.zeros(len(a))
     pi[0] = 1.0
     for k in range(1, len(a)):

@@ -14,10 +14,12 @@ Narrow = NDArray[np.int32]
 
 @dataclass(frozen=True, slots=True)
 class Jumps:
-    """A chain without absorbing states: ``exits`` (n) are the total rates out of its states, ``columns`` the targets of ``rates`` as 32-bit
-    numbers, and ``starts``, ``sources``, ``values`` the rows of T, where T(i, j) = rate(j, i) / exit rate(j).
+    """A chain without absorbing states: ``exits`` (n) are the total rates out of its states,
+    ``columns`` the targets of ``rates`` as 32-bit numbers, and ``starts``, ``sources``, ``values``
+    the rows of T, where T(i, j) = rate(j, i) / exit rate(j).
 
-    The flows through the states (probability times exit rate) are the fixed vector of T."""
+    The flows through the states (probability times exit rate) are the fixed vector of T.
+    """
 
     rates: Rates
     columns: Narrow
@@ -38,7 +40,9 @@ class Jumps:
 
 @dataclass(frozen=True, slots=True)
 class Solved:
-    """Stationary probabilities, the estimated sum of their absolute errors (infinite where nothing useful came), and what was done."""
+    """Stationary probabilities, the estimated sum of their absolute errors (infinite where nothing
+    useful came), and what was done.
+    """
 
     pi: Floats
     error: float
@@ -53,7 +57,11 @@ def jumps_of(rates: Rates) -> Jumps:
     columns = rates.columns.astype(np.int32, copy=False)
     exits = np.empty(n)
     kernels.exit_rates(rates.starts, rates.values, exits)
-    starts, sources, values = np.zeros(n + 1, dtype=np.int64), np.empty(count, dtype=np.int32), np.empty(count)
+    starts, sources, values = (
+        np.zeros(n + 1, dtype=np.int64),
+        np.empty(count, dtype=np.int32),
+        np.empty(count),
+    )
     kernels.transpose_jumps(rates.starts, columns, rates.values, exits, starts, sources, values)
     return Jumps(rates, columns, exits, starts, sources, values)
 
@@ -64,7 +72,9 @@ def irreducible(jumps: Jumps) -> bool:
 
     queue, seen = np.empty(jumps.n, dtype=np.int32), np.empty(jumps.n, dtype=np.bool_)
     ways = ((jumps.rates.starts, jumps.columns), (jumps.starts, jumps.sources))
-    return all(kernels.reach(indptr, columns, 0, queue, seen)[0] == jumps.n for indptr, columns in ways)
+    return all(
+        kernels.reach(indptr, columns, 0, queue, seen)[0] == jumps.n for indptr, columns in ways
+    )
 
 
 def depth(jumps: Jumps) -> int:
@@ -76,7 +86,9 @@ def depth(jumps: Jumps) -> int:
 
 
 def breadth(jumps: Jumps) -> int:
-    """Levels of the same search along and against the rates: those of any one level cut the states before it from the ones behind."""
+    """Levels of the same search along and against the rates: those of any one level cut the states
+    before it from the ones behind.
+    """
     from spn.solvers.markov import kernels
 
     rows = np.diff(jumps.rates.starts), np.diff(jumps.starts)

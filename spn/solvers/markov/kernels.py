@@ -1,7 +1,9 @@
-"""Kernels of the sparse solvers of Markov chains: the transposed jump chain, sweeps, preconditioned IDR(2), elimination.
+"""Kernels of the sparse solvers of Markov chains: the transposed jump chain, sweeps, preconditioned
+IDR(2), elimination.
 
-Matrices are in compressed rows, columns ascending. T is the transposed jump matrix, T(i, j) = rate(j, i) / exit rate(j), without a
-diagonal; the flows x through the states (probability times exit rate) satisfy x = T x.
+Matrices are in compressed rows, columns ascending. T is the transposed jump matrix, T(i, j) =
+rate(j, i) / exit rate(j), without a diagonal; the flows x through the states (probability times
+exit rate) satisfy x = T x.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ Bools = NDArray[np.bool_]
 MIN_PIVOT = 1e-8
 
 
-# --- the chain ----------------------------------------------------------------------------------------------------------------
+# --- the chain ------------------------------------------------------------------------------------
 
 
 @kernel
@@ -36,8 +38,18 @@ def exit_rates(indptr: Ints, values: Floats, exits: Floats) -> None:
 
 
 @kernel
-def transpose_jumps(indptr: Ints, columns: Narrow, values: Floats, exits: Floats, starts: Ints, sources: Narrow, jumps: Floats) -> None:
-    """T from rates and exit rates: ``starts`` (n + 1, zeros on entry), ``sources`` and ``jumps`` are filled."""
+def transpose_jumps(
+    indptr: Ints,
+    columns: Narrow,
+    values: Floats,
+    exits: Floats,
+    starts: Ints,
+    sources: Narrow,
+    jumps: Floats,
+) -> None:
+    """T from rates and exit rates: ``starts`` (n + 1, zeros on entry), ``sources`` and ``jumps``
+    are filled.
+    """
     n = len(exits)
     for p in range(len(columns)):
         starts[columns[p] + 1] += 1
@@ -57,7 +69,9 @@ def transpose_jumps(indptr: Ints, columns: Narrow, values: Floats, exits: Floats
 
 @kernel
 def reach(indptr: Ints, columns: Narrow, start: int, queue: Narrow, seen: Bools) -> tuple[int, int]:
-    """Breadth-first search: how many vertices can be reached from ``start``, and in how many levels; ``seen`` marks them."""
+    """Breadth-first search: how many vertices can be reached from ``start``, and in how many
+    levels; ``seen`` marks them.
+    """
     seen[:] = False
     seen[start] = True
     queue[0] = start
@@ -90,12 +104,16 @@ def unbalance(starts: Ints, sources: Narrow, jumps: Floats, x: Floats) -> tuple[
     return error, total
 
 
-# --- sweeps -------------------------------------------------------------------------------------------------------------------
+# --- sweeps ---------------------------------------------------------------------------------------
 
 
 @kernel
-def sweep(starts: Ints, sources: Narrow, jumps: Floats, x: Floats, factor: float, backward: bool) -> None:
-    """One sweep of successive over-relaxation for x = T x in place, ``factor`` 1 being Gauss-Seidel. Flows stay non-negative."""
+def sweep(
+    starts: Ints, sources: Narrow, jumps: Floats, x: Floats, factor: float, backward: bool
+) -> None:
+    """One sweep of successive over-relaxation for x = T x in place, ``factor`` 1 being
+    Gauss-Seidel. Flows stay non-negative.
+    """
     n = len(x)
     for k in range(n):
         i = n - 1 - k if backward else k
@@ -106,8 +124,12 @@ def sweep(starts: Ints, sources: Narrow, jumps: Floats, x: Floats, factor: float
 
 
 @kernel
-def power_step(indptr: Ints, columns: Narrow, values: Floats, stay: Floats, pace: float, x: Floats, y: Floats) -> float:
-    """y := x (I + Q / pace) from the rates themselves, ``stay`` the diagonal of that matrix; returns the sum of |y - x|."""
+def power_step(
+    indptr: Ints, columns: Narrow, values: Floats, stay: Floats, pace: float, x: Floats, y: Floats
+) -> float:
+    """y := x (I + Q / pace) from the rates themselves, ``stay`` the diagonal of that matrix;
+    returns the sum of |y - x|.
+    """
     n = len(x)
     for i in range(n):
         y[i] = x[i] * stay[i]
@@ -135,11 +157,14 @@ def uniformise(
     after: Floats,
     spent: Floats,
 ) -> int:
-    """The sums of weight(k) x P^k into ``after`` and of beyond(k) x P^k into ``spent``; P has ``moves`` (transposed) and ``stay`` on its
-    diagonal. ``weights`` and ``beyond`` begin at k = ``first``; before, they are 0 and 1. x is used up.
+    """The sums of weight(k) x P^k into ``after`` and of beyond(k) x P^k into ``spent``; P has
+    ``moves`` (transposed) and ``stay`` on its diagonal. ``weights`` and ``beyond`` begin at k =
+    ``first``; before, they are 0 and 1. x is used up.
 
-    Returns the number of products. Where one changes x by so little that all to come could not change it by ``settled``, x is taken
-    for the rest (a product never changes x by more than the one before did)."""
+    Returns the number of products. Where one changes x by so little that all to come could not
+    change it by ``settled``, x is taken for the rest (a product never changes x by more than the
+    one before did).
+    """
     n = len(x)
     y = np.empty(n)
     last = first + len(weights) - 1
@@ -168,18 +193,29 @@ def uniformise(
     return last
 
 
-# --- IDR(2) with incomplete factors -------------------------------------------------------------------------------------------
-# A = I - T = L + I + U. The factors are (D + L) D^-1 (D + U), where the diagonal D makes the diagonal of the product that of A; no entry
-# but D is stored. On patterns without triangles, as those of most nets, this is ILU(0).
+# --- IDR(2) with incomplete factors ---------------------------------------------------------------
+# A = I - T = L + I + U. The factors are (D + L) D^-1 (D + U), where the diagonal D makes the
+# diagonal of the product that of A; no entry but D is stored. On patterns without triangles, as
+# those of most nets, this is ILU(0).
 
 
 @kernel
 def pivots(
-    indptr: Ints, columns: Narrow, values: Floats, exits: Floats, starts: Ints, sources: Narrow, jumps: Floats, d: Floats, split: Ints
+    indptr: Ints,
+    columns: Narrow,
+    values: Floats,
+    exits: Floats,
+    starts: Ints,
+    sources: Narrow,
+    jumps: Floats,
+    d: Floats,
+    split: Ints,
 ) -> None:
     """The diagonal D, and for each row of T where its entries above the diagonal begin.
 
-    d(i) = 1 - sum over k < i of P(i, k) T(i, k) / d(k), where P is the jump matrix: both rows are walked together."""
+    d(i) = 1 - sum over k < i of P(i, k) T(i, k) / d(k), where P is the jump matrix: both rows are
+    walked together.
+    """
     for i in range(len(d)):
         p, end = indptr[i], indptr[i + 1]
         q, last = starts[i], starts[i + 1]
@@ -206,7 +242,9 @@ def crossings(starts: Ints, sources: Narrow, split: Ints) -> None:
 
 
 @kernel
-def upper_solve(starts: Ints, sources: Narrow, jumps: Floats, split: Ints, d: Floats, y: Floats) -> None:
+def upper_solve(
+    starts: Ints, sources: Narrow, jumps: Floats, split: Ints, d: Floats, y: Floats
+) -> None:
     """y := (D + U)^-1 y."""
     for i in range(len(y) - 1, -1, -1):
         total = y[i]
@@ -217,7 +255,14 @@ def upper_solve(starts: Ints, sources: Narrow, jumps: Floats, split: Ints, d: Fl
 
 @kernel
 def lower_residual(
-    starts: Ints, sources: Narrow, jumps: Floats, split: Ints, d: Floats, right: Floats, x: Floats, r: Floats
+    starts: Ints,
+    sources: Narrow,
+    jumps: Floats,
+    split: Ints,
+    d: Floats,
+    right: Floats,
+    x: Floats,
+    r: Floats,
 ) -> tuple[float, float]:
     """r := (D + L)^-1 (right - A x); returns the sums of |right - A x| and of |x|."""
     error, total = 0.0, 0.0
@@ -238,11 +283,23 @@ def lower_residual(
 
 @kernel
 def split_product(
-    starts: Ints, sources: Narrow, jumps: Floats, split: Ints, d: Floats, v: Floats, z: Floats, w: Floats, out: Floats, shadow: Signs
+    starts: Ints,
+    sources: Narrow,
+    jumps: Floats,
+    split: Ints,
+    d: Floats,
+    v: Floats,
+    z: Floats,
+    w: Floats,
+    out: Floats,
+    shadow: Signs,
 ) -> tuple[float, float]:
-    """out := (D + L)^-1 A (D + U)^-1 v for the price of one product with A; returns its products with the two shadow vectors.
+    """out := (D + L)^-1 A (D + U)^-1 v for the price of one product with A; returns its products
+    with the two shadow vectors.
 
-    With z = (D + U)^-1 v it is z + (D + L)^-1 (v + (I - 2 D) z) (Eisenstat, SIAM J. Sci. Stat. Comput. 2 (1981) 1)."""
+    With z = (D + U)^-1 v it is z + (D + L)^-1 (v + (I - 2 D) z) (Eisenstat, SIAM J. Sci. Stat.
+    Comput. 2 (1981) 1).
+    """
     n = len(v)
     for i in range(n - 1, -1, -1):
         total = v[i]
@@ -262,7 +319,9 @@ def split_product(
 
 
 @summing
-def first_direction(omega: float, a: float, b: float, r: Floats, g0: Floats, g1: Floats, u0: Floats, u1: Floats) -> None:
+def first_direction(
+    omega: float, a: float, b: float, r: Floats, g0: Floats, g1: Floats, u0: Floats, u1: Floats
+) -> None:
     for i in range(len(r)):
         u0[i] = omega * (r[i] - a * g0[i] - b * g1[i]) + a * u0[i] + b * u1[i]
 
@@ -286,8 +345,12 @@ def first_step(beta: float, g: Floats, u: Floats, r: Floats, y: Floats) -> float
 
 
 @summing
-def second_step(alpha: float, beta: float, g0: Floats, u0: Floats, g1: Floats, u1: Floats, r: Floats, y: Floats) -> float:
-    """The same for the second direction, made biorthogonal to the first shadow vector on the way."""
+def second_step(
+    alpha: float, beta: float, g0: Floats, u0: Floats, g1: Floats, u1: Floats, r: Floats, y: Floats
+) -> float:
+    """The same for the second direction, made biorthogonal to the first shadow vector on the
+    way.
+    """
     total = 0.0
     for i in range(len(r)):
         g, u = g1[i] - alpha * g0[i], u1[i] - alpha * u0[i]
@@ -310,7 +373,9 @@ def both_products(t: Floats, r: Floats) -> tuple[float, float]:
 
 
 @summing
-def minimal_step(omega: float, t: Floats, r: Floats, y: Floats, shadow: Signs) -> tuple[float, float, float]:
+def minimal_step(
+    omega: float, t: Floats, r: Floats, y: Floats, shadow: Signs
+) -> tuple[float, float, float]:
     """y += omega r, r -= omega t; returns r.r and the products of r with the two shadow vectors."""
     own, first, second = 0.0, 0.0, 0.0
     for i in range(len(r)):
@@ -326,12 +391,24 @@ def minimal_step(omega: float, t: Floats, r: Floats, y: Floats, shadow: Signs) -
 
 @kernel
 def idr(
-    starts: Ints, sources: Narrow, jumps: Floats, split: Ints, d: Floats, r: Floats, y: Floats, shadow: Signs, goal: float, most: int
+    starts: Ints,
+    sources: Narrow,
+    jumps: Floats,
+    split: Ints,
+    d: Floats,
+    r: Floats,
+    y: Floats,
+    shadow: Signs,
+    goal: float,
+    most: int,
 ) -> tuple[int, float]:
-    """IDR(2), biorthogonal variant, for (D + L)^-1 A (D + U)^-1 y = r: on entry ``y`` is 0 and ``r`` the right side, then the residual.
+    """IDR(2), biorthogonal variant, for (D + L)^-1 A (D + U)^-1 y = r: on entry ``y`` is 0 and
+    ``r`` the right side, then the residual.
 
-    ``shadow`` (2, n) holds random signs. Returns (products, norm of r); stops at the norm ``goal``, at ``most`` products, or where it
-    breaks down. van Gijzen and Sonneveld, ACM Trans. Math. Softw. 38 (2011) 5."""
+    ``shadow`` (2, n) holds random signs. Returns (products, norm of r); stops at the norm ``goal``,
+    at ``most`` products, or where it breaks down. van Gijzen and Sonneveld, ACM Trans. Math. Softw.
+    38 (2011) 5.
+    """
     n = len(r)
     g0, g1, u0, u1 = np.zeros(n), np.zeros(n), np.zeros(n), np.zeros(n)
     z, w, t = np.empty(n), np.empty(n), np.empty(n)
@@ -375,14 +452,17 @@ def idr(
     return count, norm
 
 
-# --- elimination --------------------------------------------------------------------------------------------------------------
+# --- elimination ----------------------------------------------------------------------------------
 
 
 @kernel
 def elimination_tree(indptr: Ints, columns: Ints, parent: Ints, size: Ints) -> None:
-    """For a symmetric pattern: the elimination tree (-1 at roots), and how many later states each state meets when it is eliminated.
+    """For a symmetric pattern: the elimination tree (-1 at roots), and how many later states each
+    state meets when it is eliminated.
 
-    Davis, Direct Methods for Sparse Linear Systems (2006), section 4.1; the sizes by walking the row subtrees."""
+    Davis, Direct Methods for Sparse Linear Systems (2006), section 4.1; the sizes by walking the
+    row subtrees.
+    """
     n = len(indptr) - 1
     ancestor = np.full(n, -1, dtype=np.int64)
     for i in range(n):
@@ -408,12 +488,23 @@ def elimination_tree(indptr: Ints, columns: Ints, parent: Ints, size: Ints) -> N
 
 @kernel
 def reduce_states(
-    indptr: Ints, columns: Ints, values: Floats, parent: Ints, start: Ints, later: Ints, lower: Floats, upper: Floats, pi: Floats
+    indptr: Ints,
+    columns: Ints,
+    values: Floats,
+    parent: Ints,
+    start: Ints,
+    later: Ints,
+    lower: Floats,
+    upper: Floats,
+    pi: Floats,
 ) -> bool:
-    """Stationary vector by eliminating states in their order without subtraction, on a symmetric pattern with explicit zeros.
+    """Stationary vector by eliminating states in their order without subtraction, on a symmetric
+    pattern with explicit zeros.
 
-    ``start`` are the offsets of each state's list of later states in ``later``, ``lower`` (rates into the state, over its exit rate) and
-    ``upper`` (rates out of it), all of them filled here. Returns False where a state has no way out (underflow)."""
+    ``start`` are the offsets of each state's list of later states in ``later``, ``lower`` (rates
+    into the state, over its exit rate) and ``upper`` (rates out of it), all of them filled here.
+    Returns False where a state has no way out (underflow).
+    """
     n = len(indptr) - 1
     filled = start[:n].copy()
     exits = np.zeros(n)
@@ -448,7 +539,8 @@ def reduce_states(
                 length -= 1
                 top -= 1
                 stack[top] = path[length]
-        for t in range(top, n):  # earlier states that i leads to, each before those it leads to itself
+        # earlier states that i leads to, each before those it leads to itself
+        for t in range(top, n):
             k = stack[t]
             factor = w[k] / exits[k]
             w[k] = 0.0
@@ -479,10 +571,14 @@ def reduce_states(
 
 
 @kernel
-def reduced_solve(start: Ints, later: Ints, lower: Floats, upper: Floats, exits: Floats, b: Floats) -> None:
-    """b := x with x (D - A) = b, D the exit rates, from the lists of :func:`reduce_states` and what its states leave by (``exits``).
+def reduced_solve(
+    start: Ints, later: Ints, lower: Floats, upper: Floats, exits: Floats, b: Floats
+) -> None:
+    """b := x with x (D - A) = b, D the exit rates, from the lists of :func:`reduce_states` and what
+    its states leave by (``exits``).
 
-    The last state is a sink: it takes part in the exit rates alone."""
+    The last state is a sink: it takes part in the exit rates alone.
+    """
     sink = len(b) - 1
     for k in range(sink):
         share = b[k] / exits[k]

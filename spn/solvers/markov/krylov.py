@@ -1,12 +1,16 @@
-"""Stationary vectors of large chains by IDR(2), in stages that measure how far the residual is from the error.
+"""Stationary vectors of large chains by IDR(2), in stages that measure how far the residual is from
+the error.
 
-The unknowns are the flows through the states (probability times exit rate), so that the equations of a stiff chain are of one size. The
-system A x = 0 with A = I - T is left singular: started from a positive vector the residual lies in the range of A, where a Krylov method
-works as it does on a regular system (Freund and Hochbruck, Numer. Linear Algebra Appl. 1 (1994) 403), and no state has to be
-guessed to be probable. Incomplete factors on both sides cost one diagonal (:mod:`spn.solvers.markov.kernels`).
+The unknowns are the flows through the states (probability times exit rate), so that the equations
+of a stiff chain are of one size. The system A x = 0 with A = I - T is left singular: started from a
+positive vector the residual lies in the range of A, where a Krylov method works as it does on a
+regular system (Freund and Hochbruck, Numer. Linear Algebra Appl. 1 (1994) 403), and no state has to
+be guessed to be probable. Incomplete factors on both sides cost one diagonal
+(:mod:`spn.solvers.markov.kernels`).
 
-Each stage solves A y = -A x for the correction y of the vector so far. The size of y over the residual before it is how many times the
-error exceeds the residual, at least in that direction: the largest such ratio times the last residual is the error stated.
+Each stage solves A y = -A x for the correction y of the vector so far. The size of y over the
+residual before it is how many times the error exceeds the residual, at least in that direction: the
+largest such ratio times the last residual is the error stated.
 """
 
 from __future__ import annotations
@@ -23,11 +27,13 @@ from spn.statespace.space import Floats, Ints
 SWEEPS = 5  # of Gauss-Seidel in each direction, to begin with
 STAGES = 8
 SEED = 1  # of the shadow vectors, so that a chain is solved the same way every time
-STAGE = 1e-6  # how far a stage brings the residual down, where nothing is known yet of the error behind it
+# how far a stage brings the residual down, where nothing is known yet of the error behind it
+STAGE = 1e-6
 PRODUCTS = 600  # of a stage at most
 PROGRESS = 0.2  # a stage that leaves more of the residual than this is the last
 GOAL = 0.1  # of the tolerance
-RELAXED = 0.9  # of the pivots: over-relaxed factors took 10 to 20 % fewer products on all chains tried
+# of the pivots: over-relaxed factors took 10 to 20 % fewer products on all chains tried
+RELAXED = 0.9
 FLOOR = 3e-16  # relative residual that rounding allows
 
 
@@ -48,7 +54,15 @@ def system(jumps: Jumps) -> System:
     from spn.solvers.markov import kernels
 
     pivots, split = np.empty(jumps.n), np.empty(jumps.n, dtype=np.int64)
-    kernels.pivots(jumps.rates.starts, jumps.columns, jumps.rates.values, jumps.exits, *jumps.rows, pivots, split)
+    kernels.pivots(
+        jumps.rates.starts,
+        jumps.columns,
+        jumps.rates.values,
+        jumps.exits,
+        *jumps.rows,
+        pivots,
+        split,
+    )
     pivots *= RELAXED
     return System(jumps, pivots, split)
 
@@ -60,7 +74,9 @@ def signs(n: int, rng: np.random.Generator) -> np.ndarray[tuple[int, int], np.dt
 
 
 def symmetric_sweeps(jumps: Jumps, flow: Floats, count: int) -> None:
-    """Gauss-Seidel in both directions, in place: one direction alone may never converge on a ring."""
+    """Gauss-Seidel in both directions, in place: one direction alone may never converge on a
+    ring.
+    """
     from spn.solvers.markov import kernels
 
     for _ in range(count):
@@ -70,7 +86,9 @@ def symmetric_sweeps(jumps: Jumps, flow: Floats, count: int) -> None:
 
 
 def by_idr(jumps: Jumps, tolerance: float) -> Solved:
-    """Stationary probabilities of an irreducible chain; the error stated is infinite where nothing useful came."""
+    """Stationary probabilities of an irreducible chain; the error stated is infinite where nothing
+    useful came.
+    """
     flow = np.ones(jumps.n)
     symmetric_sweeps(jumps, flow, SWEEPS)
     if unbalance(jumps, flow) > FLOOR:
@@ -87,8 +105,12 @@ def by_idr(jumps: Jumps, tolerance: float) -> Solved:
     return Solved(normalised(jumps, flow), max(error, negative), f"{products} products")
 
 
-def two_attempts(sys: System, right: Floats, x: Floats, tolerance: float, centre: Floats | None = None) -> tuple[Floats, float, int]:
-    """:func:`refine` with over-relaxed factors, and where they fail, as they may on stiff chains, with plain ones."""
+def two_attempts(
+    sys: System, right: Floats, x: Floats, tolerance: float, centre: Floats | None = None
+) -> tuple[Floats, float, int]:
+    """:func:`refine` with over-relaxed factors, and where they fail, as they may on stiff chains,
+    with plain ones.
+    """
     found, error, products = refine(sys, right, x, tolerance, centre)
     if error <= tolerance:
         return found, error, products
@@ -97,11 +119,16 @@ def two_attempts(sys: System, right: Floats, x: Floats, tolerance: float, centre
     return (found, error, products + more) if error < least else (other, least, products + more)
 
 
-def refine(sys: System, right: Floats, x: Floats, tolerance: float, centre: Floats | None = None) -> tuple[Floats, float, int]:
-    """x improved in stages until A x = ``right`` to ``tolerance``; (x, estimated sum of errors over the sum of |x|, products).
+def refine(
+    sys: System, right: Floats, x: Floats, tolerance: float, centre: Floats | None = None
+) -> tuple[Floats, float, int]:
+    """x improved in stages until A x = ``right`` to ``tolerance``; (x, estimated sum of errors over
+    the sum of |x|, products).
 
-    ``right`` must lie in the range of A. Where A is the transpose, whose null vector is constant, ``centre`` are the weights for which x
-    shall have the mean 0: else the constant part may grow so large that it takes the digits of the rest."""
+    ``right`` must lie in the range of A. Where A is the transpose, whose null vector is constant,
+    ``centre`` are the weights for which x shall have the mean 0: else the constant part may grow so
+    large that it takes the digits of the rest.
+    """
     from spn.solvers.markov import kernels
 
     rng = np.random.default_rng(SEED)
@@ -111,7 +138,14 @@ def refine(sys: System, right: Floats, x: Floats, tolerance: float, centre: Floa
     for _ in range(STAGES):
         budget.check()
         y[:] = 0.0
-        done, _ = kernels.idr(*sys.rows, r, y, signs(len(x), rng), _aim(before, worst, tolerance) * math.sqrt(r @ r), PRODUCTS)
+        done, _ = kernels.idr(
+            *sys.rows,
+            r,
+            y,
+            signs(len(x), rng),
+            _aim(before, worst, tolerance) * math.sqrt(r @ r),
+            PRODUCTS,
+        )
         products += done
         kernels.upper_solve(*sys.rows, y)
         better = x + y
@@ -132,7 +166,9 @@ def refine(sys: System, right: Floats, x: Floats, tolerance: float, centre: Floa
 
 
 def _aim(before: float, worst: float, tolerance: float) -> float:
-    """How far the next stage should reduce the residual: far enough for the error known, with a margin; not below rounding."""
+    """How far the next stage should reduce the residual: far enough for the error known, with a
+    margin; not below rounding.
+    """
     if worst == 0.0:
         return STAGE
     return max(0.2 * GOAL * tolerance / (worst * before), FLOOR / before, 1e-9)

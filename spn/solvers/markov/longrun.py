@@ -1,4 +1,6 @@
-"""Long-run behaviour of any finite chain: its recurrent classes, the probability of ending in each, and the stationary vector inside."""
+"""Long-run behaviour of any finite chain: its recurrent classes, the probability of ending in each,
+and the stationary vector inside.
+"""
 
 from __future__ import annotations
 
@@ -9,14 +11,23 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.solvers.markov.jumps import irreducible, jumps_of
-from spn.solvers.markov.stationary import ELIMINATIONS, QUICK, TOLERANCE, Stationary, fits, stationary
+from spn.solvers.markov.stationary import (
+    ELIMINATIONS,
+    QUICK,
+    TOLERANCE,
+    Stationary,
+    fits,
+    stationary,
+)
 from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Class:
-    """A recurrent class: its ``states``, ascending; the ``probability`` of ending in it; the ``solution`` over its states."""
+    """A recurrent class: its ``states``, ascending; the ``probability`` of ending in it; the
+    ``solution`` over its states.
+    """
 
     states: Ints
     probability: float
@@ -25,8 +36,10 @@ class Class:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LongRun:
-    """``pi`` (n): the long-run fraction of time in each state from the initial distribution. ``residual`` is the
-    worst of all systems solved, ``error`` the estimated sum of the errors of ``pi``; ``reasons`` say why each was solved as it was."""
+    """``pi`` (n): the long-run fraction of time in each state from the initial distribution.
+    ``residual`` is the worst of all systems solved, ``error`` the estimated sum of the errors of
+    ``pi``; ``reasons`` say why each was solved as it was.
+    """
 
     pi: Floats
     classes: tuple[Class, ...]
@@ -43,9 +56,12 @@ MAX_SPREAD = 1e-12  # of the slower pace to the fastest rate
 ABSORBED = Stationary(pi=np.ones(1), residual=0.0, converged=True, method="absorbing state")
 
 
-def long_run(rates: Rates, initial: Floats, tolerance: float = TOLERANCE, *, solver: str = "auto") -> LongRun:
-    """The long-run distribution of a chain from ``initial`` (n), all states reachable from it. Each class is solved on its own, by
-    ``solver`` (:func:`spn.solvers.markov.stationary.stationary`)."""
+def long_run(
+    rates: Rates, initial: Floats, tolerance: float = TOLERANCE, *, solver: str = "auto"
+) -> LongRun:
+    """The long-run distribution of a chain from ``initial`` (n), all states reachable from it. Each
+    class is solved on its own, by ``solver`` (:func:`spn.solvers.markov.stationary.stationary`).
+    """
     if rates.n > QUICK and fits(rates, 12):
         jumps = jumps_of(rates)
         if irreducible(jumps):
@@ -53,25 +69,45 @@ def long_run(rates: Rates, initial: Floats, tolerance: float = TOLERANCE, *, sol
         del jumps
     count, label = strong_components(rates.indptr, rates.columns)
     groups = members(count, label)
-    final = [g for g, is_closed in zip(groups, closed(count, label, rates.sources(), rates.columns), strict=True) if is_closed]
+    final = [
+        g
+        for g, is_closed in zip(
+            groups, closed(count, label, rates.sources(), rates.columns), strict=True
+        )
+        if is_closed
+    ]
     final.sort(key=lambda g: int(g[0]))
     reaching = absorption(rates, initial, final, tolerance) if len(final) > 1 else None
     chances = np.ones(1) if reaching is None else reaching.pi
-    solved = [ABSORBED if len(g) == 1 else stationary(restrict(rates, g), tolerance, solver=solver) for g in final]
-    classes = [Class(states=g, probability=float(p), solution=s) for g, p, s in zip(final, chances.tolist(), solved, strict=True)]
+    solved = [
+        ABSORBED if len(g) == 1 else stationary(restrict(rates, g), tolerance, solver=solver)
+        for g in final
+    ]
+    classes = [
+        Class(states=g, probability=float(p), solution=s)
+        for g, p, s in zip(final, chances.tolist(), solved, strict=True)
+    ]
     pi = np.zeros(rates.n)
     for c in classes:
         pi[c.states] = c.probability * c.solution.pi
     own = math.fsum(c.probability * c.solution.error for c in classes)
-    return _joined(pi, tuple(classes), [*solved, *([reaching] if reaching is not None else [])], own)
+    return _joined(
+        pi, tuple(classes), [*solved, *([reaching] if reaching is not None else [])], own
+    )
 
 
 def _whole(rates: Rates, s: Stationary) -> LongRun:
-    return _joined(s.pi, (Class(states=np.arange(rates.n), probability=1.0, solution=s),), [s], s.error)
+    return _joined(
+        s.pi, (Class(states=np.arange(rates.n), probability=1.0, solution=s),), [s], s.error
+    )
 
 
-def _joined(pi: Floats, classes: tuple[Class, ...], parts: list[Stationary], error: float) -> LongRun:
-    """``parts`` are all the systems solved; of those beyond the classes the errors are added to ``error``."""
+def _joined(
+    pi: Floats, classes: tuple[Class, ...], parts: list[Stationary], error: float
+) -> LongRun:
+    """``parts`` are all the systems solved; of those beyond the classes the errors are added to
+    ``error``.
+    """
     extra = math.fsum(p.error for p in parts[len(classes) :])
     return LongRun(
         pi=pi,
@@ -82,7 +118,11 @@ def _joined(pi: Floats, classes: tuple[Class, ...], parts: list[Stationary], err
         converged=all(s.converged for s in parts),
         method=", ".join(dict.fromkeys(s.method for s in parts)),
         reasons=tuple(dict.fromkeys(f"{s.method}: {s.reason}" for s in parts if s.reason)),
-        tried=tuple(dict.fromkeys(t for s in parts if sum("residual" in t for t in s.tried) > 1 for t in s.tried)),
+        tried=tuple(
+            dict.fromkeys(
+                t for s in parts if sum("residual" in t for t in s.tried) > 1 for t in s.tried
+            )
+        ),
     )
 
 
@@ -94,12 +134,16 @@ def restrict(rates: Rates, states: Ints) -> Rates:
     number[states] = np.arange(len(states))
     sources = rates.sources()
     inside = number[sources] >= 0
-    return compressed(len(states), number[sources[inside]], number[rates.columns[inside]], rates.values[inside])
+    return compressed(
+        len(states), number[sources[inside]], number[rates.columns[inside]], rates.values[inside]
+    )
 
 
 def absorption(rates: Rates, initial: Floats, final: list[Ints], tolerance: float) -> Stationary:
-    """Probabilities of ending in each class (``pi``), as a stationary problem: every class is one state, which starts the chain anew at
-    some rate from the initial distribution. The time spent in the state of a class is in proportion to its probability."""
+    """Probabilities of ending in each class (``pi``), as a stationary problem: every class is one
+    state, which starts the chain anew at some rate from the initial distribution. The time spent in
+    the state of a class is in proportion to its probability.
+    """
     number = np.zeros(rates.n, dtype=np.int64)
     number[np.concatenate(final)] = -1
     transient = np.flatnonzero(number == 0)
@@ -114,18 +158,27 @@ def absorption(rates: Rates, initial: Floats, final: list[Ints], tolerance: floa
     columns = np.concatenate([number[rates.columns[moving]], np.full(k, hub), number[starts]])
 
     def chain(pace: float) -> Rates:
-        return compressed(n, rows, columns, np.concatenate([rates.values[moving], np.full(k, pace), pace * initial[starts]]))
+        return compressed(
+            n,
+            rows,
+            columns,
+            np.concatenate([rates.values[moving], np.full(k, pace), pace * initial[starts]]),
+        )
 
     found, _ = restarted(chain, np.arange(k), rates, tolerance)
     chances = found.pi[:k]
     return replace(found, pi=chances / chances.sum())
 
 
-def restarted(chain: Callable[[float], Rates], ends: Ints, rates: Rates, tolerance: float) -> tuple[Stationary, float]:
-    """The solution of a chain that starts anew from ``ends``, and the pace of that; ``error`` is relative to the weight of the ends.
+def restarted(
+    chain: Callable[[float], Rates], ends: Ints, rates: Rates, tolerance: float
+) -> tuple[Stationary, float]:
+    """The solution of a chain that starts anew from ``ends``, and the pace of that; ``error`` is
+    relative to the weight of the ends.
 
-    The pace is first the typical rate. Where the chain is then hardly ever at an end, so that the error of its weight may be relatively
-    large, a second pace keeps it there half the time."""
+    The pace is first the typical rate. Where the chain is then hardly ever at an end, so that the
+    error of its weight may be relatively large, a second pace keeps it there half the time.
+    """
     pace = float(np.median(rates.values)) if len(rates.values) else 1.0
     found = stationary(chain(pace), tolerance)
     weight = float(found.pi[ends].sum())

@@ -18,16 +18,22 @@ STEPS = 200  # of the search for a quantile
 class Passage:
     """The time to the ``target`` states of a chain from ``initial`` (n).
 
-    The targets are one absorbing state, the last, of the chain kept here; ``chance`` is the probability that it is ever reached."""
+    The targets are one absorbing state, the last, of the chain kept here; ``chance`` is the
+    probability that it is ever reached.
+    """
 
-    def __init__(self, rates: Rates, initial: Floats, target: Bools, tolerance: float = TOLERANCE) -> None:
+    def __init__(
+        self, rates: Rates, initial: Floats, target: Bools, tolerance: float = TOLERANCE
+    ) -> None:
         inside = np.flatnonzero(~target)
         self.hub = len(inside)
         number = np.full(rates.n, self.hub, dtype=np.int64)
         number[inside] = np.arange(self.hub)
         sources = rates.sources()
         on = ~target[sources]
-        self.rates = compressed(self.hub + 1, number[sources[on]], number[rates.columns[on]], rates.values[on])
+        self.rates = compressed(
+            self.hub + 1, number[sources[on]], number[rates.columns[on]], rates.values[on]
+        )
         self.initial = np.bincount(number, initial, self.hub + 1).astype(np.float64)
         self.tolerance, self.residual, self.converged = tolerance, 0.0, True
         self.methods: list[str] = []
@@ -41,13 +47,17 @@ class Passage:
         self.residual, self.converged = ends.residual, ends.converged
         if len(ends.classes) == 1:
             return float(int(ends.classes[0].states[0]) == self.hub)
-        return float(next((c.probability for c in ends.classes if int(c.states[0]) == self.hub), 0.0))
+        return float(
+            next((c.probability for c in ends.classes if int(c.states[0]) == self.hub), 0.0)
+        )
 
     def mean(self) -> float:
         """The mean time, infinite where the targets may never be reached.
 
-        As a stationary problem: the target starts the chain anew, at rate r; the times spent in the states are then in proportion to their
-        probabilities, and the mean is (1 - p) / (p r) where p is that of the target."""
+        As a stationary problem: the target starts the chain anew, at rate r; the times spent in the
+        states are then in proportion to their probabilities, and the mean is (1 - p) / (p r) where
+        p is that of the target.
+        """
         if self.chance < 1:
             return math.inf
         at_once = float(self.initial[self.hub])
@@ -62,7 +72,10 @@ class Passage:
             return compressed(r.n, rows, columns, np.concatenate([r.values, pace * anew]))
 
         found, pace = restarted(chain, np.array([self.hub]), r, self.tolerance)
-        self.residual, self.converged = max(self.residual, found.residual), self.converged and found.converged
+        self.residual, self.converged = (
+            max(self.residual, found.residual),
+            self.converged and found.converged,
+        )
         waiting = math.fsum(found.pi[: self.hub].tolist()) / (float(found.pi[self.hub]) * pace)
         return (1.0 - at_once) * waiting
 
@@ -93,9 +106,11 @@ class Passage:
         return found
 
     def _between(self, walk: Walk, p: Floats, low: float, high: float, level: float) -> float:
-        """Newton's steps on the probability, whose slope is the flow into the target; halving where a step leaves the bracket.
+        """Newton's steps on the probability, whose slope is the flow into the target; halving where
+        a step leaves the bracket.
 
-        ``p`` is the distribution at ``low``; the time found is a root to rounding."""
+        ``p`` is the distribution at ``low``; the time found is a root to rounding.
+        """
         into = np.zeros(self.rates.n)
         entering = self.rates.columns == self.hub
         into[self.rates.sources()[entering]] = self.rates.values[entering]

@@ -1,9 +1,12 @@
-"""The course of a stiff chain over a long time: Krylov spaces of (I - g Q)^-1, whose size does not grow with the fastest rate.
+"""The course of a stiff chain over a long time: Krylov spaces of (I - g Q)^-1, whose size does not
+grow with the fastest rate.
 
-p exp(h Q) is taken from the space spanned by p, p S, p S^2, … with S = (I - g Q)^-1 and g a fraction of h, into which the matrix is
-projected (van den Eshof and Hochbruck, SIAM J. Sci. Comput. 27 (2006) 1438; Moret and Novati, BIT 44 (2004) 595). The time spent in the
-states comes from the same space. What a Krylov space says of its own error can be wrong, so everything is done twice with different g, and
-the difference of the two answers is the error stated; where it is too large the time is halved.
+p exp(h Q) is taken from the space spanned by p, p S, p S^2, … with S = (I - g Q)^-1 and g a
+fraction of h, into which the matrix is projected (van den Eshof and Hochbruck, SIAM J. Sci. Comput.
+27 (2006) 1438; Moret and Novati, BIT 44 (2004) 595). The time spent in the states comes from the
+same space. What a Krylov space says of its own error can be wrong, so everything is done twice with
+different g, and the difference of the two answers is the error stated; where it is too large the
+time is halved.
 """
 
 from __future__ import annotations
@@ -32,7 +35,9 @@ class Unfit(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """The distribution after the time, the time spent in each state, and the estimated sum of the errors of the first."""
+    """The distribution after the time, the time spent in each state, and the estimated sum of the
+    errors of the first.
+    """
 
     after: Floats
     spent: Floats
@@ -40,7 +45,9 @@ class Moved:
 
 
 def order_of(rates: Rates) -> Plan:
-    """The order of elimination that :func:`advance` needs. Raises :class:`Unfit` where that would be too costly."""
+    """The order of elimination that :func:`advance` needs. Raises :class:`Unfit` where that would
+    be too costly.
+    """
     if rates.n > MAX_STATES:
         raise Unfit("too many states to look for an order")
     order = plan(rates)
@@ -54,7 +61,9 @@ def advance(order: Plan, p: Floats, time: float, tolerance: float = TOLERANCE) -
     error = math.inf
     for halvings in range(HALVINGS):
         steps = 2**halvings
-        one, other = (_course(order, p, time / steps, steps, pole, tolerance / steps) for pole in POLES)
+        one, other = (
+            _course(order, p, time / steps, steps, pole, tolerance / steps) for pole in POLES
+        )
         error = float(np.abs(one[0] - other[0]).sum())
         drift = float(np.abs(one[1] - other[1]).sum()) / time
         if max(error, drift) <= tolerance:
@@ -71,8 +80,10 @@ def _clean(found: tuple[Floats, Floats], time: float, error: float) -> Moved:
 class _Resolvent:
     """S = (I - g Q)^-1 applied to row vectors, by factors that hold no subtraction.
 
-    The chain also leaves every state for a sink at rate 1 / g, and is eliminated in the order of ``plan`` as in
-    :mod:`spn.solvers.markov.reduction`; so the smallest rates keep all their digits beside the fastest."""
+    The chain also leaves every state for a sink at rate 1 / g, and is eliminated in the order of
+    ``plan`` as in :mod:`spn.solvers.markov.reduction`; so the smallest rates keep all their digits
+    beside the fastest.
+    """
 
     def __init__(self, p: Plan, shift: float) -> None:
         from spn.solvers.markov import kernels
@@ -84,8 +95,22 @@ class _Resolvent:
         kernels.elimination_tree(indptr, columns, parent, size)
         self.start = np.concatenate([[0], np.cumsum(size)])
         fill = int(self.start[-1])
-        self.later, self.lower, self.upper = np.empty(fill, dtype=np.int64), np.empty(fill), np.empty(fill)
-        kernels.reduce_states(indptr, columns, values, parent, self.start, self.later, self.lower, self.upper, np.empty(n + 1))
+        self.later, self.lower, self.upper = (
+            np.empty(fill, dtype=np.int64),
+            np.empty(fill),
+            np.empty(fill),
+        )
+        kernels.reduce_states(
+            indptr,
+            columns,
+            values,
+            parent,
+            self.start,
+            self.later,
+            self.lower,
+            self.upper,
+            np.empty(n + 1),
+        )
         self.exits = np.add.reduceat(self.upper, self.start[:n])
 
     def __call__(self, v: Floats) -> Floats:
@@ -99,7 +124,9 @@ class _Resolvent:
 
 
 def _with_sink(p: Plan, rate: float) -> tuple[Ints, Ints, Floats]:
-    """The permuted symmetric pattern with one more state, to which all others lead at ``rate`` and which leads nowhere (explicit zeros)."""
+    """The permuted symmetric pattern with one more state, to which all others lead at ``rate`` and
+    which leads nowhere (explicit zeros).
+    """
     n = len(p.order)
     ends = p.indptr[1:]
     columns = np.concatenate([np.insert(p.columns, ends, n), np.arange(n)])
@@ -108,7 +135,9 @@ def _with_sink(p: Plan, rate: float) -> tuple[Ints, Ints, Floats]:
     return indptr, columns, values
 
 
-def _course(p: Plan, start: Floats, h: float, steps: int, pole: float, tolerance: float) -> tuple[Floats, Floats]:
+def _course(
+    p: Plan, start: Floats, h: float, steps: int, pole: float, tolerance: float
+) -> tuple[Floats, Floats]:
     resolvent = _Resolvent(p, pole * h)
     after, spent = start, np.zeros_like(start)
     for _ in range(steps):
@@ -117,7 +146,9 @@ def _course(p: Plan, start: Floats, h: float, steps: int, pole: float, tolerance
     return after, spent
 
 
-def _step(resolvent: _Resolvent, p: Floats, h: float, pole: float, tolerance: float) -> tuple[Floats, Floats]:
+def _step(
+    resolvent: _Resolvent, p: Floats, h: float, pole: float, tolerance: float
+) -> tuple[Floats, Floats]:
     """p exp(h Q) and its integral over (0, h) from a space that grows until both stand still."""
     size = float(np.sqrt(np.einsum("i,i", p, p)))
     basis = np.empty((MOST + 1, len(p)))
@@ -135,7 +166,11 @@ def _step(resolvent: _Resolvent, p: Floats, h: float, pole: float, tolerance: fl
         if closed or (k + 1) % LOOK == 0 or k == MOST - 1:
             coefficients = _projected(small[: k + 1, : k + 1], h, pole)
             now = tuple(size * np.einsum("i,ij->j", c, basis[: k + 1]) for c in coefficients)
-            moved = math.inf if last is None else float(np.abs(now[0] - last[0]).sum() + np.abs(now[1] - last[1]).sum() / h)
+            moved = (
+                math.inf
+                if last is None
+                else float(np.abs(now[0] - last[0]).sum() + np.abs(now[1] - last[1]).sum() / h)
+            )
             last = now[0], now[1]
             if closed or moved <= 0.1 * tolerance:
                 break
@@ -145,9 +180,12 @@ def _step(resolvent: _Resolvent, p: Floats, h: float, pole: float, tolerance: fl
 
 
 def _projected(small: Floats, h: float, pole: float) -> tuple[Floats, Floats]:
-    """The first columns of exp(h B) and of its integral over (0, h), where (I - g B)^-1 is the matrix projected (g = ``pole`` h).
+    """The first columns of exp(h B) and of its integral over (0, h), where (I - g B)^-1 is the
+    matrix projected (g = ``pole`` h).
 
-    As functions of that matrix, whose values are all of the size of 1: B itself holds the fastest rates and would drown the slow ones."""
+    As functions of that matrix, whose values are all of the size of 1: B itself holds the fastest
+    rates and would drown the slow ones.
+    """
     values, vectors = np.linalg.eig(small)
     along = np.linalg.solve(vectors, np.eye(len(small))[0])
     with np.errstate(all="ignore"):

@@ -1,8 +1,10 @@
-"""Derivatives of stationary rewards: one linear system for all parameters, and differences of high order for the rates.
+"""Derivatives of stationary rewards: one linear system for all parameters, and differences of high
+order for the rates.
 
-With pi Q = 0 and M = pi g, a change dQ of the generator moves M by -(pi dQ) a, where a solves Q a = g - (pi g) 1. It does not depend on
-the parameter: it is the adjoint, in Markov chains the vector of relative values (Schweitzer, J. Appl. Probab. 5 (1968) 401; Cao and Chen,
-IEEE Trans. Autom. Control 42 (1997) 1382).
+With pi Q = 0 and M = pi g, a change dQ of the generator moves M by -(pi dQ) a, where a solves Q a =
+g - (pi g) 1. It does not depend on the parameter: it is the adjoint, in Markov chains the vector of
+relative values (Schweitzer, J. Appl. Probab. 5 (1968) 401; Cao and Chen, IEEE Trans. Autom. Control
+42 (1997) 1382).
 """
 
 from __future__ import annotations
@@ -27,15 +29,19 @@ ROUNDING = 2.3e-16
 
 @dataclass(frozen=True, slots=True)
 class Adjoint:
-    """``values`` (n): a, with pi a = 0. ``error`` is the estimated sum of its errors over the sum of its values."""
+    """``values`` (n): a, with pi a = 0. ``error`` is the estimated sum of its errors over the sum
+    of its values.
+    """
 
     values: Floats
     error: float
 
 
 class Adjoints:
-    """Solver of Q a = g - (pi g) 1 for an irreducible chain with stationary vector ``pi`` and any rewards g; what does not depend on g is
-    made once. IDR(2) above a few thousand states, sparse LU below, and where IDR falls short."""
+    """Solver of Q a = g - (pi g) 1 for an irreducible chain with stationary vector ``pi`` and any
+    rewards g; what does not depend on g is made once. IDR(2) above a few thousand states, sparse LU
+    below, and where IDR falls short.
+    """
 
     def __init__(self, rates: Rates, pi: Floats, tolerance: float) -> None:
         self.rates, self.pi, self.tolerance = rates, pi, tolerance
@@ -59,7 +65,9 @@ class Adjoints:
         return Adjoint(a - float(self.pi @ a), error)
 
     def factored(self, right: Floats) -> tuple[float, Floats]:
-        """By LU with the most probable state pinned at 0, refined until the corrections stop shrinking; the last of them is the error."""
+        """By LU with the most probable state pinned at 0, refined until the corrections stop
+        shrinking; the last of them is the error.
+        """
         lu, matrix = self._lu()
         right = right.copy()
         right[self.pinned] = 0.0
@@ -84,8 +92,15 @@ class Adjoints:
             jumps = rates.values / self.exits[sources]
             rows = np.concatenate([sources[keep], np.arange(n)])
             columns = np.concatenate([rates.columns[keep], np.arange(n)])
-            matrix: Any = csc_array((np.concatenate([-jumps[keep], np.ones(n)]), (rows, columns)), shape=(n, n))
-            lu = splu(matrix, permc_spec="MMD_AT_PLUS_A", diag_pivot_thresh=0.0, options={"SymmetricMode": True})
+            matrix: Any = csc_array(
+                (np.concatenate([-jumps[keep], np.ones(n)]), (rows, columns)), shape=(n, n)
+            )
+            lu = splu(
+                matrix,
+                permc_spec="MMD_AT_PLUS_A",
+                diag_pivot_thresh=0.0,
+                options={"SymmetricMode": True},
+            )
             self._factors = lu, matrix
         return self._factors
 
@@ -95,7 +110,9 @@ class Adjoints:
             self._system = _backward(self.rates)
         flow = self.pi * self.exits
         right = right - flow @ right / flow.sum()  # rounding may have left the range of I - P
-        a, error, _ = two_attempts(self._system, right, right - float(self.pi @ right), self.tolerance, self.pi)
+        a, error, _ = two_attempts(
+            self._system, right, right - float(self.pi @ right), self.tolerance, self.pi
+        )
         return error, a
 
 
@@ -105,25 +122,38 @@ def _backward(rates: Rates) -> System:
 
     jumps = jumps_of(rates)
     diagonal, split = np.empty(jumps.n), np.empty(jumps.n, dtype=np.int64)
-    kernels.pivots(rates.starts, jumps.columns, rates.values, jumps.exits, *jumps.rows, diagonal, split)
+    kernels.pivots(
+        rates.starts, jumps.columns, rates.values, jumps.exits, *jumps.rows, diagonal, split
+    )
     kernels.crossings(rates.starts, jumps.columns, split)
-    own = Jumps(rates, jumps.columns, jumps.exits, rates.starts, jumps.columns, rates.values / jumps.exits[rates.sources()])
+    own = Jumps(
+        rates,
+        jumps.columns,
+        jumps.exits,
+        rates.starts,
+        jumps.columns,
+        rates.values / jumps.exits[rates.sources()],
+    )
     return System(own, diagonal * RELAXED, split)
 
 
 def slope(rates: Rates, pi: Floats, a: Floats, change: Floats) -> float:
-    """The derivative of pi g for fixed rewards, where ``change`` are the derivatives of the rates, entry by entry."""
+    """The derivative of pi g for fixed rewards, where ``change`` are the derivatives of the rates,
+    entry by entry.
+    """
     sources = rates.sources()
     return -math.fsum((pi[sources] * change * (a[rates.columns] - a[sources])).tolist())
 
 
-# --- differences ----------------------------------------------------------------------------------------------------------------
+# --- differences ----------------------------------------------------------------------------------
 
 
 def weights(nodes: Sequence[int]) -> tuple[Fraction, ...]:
-    """The weights of the values at ``nodes`` (in steps) whose sum is the derivative at 0, exact for polynomials of degree < len(nodes).
+    """The weights of the values at ``nodes`` (in steps) whose sum is the derivative at 0, exact for
+    polynomials of degree < len(nodes).
 
-    The derivatives at 0 of Lagrange's polynomials."""
+    The derivatives at 0 of Lagrange's polynomials.
+    """
     found = []
     for j in nodes:
         others = [m for m in nodes if m != j]

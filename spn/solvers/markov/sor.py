@@ -1,8 +1,10 @@
-"""Stationary vectors by point iterations, which need less memory than any other method: over-relaxed sweeps, and the damped power method.
+"""Stationary vectors by point iterations, which need less memory than any other method:
+over-relaxed sweeps, and the damped power method.
 
-Neither trusts a small step. A step of 1e-10 that shrinks by a thousandth each time is still 1e-7 from the end, and backward sweeps on some
-cyclic nets go round in a circle that a look every few sweeps does not see. So the error is judged from how fast the steps shrink, and from
-the residual times what the vector moved for each unit of residual before.
+Neither trusts a small step. A step of 1e-10 that shrinks by a thousandth each time is still 1e-7
+from the end, and backward sweeps on some cyclic nets go round in a circle that a look every few
+sweeps does not see. So the error is judged from how fast the steps shrink, and from the residual
+times what the vector moved for each unit of residual before.
 """
 
 from __future__ import annotations
@@ -25,7 +27,9 @@ PROBATION = 2  # blocks in which another way must prove better
 PAUSE = 3  # blocks after a trial that was worse; one more each time
 STUCK = 0.998  # left of the residual after a block without progress
 PATIENCE = 40  # blocks without progress
-DAMPING = 1.05  # of the power method: the fastest state stays with probability 1 - 1 / 1.05 each step, so that no period is left
+# of the power method: the fastest state stays with probability 1 - 1 / 1.05 each step, so that no
+# period is left
+DAMPING = 1.05
 GOAL = 0.1  # of the tolerance
 MEMORY = 8  # blocks looked back on
 
@@ -39,22 +43,31 @@ class Pace:
         self.error = math.inf
 
     def seen(self, step: float, before: float, after: float) -> float:
-        """``step`` is the distance moved, ``before`` and ``after`` are the residuals at its ends."""
+        """``step`` is the distance moved, ``before`` and ``after`` are the residuals at its
+        ends.
+        """
         self.steps = [*self.steps[1 - MEMORY :], step]
         self.residuals = [*self.residuals[1 - MEMORY :], before]
         if len(self.steps) > 3:
-            q = max(b / a if a > 0 else 0.0 for a, b in zip(self.steps[-4:], self.steps[-3:], strict=False))
+            q = max(
+                b / a if a > 0 else 0.0
+                for a, b in zip(self.steps[-4:], self.steps[-3:], strict=False)
+            )
             to_come = step * q / (1.0 - q) if q < 1 else math.inf
             moved = np.cumsum(self.steps[::-1])[::-1]
-            per_unit = max(float(m) / r for m, r in zip(moved, self.residuals, strict=True) if r > 0)
+            per_unit = max(
+                float(m) / r for m, r in zip(moved, self.residuals, strict=True) if r > 0
+            )
             self.error = max(to_come, per_unit * after)
         return self.error
 
 
 def by_sweeps(jumps: Jumps, tolerance: float) -> Solved:
-    """Successive over-relaxation, forward or backward in the order of the states (forward Gauss-Seidel never converges on some rings that
-    backward sweeps solve at once, and the other way round). Direction and relaxation factor are tried out now and again: what brings the
-    residual down faster is kept."""
+    """Successive over-relaxation, forward or backward in the order of the states (forward
+    Gauss-Seidel never converges on some rings that backward sweeps solve at once, and the other way
+    round). Direction and relaxation factor are tried out now and again: what brings the residual
+    down faster is kept.
+    """
     run = _Relaxation(jumps)
     limit = min(MAX_SWEEPS, int(MAX_WORK / max(len(jumps.values), 1)))
     while run.count < limit and run.residual > 0 and run.idle < PATIENCE:
@@ -62,11 +75,17 @@ def by_sweeps(jumps: Jumps, tolerance: float) -> Solved:
             break
     error = run.pace.error if run.residual > 0 else jumps.n * 3e-16
     way = "backward" if run.backward else "forward"
-    return Solved(normalised(jumps, run.x), error, f"{run.count} sweeps, {way} at the end with factor {run.factor:.1f}")
+    return Solved(
+        normalised(jumps, run.x),
+        error,
+        f"{run.count} sweeps, {way} at the end with factor {run.factor:.1f}",
+    )
 
 
 class _Relaxation:
-    """The state of a run of sweeps: the iterate ``x``, its residual, the way it is swept, and how a block shrinks the residual."""
+    """The state of a run of sweeps: the iterate ``x``, its residual, the way it is swept, and how a
+    block shrinks the residual.
+    """
 
     def __init__(self, jumps: Jumps) -> None:
         self.jumps, self.count, self.pace, self.idle = jumps, 0, Pace(), 0
@@ -77,7 +96,8 @@ class _Relaxation:
         self.trials = 0
         self.next_trial = PROBATION  # blocks until then
         self.pause = PAUSE
-        self.last = (1.0, self.backward, 1.0)  # the way before the present one, and how it shrank the residual
+        # the way before the present one, and how it shrank the residual
+        self.last = (1.0, self.backward, 1.0)
 
     def swept(self, x: Floats, factor: float, backward: bool) -> tuple[float, Floats]:
         from spn.solvers.markov import kernels
@@ -121,7 +141,9 @@ class _Relaxation:
         return min(max(factor, MIN_FACTOR), MAX_FACTOR), self.backward
 
     def judge(self, way: tuple[float, bool], shrink: float) -> None:
-        """A better way is kept on probation, for any change of way shakes some error out at first; a worse one is left."""
+        """A better way is kept on probation, for any change of way shakes some error out at first;
+        a worse one is left.
+        """
         if shrink < self.shrink:
             self.last = (self.factor, self.backward, self.shrink)
             self.factor, self.backward = way
@@ -144,7 +166,9 @@ class _Relaxation:
 
 
 def by_power(rates: Rates, exits: Floats, tolerance: float) -> Solved:
-    """The power method on I + Q / q, q = 1.05 times the fastest exit rate: three vectors besides the rates, and no transposition."""
+    """The power method on I + Q / q, q = 1.05 times the fastest exit rate: three vectors besides
+    the rates, and no transposition.
+    """
     from spn.solvers.markov import kernels
 
     fastest = DAMPING * float(exits.max())

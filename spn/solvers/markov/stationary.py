@@ -1,4 +1,6 @@
-"""The stationary vector of an irreducible chain: which method, why, and whether its answer is good enough."""
+"""The stationary vector of an irreducible chain: which method, why, and whether its answer is good
+enough.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +27,11 @@ STIFF = 1e6  # ratio of exit rates from which iteration is not tried first
 STIFF_SPARSE = 200_000  # states up to which a stiff chain is eliminated first
 THIN = 8  # rates per state up to which a fill-reducing order is found fast
 SHORT_WORK = 3e9  # multiplications of an elimination that comes first, some seconds
-MEDIUM_WORK = 4e10  # of one that comes first where many iterations are to be expected, half a minute
-DEEP = 1.2  # levels over the root of the states, from which a chain is like a strip or a plane, not like a block
+# of one that comes first where many iterations are to be expected, half a minute
+MEDIUM_WORK = 4e10
+# levels over the root of the states, from which a chain is like a strip or a plane, not like a
+# block
+DEEP = 1.2
 PLANE = 2_000_000  # states of such a chain up to which a fill-reducing order is looked for
 LONG_WORK = 2e11  # of one that is the last resort, some minutes
 BAND_WORK = 2e9  # multiplications of a banded elimination
@@ -40,10 +45,12 @@ METHODS = ("gth", "lu", "sparse-gth", "aggregation", "idr", "sor", "power")
 class Stationary:
     """Stationary probabilities ``pi`` (n), summing to 1.
 
-    ``residual`` is the larger of the relative imbalance of flow over all states and ``balance``, the one over the aggregates of a stiff
-    chain (:mod:`spn.solvers.markov.balance`), computed from ``pi`` and the rates alone. ``error`` is the method's estimate (of an elimination
-    without subtraction: bound) of the sum of the errors of ``pi``, which may exceed the residual by far. ``reason`` says why this method;
-    ``tried`` names all that were tried, with what each left."""
+    ``residual`` is the larger of the relative imbalance of flow over all states and ``balance``,
+    the one over the aggregates of a stiff chain (:mod:`spn.solvers.markov.balance`), computed from
+    ``pi`` and the rates alone. ``error`` is the method's estimate (of an elimination without
+    subtraction: bound) of the sum of the errors of ``pi``, which may exceed the residual by far.
+    ``reason`` says why this method; ``tried`` names all that were tried, with what each left.
+    """
 
     pi: Floats
     residual: float
@@ -64,12 +71,17 @@ class Step:
     run: Callable[[], Solved]
 
 
-def stationary(rates: Rates, tolerance: float = TOLERANCE, *, solver: str = "auto", jumps: Jumps | None = None) -> Stationary:
-    """The stationary vector of an irreducible chain, to ``tolerance`` (of residual and estimated error) or marked as not converged.
+def stationary(
+    rates: Rates, tolerance: float = TOLERANCE, *, solver: str = "auto", jumps: Jumps | None = None
+) -> Stationary:
+    """The stationary vector of an irreducible chain, to ``tolerance`` (of residual and estimated
+    error) or marked as not converged.
 
-    ``solver`` is ``"auto"`` or one of :data:`METHODS`, tried alone. The first answer that meets the tolerance is taken, else the one with
-    the least residual, with ``converged`` False. ``jumps`` saves work where it is at hand. AnalysisError (E0640) where a rate is not a
-    positive finite number, or so far from the others that its ratio to them is beyond double precision."""
+    ``solver`` is ``"auto"`` or one of :data:`METHODS`, tried alone. The first answer that meets the
+    tolerance is taken, else the one with the least residual, with ``converged`` False. ``jumps``
+    saves work where it is at hand. AnalysisError (E0640) where a rate is not a positive finite
+    number, or so far from the others that its ratio to them is beyond double precision.
+    """
     _sound(rates)
     best: Stationary | None = None
     tried: list[str] = []
@@ -87,7 +99,13 @@ def stationary(rates: Rates, tolerance: float = TOLERANCE, *, solver: str = "aut
             best = found
     if best is None:
         flat = np.full(rates.n, 1.0 / rates.n)
-        best = Stationary(pi=flat, residual=residual_of(rates, flat), converged=False, method="none", error=math.inf)
+        best = Stationary(
+            pi=flat,
+            residual=residual_of(rates, flat),
+            converged=False,
+            method="none",
+            error=math.inf,
+        )
     return replace(best, tried=tuple(tried))
 
 
@@ -101,14 +119,21 @@ def _sound(rates: Rates) -> None:
         return
     wrong = low if not low > 0 else high
     what = (
-        f"a rate is {wrong:g}" if not (low > 0 and math.isfinite(high)) else f"rates of {low:g} and {high:g} meet: out of double precision"
+        f"a rate is {wrong:g}"
+        if not (low > 0 and math.isfinite(high))
+        else f"rates of {low:g} and {high:g} meet: out of double precision"
     )
     raise make_error(
-        AnalysisError, "E0640", f"the chain cannot be solved: {what}", help="rates are positive and finite; choose another unit of time"
+        AnalysisError,
+        "E0640",
+        f"the chain cannot be solved: {what}",
+        help="rates are positive and finite; choose another unit of time",
     )
 
 
-def _judged(rates: Rates, solved: Solved, step: Step, tolerance: float, jumps: Jumps | None) -> Stationary:
+def _judged(
+    rates: Rates, solved: Solved, step: Step, tolerance: float, jumps: Jumps | None
+) -> Stationary:
     plain, balance = residuals(rates, solved.pi, jumps)
     residual = max(plain, balance)
     return Stationary(
@@ -116,14 +141,17 @@ def _judged(rates: Rates, solved: Solved, step: Step, tolerance: float, jumps: J
         residual=residual,
         balance=balance,
         error=solved.error,
-        converged=residual <= tolerance and (solved.error <= tolerance or step.name in ELIMINATIONS),
+        converged=residual <= tolerance
+        and (solved.error <= tolerance or step.name in ELIMINATIONS),
         method=step.name,
         reason=f"{step.reason}{f': {solved.work}' if solved.work else ''}",
     )
 
 
 def residuals(rates: Rates, pi: Floats, jumps: Jumps | None = None) -> tuple[float, float]:
-    """The imbalance over the states and over the aggregates; infinite for a vector that holds nan or is negative somewhere."""
+    """The imbalance over the states and over the aggregates; infinite for a vector that holds nan
+    or is negative somewhere.
+    """
     if not np.all(pi >= 0) or not math.isfinite(float(pi.sum())):
         return math.inf, math.inf
     return imbalance(rates, pi, jumps), aggregate_imbalance(rates, pi)
@@ -134,7 +162,7 @@ def residual_of(rates: Rates, pi: Floats) -> float:
     return max(residuals(rates, pi))
 
 
-# --- the choice ---------------------------------------------------------------------------------------------------------------
+# --- the choice -----------------------------------------------------------------------------------
 
 GTH, LU, SPARSE_GTH, AGGREGATION, IDR, SOR, POWER = (
     "GTH",
@@ -154,7 +182,11 @@ def _steps(rates: Rates, tolerance: float, solver: str, jumps: Jumps | None) -> 
         return
     n = rates.n
     if n <= DENSE:
-        yield Step(GTH, f"{_count(n)}, at most {DENSE}: eliminated without subtraction", lambda: _exact(n, gth(rates)))
+        yield Step(
+            GTH,
+            f"{_count(n)}, at most {DENSE}: eliminated without subtraction",
+            lambda: _exact(n, gth(rates)),
+        )
         return
     if n <= QUICK:
         yield Step(LU, f"{_count(n)}, at most {QUICK:,}", lambda: by_lu(rates))
@@ -173,18 +205,30 @@ def _large(rates: Rates, tolerance: float, jumps: Jumps | None) -> Iterator[Step
         yield _aggregated(rates, tolerance, groups)
     eliminated, work = _elimination(rates, stiff, jumps)
     if eliminated:
-        yield Step(SPARSE_GTH, f"{_count(n)}, {eliminated}: eliminated without subtraction", lambda: _reduced(rates, work))
+        yield Step(
+            SPARSE_GTH,
+            f"{_count(n)}, {eliminated}: eliminated without subtraction",
+            lambda: _reduced(rates, work),
+        )
     if fits(rates, 12):
         j = jumps or jumps_of(rates)
         roomy = fits(rates, 0, vectors=12)
         if roomy:
             yield Step(IDR, f"{_count(n)}: too many to eliminate", lambda: by_idr(j, tolerance))
         if work < MEDIUM_WORK and len(rates.values) <= THIN * n:
-            yield Step(SPARSE_GTH, f"{_count(n)}, and iteration fell short", lambda: _reduced(rates, MEDIUM_WORK))
+            yield Step(
+                SPARSE_GTH,
+                f"{_count(n)}, and iteration fell short",
+                lambda: _reduced(rates, MEDIUM_WORK),
+            )
         why = f"{IDR} fell short" if roomy else f"no memory for the vectors of {IDR}"
         yield Step(SOR, f"{_count(n)}: {why}", lambda: by_sweeps(j, tolerance))
     else:
-        yield Step(POWER, f"{_count(n)}: no memory for a second copy of the rates", lambda: by_power(rates, exits, tolerance))
+        yield Step(
+            POWER,
+            f"{_count(n)}: no memory for a second copy of the rates",
+            lambda: by_power(rates, exits, tolerance),
+        )
     yield Step(SPARSE_GTH, f"{_count(n)}, and iteration failed", lambda: _reduced(rates, LONG_WORK))
     if groups is None and (groups := _groups(rates)) is not None:
         yield _aggregated(rates, tolerance, groups)
@@ -225,7 +269,9 @@ def _small(rates: Rates) -> Floats:
 
 
 def _groups(rates: Rates) -> Ints | None:
-    """The coarsest partition by rates without a group too large to be solved as a whole, if there is one."""
+    """The coarsest partition by rates without a group too large to be solved as a whole, if there
+    is one.
+    """
     fitting = [label for label in aggregates(rates) if np.bincount(label).max() <= LARGEST_GROUP]
     return fitting[-1] if fitting else None
 
@@ -241,13 +287,17 @@ def _reduced(rates: Rates, most_work: float) -> Solved:
 
 
 def _elimination(rates: Rates, stiff: bool, jumps: Jumps | None) -> tuple[str, float]:
-    """Why elimination comes before iteration, "" where it does not, and the multiplications it may take."""
+    """Why elimination comes before iteration, "" where it does not, and the multiplications it may
+    take.
+    """
     thin = len(rates.values) <= THIN * rates.n
     if thin and rates.n <= (STIFF_SPARSE if stiff else SPARSE):
         return "rates far apart" if stiff else "few rates each", SHORT_WORK
     jumps = jumps or jumps_of(rates)
     if (levels := depth(jumps)) >= DEEP * math.sqrt(rates.n):
-        levels = breadth(jumps)  # rates that lead far back, as from the last phase of a clock, join what lies deep to what does not
+        # rates that lead far back, as from the last phase of a clock, join what lies deep to what
+        # does not
+        levels = breadth(jumps)
     if narrow_band(rates, levels):
         return "a narrow band", SHORT_WORK
     if thin and rates.n <= PLANE and levels >= DEEP * math.sqrt(rates.n):
@@ -256,9 +306,12 @@ def _elimination(rates: Rates, stiff: bool, jumps: Jumps | None) -> tuple[str, f
 
 
 def narrow_band(rates: Rates, levels: int, work: float = BAND_WORK) -> bool:
-    """Whether a bandwidth-reducing order leaves so narrow a band that banded elimination takes at most ``work`` operations.
+    """Whether a bandwidth-reducing order leaves so narrow a band that banded elimination takes at
+    most ``work`` operations.
 
-    No order has a band narrower than n / 2 ``levels`` (of a breadth-first search), which rules out most chains at once."""
+    No order has a band narrower than n / 2 ``levels`` (of a breadth-first search), which rules out
+    most chains at once.
+    """
     n = rates.n
     if n * (n / (2.0 * levels)) ** 2 > work:
         return False

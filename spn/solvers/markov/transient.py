@@ -1,12 +1,15 @@
 """The course of a Markov chain over time, by uniformisation.
 
-With q at least the largest exit rate, P = I + Q / q is a stochastic matrix and p(t) = sum over k of Poisson(k; qt) p(0) P^k; the time
-spent in each state over (0, t) is the sum over k of P(N > k) p(0) P^k / q, where N is Poisson(qt). All terms are positive, so nothing is
-lost to cancellation. Sources: A. Jensen, Skand. Aktuarietidskr. 36 (1953) 87; W. K. Grassmann, Comput. Oper. Res. 4 (1977) 47. The
-Poisson weights run from the mode outwards (Fox and Glynn, Commun. ACM 31 (1988) 440), so that neither under- nor overflow occurs.
+With q at least the largest exit rate, P = I + Q / q is a stochastic matrix and p(t) = sum over k of
+Poisson(k; qt) p(0) P^k; the time spent in each state over (0, t) is the sum over k of P(N > k) p(0)
+P^k / q, where N is Poisson(qt). All terms are positive, so nothing is lost to cancellation.
+Sources: A. Jensen, Skand. Aktuarietidskr. 36 (1953) 87; W. K. Grassmann, Comput. Oper. Res. 4
+(1977) 47. The Poisson weights run from the mode outwards (Fox and Glynn, Commun. ACM 31 (1988)
+440), so that neither under- nor overflow occurs.
 
-Where qt is too large for that many products and the chain is small, the matrices of a step of length 1/q are squared instead: likewise
-without subtraction. Large stiff chains take rational Krylov spaces (:mod:`spn.solvers.markov.rational_krylov`).
+Where qt is too large for that many products and the chain is small, the matrices of a step of
+length 1/q are squared instead: likewise without subtraction. Large stiff chains take rational
+Krylov spaces (:mod:`spn.solvers.markov.rational_krylov`).
 """
 
 from __future__ import annotations
@@ -26,18 +29,21 @@ from spn.solvers.markov.reduction import Plan
 from spn.statespace.space import Floats, Ints, Rates
 
 TAIL = 1e-16  # of the Poisson distribution that is left out, on each side
-AT_REST = 1e-14  # relative change of every transition probability below which squaring has converged
+# relative change of every transition probability below which squaring has converged
+AT_REST = 1e-14
 SETTLED = 1e-13  # how far the rest of the products can move the distribution when they are given up
 DENSE = 200  # states up to which matrices are dense
 SQUARED = 1_000  # states up to which squaring is possible
-QUICK_WORK = 2e9  # multiplications of the products up to which nothing else is thought of: some seconds
+# multiplications of the products up to which nothing else is thought of: some seconds
+QUICK_WORK = 2e9
 MAX_WORK = 2e11  # up to which they are a last resort: some minutes
 MANY_STEPS = 1e4  # below this, a Krylov space costs more than the products
 # Costs in units of one multiplication of the sparse kernel, about a nanosecond.
 PYTHON_STEP = 1e4  # one product in the interpreted loop
 DENSE_SPEEDUP = 20  # of a multiplication inside a product of dense matrices
 NEGLIGIBLE_WORK = 1e7
-UNDERFLOW, RESCALE = 1e-300, 2.0**505  # keep products of probabilities out of the slow subnormal range
+# keep products of probabilities out of the slow subnormal range
+UNDERFLOW, RESCALE = 1e-300, 2.0**505
 SERIES_TERMS = 20  # of the Poisson series with mean 1
 
 
@@ -51,9 +57,10 @@ class TooStiff(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Course:
-    """At each of the times: ``at`` (times, n) the distribution; ``spent`` (times, n) the mean time spent in each state since the time
-    before (0 for the first). ``residual`` is the largest error of the sums of probabilities, or estimated one of the method. ``method``
-    says which, and why."""
+    """At each of the times: ``at`` (times, n) the distribution; ``spent`` (times, n) the mean time
+    spent in each state since the time before (0 for the first). ``residual`` is the largest error
+    of the sums of probabilities, or estimated one of the method. ``method`` says which, and why.
+    """
 
     at: Floats
     spent: Floats
@@ -62,20 +69,28 @@ class Course:
 
 
 def course(rates: Rates, initial: Floats, times: Sequence[float]) -> Course:
-    """The chain at ascending ``times`` (not negative) from ``initial`` (n) on. Raises :class:`TooStiff`."""
+    """The chain at ascending ``times`` (not negative) from ``initial`` (n) on. Raises
+    :class:`TooStiff`.
+    """
     walk = Walk(rates)
     at, spent = np.zeros((len(times), rates.n)), np.zeros((len(times), rates.n))
     p, before, worst = initial.astype(np.float64), 0.0, 0.0
     for i, time in enumerate(times):
         p, spent[i] = walk.go(p, time - before)
         at[i] = p
-        worst = max(worst, abs(1.0 - math.fsum(p.tolist())), abs(time - before - math.fsum(spent[i].tolist())) / max(time, 1e-300))
+        worst = max(
+            worst,
+            abs(1.0 - math.fsum(p.tolist())),
+            abs(time - before - math.fsum(spent[i].tolist())) / max(time, 1e-300),
+        )
         before = time
     return Course(at=at, spent=spent, residual=max(worst, walk.error), method=walk.method())
 
 
 class Walk:
-    """Steps of a chain, each by the method that suits its length; ``error`` is the worst estimate of those that estimate one."""
+    """Steps of a chain, each by the method that suits its length; ``error`` is the worst estimate
+    of those that estimate one.
+    """
 
     def __init__(self, rates: Rates) -> None:
         self.rates = rates
@@ -90,11 +105,18 @@ class Walk:
         self.used: dict[str, float] = {}
 
     def method(self) -> str:
-        """The methods used, with the largest number of steps of length 1 / q that each was used for."""
-        return ", ".join(f"{name} (q t = {mean:.3g})" for name, mean in self.used.items()) or "uniformisation"
+        """The methods used, with the largest number of steps of length 1 / q that each was used
+        for.
+        """
+        return (
+            ", ".join(f"{name} (q t = {mean:.3g})" for name, mean in self.used.items())
+            or "uniformisation"
+        )
 
     def go(self, p: Floats, time: float) -> tuple[Floats, Floats]:
-        """The distribution after ``time`` from ``p``, and the mean time spent in each state on the way."""
+        """The distribution after ``time`` from ``p``, and the mean time spent in each state on the
+        way.
+        """
         if time <= 0 or self.q == 0:
             return p, p * max(time, 0.0)
         mean = self.q * time
@@ -135,10 +157,22 @@ class Walk:
             from spn.solvers.markov import kernels
 
             stay = 1.0 - self.rates.exits() / self.q
-            kernels.uniformise(*self._transposed(), stay, p.astype(np.float64), first, weights, beyond, SETTLED, after, spent)
+            kernels.uniformise(
+                *self._transposed(),
+                stay,
+                p.astype(np.float64),
+                first,
+                weights,
+                beyond,
+                SETTLED,
+                after,
+                spent,
+            )
         return after, spent / self.q
 
-    def _small_products(self, x: Floats, first: int, weights: Floats, beyond: Floats, after: Floats, spent: Floats) -> None:
+    def _small_products(
+        self, x: Floats, first: int, weights: Floats, beyond: Floats, after: Floats, spent: Floats
+    ) -> None:
         """The kernel's loop with a dense matrix, for chains not worth its loading."""
         matrix, last = self._dense(), first + len(weights) - 1
         for k in range(last + 1):
@@ -161,9 +195,21 @@ class Walk:
             from spn.solvers.markov import kernels
 
             r, n = self.rates, self.rates.n
-            starts, sources, moves = np.zeros(n + 1, dtype=np.int64), np.empty(len(r.values), dtype=np.int32), np.empty(len(r.values))
+            starts, sources, moves = (
+                np.zeros(n + 1, dtype=np.int64),
+                np.empty(len(r.values), dtype=np.int32),
+                np.empty(len(r.values)),
+            )
             pace = np.full(n, self.q)
-            kernels.transpose_jumps(r.starts, r.columns.astype(np.int32, copy=False), r.values, pace, starts, sources, moves)
+            kernels.transpose_jumps(
+                r.starts,
+                r.columns.astype(np.int32, copy=False),
+                r.values,
+                pace,
+                starts,
+                sources,
+                moves,
+            )
             self._moves = starts, sources, moves
         return self._moves
 
@@ -214,11 +260,14 @@ class Walk:
 
 
 def poisson(mean: float) -> tuple[int, Floats]:
-    """The first k and the probabilities of k, k + 1, … of a Poisson distribution, up to tails of about :data:`TAIL`."""
+    """The first k and the probabilities of k, k + 1, … of a Poisson distribution, up to tails of
+    about :data:`TAIL`.
+    """
     mode = int(mean)
     width = int(10 * math.sqrt(mean) + 40)
     low = max(0, mode - width)
-    below = np.cumprod(np.arange(mode, low, -1) / mean)  # of mode - 1, mode - 2, … relative to the mode
+    # of mode - 1, mode - 2, … relative to the mode
+    below = np.cumprod(np.arange(mode, low, -1) / mean)
     above = np.cumprod(mean / np.arange(mode + 1, mode + width + 1))
     relative = np.concatenate([below[::-1], [1.0], above])
     weights = relative / math.fsum(relative.tolist())

@@ -1,7 +1,8 @@
 """Values with first and second derivatives of marking expressions, markings taken as real numbers.
 
-Where an expression is not smooth (a minimum of equal arguments, a condition on the marking) the derivatives are those of the branch taken,
-and the *switch*, the difference that decides the branch, is recorded with its gradient, so that the caller can tell how near it is.
+Where an expression is not smooth (a minimum of equal arguments, a condition on the marking) the
+derivatives are those of the branch taken, and the *switch*, the difference that decides the branch,
+is recorded with its gradient, so that the caller can tell how near it is.
 """
 
 from __future__ import annotations
@@ -13,7 +14,19 @@ from dataclasses import dataclass, field
 import numpy as np
 from numpy.typing import NDArray
 
-from spn.core.expr.nodes import Binary, BinaryOp, Call, Conditional, Function, Node, Number, Tokens, Unary, UnaryOp, places_of
+from spn.core.expr.nodes import (
+    Binary,
+    BinaryOp,
+    Call,
+    Conditional,
+    Function,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    UnaryOp,
+    places_of,
+)
 
 Floats = NDArray[np.float64]
 
@@ -28,7 +41,9 @@ _NO_BEND: Floats = np.zeros((0, 0))
 
 @dataclass(frozen=True, slots=True)
 class Jet:
-    """A value, its gradient (d) and its second derivatives (d, d); both empty where they are not wanted."""
+    """A value, its gradient (d) and its second derivatives (d, d); both empty where they are not
+    wanted.
+    """
 
     value: float
     slope: Floats
@@ -62,7 +77,9 @@ class Jet:
         """The jet of f(self), from the value and the two derivatives of f there."""
         if not self.slope.size:
             return Jet(value, _NO_SLOPE, _NO_BEND)
-        return Jet(value, first * self.slope, first * self.bend + second * np.outer(self.slope, self.slope))
+        return Jet(
+            value, first * self.slope, first * self.bend + second * np.outer(self.slope, self.slope)
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,8 +91,9 @@ class Switch:
 
 @dataclass(slots=True)
 class Point:
-    """A real marking, ``x`` (d) in the order of ``index``, and the switches met while expressions were evaluated there. ``plain`` wants
-    values only, no derivatives and no switches."""
+    """A real marking, ``x`` (d) in the order of ``index``, and the switches met while expressions
+    were evaluated there. ``plain`` wants values only, no derivatives and no switches.
+    """
 
     index: Mapping[str, int]
     x: Floats
@@ -105,7 +123,9 @@ class Point:
         return a if a.value <= b.value else b
 
     def jet(self, node: Node) -> Jet:
-        """An expression with its derivatives. NotSmooth for floors, remainders, and conditions that are asked for as numbers."""
+        """An expression with its derivatives. NotSmooth for floors, remainders, and conditions that
+        are asked for as numbers.
+        """
         match node:
             case Number(value=v):
                 return self.number(float(v))
@@ -175,7 +195,9 @@ def _power(a: Jet, b: Jet) -> Jet:
     k, v = b.value, a.value
     if v == 0 and k not in (0, 1) and k < 2:
         raise NotSmooth("it is a root of 0")
-    return a.through(v**k, k * v ** (k - 1) if k else 0.0, k * (k - 1) * v ** (k - 2) if k not in (0, 1) else 0.0)
+    return a.through(
+        v**k, k * v ** (k - 1) if k else 0.0, k * (k - 1) * v ** (k - 2) if k not in (0, 1) else 0.0
+    )
 
 
 def _divided(a: Jet, b: Jet) -> Jet:
@@ -209,7 +231,11 @@ _ARITHMETIC: Mapping[BinaryOp, Callable[[Jet, Jet], Jet]] = {
     BinaryOp.DIV: _divided,
     BinaryOp.POW: _power,
 }
-_SMOOTH: Mapping[Function, Callable[[Jet], Jet]] = {Function.SQRT: _sqrt, Function.LN: _ln, Function.EXP: _exp}
+_SMOOTH: Mapping[Function, Callable[[Jet], Jet]] = {
+    Function.SQRT: _sqrt,
+    Function.LN: _ln,
+    Function.EXP: _exp,
+}
 _COMPARED: Mapping[BinaryOp, Callable[[float], bool]] = {
     BinaryOp.EQ: lambda gap: gap == 0,
     BinaryOp.NE: lambda gap: gap != 0,

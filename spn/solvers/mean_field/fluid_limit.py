@@ -1,13 +1,16 @@
 """Mean field: the fluid limit of a net with large populations, and its refinement.
 
-With populations of the order of N whose rates are N f(x / N), the marking follows the differential equation dX/dt = F(X), the sum over
-transitions of change times rate, markings taken as real numbers (T. G. Kurtz, J. Appl. Prob. 7 (1970) 49). Where all its trajectories end
-in one fixed point X*, that is the stationary mean up to o(N). Be A = DF(X*), W the covariance of the fluctuations, which solves
-A W + W A' + Q = 0 with Q = sum of change change' rate, and V = -1/2 A^-1 (D2F(X*) : W). Then the mean is X* + V up to o(1), and that of a
-smooth h is h(X*) + Dh V + 1/2 D2h : W (N. Gast and B. Van Houdt, Proc. ACM Meas. Anal. Comput. Syst. 1 (2017) 28,
-DOI 10.1145/3152542). Nothing is divided by N here: the formulas are the same in tokens, where V is the whole correction.
+With populations of the order of N whose rates are N f(x / N), the marking follows the differential
+equation dX/dt = F(X), the sum over transitions of change times rate, markings taken as real numbers
+(T. G. Kurtz, J. Appl. Prob. 7 (1970) 49). Where all its trajectories end in one fixed point X*,
+that is the stationary mean up to o(N). Be A = DF(X*), W the covariance of the fluctuations, which
+solves A W + W A' + Q = 0 with Q = sum of change change' rate, and V = -1/2 A^-1 (D2F(X*) : W). Then
+the mean is X* + V up to o(1), and that of a smooth h is h(X*) + Dh V + 1/2 D2h : W (N. Gast and B.
+Van Houdt, Proc. ACM Meas. Anal. Comput. Syst. 1 (2017) 28, DOI 10.1145/3152542). Nothing is divided
+by N here: the formulas are the same in tokens, where V is the whole correction.
 
-Linear invariants of the net make A singular, so all this is done in coordinates of the space that the changes span.
+Linear invariants of the net make A singular, so all this is done in coordinates of the space that
+the changes span.
 """
 
 from __future__ import annotations
@@ -24,7 +27,16 @@ from spn.core import budget
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, Number
 from spn.core.measure import FiringRate, LinkRate, Primitive, RunningClocks, TimeAverage
-from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition, place_index, timed_transitions
+from spn.core.net.model import (
+    INFINITE,
+    ArcKind,
+    Immediate,
+    Net,
+    Timed,
+    Transition,
+    place_index,
+    timed_transitions,
+)
 from spn.solvers.mean_field.autodiff import Floats, Jet, NotSmooth, Point, Switch
 
 if TYPE_CHECKING:
@@ -41,7 +53,7 @@ NEAR = 3.0  # standard deviations from a switch within which a warning is due
 AT = 1.0  # and within which no refinement is given
 
 
-# --- may I ------------------------------------------------------------------------------------------------------------------------
+# --- may I ----------------------------------------------------------------------------------------
 
 
 def refusals(net: Net) -> list[Diagnostic]:
@@ -52,56 +64,106 @@ def refusals(net: Net) -> list[Diagnostic]:
 
 def _refused(t: Transition, capacity: set[str]) -> Iterator[Diagnostic]:
     if isinstance(t, Immediate):
-        yield _refusal(t, "is immediate, and takes no part in a flow over time", "put what it does into the timed transitions around it")
+        yield _refusal(
+            t,
+            "is immediate, and takes no part in a flow over time",
+            "put what it does into the timed transitions around it",
+        )
     elif (phases := t.distribution.phase_type()) is None or len(phases.alpha) != 1:
-        yield _refusal(t, "has a distribution that is not exponential", "replicas may have phase-type distributions; others take an exponential one")
+        yield _refusal(
+            t,
+            "has a distribution that is not exponential",
+            "replicas may have phase-type distributions; others take an exponential one",
+        )
     if t.guard is not None and not isinstance(t.guard, Number):
-        yield _refusal(t, "has a guard, which switches it on and off", "a rate that falls to 0 smoothly has a limit")
+        yield _refusal(
+            t,
+            "has a guard, which switches it on and off",
+            "a rate that falls to 0 smoothly has a limit",
+        )
     for a in t.arcs:
         if a.kind in (ArcKind.TEST, ArcKind.INHIBITOR):
-            yield _refusal(t, f"is switched on and off by the tokens of {a.place}", "a rate that depends on them smoothly has a limit")
+            yield _refusal(
+                t,
+                f"is switched on and off by the tokens of {a.place}",
+                "a rate that depends on them smoothly has a limit",
+            )
         elif a.kind is ArcKind.FLUSH:
             yield _refusal(t, f"empties {a.place} at one blow", "a limit has small steps")
         elif not isinstance(a.multiplicity, Number):
-            yield _refusal(t, f"moves a number of tokens of {a.place} that depends on the marking", "a limit has small steps")
+            yield _refusal(
+                t,
+                f"moves a number of tokens of {a.place} that depends on the marking",
+                "a limit has small steps",
+            )
         elif a.kind is ArcKind.OUTPUT and a.place in capacity:
-            yield _refusal(t, f"stops where {a.place} is full", "leave the capacity out if the place never fills")
+            yield _refusal(
+                t,
+                f"stops where {a.place} is full",
+                "leave the capacity out if the place never fills",
+            )
 
 
 def _refusal(t: Transition, what: str, help: str) -> Diagnostic:
-    return Diagnostic(code="E0650", message=f"no fluid limit: {t.name} {what}", span=t.span, help=help)
+    return Diagnostic(
+        code="E0650", message=f"no fluid limit: {t.name} {what}", span=t.span, help=help
+    )
 
 
 def _refused_links(net: Net) -> Iterator[Diagnostic]:
-    """Sharing of links is smooth where every transfer uses one link, and all on it have one cap and share, or none has a cap."""
+    """Sharing of links is smooth where every transfer uses one link, and all on it have one cap and
+    share, or none has a cap.
+    """
     for link in net.links:
-        users = [t for t in timed_transitions(net) if t.transfer is not None and link.name in t.transfer.links]
+        users = [
+            t
+            for t in timed_transitions(net)
+            if t.transfer is not None and link.name in t.transfer.links
+        ]
         found = [t.transfer for t in users if t.transfer is not None]
         if any(len(x.links) > 1 for x in found):
             yield _refusal(users[0], "goes over several links", "let every transfer use one link")
         elif any(x.cap is not None for x in found) and len({(x.cap, x.share) for x in found}) > 1:
-            yield _refusal(users[0], f"has a cap or share on {link.name} that others do not have", "give all the same")
+            yield _refusal(
+                users[0],
+                f"has a cap or share on {link.name} that others do not have",
+                "give all the same",
+            )
         elif any(not isinstance(t.speed, Number) for t in users):
-            yield _refusal(users[0], "has a speed that depends on the marking, on a link", "let the share depend on it")
+            yield _refusal(
+                users[0],
+                "has a speed that depends on the marking, on a link",
+                "let the share depend on it",
+            )
 
 
 def is_compartmental(net: Net) -> bool:
-    """Whether every transition moves single tokens from one place to another, and its rate rises with the tokens of that place alone.
+    """Whether every transition moves single tokens from one place to another, and its rate rises
+    with the tokens of that place alone.
 
-    Then two trajectories never get farther apart, in the sum of absolute differences, so that a fixed point that is isolated is the only
-    one for so many tokens (J. A. Jacquez and C. P. Simon, SIAM Review 35 (1993) 43, section 4)."""
+    Then two trajectories never get farther apart, in the sum of absolute differences, so that a
+    fixed point that is isolated is the only one for so many tokens (J. A. Jacquez and C. P. Simon,
+    SIAM Review 35 (1993) 43, section 4).
+    """
 
     def simple(t: Transition) -> bool:
         if not isinstance(t, Timed) or t.guard is not None or not isinstance(t.speed, Number):
             return False
-        alone = t.transfer is None or [u for u in timed_transitions(net) if u.transfer and set(u.transfer.links) & set(t.transfer.links)] == [t]
-        return alone and sorted((a.kind.name, a.multiplicity == ONE) for a in t.arcs) == [("INPUT", True), ("OUTPUT", True)]
+        alone = t.transfer is None or [
+            u
+            for u in timed_transitions(net)
+            if u.transfer and set(u.transfer.links) & set(t.transfer.links)
+        ] == [t]
+        return alone and sorted((a.kind.name, a.multiplicity == ONE) for a in t.arcs) == [
+            ("INPUT", True),
+            ("OUTPUT", True),
+        ]
 
     taken = [a.place for t in net.transitions for a in t.arcs if a.kind is ArcKind.INPUT]
     return len(set(taken)) == len(taken) and all(map(simple, net.transitions))
 
 
-# --- the flow ---------------------------------------------------------------------------------------------------------------------
+# --- the flow -------------------------------------------------------------------------------------
 
 
 @dataclass(slots=True)
@@ -115,7 +177,8 @@ class Fluid:
     start: Floats = field(init=False)
     basis: Floats = field(init=False)
     capacity: Mapping[str, float] = field(init=False)
-    needs: Mapping[str, Mapping[str, float]] = field(init=False)  # of each transition the tokens of each place that a clock takes
+    # of each transition the tokens of each place that a clock takes
+    needs: Mapping[str, Mapping[str, float]] = field(init=False)
     paces: Mapping[str, float] = field(init=False)  # firings per second of a clock at speed 1
 
     def __post_init__(self) -> None:
@@ -124,10 +187,14 @@ class Fluid:
         self.needs = {t.name: _needs(t) for t in self.flows}
         self.paces = {t.name: _pace(t) for t in self.flows}
         self.start = np.array([p.initial for p in self.net.places], dtype=np.float64)
-        self.changes = np.array([self._change(t) for t in self.flows]).reshape(len(self.flows), len(self.start))
+        self.changes = np.array([self._change(t) for t in self.flows]).reshape(
+            len(self.flows), len(self.start)
+        )
         self.capacity = {link.name: float(link.capacity) for link in self.net.links}
         _, s, v = (
-            np.linalg.svd(self.changes, full_matrices=False) if self.changes.size else (0, np.zeros(0), np.zeros((0, len(self.start))))
+            np.linalg.svd(self.changes, full_matrices=False)
+            if self.changes.size
+            else (0, np.zeros(0), np.zeros((0, len(self.start))))
         )
         self.basis = v[s > 1e-9 * s.max(initial=1.0)].T  # (places, dimensions)
 
@@ -144,7 +211,10 @@ class Fluid:
 
     def clocks(self, t: Timed, at: Point) -> Jet:
         """How many clocks run: the least of servers and tokens over multiplicities."""
-        degrees = [at.place(p).times(1.0 / k) if k != 1 else at.place(p) for p, k in self.needs[t.name].items()] or [at.number(1.0)]
+        degrees = [
+            at.place(p).times(1.0 / k) if k != 1 else at.place(p)
+            for p, k in self.needs[t.name].items()
+        ] or [at.number(1.0)]
         found = degrees[0]
         for degree in degrees[1:]:
             found = at.least(found, degree)
@@ -156,13 +226,18 @@ class Fluid:
         return work if t.speed == ONE else at.jet(t.speed) * work
 
     def work(self, t: Timed, at: Point) -> Jet:
-        """Clocks times what the link gives to each of them. Less than one transfer in all, as a single server with less than one token,
-        uses the link in part."""
+        """Clocks times what the link gives to each of them. Less than one transfer in all, as a
+        single server with less than one token, uses the link in part.
+        """
         running = self.clocks(t, at)
         if t.transfer is None:
             return running
         link = t.transfer.links[0]
-        users = [(u, u.transfer) for u in self.flows if u.transfer is not None and u.transfer.links == (link,)]
+        users = [
+            (u, u.transfer)
+            for u in self.flows
+            if u.transfer is not None and u.transfer.links == (link,)
+        ]
         total, many = at.number(0.0), at.number(0.0)
         for u, transfer in users:
             clocks = self.clocks(u, at)
@@ -170,7 +245,11 @@ class Fluid:
         if total.value <= 0:
             return running.times(self.capacity[link])
         weight = at.jet(t.transfer.share)
-        part = at.number(self.capacity[link]) * weight * total.through(1 / total.value, -1 / total.value**2, 2 / total.value**3)
+        part = (
+            at.number(self.capacity[link])
+            * weight
+            * total.through(1 / total.value, -1 / total.value**2, 2 / total.value**3)
+        )
         part = part * at.least(many, at.number(1.0))
         if t.transfer.cap is not None:
             part = at.least(part, at.number(float(t.transfer.cap)))
@@ -184,7 +263,12 @@ class Fluid:
     def gross(self, x: Floats) -> float:
         """The sum of what all transitions change per second."""
         at = self.point(x, plain=True)
-        return float(sum(self.rate(t, at).value * np.abs(c).sum() for t, c in zip(self.flows, self.changes, strict=True)))
+        return float(
+            sum(
+                self.rate(t, at).value * np.abs(c).sum()
+                for t, c in zip(self.flows, self.changes, strict=True)
+            )
+        )
 
     def jacobian(self, x: Floats) -> Floats:
         """DF(x) (places, places)."""
@@ -204,7 +288,9 @@ def _needs(t: Timed) -> dict[str, float]:
 def _pace(t: Timed) -> float:
     distribution = t.distribution.phase_type()
     assert distribution is not None
-    return -distribution.generator[0][0] / float(t.scale.value if isinstance(t.scale, Number) else 1)
+    return -distribution.generator[0][0] / float(
+        t.scale.value if isinstance(t.scale, Number) else 1
+    )
 
 
 def _whole(node: object) -> float:
@@ -212,7 +298,7 @@ def _whole(node: object) -> float:
     return float(node.value)
 
 
-# --- where it goes ----------------------------------------------------------------------------------------------------------------
+# --- where it goes --------------------------------------------------------------------------------
 
 
 class NoEnd(Exception):
@@ -221,16 +307,25 @@ class NoEnd(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Course:
-    """Where a trajectory was followed to: ``x`` after ``time``; ``settled`` where it came to rest there."""
+    """Where a trajectory was followed to: ``x`` after ``time``; ``settled`` where it came to rest
+    there.
+    """
 
     x: Floats
     time: float
     settled: bool
 
 
-def follow(fluid: Fluid, start: Floats, calls: int = MAX_CALLS, known: Sequence[Floats] = (), rtol: float = RTOL) -> Course:
-    """Follow the flow until it comes to rest, or is close to a point ``known`` for one where it does, or for as long as the number of
-    ``calls`` of the drift allows."""
+def follow(
+    fluid: Fluid,
+    start: Floats,
+    calls: int = MAX_CALLS,
+    known: Sequence[Floats] = (),
+    rtol: float = RTOL,
+) -> Course:
+    """Follow the flow until it comes to rest, or is close to a point ``known`` for one where it
+    does, or for as long as the number of ``calls`` of the drift allows.
+    """
     u = fluid.basis
     if not u.shape[1]:
         return Course(start, 0.0, True)
@@ -249,7 +344,9 @@ def follow(fluid: Fluid, start: Floats, calls: int = MAX_CALLS, known: Sequence[
     return Course(np.maximum(start + u @ y, 0.0), at, False)
 
 
-def _advance(fluid: Fluid, start: Floats, y: Floats, span: float, calls: int, rtol: float = RTOL) -> tuple[Floats, int]:
+def _advance(
+    fluid: Fluid, start: Floats, y: Floats, span: float, calls: int, rtol: float = RTOL
+) -> tuple[Floats, int]:
     """The coordinates after ``span``, or when the ``calls`` are used up, and how many were used."""
     solver, used = _solver(fluid, start, y, span, rtol), 0
     while solver.status == "running":
@@ -284,7 +381,9 @@ def _step(solver: LSODA, start: Floats) -> None:
     with np.errstate(all="ignore"), warnings.catch_warnings():
         warnings.simplefilter("ignore")
         solver.step()
-    if solver.status == "failed" or not np.abs(solver.y).max(initial=0.0) <= WITHOUT_LIMIT * _size(start):
+    if solver.status == "failed" or not np.abs(solver.y).max(initial=0.0) <= WITHOUT_LIMIT * _size(
+        start
+    ):
         raise NoEnd
 
 
@@ -313,7 +412,9 @@ def state_at(fluid: Fluid, time: float) -> Floats:
 
 
 def polished(fluid: Fluid, x: Floats) -> Floats:
-    """Newton's steps from where a trajectory came to rest; the point itself where they lead away."""
+    """Newton's steps from where a trajectory came to rest; the point itself where they lead
+    away.
+    """
     u, size = fluid.basis, max(1.0, float(np.abs(x).sum()))
     y = np.zeros(u.shape[1])
     for _ in range(30):
@@ -323,7 +424,11 @@ def polished(fluid: Fluid, x: Floats) -> Floats:
         except np.linalg.LinAlgError:
             return x
         y = y - step
-        if not np.all(np.isfinite(y)) or np.abs(u @ y).max(initial=0.0) > 1e-3 * size or (x + u @ y).min() < -1e-9 * size:
+        if (
+            not np.all(np.isfinite(y))
+            or np.abs(u @ y).max(initial=0.0) > 1e-3 * size
+            or (x + u @ y).min() < -1e-9 * size
+        ):
             return x
         if np.abs(step).max(initial=0.0) <= 1e-14 * size:
             break
@@ -331,8 +436,10 @@ def polished(fluid: Fluid, x: Floats) -> Floats:
 
 
 def other_ends(fluid: Fluid, end: Course) -> list[Floats]:
-    """Where trajectories from elsewhere come to rest, if not in the same point. The beginnings have the same conserved sums: they are
-    reached with other rates. Not sought where there is none (:func:`is_compartmental`)."""
+    """Where trajectories from elsewhere come to rest, if not in the same point. The beginnings have
+    the same conserved sums: they are reached with other rates. Not sought where there is none
+    (:func:`is_compartmental`).
+    """
     if is_compartmental(fluid.net):
         return []
     rng = np.random.default_rng(20171)
@@ -363,12 +470,14 @@ class _Faster(Fluid):
         return Fluid.rate(self, t, at).times(self.factors[t.name])
 
 
-# --- the refinement ---------------------------------------------------------------------------------------------------------------
+# --- the refinement -------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class Refined:
-    """Around a fixed point: ``shift`` V (places), ``covariance`` W (places, places), ``slowest`` the rate at which deviations die out."""
+    """Around a fixed point: ``shift`` V (places), ``covariance`` W (places, places), ``slowest``
+    the rate at which deviations die out.
+    """
 
     shift: Floats
     covariance: Floats
@@ -380,7 +489,9 @@ class Unstable(Exception):
 
 
 def refined(fluid: Fluid, x: Floats) -> Refined:
-    """The correction at a fixed point; Unstable where the linearised flow does not come back to it."""
+    """The correction at a fixed point; Unstable where the linearised flow does not come back to
+    it.
+    """
     from scipy.linalg import solve_continuous_lyapunov
 
     u, places = fluid.basis, len(x)
@@ -405,7 +516,9 @@ def expected(h: Jet, by: Refined) -> float:
 
 
 def nearest_switch(switches: Sequence[Switch], by: Refined) -> float:
-    """The distance to the nearest switch, in standard deviations of what it compares; infinite where there is none."""
+    """The distance to the nearest switch, in standard deviations of what it compares; infinite
+    where there is none.
+    """
     near = math.inf
     for s in switches:
         spread = math.sqrt(max(0.0, float(s.gap.slope @ by.covariance @ s.gap.slope)))
@@ -414,7 +527,7 @@ def nearest_switch(switches: Sequence[Switch], by: Refined) -> float:
     return near
 
 
-# --- what is asked ----------------------------------------------------------------------------------------------------------------
+# --- what is asked --------------------------------------------------------------------------------
 
 
 def reward(fluid: Fluid, p: Primitive, at: Point) -> Jet:

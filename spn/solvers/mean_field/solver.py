@@ -1,5 +1,6 @@
-"""Mean field: long-run values of nets with large populations from the fluid limit and its 1/N correction, beside the exact ones where those
-are within reach."""
+"""Mean field: long-run values of nets with large populations from the fluid limit and its 1/N
+correction, beside the exact ones where those are within reach.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +15,18 @@ import numpy as np
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.formatting import number
-from spn.core.measure import Average, FiringRate, Horizon, LinkRate, Primitive, RunningClocks, Throughput, TimeAverage, primitives, value
+from spn.core.measure import (
+    Average,
+    FiringRate,
+    Horizon,
+    LinkRate,
+    Primitive,
+    RunningClocks,
+    Throughput,
+    TimeAverage,
+    primitives,
+    value,
+)
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, ArcKind, Timed, Transition, timed_transitions
 from spn.core.net.phase_expansion import expand
@@ -38,13 +50,19 @@ AGREE = 1e-4  # of the population: to what its halves agree
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """``compare`` is the number of states up to which the exact values are computed as well, 0 for never."""
+    """``compare`` is the number of states up to which the exact values are computed as well, 0 for
+    never.
+    """
 
     compare: int = 20_000
 
     def __post_init__(self) -> None:
         if isinstance(self.compare, bool) or not isinstance(self.compare, int) or self.compare < 0:
-            raise make_error(AnalysisError, "E0617", f"compare is {self.compare!r}; it is an integer of states, 0 for never")
+            raise make_error(
+                AnalysisError,
+                "E0617",
+                f"compare is {self.compare!r}; it is an integer of states, 0 for never",
+            )
 
 
 def may(model: Model) -> list[Diagnostic]:
@@ -53,18 +71,34 @@ def may(model: Model) -> list[Diagnostic]:
 
 
 def _by_means(model: Model) -> tuple[Model, tuple[str, ...]]:
-    """The model with exponential distributions in place of others where only their means count, and which these are: delays without limit and
-    transfers that share a link, in closed networks of such and of exponential servers (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22,
-    248), in the long run."""
-    general = {t.name for t in timed_transitions(model.net) if t.distribution.phase_type() is None and (t.servers == INFINITE or t.transfer) and not t.resets}
-    lasting = not any(isinstance(p, Horizon) for m in model.measures for p in primitives(m.body, model.net))
+    """The model with exponential distributions in place of others where only their means count, and
+    which these are: delays without limit and transfers that share a link, in closed networks of
+    such and of exponential servers (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22, 248), in
+    the long run.
+    """
+    general = {
+        t.name
+        for t in timed_transitions(model.net)
+        if t.distribution.phase_type() is None
+        and (t.servers == INFINITE or t.transfer)
+        and not t.resets
+    }
+    lasting = not any(
+        isinstance(p, Horizon) for m in model.measures for p in primitives(m.body, model.net)
+    )
     if not general or not lasting or not fluid.is_compartmental(model.net):
         return model, ()
 
     def exponential(t: Transition) -> Transition:
-        return replace(t, distribution=Exponential(rate=1 / t.distribution.mean())) if isinstance(t, Timed) and t.name in general else t
+        return (
+            replace(t, distribution=Exponential(rate=1 / t.distribution.mean()))
+            if isinstance(t, Timed) and t.name in general
+            else t
+        )
 
-    return replace(model, net=replace(model.net, transitions=tuple(map(exponential, model.net.transitions)))), tuple(sorted(general))
+    return replace(
+        model, net=replace(model.net, transitions=tuple(map(exponential, model.net.transitions)))
+    ), tuple(sorted(general))
 
 
 def _begin(model: Model) -> tuple[list[Diagnostic], Reduction | None]:
@@ -92,7 +126,10 @@ def _small(model: Model) -> Reduction:
     parts: list[Primitive] = []
     for p in _asked(model):
         if isinstance(p, FiringRate):
-            parts += [FiringRate(t, p.value) for t in expansion.completions.get(p.transition, (p.transition,))]
+            parts += [
+                FiringRate(t, p.value)
+                for t in expansion.completions.get(p.transition, (p.transition,))
+            ]
         else:
             parts.append(p)
     try:
@@ -103,7 +140,9 @@ def _small(model: Model) -> Reduction:
 
 def _asked(model: Model) -> tuple[Primitive, ...]:
     """The long-run primitives of the measures, and those behind values at a time."""
-    wanted = dict.fromkeys(chain.from_iterable(primitives(m.body, model.net) for m in model.measures))
+    wanted = dict.fromkeys(
+        chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
+    )
     found: dict[Primitive, None] = {}
     for p in wanted:
         if isinstance(p, TimeAverage | FiringRate | RunningClocks | LinkRate):
@@ -128,20 +167,26 @@ def _sharing(small: Reduction) -> list[Diagnostic]:
     for t in timed_transitions(small.net):
         inputs = [a.place for a in t.arcs if a.kind is ArcKind.INPUT]
         if t.name in made and len(inputs) > 1:
-            message = f"no fluid limit: {t.name} is switched on and off by the tokens of {inputs[1]}, which all replicas share"
+            message = (
+                f"no fluid limit: {t.name} is switched on and off by the tokens of {inputs[1]}, "
+                "which all replicas share"
+            )
             help = "let the rate depend on the counts smoothly instead: exp(rate = …)"
             found.append(Diagnostic(code="E0650", message=message, span=t.span, help=help))
     return found
 
 
-# --- the answer -------------------------------------------------------------------------------------------------------------------
+# --- the answer -----------------------------------------------------------------------------------
 
 
 def compute(model: Model, options: Options | None = None, *, reason: str = "") -> Result:
-    """The long-run values in the fluid limit with the 1/N correction; values ``at`` a time along the trajectory, uncorrected.
+    """The long-run values in the fluid limit with the 1/N correction; values ``at`` a time along
+    the trajectory, uncorrected.
 
-    AnalysisError: E0650 where the net has no fluid limit (all reasons), E0651 where no measure has one, E0652 where the trajectory cannot
-    be followed. A measure without a fluid limit beside others that have one is nan, with a note."""
+    AnalysisError: E0650 where the net has no fluid limit (all reasons), E0651 where no measure has
+    one, E0652 where the trajectory cannot be followed. A measure without a fluid limit beside
+    others that have one is nan, with a note.
+    """
     began = time.perf_counter()
     options = options or Options()
     refused, small = _begin(model)
@@ -150,14 +195,20 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     given, (model, meant) = model, _by_means(model)
     found = _Answer(model, small)
     if meant:
-        found.notes.append(f"of the distributions of {', '.join(meant)} only the means count in the long run")
+        found.notes.append(
+            f"of the distributions of {', '.join(meant)} only the means count in the long run"
+        )
     if model.measures and all(math.isnan(found.plain[m.name]) for m in model.measures):
-        raise AnalysisError(*(_jumping(m.name, m.span, found.why.get(m.name, "")) for m in model.measures))
+        raise AnalysisError(
+            *(_jumping(m.name, m.span, found.why.get(m.name, "")) for m in model.measures)
+        )
     exact = _exact(model, options.compare)
     measures = {}
     for m in model.measures:
         note = found.note(m.name, float(m.unit_factor), None if exact is None else exact[m.name])
-        measures[m.name] = Estimate(value=found.best[m.name], unit=m.unit, unit_factor=float(m.unit_factor), note=note)
+        measures[m.name] = Estimate(
+            value=found.best[m.name], unit=m.unit, unit_factor=float(m.unit_factor), note=note
+        )
     return Result(
         method=NAME,
         reason=reason or found.said(),
@@ -182,7 +233,8 @@ def _jumping(name: str, span: Span | None, why: str) -> Diagnostic:
 
 def _exact(model: Model, states: int) -> Result | None:
     """The exact result, where it takes at most so many states."""
-    if states == 0 or any(p.initial > states for p in model.net.places):  # one by one, so many tokens make more markings
+    # one by one, so many tokens make more markings
+    if states == 0 or any(p.initial > states for p in model.net.places):
         return None
     try:
         result = ctmc.compute(model, ctmc.Options(max_states=states))
@@ -192,8 +244,10 @@ def _exact(model: Model, states: int) -> Result | None:
 
 
 def _windowed(values: Floats) -> Floats:
-    """The mean of values at equal times along a (quasi-)periodic course, by smooth weights that vanish with all derivatives at both ends:
-    whatever phase the ends have matters little (S. Das, Y. Saiki, E. Sander and J. A. Yorke, Nonlinearity 30 (2017) 4111)."""
+    """The mean of values at equal times along a (quasi-)periodic course, by smooth weights that
+    vanish with all derivatives at both ends: whatever phase the ends have matters little (S. Das,
+    Y. Saiki, E. Sander and J. A. Yorke, Nonlinearity 30 (2017) 4111).
+    """
     t = (np.arange(len(values)) + 0.5) / len(values)
     weights = np.exp(-1.0 / (t * (1.0 - t)))
     return np.asarray(np.tensordot(weights / weights.sum(), values, axes=1))
@@ -214,10 +268,14 @@ class _Answer:
             self._look()
         except NoEnd:
             message = "the fluid limit cannot be followed: it grows without limit, or too fast"
-            raise make_error(AnalysisError, "E0652", message, help="bound the populations, or simulate") from None
+            raise make_error(
+                AnalysisError, "E0652", message, help="bound the populations, or simulate"
+            ) from None
         except NotSmooth as jump:
             message = f"no fluid limit: a rate is not smooth along the trajectory: {jump}"
-            raise make_error(AnalysisError, "E0650", message, help="solve or simulate the net") from None
+            raise make_error(
+                AnalysisError, "E0650", message, help="solve or simulate the net"
+            ) from None
         self.plain = self._measures(None)
         self.best = self._measures(self.refined) if self.refined is not None else self.plain
 
@@ -234,7 +292,8 @@ class _Answer:
         for other in fluid.other_ends(self.fluid, self.end):
             where = self._shown(other)
             self.notes.append(
-                f"several fixed points: from elsewhere the trajectory ends in {where}; the one from the initial marking is given"
+                f"several fixed points: from elsewhere the trajectory ends in {where}; the one "
+                "from the initial marking is given"
             )
         self._refine()
 
@@ -242,10 +301,20 @@ class _Answer:
         try:
             by = fluid.refined(self.fluid, self.end.x)
         except Unstable:
-            self.notes.append("the fixed point is not isolated or not attractive: no correction for finite populations is given")
+            self.notes.append(
+                "the fixed point is not isolated or not attractive: no correction for finite "
+                "populations is given"
+            )
             return
-        if any(a.kind is ArcKind.INPUT and float(getattr(a.multiplicity, "value", 1)) > 1 for t in timed_transitions(self.small.net) for a in t.arcs):
-            self.notes.append("a transition takes several tokens at once, whose rounding is of the order of the correction: none is given")
+        if any(
+            a.kind is ArcKind.INPUT and float(getattr(a.multiplicity, "value", 1)) > 1
+            for t in timed_transitions(self.small.net)
+            for a in t.arcs
+        ):
+            self.notes.append(
+                "a transition takes several tokens at once, whose rounding is of the order of "
+                "the correction: none is given"
+            )
             return
         at = self.fluid.point(self.end.x)
         for t in self.fluid.flows:
@@ -256,29 +325,50 @@ class _Answer:
                 raise make_error(
                     AnalysisError,
                     "E0650",
-                    f"no fluid limit: the populations are small, and the fixed point lies {near:.1f} standard deviations from where a"
+                    "no fluid limit: the populations are small, and the fixed point lies "
+                    f"{near:.1f} standard deviations from where a"
                     " minimum or condition changes over, so that fluctuations decide",
                     help="a fluid limit speaks of large populations: solve or simulate the net",
                 )
-            text = f"the fixed point lies {near:.1f} standard deviations from where a minimum or condition changes over"
+            text = (
+                f"the fixed point lies {near:.1f} standard deviations from where a minimum or "
+                "condition changes over"
+            )
             if near < fluid.AT:
-                self.notes.append(f"{text}: no correction is given, and the error may be of the order of the square root of the population")
+                self.notes.append(
+                    f"{text}: no correction is given, and the error may be of the order of the "
+                    "square root of the population"
+                )
                 return
             self.notes.append(f"{text}: the correction is not to be relied on")
         self.refined = by
 
     def _cycle(self) -> None:
-        """The trajectory does not come to rest: averages along it, over longer and longer stretches until their two halves agree."""
+        """The trajectory does not come to rest: averages along it, over longer and longer stretches
+        until their two halves agree.
+        """
         size = max(1.0, float(np.abs(self.fluid.start).sum()))
         pace = float(np.linalg.norm(self.fluid.jacobian(self.end.x), 2)) or 1.0
         for span in STRETCHES:
-            self.cycle = fluid.sampled(self.fluid, self.end.x, np.linspace(0.0, span / pace, SAMPLES))
-            halves = [_windowed(np.array(part)) for part in (self.cycle[: SAMPLES // 2], self.cycle[SAMPLES // 2 :])]
+            self.cycle = fluid.sampled(
+                self.fluid, self.end.x, np.linspace(0.0, span / pace, SAMPLES)
+            )
+            halves = [
+                _windowed(np.array(part))
+                for part in (self.cycle[: SAMPLES // 2], self.cycle[SAMPLES // 2 :])
+            ]
             self.converged = bool(np.abs(halves[0] - halves[1]).max() <= AGREE * size)
             if self.converged:
                 break
-        what = "a limit cycle: averages along it are given" if self.converged else "averages along it have not settled either"
-        self.notes.append(f"the trajectory from the initial marking does not come to rest, {what}, without correction")
+        what = (
+            "a limit cycle: averages along it are given"
+            if self.converged
+            else "averages along it have not settled either"
+        )
+        self.notes.append(
+            f"the trajectory from the initial marking does not come to rest, {what}, without "
+            "correction"
+        )
 
     def _few(self) -> bool:
         return float(self.fluid.start.max(initial=0.0)) < FEW
@@ -286,14 +376,19 @@ class _Answer:
     def _warn_of_few(self) -> None:
         most = float(self.fluid.start.max(initial=0.0))
         if self._few():
-            self.notes.append(f"no place holds more than {most:g} tokens at first: a fluid limit speaks of large populations")
+            self.notes.append(
+                f"no place holds more than {most:g} tokens at first: a fluid limit speaks of "
+                "large populations"
+            )
 
     # --- values
 
     def _measures(self, by: Refined | None) -> dict[str, float]:
         known: dict[Primitive, float] = {}
         why: dict[Primitive, str] = {}
-        wanted = dict.fromkeys(chain.from_iterable(primitives(m.body, self.model.net) for m in self.model.measures))
+        wanted = dict.fromkeys(
+            chain.from_iterable(primitives(m.body, self.model.net) for m in self.model.measures)
+        )
         for p in wanted:
             try:
                 known[p] = self._value(p, by)
@@ -347,10 +442,15 @@ class _Answer:
     def said(self) -> str:
         if self.cycle:
             return "average along the fluid trajectory"
-        return "fixed point of the fluid limit" + (", with its 1/N correction" if self.refined is not None else "")
+        return "fixed point of the fluid limit" + (
+            ", with its 1/N correction" if self.refined is not None else ""
+        )
 
     def details(self, exact: Result | None) -> Mapping[str, object]:
-        shown: dict[str, object] = {"equations": int(self.fluid.basis.shape[1]), "solver": "LSODA and Newton"}
+        shown: dict[str, object] = {
+            "equations": int(self.fluid.basis.shape[1]),
+            "solver": "LSODA and Newton",
+        }
         if self.refined is not None and math.isfinite(self.refined.slowest):
             shown["slowest_rate"] = self.refined.slowest
         shown["tokens"] = int(self.fluid.start.sum())
@@ -359,5 +459,9 @@ class _Answer:
         return shown
 
     def _shown(self, x: Floats) -> str:
-        parts = [f"{p.name}={number(k, 4)}" for p, k in zip(self.small.net.places, x.tolist(), strict=True) if k > 1e-9]
+        parts = [
+            f"{p.name}={number(k, 4)}"
+            for p, k in zip(self.small.net.places, x.tolist(), strict=True)
+            if k > 1e-9
+        ]
         return ", ".join(parts[:6]) + (", …" if len(parts) > 6 else "")

@@ -1,8 +1,10 @@
-"""Linear systems with the embedded chain of a regenerative process, which is applied and never formed.
+"""Linear systems with the embedded chain of a regenerative process, which is applied and never
+formed.
 
-On a set of states, the entries x with x = x P (a closed set), or x = b + x P (a transient one). Preconditioner: the process whose clocks
-are exponential, of the same means. It solves x (I - P') = r by one linear system with a generator: the times t with t (-G) = r, and then
-x = r + what enters during t.
+On a set of states, the entries x with x = x P (a closed set), or x = b + x P (a transient one).
+Preconditioner: the process whose clocks are exponential, of the same means. It solves x (I - P') =
+r by one linear system with a generator: the times t with t (-G) = r, and then x = r + what enters
+during t.
 """
 
 from __future__ import annotations
@@ -26,7 +28,8 @@ STAGES = 4
 REDUCED = 1e-9  # of the residual in a stage
 MANY = 20_000  # states from which it is found out whether the exponential chain can be factored
 MAX_FACTORS = 1_000_000  # states up to which it may
-MAX_WORK, MAX_FILL = 3e10, 8e7  # multiplications of the elimination, and entries of the factors, up to which it is
+# multiplications of the elimination, and entries of the factors, up to which it is
+MAX_WORK, MAX_FILL = 3e10, 8e7
 UNLIKELY = 1e4  # of the largest flow to that through a pinned state, from which another is pinned
 FLOOR = 1e-15
 
@@ -35,8 +38,10 @@ Apply = Callable[[Floats], Floats]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Entered:
-    """``times`` and ``expiries`` (n) that belong to the entries found, and the entries ``following`` them. ``residual`` is relative to the
-    entries, ``error`` the size of the last correction relative to the times."""
+    """``times`` and ``expiries`` (n) that belong to the entries found, and the entries
+    ``following`` them. ``residual`` is relative to the entries, ``error`` the size of the last
+    correction relative to the times.
+    """
 
     times: Floats
     expiries: Floats
@@ -46,8 +51,12 @@ class Entered:
     products: int
 
 
-def applied(r: Renewal, chain: Rates, states: Ints, entering: Floats | None, tolerance: float) -> Entered:
-    """Solve on ``states``: closed under the ``chain`` of exponential clocks where ``entering`` is None, else transient and entered so."""
+def applied(
+    r: Renewal, chain: Rates, states: Ints, entering: Floats | None, tolerance: float
+) -> Entered:
+    """Solve on ``states``: closed under the ``chain`` of exponential clocks where ``entering`` is
+    None, else transient and entered so.
+    """
     return _System(r, chain, states, entering).solve(tolerance)
 
 
@@ -96,13 +105,20 @@ class _System:
         return bool(self.chain.n <= MAX_FACTORS and p.work <= MAX_WORK and p.start[-1] <= MAX_FILL)
 
     def _factors(self, pinned: int) -> tuple[Any, Floats]:
-        """LU factors of the flow equations with one state pinned, and the flows relative to that through it."""
+        """LU factors of the flow equations with one state pinned, and the flows relative to that
+        through it.
+        """
         from scipy.sparse.linalg import splu
 
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             options = {"SymmetricMode": True}
-            lu = splu(flow_matrix(self.chain, pinned), permc_spec="MMD_AT_PLUS_A", diag_pivot_thresh=0.0, options=options)
+            lu = splu(
+                flow_matrix(self.chain, pinned),
+                permc_spec="MMD_AT_PLUS_A",
+                diag_pivot_thresh=0.0,
+                options=options,
+            )
         unit = np.zeros(self.chain.n)
         unit[pinned] = 1.0
         return lu, np.asarray(lu.solve(unit))
@@ -170,7 +186,9 @@ class _System:
         return self.entries_during(times)
 
     def _gmres(self, residual: Floats, goal: float) -> Floats:
-        """An approximate solution d of d (I - P) = residual, the norm of what is left reduced to ``goal``."""
+        """An approximate solution d of d (I - P) = residual, the norm of what is left reduced to
+        ``goal``.
+        """
         start = float(np.linalg.norm(residual))
         basis, corrections = np.empty((MAX_VECTORS + 1, len(residual))), []
         basis[0] = residual / start
@@ -180,14 +198,17 @@ class _System:
             d = self.corrected(basis[k])
             corrections.append(d)
             w = self._homogeneous(d)
-            for _ in range(2):  # einsum: threads of a BLAS that wait for one another take many times as long
+            # einsum: threads of a BLAS that wait for one another take many times as long
+            for _ in range(2):
                 part = np.einsum("ij,j->i", basis[: k + 1], w)
                 h[: k + 1, k] += part
                 w -= np.einsum("i,ij->j", part, basis[: k + 1])
             h[k + 1, k] = math.sqrt(float(np.einsum("i,i->", w, w)))
             right = np.zeros(k + 2)
             right[0] = start
-            y = np.asarray(np.linalg.lstsq(h[: k + 2, : k + 1], right, rcond=None)[0], dtype=np.float64)
+            y = np.asarray(
+                np.linalg.lstsq(h[: k + 2, : k + 1], right, rcond=None)[0], dtype=np.float64
+            )
             left = float(np.linalg.norm(right - h[: k + 2, : k + 1] @ y))
             if left <= goal * start or h[k + 1, k] <= FLOOR * start:
                 break
@@ -210,6 +231,7 @@ def too_large(states: int) -> SpnError:
     return make_error(
         AnalysisError,
         "E0664",
-        f"the equations of {states:,} states with exponential clocks, by which the embedded chain is solved, are too large to be factored",
+        f"the equations of {states:,} states with exponential clocks, by which the embedded "
+        "chain is solved, are too large to be factored",
         help="make the model smaller, or simulate",
     )

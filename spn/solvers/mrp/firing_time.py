@@ -1,4 +1,6 @@
-"""How long a clock lives unless it ends before: its distribution as methods on panels see it, with the places where it is not smooth."""
+"""How long a clock lives unless it ends before: its distribution as methods on panels see it, with
+the places where it is not smooth.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +22,12 @@ HALVINGS = 50  # of panels towards a place where a density is unbounded, or its 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Life:
-    """How long a clock lives unless it ends before. ``atoms``: values of positive probability. ``edges``: other places at which its
-    distribution function is not smooth, ``rough`` those of them where it is like no polynomial on either side. ``end``: none lives longer,
-    ``step``: the length of a panel over which the function is resolved; ``bulk``: only the tail of a distribution without end is beyond."""
+    """How long a clock lives unless it ends before. ``atoms``: values of positive probability.
+    ``edges``: other places at which its distribution function is not smooth, ``rough`` those of
+    them where it is like no polynomial on either side. ``end``: none lives longer, ``step``: the
+    length of a panel over which the function is resolved; ``bulk``: only the tail of a distribution
+    without end is beyond.
+    """
 
     runner: Runner
     atoms: tuple[tuple[Fraction, float], ...]
@@ -36,7 +41,9 @@ class Life:
         """P(life <= x) without the atoms."""
         total = np.zeros_like(x)
         for leaf in self.runner.smooth():
-            total += leaf.prob * leaf.distribution.cdf(np.maximum((x / self.runner.factor - float(leaf.shift)) / float(leaf.scale), 0.0))
+            total += leaf.prob * leaf.distribution.cdf(
+                np.maximum((x / self.runner.factor - float(leaf.shift)) / float(leaf.scale), 0.0)
+            )
         return total
 
     def below(self, x: Floats) -> Floats:
@@ -44,7 +51,9 @@ class Life:
         return self.smooth(x) + sum(p * (x >= float(v)) for v, p in self.atoms)
 
     def breaks(self, low: float, high: float) -> Floats:
-        """Places inside an interval between which the distribution function is resolved by Gauss points."""
+        """Places inside an interval between which the distribution function is resolved by Gauss
+        points.
+        """
         places = [float(x) for x in (*self.edges, *(v for v, _ in self.atoms))]
         for edge in map(float, self.rough):
             away = self.step * 2.0 ** -np.arange(HALVINGS)
@@ -66,7 +75,9 @@ def _atoms(distribution: Distribution, factor: Fraction) -> tuple[tuple[Fraction
     found: dict[Fraction, float] = {}
     for leaf in leaves(distribution):
         for v, prob in leaf.distribution.atoms() or ():
-            value = factor * (Fraction(exact(leaf.shift)) + Fraction(exact(leaf.scale)) * Fraction(exact(v)))
+            value = factor * (
+                Fraction(exact(leaf.shift)) + Fraction(exact(leaf.scale)) * Fraction(exact(v))
+            )
             found[value] = found.get(value, 0.0) + leaf.prob * prob
     return tuple((v, prob) for v, prob in sorted(found.items()) if prob > 0)
 
@@ -77,18 +88,26 @@ def _edges(runner: Runner) -> tuple[Fraction, ...]:
         for leaf in runner.smooth()
         if isinstance(leaf.distribution, Triangular)
     ]
-    return tuple(sorted({Fraction(exact(float(x))).limit_denominator(10**9) for x in (*runner.kinks(), *modes)}))
+    return tuple(
+        sorted(
+            {Fraction(exact(float(x))).limit_denominator(10**9) for x in (*runner.kinks(), *modes)}
+        )
+    )
 
 
 def _extent(runner: Runner) -> tuple[float, float, float]:
-    """The length over which polynomials resolve the distribution function, where it has reached 1, and where 0.99."""
+    """The length over which polynomials resolve the distribution function, where it has reached 1,
+    and where 0.99.
+    """
     step, end, bulk = math.inf, 0.0, 0.0
     for leaf in runner.smooth():
         scale, shift = runner.factor * float(leaf.scale), runner.factor * float(leaf.shift)
         q = leaf.distribution.quantile(np.array([0.01, 0.1, 0.5, 0.9, 0.99, 1 - 1e-15]))
         end = max(end, shift + scale * float(q[5]) * 1.05)
         bulk = max(bulk, shift + scale * float(q[4]))
-        step = min(step, scale * float(min(0.4 * (q[3] - q[1]), 0.8 * (q[2] - q[1]), 0.7 * (q[2] - q[0]))))
+        step = min(
+            step, scale * float(min(0.4 * (q[3] - q[1]), 0.8 * (q[2] - q[1]), 0.7 * (q[2] - q[0])))
+        )
     return step, end, bulk
 
 

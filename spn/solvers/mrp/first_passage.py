@@ -1,4 +1,6 @@
-"""The mean time to the first visit of some states, of a Markov regenerative process that stops there."""
+"""The mean time to the first visit of some states, of a Markov regenerative process that stops
+there.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +18,24 @@ from spn.statespace.space import Bools
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MeanPassage:
-    """``chance`` that the states are ever visited, the ``mean`` time until then (infinite where the chance is below 1); ``solved`` is the
-    last system solved."""
+    """``chance`` that the states are ever visited, the ``mean`` time until then (infinite where the
+    chance is below 1); ``solved`` is the last system solved.
+    """
 
     chance: float
     mean: float
     solved: Regeneration
 
 
-def mean_passage(process: Regenerative, clocks: list[Clock], target: Bools, tolerance: float = TOLERANCE) -> MeanPassage:
+def mean_passage(
+    process: Regenerative, clocks: list[Clock], target: Bools, tolerance: float = TOLERANCE
+) -> MeanPassage:
     """From the initial distribution to ``target`` (n), states without a firing.
 
-    As a stationary problem: a target starts the process anew at some rate r. If it is there for a fraction p of the time, the mean is
-    (1 - p) / (p r). The rate is first any, then the inverse of the mean found, so that p is about one half."""
+    As a stationary problem: a target starts the process anew at some rate r. If it is there for a
+    fraction p of the time, the mean is (1 - p) / (p r). The rate is first any, then the inverse of
+    the mean found, so that p is about one half.
+    """
     at_once = float(process.initial[target].sum())
     ends = regeneration(Renewal(process, clocks), tolerance)
     chance = min(1.0, math.fsum(c.probability for c in ends.classes if target[c.states].any()))

@@ -1,13 +1,16 @@
 """How many jumps of a uniformised chain fall into the life of a clock.
 
-For a Poisson process of rate q and an independent lifetime X of distribution F, N counts the jumps in (0, X): P(N = k) is the integral of
-Poisson(k; q x) dF(x), and P(N > k) / q that of Poisson(k; q x) (1 - F(x)) dx. So the state of a chain with P = I + Q / q when the clock
-expires is the sum of P(N = k) p P^k, and the time spent in each state until then the sum of P(N > k) p P^k / q: the subordinated chain of
-Lindemann (Perform. Eval. 18 (1993) 79) and, for general distributions, German and Lindemann (Perform. Eval. 20 (1994) 317).
+For a Poisson process of rate q and an independent lifetime X of distribution F, N counts the jumps
+in (0, X): P(N = k) is the integral of Poisson(k; q x) dF(x), and P(N > k) / q that of Poisson(k; q
+x) (1 - F(x)) dx. So the state of a chain with P = I + Q / q when the clock expires is the sum of
+P(N = k) p P^k, and the time spent in each state until then the sum of P(N > k) p P^k / q: the
+subordinated chain of Lindemann (Perform. Eval. 18 (1993) 79) and, for general distributions, German
+and Lindemann (Perform. Eval. 20 (1994) 317).
 
-Discrete parts of a distribution give Poisson probabilities, exact to rounding. For the rest the second integral is found by Gauss-Legendre rules on
-panels bisected until the survival function and the Poisson probabilities are resolved: it needs no density, and its integrand is bounded by
-1, so that endpoints at which the density is infinite do no harm. All terms are positive.
+Discrete parts of a distribution give Poisson probabilities, exact to rounding. For the rest the
+second integral is found by Gauss-Legendre rules on panels bisected until the survival function and
+the Poisson probabilities are resolved: it needs no density, and its integrand is bounded by 1, so
+that endpoints at which the density is infinite do no harm. All terms are positive.
 """
 
 from __future__ import annotations
@@ -26,16 +29,20 @@ from spn.statespace.space import Floats
 
 NODES = 16
 TAIL = 1e-15  # probability beyond the last panel
-RESOLVED = 1e-15  # relative to the mean: what two rules of a panel may differ by, in its integral and first moment
+# relative to the mean: what two rules of a panel may differ by, in its integral and first moment
+RESOLVED = 1e-15
 MAX_PANELS = 20_000
-MAX_COUNTS = 100_000.0  # jumps after which a distribution is cut off, unless its mean is of that order
+# jumps after which a distribution is cut off, unless its mean is of that order
+MAX_COUNTS = 100_000.0
 MEANS = 8.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
-    """``exactly`` (K) are P(N = k), ``beyond`` (K) P(N > k) for k = 0 … K - 1, of a lifetime that ends at a time beyond which lie only
-    ``rest`` of its probability and ``later`` of its mean, in jumps: the sum of all P(N > k), and ``later``, is q E[X]."""
+    """``exactly`` (K) are P(N = k), ``beyond`` (K) P(N > k) for k = 0 … K - 1, of a lifetime that
+    ends at a time beyond which lie only ``rest`` of its probability and ``later`` of its mean, in
+    jumps: the sum of all P(N > k), and ``later``, is q E[X].
+    """
 
     exactly: Floats
     beyond: Floats
@@ -44,7 +51,9 @@ class Counts:
 
 
 def counts(distribution: Distribution, q: float, scale: float = 1.0) -> Counts:
-    """The jumps at rate ``q`` within ``scale`` times a draw of ``distribution``, whose mean is finite."""
+    """The jumps at rate ``q`` within ``scale`` times a draw of ``distribution``, whose mean is
+    finite.
+    """
     mean = q * scale * distribution.mean()
     if mean == 0:
         return Counts(exactly=np.ones(1), beyond=np.zeros(1), rest=0.0, later=0.0)
@@ -56,11 +65,15 @@ def counts(distribution: Distribution, q: float, scale: float = 1.0) -> Counts:
     exactly = np.maximum(-np.diff(np.concatenate([[1.0], beyond])), 0.0)
     later = mean - math.fsum(beyond.tolist())
     rest = math.fsum(prob * lost for prob, _, lost in parts)
-    return Counts(exactly=exactly, beyond=beyond, rest=rest, later=later if later > 1e-13 * mean else 0.0)
+    return Counts(
+        exactly=exactly, beyond=beyond, rest=rest, later=later if later > 1e-13 * mean else 0.0
+    )
 
 
 def _beyond(leaf: Leaf, q: float) -> tuple[Floats, float]:
-    """P(N > k) for k = 0, 1, … of one leaf of a distribution, and the probability that it is cut off."""
+    """P(N > k) for k = 0, 1, … of one leaf of a distribution, and the probability that it is cut
+    off.
+    """
     atoms = leaf.distribution.atoms()
     if atoms is not None:
         points = [(float(leaf.shift) + float(leaf.scale) * float(v), p) for v, p in atoms]
@@ -92,20 +105,28 @@ def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
     low = shift + unit * float(leaf.distribution.quantile(0.0))
     most = max(MAX_COUNTS, MEANS * (shift + unit * leaf.distribution.mean()))
     high = min(shift + unit * float(leaf.distribution.quantile(1.0 - TAIL)), most)
-    inner = [shift + unit * float(leaf.distribution.mode)] if isinstance(leaf.distribution, Triangular) else []
+    inner = (
+        [shift + unit * float(leaf.distribution.mode)]
+        if isinstance(leaf.distribution, Triangular)
+        else []
+    )
     edges = [low, *(e for e in inner if low < e < high), high]
     before = _poisson_beyond(low)
     if high <= low:
         return before, 0.0
     points, weights = _rule(survival, edges)
     lost = float(survival(np.array([high]))[0])
-    return _mixed([before, _poisson_sums(points, weights)], [1.0, 1.0]), lost if lost > 2 * TAIL else 0.0
+    return _mixed(
+        [before, _poisson_sums(points, weights)], [1.0, 1.0]
+    ), lost if lost > 2 * TAIL else 0.0
 
 
 def _rule(survival: Callable[[Floats], Floats], edges: list[float]) -> tuple[Floats, Floats]:
     """Nodes y and weights w S(y) on panels over which S and the Poisson probabilities are smooth.
 
-    A Poisson probability as a function of its mean y varies over a width of about the root of y: no panel is wider than a few of these."""
+    A Poisson probability as a function of its mean y varies over a width of about the root of y: no
+    panel is wider than a few of these.
+    """
     x, w = np.polynomial.legendre.leggauss(NODES)
     a, b = _cut(edges)
     points: list[Floats] = []
@@ -164,8 +185,9 @@ def _poisson_sums(points: Floats, weights: Floats) -> Floats:
 
 
 def _poisson_table(means: Floats, low: int, high: int) -> Floats:
-    """Poisson(k; mean) for each mean (> 0) and k = low … high - 1, which hold all but a tail of 1e-16: from the mode outwards, and
-    scaled to sum to 1."""
+    """Poisson(k; mean) for each mean (> 0) and k = low … high - 1, which hold all but a tail of
+    1e-16: from the mode outwards, and scaled to sum to 1.
+    """
     mode = int(np.clip(means.mean(), low, high - 1))
     up = np.cumprod(means[:, None] / np.arange(mode + 1, high)[None, :], axis=1)
     down = np.cumprod(np.arange(mode, low, -1)[None, :] / means[:, None], axis=1)

@@ -1,9 +1,11 @@
 """A clock that repeats its drawn work: between its draw and its end, averaged over the work.
 
-Under memory `repeat` a clock that is stopped keeps its drawn work, and begins it again when it goes on. A *try* runs while the clock is
-enabled; it completes the work, or is broken off by a firing that disables the clock, after which the net moves on without it until the
-clock is enabled again. A work w that is broken off at rate r takes some e^(r w) tries, so that the mean number of them is infinite where
-the distribution's tail falls no faster than e^(-r w), as it does for an exponential distribution of rate r or less.
+Under memory `repeat` a clock that is stopped keeps its drawn work, and begins it again when it goes
+on. A *try* runs while the clock is enabled; it completes the work, or is broken off by a firing
+that disables the clock, after which the net moves on without it until the clock is enabled again. A
+work w that is broken off at rate r takes some e^(r w) tries, so that the mean number of them is
+infinite where the distribution's tail falls no faster than e^(-r w), as it does for an exponential
+distribution of rate r or less.
 """
 
 from __future__ import annotations
@@ -24,7 +26,9 @@ NOTHING = 1e-12  # of the fastest rate: slower tries than that are not broken of
 
 
 class Endless(ValueError):
-    """The mean number of tries is infinite: long works are broken off at ``rate`` per unit of work."""
+    """The mean number of tries is infinite: long works are broken off at ``rate`` per unit of
+    work.
+    """
 
     def __init__(self, owner: int, rate: float) -> None:
         super().__init__(f"works are broken off at rate {rate:.4g}")
@@ -33,18 +37,23 @@ class Endless(ValueError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Idle:
-    """From each state in which no try runs: the time ``spent`` in each of them until one begins or the clock ends (idle, idle), and the
-    chance of the state in which it ``begins`` (idle, running)."""
+    """From each state in which no try runs: the time ``spent`` in each of them until one begins or
+    the clock ends (idle, idle), and the chance of the state in which it ``begins`` (idle, running).
+    """
 
     spent: Floats
     begins: Floats
 
 
 class Repeated:
-    """What becomes of the clock ``owner`` of a process, whose mean work is ``mean``; ``lightest`` is the largest s for which the mean of
-    e^(s w) is finite below it. ``running``: the states in which it runs, ``speed`` there."""
+    """What becomes of the clock ``owner`` of a process, whose mean work is ``mean``; ``lightest``
+    is the largest s for which the mean of e^(s w) is finite below it. ``running``: the states in
+    which it runs, ``speed`` there.
+    """
 
-    def __init__(self, m: Regenerative, owner: int, rule: Rule, mean: float, lightest: float) -> None:
+    def __init__(
+        self, m: Regenerative, owner: int, rule: Rule, mean: float, lightest: float
+    ) -> None:
         self.mean = mean
         owned = m.owner == owner
         self.running = np.flatnonzero(owned & (m.speed > 0))
@@ -72,30 +81,50 @@ class Repeated:
         return float(len(self.running) + len(self.idle)) ** 2
 
     def spend(self, entries: Floats, times: Floats, expiries: Floats) -> None:
-        """Add what belongs to this clock's states, as :meth:`spn.solvers.mrp.renewal.Renewal.spend`."""
+        """Add what belongs to this clock's states, as
+        :meth:`spn.solvers.mrp.renewal.Renewal.spend`.
+        """
         begun = entries[:, self.running] + entries[:, self.idle] @ self._idle.begins
         expiries[:, self.running] = begun @ self._life.done
         worked = begun @ self._life.spent
         times[:, self.running] = worked / self.speed
-        times[:, self.idle] = (entries[:, self.idle] + worked @ self._breaks) @ self._idle.spent + worked @ self._pauses
+        times[:, self.idle] = (
+            entries[:, self.idle] + worked @ self._breaks
+        ) @ self._idle.spent + worked @ self._pauses
 
-    def _try(self, held: Moves, out: Floats, stopped: Bools) -> tuple[Floats, Floats, Floats, Floats]:
-        """Per unit of work in each running state: the rates at which a try is broken off (running, idle), the time in states where it is
-        frozen (running, idle); the rates between running states, and those of its end."""
-        straight, into = _block(held, self.running, self.running), _block(held, self.running, self.idle)
+    def _try(
+        self, held: Moves, out: Floats, stopped: Bools
+    ) -> tuple[Floats, Floats, Floats, Floats]:
+        """Per unit of work in each running state: the rates at which a try is broken off (running,
+        idle), the time in states where it is frozen (running, idle); the rates between running
+        states, and those of its end.
+        """
+        straight, into = (
+            _block(held, self.running, self.running),
+            _block(held, self.running, self.idle),
+        )
         ending, pauses = out[self.running].copy(), np.zeros_like(into)
         breaks = into * stopped
         frozen = np.flatnonzero(~stopped)
         if len(frozen):
             at = self.idle[frozen]
-            leaving = [_block(held, at, self.running), _block(held, at, self.idle) * stopped, out[at][:, None]]
+            leaving = [
+                _block(held, at, self.running),
+                _block(held, at, self.idle) * stopped,
+                out[at][:, None],
+            ]
             stays = _spent(_block(held, at, at), np.hstack(leaving).sum(axis=1))
             pauses[:, frozen] = into[:, frozen] @ stays
             back, stops, ends = (pauses[:, frozen] @ x for x in leaving)
             straight, breaks, ending = straight + back, breaks + stops, ending + ends[:, 0]
         np.fill_diagonal(straight, 0.0)
         per = self.speed[:, None]
-        return breaks / per, pauses / per, straight / per, (ending + breaks.sum(axis=1)) / self.speed
+        return (
+            breaks / per,
+            pauses / per,
+            straight / per,
+            (ending + breaks.sum(axis=1)) / self.speed,
+        )
 
 
 def _until_begun(held: Moves, out: Floats, idle: np.ndarray, running: np.ndarray) -> _Idle:
@@ -123,16 +152,23 @@ def _block(moves: Moves, rows: np.ndarray, columns: np.ndarray) -> Floats:
 
 
 def _growth(moves: Floats, ending: Floats, again: Floats) -> float:
-    """The rate at which long works are broken off for ever: the slowest decay of a try, in sets of states that the clock leaves by its
-    completion only."""
+    """The rate at which long works are broken off for ever: the slowest decay of a try, in sets of
+    states that the clock leaves by its completion only.
+    """
     n, found = len(moves), 0.0
     both = moves + again
     rows, columns = np.nonzero(both)
     chain = compressed(n, rows, columns, both[rows, columns])
     count, label = strong_components(chain.indptr, chain.columns)
-    for group, shut in zip(members(count, label), closed(count, label, chain.sources(), chain.columns), strict=True):
+    for group, shut in zip(
+        members(count, label), closed(count, label, chain.sources(), chain.columns), strict=True
+    ):
         lost = ending[group].sum() - again[np.ix_(group, group)].sum()
-        if not shut or lost > NOTHING * ending[group].sum() or not again[np.ix_(group, group)].any():
+        if (
+            not shut
+            or lost > NOTHING * ending[group].sum()
+            or not again[np.ix_(group, group)].any()
+        ):
             continue
         inside = moves[np.ix_(group, group)]
         inside = inside - np.diag(inside.sum(axis=1) + ending[group])

@@ -1,4 +1,6 @@
-"""Quadrature over the distribution of a drawn work, for functions that may grow like e^(rate * work)."""
+"""Quadrature over the distribution of a drawn work, for functions that may grow like e^(rate *
+work).
+"""
 
 from __future__ import annotations
 
@@ -33,56 +35,87 @@ FEW_HALVINGS = 6  # where it is smooth
 MAX_HALVINGS = 60
 NEGLIGIBLE = 40.0  # in logarithms, what a density times the growth may have fallen to
 MAX_PANELS = 400
-NARROW = 0.01  # coefficient of variation below which a density may fall between the nodes of a panel
+# coefficient of variation below which a density may fall between the nodes of a panel
+NARROW = 0.01
 SMOOTH = Exponential | Gamma | Erlang | HyperExponential | Lognormal | Weibull
 
 
-def nodes(distribution: Distribution, factor: float, growth: float, pace: float, level: int) -> tuple[Floats, Floats]:
-    """Values of ``factor`` times the work, and their weights, for functions that grow by e^(growth * x) and may change within 1 / ``pace``
-    of 0; rules of ascending ``level`` are ever finer."""
+def nodes(
+    distribution: Distribution, factor: float, growth: float, pace: float, level: int
+) -> tuple[Floats, Floats]:
+    """Values of ``factor`` times the work, and their weights, for functions that grow by e^(growth
+    * x) and may change within 1 / ``pace`` of 0; rules of ascending ``level`` are ever finer.
+    """
     changing = growth * factor, pace * factor
-    found = [(factor * x, p * w) for leaf in leaves(distribution) for w, x, p in _leaf(leaf, *changing, POINTS[min(level, len(POINTS) - 1)])]
+    found = [
+        (factor * x, p * w)
+        for leaf in leaves(distribution)
+        for w, x, p in _leaf(leaf, *changing, POINTS[min(level, len(POINTS) - 1)])
+    ]
     works, weights = np.array(found).T
     return works, weights / weights.sum()
 
 
-def _leaf(leaf: Leaf, growth: float, pace: float, points: int) -> Iterator[tuple[float, float, float]]:
+def _leaf(
+    leaf: Leaf, growth: float, pace: float, points: int
+) -> Iterator[tuple[float, float, float]]:
     scale, shift = float(leaf.scale), float(leaf.shift)
     for x, w in _rule(leaf.distribution, growth * scale, pace * scale, points):
         yield w, shift + scale * x, leaf.prob
 
 
-def _rule(distribution: Distribution, growth: float, pace: float, points: int) -> list[tuple[float, float]]:
+def _rule(
+    distribution: Distribution, growth: float, pace: float, points: int
+) -> list[tuple[float, float]]:
     atoms = distribution.atoms()
     if atoms is not None:
         return [(float(v), p) for v, p in atoms]
     node, weight = np.polynomial.legendre.leggauss(points)
     if isinstance(distribution, SMOOTH) and not distribution.cv() < NARROW:
         return _by_density(distribution, growth, pace, node, weight)
-    halvings = _halvings(pace * (float(distribution.quantile(0.5)) - float(distribution.quantile(0.0))), 1 if isinstance(distribution, Uniform) else HALVINGS)
+    halvings = _halvings(
+        pace * (float(distribution.quantile(0.5)) - float(distribution.quantile(0.0))),
+        1 if isinstance(distribution, Uniform) else HALVINGS,
+    )
     edges = [0.0, *(0.5 * 2.0**-k for k in range(halvings, -1, -1))]
-    bend = float(distribution.cdf(distribution.mode)) if isinstance(distribution, Triangular) else 0.0
+    bend = (
+        float(distribution.cdf(distribution.mode)) if isinstance(distribution, Triangular) else 0.0
+    )
     found = []
     for upper in (False, True):
         cuts = sorted({*edges, min(0.5, max(0.0, 1 - bend if upper else bend))})
         for a, b in pairwise(cuts):
             p, w = (a + b) / 2 + node * (b - a) / 2, weight * (b - a) / 2
-            levels = np.minimum(1 - p, np.nextafter(1, 0)) if upper else p  # the quantile at 1 may be infinite
-            found += list(zip(np.asarray(distribution.quantile(levels)).tolist(), w.tolist(), strict=True))
+            # the quantile at 1 may be infinite
+            levels = np.minimum(1 - p, np.nextafter(1, 0)) if upper else p
+            found += list(
+                zip(np.asarray(distribution.quantile(levels)).tolist(), w.tolist(), strict=True)
+            )
     return found
 
 
 def _halvings(steps: float, least: int) -> int:
-    """So many that the first panel is as short as what is to be resolved, of which ``steps`` go into half of the distribution."""
+    """So many that the first panel is as short as what is to be resolved, of which ``steps`` go
+    into half of the distribution.
+    """
     return min(MAX_HALVINGS, max(least, 2 + math.ceil(math.log2(max(steps, 1.0)))))
 
 
-def _by_density(distribution: Distribution, growth: float, pace: float, node: Floats, weight: Floats) -> list[tuple[float, float]]:
-    """Panels that double from 0 to the median, and then grow slowly, until density times growth is negligible."""
+def _by_density(
+    distribution: Distribution, growth: float, pace: float, node: Floats, weight: Floats
+) -> list[tuple[float, float]]:
+    """Panels that double from 0 to the median, and then grow slowly, until density times growth is
+    negligible.
+    """
     from spn.traces.fitting.density import log_density  # loads all of fitting
 
     middle = float(distribution.quantile(0.5))
-    least = HALVINGS if isinstance(distribution, Gamma | Weibull) and distribution.shape != int(distribution.shape) else FEW_HALVINGS
+    least = (
+        HALVINGS
+        if isinstance(distribution, Gamma | Weibull)
+        and distribution.shape != int(distribution.shape)
+        else FEW_HALVINGS
+    )
     halvings = _halvings(pace * middle, least)
     edges = [0.0, *(middle * 2.0**-k for k in range(halvings, -1, -1))]
     found: list[tuple[float, float]] = []
@@ -96,7 +129,13 @@ def _by_density(distribution: Distribution, growth: float, pace: float, node: Fl
             break
         step *= 1.06
     first = float(distribution.cdf(edges[1]))  # where a density may have no bound, by quantiles
-    found += list(zip(np.asarray(distribution.quantile(first * (1 + node) / 2)).tolist(), (first * weight / 2).tolist(), strict=True))
+    found += list(
+        zip(
+            np.asarray(distribution.quantile(first * (1 + node) / 2)).tolist(),
+            (first * weight / 2).tolist(),
+            strict=True,
+        )
+    )
     for a, b in pairwise(edges[1:]):
         x = (a + b) / 2 + node * (b - a) / 2
         w = weight * (b - a) / 2 * np.exp(log_density(distribution, x))
@@ -105,8 +144,13 @@ def _by_density(distribution: Distribution, growth: float, pace: float, node: Fl
 
 
 def heaviness(distribution: Distribution) -> float:
-    """The largest s for which E e^(s X) is finite below it: infinite for bounded distributions and light tails, 0 for heavy ones."""
-    return min(_tail(leaf.distribution) / float(leaf.scale) if float(leaf.scale) > 0 else math.inf for leaf in leaves(distribution))
+    """The largest s for which E e^(s X) is finite below it: infinite for bounded distributions and
+    light tails, 0 for heavy ones.
+    """
+    return min(
+        _tail(leaf.distribution) / float(leaf.scale) if float(leaf.scale) > 0 else math.inf
+        for leaf in leaves(distribution)
+    )
 
 
 def _tail(distribution: Distribution) -> float:

@@ -1,15 +1,19 @@
-"""What happens between two regeneration points of a net with one general clock, applied without forming a matrix.
+"""What happens between two regeneration points of a net with one general clock, applied without
+forming a matrix.
 
-The process regenerates whenever a clock starts, and at every firing while none is alive. A vector of *entries* says how often each state is
-entered so: for a state with a clock alive, how often that clock starts there. :meth:`Renewal.spend` gives the mean time in each state, and
-the mean number of expiries in each, until the next such point; :meth:`Renewal.follow` the entries that come next. Both together are the
-embedded chain of the Markov regenerative process (Ajmone Marsan and Chiola, LNCS 266 (1987) 132, doi:10.1007/3-540-18086-9_23; Choi,
-Kulkarni and Trivedi, Perform. Eval. 20 (1994) 337; Ciardo, German and Lindemann, IEEE Trans. Softw. Eng. 20 (1994) 506,
-doi:10.1109/32.297939; applied rather than formed as in German, Perform. Eval. 44 (2001) 51).
+The process regenerates whenever a clock starts, and at every firing while none is alive. A vector
+of *entries* says how often each state is entered so: for a state with a clock alive, how often that
+clock starts there. :meth:`Renewal.spend` gives the mean time in each state, and the mean number of
+expiries in each, until the next such point; :meth:`Renewal.follow` the entries that come next. Both
+together are the embedded chain of the Markov regenerative process (Ajmone Marsan and Chiola, LNCS
+266 (1987) 132, doi:10.1007/3-540-18086-9_23; Choi, Kulkarni and Trivedi, Perform. Eval. 20 (1994)
+337; Ciardo, German and Lindemann, IEEE Trans. Softw. Eng. 20 (1994) 506, doi:10.1109/32.297939;
+applied rather than formed as in German, Perform. Eval. 44 (2001) 51).
 
-The clock of a state runs at the speed of the state, so its work, not time, is what the subordinated chain counts: rates are divided by the
-speed. States in which the clock is alive but does not run (frozen, or suspended under `resume`) take no work; they are passed over at once,
-and the time spent in them is counted.
+The clock of a state runs at the speed of the state, so its work, not time, is what the subordinated
+chain counts: rates are divided by the speed. States in which the clock is alive but does not run
+(frozen, or suspended under `resume`) take no work; they are passed over at once, and the time spent
+in them is counted.
 """
 
 from __future__ import annotations
@@ -47,9 +51,11 @@ MAX_WAYS = 50_000_000  # entries kept of the ways through frozen states
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Clock:
-    """The distribution of a general transition's work: ``scale`` times a draw of ``distribution``. ``rule`` gives quadrature rules for that work, ``repeats``
-    says that a clock that was stopped begins its work again, and then ``lightest`` is the largest s for which the mean of e^(s work) is
-    finite below it."""
+    """The distribution of a general transition's work: ``scale`` times a draw of ``distribution``.
+    ``rule`` gives quadrature rules for that work, ``repeats`` says that a clock that was stopped
+    begins its work again, and then ``lightest`` is the largest s for which the mean of e^(s work)
+    is finite below it.
+    """
 
     distribution: Distribution
     scale: float = 1.0
@@ -62,7 +68,9 @@ class Clock:
 
 
 def lively(m: Regenerative) -> Regenerative:
-    """The same process, in which a clock that can never run again is none: it will not expire, and needs no memory."""
+    """The same process, in which a clock that can never run again is none: it will not expire, and
+    needs no memory.
+    """
     frozen = (m.owner != NOBODY) & (m.speed == 0)
     hopeful = (m.owner != NOBODY) & ~frozen
     if np.any(frozen):
@@ -72,7 +80,9 @@ def lively(m: Regenerative) -> Regenerative:
     if np.array_equal(owner, m.owner):
         return m
     both = hopeful[m.kept.rows] & hopeful[m.kept.columns]
-    return replace(m, owner=owner, kept=m.kept.where(both), events=joined(m.events, m.kept.where(~both)))
+    return replace(
+        m, owner=owner, kept=m.kept.where(both), events=joined(m.events, m.kept.where(~both))
+    )
 
 
 def reachable(chain: Rates, start: Bools) -> Bools:
@@ -97,14 +107,18 @@ def joined(a: Moves, b: Moves) -> Moves:
 
 
 class Renewal:
-    """The embedded chain of a process and its ``clocks`` (in the order of its owners). ``cut`` is the largest probability, or part of
-    the mean, of a distribution's tail that was cut off while its chain was not yet at rest."""
+    """The embedded chain of a process and its ``clocks`` (in the order of its owners). ``cut`` is
+    the largest probability, or part of the mean, of a distribution's tail that was cut off while
+    its chain was not yet at rest.
+    """
 
     def __init__(self, m: Regenerative, clocks: list[Clock]) -> None:
         self.process = m = lively(m)
         self.exits = m.kept.sums() + m.events.sums()
         self.free = m.owner == NOBODY
-        self.chains = [self._chain(k, clock) for k, clock in enumerate(clocks) if np.any(m.owner == k)]
+        self.chains = [
+            self._chain(k, clock) for k, clock in enumerate(clocks) if np.any(m.owner == k)
+        ]
 
     def _chain(self, k: int, clock: Clock) -> _Subordinated | Repeated:
         if clock.repeats and np.any(self.process.suspended & (self.process.owner == k)):
@@ -133,8 +147,9 @@ class Renewal:
         return rate
 
     def spend(self, entries: Floats) -> tuple[Floats, Floats]:
-        """Mean times (m, n) and expiries (m, n) until the next regeneration, for rows of entries (m, n), whose signs are free. States that
-        are absorbing and have no clock count no time."""
+        """Mean times (m, n) and expiries (m, n) until the next regeneration, for rows of entries
+        (m, n), whose signs are free. States that are absorbing and have no clock count no time.
+        """
         times, expiries = np.zeros_like(entries), np.zeros_like(entries)
         moving = self.free & (self.exits > 0)
         times[:, moving] = entries[:, moving] / self.exits[moving]
@@ -148,24 +163,36 @@ class Renewal:
 
 
 class _Subordinated:
-    """The chain on the states in which one clock is alive, in units of its work, until it expires or ends otherwise."""
+    """The chain on the states in which one clock is alive, in units of its work, until it expires
+    or ends otherwise.
+    """
 
     def __init__(self, m: Regenerative, k: int, clock: Clock, exits: Floats) -> None:
         owned = m.owner == k
         self.clock = clock
-        self.running, self.frozen = np.flatnonzero(owned & (m.speed > 0)), np.flatnonzero(owned & (m.speed == 0))
+        self.running, self.frozen = (
+            np.flatnonzero(owned & (m.speed > 0)),
+            np.flatnonzero(owned & (m.speed == 0)),
+        )
         self.speed = m.speed[self.running]
         kept = m.kept.where(owned[m.kept.rows])
-        self.ways = _Frozen(kept, self.running, self.frozen, m.events.sums()) if len(self.frozen) else None
+        self.ways = (
+            _Frozen(kept, self.running, self.frozen, m.events.sums()) if len(self.frozen) else None
+        )
         self.moves = self._moves(kept)
         pace = exits[self.running] / self.speed
         self.q = MARGIN * float(pace.max(initial=0.0))
         self.stay = 1.0 - pace / self.q if self.q else np.ones(len(pace))
         self.mean = clock.mean()
         self.cut = 0.0
-        self.stiff = clock.rule is not None and len(self.running) <= DENSE and self.q * self.mean > MANY
+        self.stiff = (
+            clock.rule is not None and len(self.running) <= DENSE and self.q * self.mean > MANY
+        )
         self.ending = self._ending(kept, m.events.sums()) if self.stiff else np.zeros(0)
-        if not self.stiff and self.q * self.mean * (len(self.moves.rows) + len(self.running)) > MAX_STEPS:
+        if (
+            not self.stiff
+            and self.q * self.mean * (len(self.moves.rows) + len(self.running)) > MAX_STEPS
+        ):
             raise _too_stiff(self.q * self.mean, len(self.running))
 
     def _moves(self, kept: Moves) -> Moves:
@@ -177,7 +204,9 @@ class _Subordinated:
         if self.ways is not None:
             parts.append(self.ways.between())
         rows, columns, values = (np.concatenate(x) for x in zip(*parts, strict=True))
-        return Moves(rows=rows, columns=columns, values=values / self.speed[rows], n=len(self.running))
+        return Moves(
+            rows=rows, columns=columns, values=values / self.speed[rows], n=len(self.running)
+        )
 
     def _ending(self, kept: Moves, events: Floats) -> Floats:
         """Rates per unit of work at which the clock ends, by way of frozen states too."""
@@ -264,7 +293,9 @@ class _Subordinated:
         return ends, work / self.q
 
     def _cut_off(self) -> None:
-        """The chain was not at rest where the distribution is cut off, so that the tail may count in the wrong state."""
+        """The chain was not at rest where the distribution is cut off, so that the tail may count
+        in the wrong state.
+        """
         self.cut = max(self.counts.rest, self.counts.later / (self.q * self.clock.mean()))
 
     @cached_property
@@ -272,9 +303,15 @@ class _Subordinated:
         from spn.solvers.markov import kernels
 
         n, order = len(self.running), np.lexsort((self.moves.columns, self.moves.rows))
-        indptr = np.concatenate([[0], np.cumsum(np.bincount(self.moves.rows, minlength=n))]).astype(np.int64)
+        indptr = np.concatenate([[0], np.cumsum(np.bincount(self.moves.rows, minlength=n))]).astype(
+            np.int64
+        )
         columns, values = self.moves.columns[order].astype(np.int32), self.moves.values[order]
-        starts, sources, moves = np.zeros(n + 1, dtype=np.int64), np.empty(len(values), dtype=np.int32), np.empty(len(values))
+        starts, sources, moves = (
+            np.zeros(n + 1, dtype=np.int64),
+            np.empty(len(values), dtype=np.int32),
+            np.empty(len(values)),
+        )
         kernels.transpose_jumps(indptr, columns, values, np.full(n, self.q), starts, sources, moves)
         return starts, sources, moves
 
@@ -284,16 +321,28 @@ class _Subordinated:
         size = float(np.abs(x).sum())
         if size > 0:
             exactly, beyond = self._weights()
-            done = kernels.uniformise(*self._transposed, self.stay, x.copy(), 0, exactly, beyond, SETTLED * size, ends, work)
+            done = kernels.uniformise(
+                *self._transposed,
+                self.stay,
+                x.copy(),
+                0,
+                exactly,
+                beyond,
+                SETTLED * size,
+                ends,
+                work,
+            )
             if done >= len(exactly) - 1:
                 self._cut_off()
 
 
 class _Frozen:
-    """The ways through states in which a clock is alive but does not run, by elimination without subtraction.
+    """The ways through states in which a clock is alive but does not run, by elimination without
+    subtraction.
 
-    ``reach`` (frozen, running) is the probability of where the clock runs again, ``sojourn`` (frozen, frozen) the mean time in each state
-    until then; the rest ends the clock."""
+    ``reach`` (frozen, running) is the probability of where the clock runs again, ``sojourn``
+    (frozen, frozen) the mean time in each state until then; the rest ends the clock.
+    """
 
     def __init__(self, kept: Moves, running: Ints, frozen: Ints, ending: Floats) -> None:
         self.into = np.full(kept.n, -1, dtype=np.int64)
@@ -329,7 +378,10 @@ class _Frozen:
         if len(members) > MAX_FROZEN:
             raise _too_many(len(self.frozen))
         size, exits = len(members), self.exits[members]
-        local = np.searchsorted(members, self.number[inner.rows]), np.searchsorted(members, self.number[inner.columns])
+        local = (
+            np.searchsorted(members, self.number[inner.rows]),
+            np.searchsorted(members, self.number[inner.columns]),
+        )
         inside = np.zeros((size, size))
         np.add.at(inside, local, inner.values / exits[local[0]])
         column, inverse = np.unique(self.into[outer.columns], return_inverse=True)
@@ -339,44 +391,74 @@ class _Frozen:
         leaving[:, -1] = self.ending[members] / exits
         ways, stays = reduce_loop(inside, leaving, np.diag(1.0 / exits))
         at, spent = np.nonzero(ways[:, :-1]), np.nonzero(stays)
-        return (members[at[0]], column[at[1]], ways[:, :-1][at]), (members[spent[0]], members[spent[1]], stays[spent])
+        return (members[at[0]], column[at[1]], ways[:, :-1][at]), (
+            members[spent[0]],
+            members[spent[1]],
+            stays[spent],
+        )
 
     def lost(self) -> Floats:
-        """Of each running state: the rate of firings that lead into frozen states in which the clock then ends (running)."""
-        entering = self.kept.where((self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0))
+        """Of each running state: the rate of firings that lead into frozen states in which the
+        clock then ends (running).
+        """
+        entering = self.kept.where(
+            (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
+        )
         ends = 1.0 - np.bincount(self.reach.rows, self.reach.values, len(self.frozen))
         ends[ends < 1e-13] = 0.0
         rate = entering.values * ends[self.number[entering.columns]]
-        return np.bincount(self.into[entering.rows], rate, len(self.into[self.into >= 0])).astype(np.float64)
+        return np.bincount(self.into[entering.rows], rate, len(self.into[self.into >= 0])).astype(
+            np.float64
+        )
 
     def between(self) -> tuple[Ints, Ints, Floats]:
         """Rates between running states by way of frozen ones."""
-        entering = self.kept.where((self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0))
+        entering = self.kept.where(
+            (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
+        )
         start = np.searchsorted(self.reach.rows, np.arange(len(self.frozen) + 1))
         via = self.number[entering.columns]
         count = start[via + 1] - start[via]
         arc = np.repeat(np.arange(len(via)), count)
         at = start[via][arc] + np.arange(len(arc)) - np.repeat(np.cumsum(count) - count, count)
-        return self.into[entering.rows][arc], self.reach.columns[at], entering.values[arc] * self.reach.values[at]
+        return (
+            self.into[entering.rows][arc],
+            self.reach.columns[at],
+            entering.values[arc] * self.reach.values[at],
+        )
 
     def out_of(self, entries: Floats) -> Floats:
         """Where the clock begins to run, for clocks drawn in frozen states."""
-        found = [np.bincount(self.reach.columns, x[self.reach.rows] * self.reach.values, len(self.running)) for x in entries]
+        found = [
+            np.bincount(
+                self.reach.columns, x[self.reach.rows] * self.reach.values, len(self.running)
+            )
+            for x in entries
+        ]
         return np.array(found, dtype=np.float64).reshape(len(entries), len(self.running))
 
     def times(self, entries: Floats, running: Floats) -> Floats:
-        """Mean time in frozen states: of clocks drawn there, and of those that come from ``running`` states, by the times there."""
-        entering = self.kept.where((self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0))
+        """Mean time in frozen states: of clocks drawn there, and of those that come from
+        ``running`` states, by the times there.
+        """
+        entering = self.kept.where(
+            (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
+        )
         from_, to = self.into[entering.rows], self.number[entering.columns]
         stays = self.sojourn
         return np.array(
-            [stays.push(x + np.bincount(to, t[from_] * entering.values, len(x))) for x, t in zip(entries, running, strict=True)]
+            [
+                stays.push(x + np.bincount(to, t[from_] * entering.values, len(x)))
+                for x, t in zip(entries, running, strict=True)
+            ]
         )
 
 
 def _groups(rows: Ints, columns: Ints, n: int) -> Ints:
     """Weakly connected components (labels)."""
-    both = compressed(n, np.concatenate([rows, columns]), np.concatenate([columns, rows]), np.ones(2 * len(rows)))
+    both = compressed(
+        n, np.concatenate([rows, columns]), np.concatenate([columns, rows]), np.ones(2 * len(rows))
+    )
     return strong_components(both.indptr, both.columns)[1]
 
 
@@ -402,14 +484,20 @@ def _by_label(label: Ints, of: Ints, moves: Moves) -> list[Moves]:
 def _assembled(parts: list[tuple[Ints, Ints, Floats]], n: int) -> Moves:
     rows, columns, values = (np.concatenate(x) for x in zip(*parts, strict=True))
     order = np.argsort(rows, kind="stable")
-    return Moves(rows=rows[order].astype(np.int64), columns=columns[order].astype(np.int64), values=values[order], n=n)
+    return Moves(
+        rows=rows[order].astype(np.int64),
+        columns=columns[order].astype(np.int64),
+        values=values[order],
+        n=n,
+    )
 
 
 def _too_stiff(jumps: float, states: int) -> SpnError:
     return make_error(
         AnalysisError,
         "E0664",
-        f"in the mean time of a clock that is neither exponential nor phase-type {jumps:.2g} others fire, in {states:,} markings: too many"
+        f"in the mean time of a clock that is neither exponential nor phase-type {jumps:.2g} "
+        f"others fire, in {states:,} markings: too many"
         " to follow",
         help="let the fastest transitions be immediate, make the model smaller, or simulate",
     )
@@ -419,7 +507,8 @@ def _too_many(count: int) -> AnalysisError:
     error = make_error(
         AnalysisError,
         "E0663",
-        f"a clock is alive but does not run in {count:,} markings: the ways through them are too many",
+        f"a clock is alive but does not run in {count:,} markings: the ways through them are too "
+        "many",
         help="use memory restart, make the model smaller, or simulate",
     )
     assert isinstance(error, AnalysisError)

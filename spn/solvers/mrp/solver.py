@@ -1,6 +1,8 @@
-"""Exact answers for nets with one clock at a time that is neither exponential nor phase-type: DSPNs and Markov regenerative nets.
+"""Exact answers for nets with one clock at a time that is neither exponential nor phase-type: DSPNs
+and Markov regenerative nets.
 
-That at most one is alive at a time shows only while the state space is built. Phase-type distributions beside it are expanded exactly.
+That at most one is alive at a time shows only while the state space is built. Phase-type
+distributions beside it are expanded exactly.
 """
 
 from __future__ import annotations
@@ -31,7 +33,12 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
-from spn.core.net.general_clock import GeneralClockNet, extract_general_clocks, general_transitions, repeats
+from spn.core.net.general_clock import (
+    GeneralClockNet,
+    extract_general_clocks,
+    general_transitions,
+    repeats,
+)
 from spn.core.net.model import Net, Timed, timed_transitions
 from spn.core.net.phase_expansion import skeleton
 from spn.core.provenance import provenance
@@ -54,25 +61,33 @@ from spn.structural.token_delay import is_mean
 
 NAME = "mrp"
 ACCURACY = 1e-6  # of probabilities at a time, beyond which they are not converged
-NOT_ONE = frozenset({"E0660", "E0662", "E0663", "E0664", "E0630"})  # found in the state space: two clocks at once, too large, too stiff …
+# found in the state space: two clocks at once, too large, too stiff …
+NOT_ONE = frozenset({"E0660", "E0662", "E0663", "E0664", "E0630"})
 
 
 def may(model: Model) -> list[Diagnostic]:
-    """Why the method does not apply, as far as shows without the state space; each reason with its place in the text."""
+    """Why the method does not apply, as far as shows without the state space; each reason with its
+    place in the text.
+    """
     own = (d for t in timed_transitions(model.net) for d in refusals_of(t) if d.code != "E0611")
     return [*own, *queries.refusals(model), *_unanswered(model)]
 
 
 def refusals_of(t: Timed) -> Iterator[Diagnostic]:
-    """Why the clock of a transition has no distribution of work that is drawn alike in all markings."""
+    """Why the clock of a transition has no distribution of work that is drawn alike in all
+    markings.
+    """
     yield from (d for d in ctmc.refusals_of(t) if d.code != "E0610")
     if t.distribution.phase_type() is None and not 0 < t.distribution.mean() < math.inf:
         size = "infinite" if t.distribution.mean() else "0"
         yield Diagnostic(
             code="E0661",
-            message=f"the mean of {t.distribution.describe()}, the distribution of {t.name}, is {size}",
+            message=f"the mean of {t.distribution.describe()}, the distribution of {t.name}, is "
+            f"{size}",
             span=t.distribution_span or t.span,
-            help="use a distribution with a finite mean" if t.distribution.mean() else "use an immediate transition",
+            help="use a distribution with a finite mean"
+            if t.distribution.mean()
+            else "use an immediate transition",
         )
 
 
@@ -82,7 +97,8 @@ def _unanswered(model: Model) -> Iterator[Diagnostic]:
         if isinstance(q, Delay) and not is_mean(q):
             yield Diagnostic(
                 code="E0662",
-                message=f"how the time from {q.first} to {q.second} is distributed is not answered where a clock is neither exponential nor"
+                message=f"how the time from {q.first} to {q.second} is distributed is not "
+                "answered where a clock is neither exponential nor"
                 " phase-type",
                 span=q.span,
                 help="ask for its mean, or simulate",
@@ -90,14 +106,17 @@ def _unanswered(model: Model) -> Iterator[Diagnostic]:
         if isinstance(q, Passage) and q.quantile is not None:
             yield Diagnostic(
                 code="E0662",
-                message="quantiles of first passages are not answered where a clock is neither exponential nor phase-type",
+                message="quantiles of first passages are not answered where a clock is neither "
+                "exponential nor phase-type",
                 span=q.span,
                 help="ask for the mean of the first passage or for a probability, or simulate",
             )
 
 
 def look(model: Model, limits: Limits) -> str:
-    """How many markings there are. AnalysisError with what shows only when they are explored: two clocks alive at once."""
+    """How many markings there are. AnalysisError with what shows only when they are explored: two
+    clocks alive at once.
+    """
     _, process = _explored(model.net, (), limits)
     return count(process.n, "marking")
 
@@ -105,8 +124,10 @@ def look(model: Model, limits: Limits) -> str:
 def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = "") -> Result:
     """The exact long-run values of all measures, and means of first passages.
 
-    Raises AnalysisError where the method does not apply (two clocks alive at once among the reasons), the net is unbounded, or a limit is
-    reached; SemanticsError where the net means nothing. An answer that misses the tolerance is returned with ``converged`` False."""
+    Raises AnalysisError where the method does not apply (two clocks alive at once among the
+    reasons), the net is unbounded, or a limit is reached; SemanticsError where the net means
+    nothing. An answer that misses the tolerance is returned with ``converged`` False.
+    """
     began = time.perf_counter()
     options = options or ctmc.Options()
     refused = may(model)
@@ -121,7 +142,12 @@ def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = 
         method=NAME,
         reason=reason or why(model),
         measures={
-            m.name: Estimate(value=found.value(m.body), half_width=found.off(m), unit=m.unit, unit_factor=float(m.unit_factor))
+            m.name: Estimate(
+                value=found.value(m.body),
+                half_width=found.off(m),
+                unit=m.unit,
+                unit_factor=float(m.unit_factor),
+            )
             for m in model.measures
         },
         residual=found.others.residual,
@@ -138,7 +164,8 @@ def _endless(t: Timed, rate: float) -> SpnError:
     return make_error(
         AnalysisError,
         "E0678",
-        f"the mean time of {t.name} to complete is infinite: long works are broken off again and again (at {rate:.4g} per unit of work, and"
+        f"the mean time of {t.name} to complete is infinite: long works are broken off again and "
+        f"again (at {rate:.4g} per unit of work, and"
         " the distribution's tail falls no faster)",
         span=t.distribution_span or t.span,
         help="its throughput in the long run is 0; bound the work, or use memory restart or resume",
@@ -164,7 +191,9 @@ class _Course:
     solved: Regeneration | None
 
 
-def _explored(net: Net, wanted: Sequence[Primitive], limits: Limits) -> tuple[GeneralClockNet, Regenerative]:
+def _explored(
+    net: Net, wanted: Sequence[Primitive], limits: Limits
+) -> tuple[GeneralClockNet, Regenerative]:
     c = extract_general_clocks(net)
     if c.expansion.phases:
         explore_graph(skeleton(net), limits)  # so that errors speak of the net as it was written
@@ -173,7 +202,9 @@ def _explored(net: Net, wanted: Sequence[Primitive], limits: Limits) -> tuple[Ge
 
 def _mean(process: Regenerative, p: Primitive, pi: Floats, expiries: Floats) -> float:
     found = ctmc.average(process.flowing[p], pi)
-    return found + ctmc.average(process.completing[p], expiries) if p in process.completing else found
+    return (
+        found + ctmc.average(process.completing[p], expiries) if p in process.completing else found
+    )
 
 
 def _quantile(process: Regenerative, solved: Regeneration, q: Quantile) -> float:
@@ -184,8 +215,16 @@ def _quantile(process: Regenerative, solved: Regeneration, q: Quantile) -> float
     return queries.quantile_of(process.flowing[TimeAverage(q.value)], weights, float(q.level))
 
 
-def _horizon(process: Regenerative, p: Primitive, q: Horizon, times: Sequence[Fraction], found: Sequence[Moment]) -> float:
-    """A value at a time (infinite where firings of positive probability fall on it), or its integral or average over times."""
+def _horizon(
+    process: Regenerative,
+    p: Primitive,
+    q: Horizon,
+    times: Sequence[Fraction],
+    found: Sequence[Moment],
+) -> float:
+    """A value at a time (infinite where firings of positive probability fall on it), or its
+    integral or average over times.
+    """
     end = found[times.index(Fraction(exact(q.end)))]
     if q.start is None:
         jump = ctmc.average(process.completing[p], end.jump) if p in process.completing else 0.0
@@ -213,11 +252,17 @@ def clock_of(t: Timed) -> Clock:
 
 
 class _Answer:
-    """The values of all primitives: of the long run from one course of the net, mean first passages from nets that stop."""
+    """The values of all primitives: of the long run from one course of the net, mean first passages
+    from nets that stop.
+    """
 
     def __init__(self, model: Model, options: ctmc.Options) -> None:
         self.model, self.options = model, options
-        wanted = tuple(dict.fromkeys(chain.from_iterable(primitives(m.body, model.net) for m in model.measures)))
+        wanted = tuple(
+            dict.fromkeys(
+                chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
+            )
+        )
         special = queries.asked(model)
         lasting = [q for q in special if isinstance(q, Quantile)]
         plain = tuple(p for p in wanted if not isinstance(p, Special))
@@ -230,19 +275,30 @@ class _Answer:
             needed = tuple(dict.fromkeys((*plain, *queries.needed(special, model.net))))
             c, process = _explored(model.net, needed, options.limits())
             self._at_times(timely, c, process)
-            self.course = _Course(clocked=c, process=process, solved=self._lasting(c, process, plain, lasting, not timely))
+            self.course = _Course(
+                clocked=c,
+                process=process,
+                solved=self._lasting(c, process, plain, lasting, not timely),
+            )
         for condition, asked in queries.by_condition(special).items():
             self._passages(condition, asked)
         self.known.update(self.others.values)
 
     def _lasting(
-        self, c: GeneralClockNet, process: Regenerative, plain: Sequence[Primitive], lasting: Sequence[Quantile], always: bool
+        self,
+        c: GeneralClockNet,
+        process: Regenerative,
+        plain: Sequence[Primitive],
+        lasting: Sequence[Quantile],
+        always: bool,
     ) -> Regeneration | None:
         """Long-run averages and quantiles; None where none is asked for."""
         if not (plain or lasting or always):
             return None
         clocks = [clock_of(t) for t in c.general]
-        solved = regeneration(Renewal(process, clocks), self.options.tolerance, solver=self.options.solver)
+        solved = regeneration(
+            Renewal(process, clocks), self.options.tolerance, solver=self.options.solver
+        )
         self.known.update((p, _mean(process, p, solved.pi, solved.expiries)) for p in plain)
         self.known.update((q, _quantile(process, solved, q)) for q in lasting)
         self.others.residual = max(self.others.residual, solved.residual)
@@ -250,18 +306,30 @@ class _Answer:
         self.others.methods.append(solved.method)
         return solved
 
-    def _at_times(self, asked: Sequence[Horizon], c: GeneralClockNet, process: Regenerative) -> None:
+    def _at_times(
+        self, asked: Sequence[Horizon], c: GeneralClockNet, process: Regenerative
+    ) -> None:
         """Values at times and over times, all along one course."""
         if not asked:
             return
-        times = sorted({Fraction(exact(t)) for q in asked for t in (q.start, q.end) if t is not None})
+        times = sorted(
+            {Fraction(exact(t)) for q in asked for t in (q.start, q.end) if t is not None}
+        )
         found = self._moments(asked[0], c, process, times)
         for q in asked:
             (reward,) = ratio(q.measure, self.model.net).numerators
             self.others.values[q] = _horizon(process, reward, q, times, found.fine)
-            self.errors[q] = apart(self.others.values[q], _horizon(process, reward, q, times, found.coarse))
+            self.errors[q] = apart(
+                self.others.values[q], _horizon(process, reward, q, times, found.coarse)
+            )
 
-    def _moments(self, q: Horizon | Passage, c: GeneralClockNet, process: Regenerative, times: Sequence[Fraction]) -> Moments:
+    def _moments(
+        self,
+        q: Horizon | Passage,
+        c: GeneralClockNet,
+        process: Regenerative,
+        times: Sequence[Fraction],
+    ) -> Moments:
         try:
             clocks = [clock_of(t) for t in c.general]
             by_work = variable_speed.needed(process, clocks)
@@ -269,7 +337,9 @@ class _Answer:
         except TooStiff as stiff:
             raise queries.too_stiff(q, stiff) from None
         except AnalysisError as error:
-            raise AnalysisError(*(replace(d, span=d.span or q.span) for d in error.diagnostics)) from None
+            raise AnalysisError(
+                *(replace(d, span=d.span or q.span) for d in error.diagnostics)
+            ) from None
         self.others.residual = max(self.others.residual, found.error)
         self.others.converged = self.others.converged and found.error <= ACCURACY
         self.others.methods.append("steps of work" if by_work else "collocation")
@@ -286,11 +356,15 @@ class _Answer:
             for q in within:
                 assert q.within is not None
                 k = times.index(Fraction(exact(q.within)))
-                answers.values[q], rough = (float(x[k].at[target].sum()) for x in (found.fine, found.coarse))
+                answers.values[q], rough = (
+                    float(x[k].at[target].sum()) for x in (found.fine, found.coarse)
+                )
                 self.errors[q] = abs(answers.values[q] - rough)
         solved = None
         if len(within) < len(asked):
-            mean = mean_passage(process, [clock_of(t) for t in c.general], target, self.options.tolerance)
+            mean = mean_passage(
+                process, [clock_of(t) for t in c.general], target, self.options.tolerance
+            )
             answers.values.update((q, mean.mean) for q in asked if q.within is None)
             answers.residual = max(answers.residual, mean.solved.residual)
             answers.converged = answers.converged and mean.solved.converged
@@ -309,18 +383,36 @@ class _Answer:
         return queries.propagated(m, self.model.net, self.known, self.errors)
 
     def classes(self) -> tuple[RecurrentClass, ...]:
-        if self.course is None or self.course.solved is None or not self.known.keys() - self.others.values.keys():
+        if (
+            self.course is None
+            or self.course.solved is None
+            or not self.known.keys() - self.others.values.keys()
+        ):
             return ()
         process, solved = self.course.process, self.course.solved
-        kinds = {**dict.fromkeys(process.dead.tolist(), "dead"), **dict.fromkeys(process.stuck.tolist(), "stuck")}
+        kinds = {
+            **dict.fromkeys(process.dead.tolist(), "dead"),
+            **dict.fromkeys(process.stuck.tolist(), "stuck"),
+        }
         if len(solved.classes) == 1 and not kinds:
             return ()
-        every = [self._class(self.course, kinds.get(int(c.states[0]), "recurrent"), c) for c in solved.classes]
-        return recurrent_classes.listed(every, lambda k: recurrent_classes.distinct(process.markings[solved.classes[k].states]))
+        every = [
+            self._class(self.course, kinds.get(int(c.states[0]), "recurrent"), c)
+            for c in solved.classes
+        ]
+        return recurrent_classes.listed(
+            every, lambda k: recurrent_classes.distinct(process.markings[solved.classes[k].states])
+        )
 
     def _class(self, course: _Course, kind: str, c: RegenerativeClass) -> RecurrentClass:
-        lasting = [m for m in self.model.measures if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))]
-        wanted = dict.fromkeys(chain.from_iterable(primitives(m.body, self.model.net) for m in lasting))
+        lasting = [
+            m
+            for m in self.model.measures
+            if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))
+        ]
+        wanted = dict.fromkeys(
+            chain.from_iterable(primitives(m.body, self.model.net) for m in lasting)
+        )
         known = {p: _mean(course.process, p, c.pi, c.expiries) for p in wanted}
         return RecurrentClass(
             probability=c.probability,
@@ -354,10 +446,14 @@ class _Answer:
     def notes(self, classes: Sequence[RecurrentClass]) -> list[str]:
         assert self.course is not None
         solved = self.course.solved
-        notes = [*ctmc.undefined({m.name: self.value(m.body) for m in self.model.measures}), *recurrent_classes.notes(classes)]
+        notes = [
+            *ctmc.undefined({m.name: self.value(m.body) for m in self.model.measures}),
+            *recurrent_classes.notes(classes),
+        ]
         if not self.others.converged:
             also = f" or the estimated error {solved.error:.1e}" if solved is not None else ""
             notes.append(
-                f"not converged: the residual {self.others.residual:.1e}{also} misses the tolerance; the figures are not to be trusted"
+                f"not converged: the residual {self.others.residual:.1e}{also} misses the "
+                "tolerance; the figures are not to be trusted"
             )
         return [*notes, *self.others.notes]

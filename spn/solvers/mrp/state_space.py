@@ -1,8 +1,9 @@
-"""The tangible markings of a net with one clock that is neither exponential nor phase-type: how they follow one another while that clock
-runs, and where it starts, expires and ends.
+"""The tangible markings of a net with one clock that is neither exponential nor phase-type: how
+they follow one another while that clock runs, and where it starts, expires and ends.
 
-A clock is *alive* from its draw until it expires or is dropped: it runs at the speed of the marking, which may be 0 (frozen, or suspended
-under `resume`). At most one may be alive in a marking; else the net is refused (E0660).
+A clock is *alive* from its draw until it expires or is dropped: it runs at the speed of the
+marking, which may be 0 (frozen, or suspended under `resume`). At most one may be alive in a
+marking; else the net is refused (E0660).
 """
 
 from __future__ import annotations
@@ -31,7 +32,9 @@ NOBODY = -1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Moves:
-    """Weights of the steps from ``rows`` to ``columns``, sorted by row; a pair may occur more than once, also on the diagonal."""
+    """Weights of the steps from ``rows`` to ``columns``, sorted by row; a pair may occur more than
+    once, also on the diagonal.
+    """
 
     rows: Ints
     columns: Ints
@@ -52,16 +55,22 @@ class Moves:
 
     def where(self, kept: Bools | Ints) -> Moves:
         """Some of the entries: those marked, or those numbered."""
-        return Moves(rows=self.rows[kept], columns=self.columns[kept], values=self.values[kept], n=self.n)
+        return Moves(
+            rows=self.rows[kept], columns=self.columns[kept], values=self.values[kept], n=self.n
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Regenerative:
-    """``owner`` (n): which of the general transitions has its clock alive in a state, -1 for none; ``speed`` (n) of that clock, 0 where
-    frozen or ``suspended`` (n). ``kept``: rates of the exponential firings that leave the clock alone; ``events``: of all others, which start
-    a clock if their target has one alive; ``completion``: where the expiry of the clock leads, each row of a state in which it runs summing
-    to 1. ``flowing`` and ``completing`` map a primitive to its mean per second in each state, and to what an expiry there adds to it.
-    ``markings`` (n, places of the model). ``dead``, ``stuck``: absorbing states, as those of a :class:`spn.statespace.space.StateSpace`."""
+    """``owner`` (n): which of the general transitions has its clock alive in a state, -1 for none;
+    ``speed`` (n) of that clock, 0 where frozen or ``suspended`` (n). ``kept``: rates of the
+    exponential firings that leave the clock alone; ``events``: of all others, which start a clock
+    if their target has one alive; ``completion``: where the expiry of the clock leads, each row of
+    a state in which it runs summing to 1. ``flowing`` and ``completing`` map a primitive to its
+    mean per second in each state, and to what an expiry there adds to it. ``markings`` (n, places
+    of the model). ``dead``, ``stuck``: absorbing states, as those of a
+    :class:`spn.statespace.space.StateSpace`.
+    """
 
     owner: Ints
     speed: Floats
@@ -83,35 +92,50 @@ class Regenerative:
         return len(self.owner)
 
 
-def regenerative(model: Net, c: GeneralClockNet, wanted: Sequence[Primitive], limits: Limits) -> Regenerative:
-    """Explore a net. AnalysisError E0660 where two clocks are alive at once; else the errors of :func:`spn.statespace.explore.explore`."""
+def regenerative(
+    model: Net, c: GeneralClockNet, wanted: Sequence[Primitive], limits: Limits
+) -> Regenerative:
+    """Explore a net. AnalysisError E0660 where two clocks are alive at once; else the errors of
+    :func:`spn.statespace.explore.explore`.
+    """
     _first_markings(model, c)
     return _Explored(model, c, explore_graph(c.net, limits), limits).result(wanted)
 
 
-# --- one clock at a time --------------------------------------------------------------------------------------------------------
+# --- one clock at a time --------------------------------------------------------------------------
 
 
 def _first_markings(net: Net, c: GeneralClockNet) -> None:
-    """Refuse early: most nets with several clocks show it within a few firings, be it near the start, or on one way from there, beyond the
-    many orders in which immediates may fire."""
+    """Refuse early: most nets with several clocks show it within a few firings, be it near the
+    start, or on one way from there, beyond the many orders in which immediates may fire.
+    """
     r = semantics.rules(net)
     chosen = [transition_index(net)[t.name] for t in c.general]
     for m, vanishing, _ in early(net):
         running = {} if vanishing else {t: semantics.running_clocks(r, t, m) for t in chosen}
         if sum(running.values()) > 1:
-            raise two_clocks(net, c, {net.transitions[t].name: k for t, k in running.items() if k}, semantics.marking_text(net, m))
+            raise two_clocks(
+                net,
+                c,
+                {net.transitions[t].name: k for t, k in running.items() if k},
+                semantics.marking_text(net, m),
+            )
 
 
 def two_clocks(net: Net, c: GeneralClockNet, alive: dict[str, int], marking: str) -> AnalysisError:
     first = next(t for t in c.general if t.name in alive)
     names = list(alive) if len(alive) <= 4 else [*list(alive)[:2], f"{len(alive) - 2} more"]
     marking = textwrap.shorten(marking, 120, placeholder=" …")
-    several = f"{max(alive.values())} clocks of {first.name} are" if len(alive) == 1 else f"the clocks of {' and '.join(names)} are"
+    several = (
+        f"{max(alive.values())} clocks of {first.name} are"
+        if len(alive) == 1
+        else f"the clocks of {' and '.join(names)} are"
+    )
     error = make_error(
         AnalysisError,
         "E0660",
-        f"{several} alive at once, in marking {marking}: more than one clock that is neither exponential nor phase-type",
+        f"{several} alive at once, in marking {marking}: more than one clock that is neither "
+        "exponential nor phase-type",
         span=first.distribution_span or first.span,
         label=first.distribution.describe(),
         help="use phase-type distributions for all but one of them, or simulate",
@@ -133,7 +157,9 @@ class _Steps(TypedDict):
 
 
 class _Explored:
-    """The reachability graph, its tangible states numbered anew; states that differ only in the freshness of a clock are one."""
+    """The reachability graph, its tangible states numbered anew; states that differ only in the
+    freshness of a clock are one.
+    """
 
     def __init__(self, model: Net, c: GeneralClockNet, graph: Graph, limits: Limits) -> None:
         self.model, self.clocked, self.graph, self.limits = model, c, graph, limits
@@ -147,7 +173,9 @@ class _Explored:
         self.first, self.state = self._merged()
 
     def _running(self) -> Ints:
-        """How many clocks of each general transition run in each tangible marking (transitions, markings)."""
+        """How many clocks of each general transition run in each tangible marking (transitions,
+        markings).
+        """
         b, index = many.batch(semantics.rules(self.model)), transition_index(self.model)
         own = self.rows[:, : len(self.model.places)]
         found = [many.running(b, index[t.name], own) for t in self.clocked.general]
@@ -170,8 +198,14 @@ class _Explored:
         crowded = np.flatnonzero(total > 1)
         if len(crowded):
             at = int(crowded[0])
-            names = {t.name: int(k) for t, k in zip(self.clocked.general, self.alive[:, at], strict=True) if k}
-            marking = semantics.marking_text(self.model, tuple(self.rows[at, : len(self.model.places)].tolist()))
+            names = {
+                t.name: int(k)
+                for t, k in zip(self.clocked.general, self.alive[:, at], strict=True)
+                if k
+            }
+            marking = semantics.marking_text(
+                self.model, tuple(self.rows[at, : len(self.model.places)].tolist())
+            )
             raise two_clocks(self.model, self.clocked, names, marking)
         return np.where(total > 0, self.alive.argmax(axis=0), NOBODY)
 
@@ -206,7 +240,9 @@ class _Explored:
             [p for p in wanted if isinstance(p, FiringRate)],
             [p for p in wanted if not isinstance(p, FiringRate)],
         )
-        parts = {p: [FiringRate(t, p.value) for t in self._completions(p.transition)] for p in firing}
+        parts = {
+            p: [FiringRate(t, p.value) for t in self._completions(p.transition)] for p in firing
+        }
         below = list(dict.fromkeys(q for found in parts.values() for q in found))
         values = firing_values(self.rules, graph, below)
         passing = passages(self.rules, graph, values, self.limits.memory)
@@ -243,14 +279,18 @@ class _Explored:
         return np.array([t.name in names for t in self.clocked.net.transitions], dtype=bool)
 
     def _collected(self, arcs: Ints, values: Floats, passing: Passages, weight: Floats) -> Floats:
-        """What the firings of some arcs collect, those of the immediates that follow with them: by state (states, rewards)."""
+        """What the firings of some arcs collect, those of the immediates that follow with them: by
+        state (states, rewards).
+        """
         per_firing = values[arcs] + passing.rewards[self.graph.target[arcs]]
         source, n = self.state[self.position[self.graph.source[arcs]]], len(self.first)
         found = [np.bincount(source, weight * per_firing[:, k], n) for k in range(values.shape[1])]
         return np.array(found, dtype=np.float64).reshape(values.shape[1], n).T
 
     def _absorbing(self, timed: Ints) -> tuple[Ints, Ints]:
-        fired = np.bincount(self.state[self.position[self.graph.source[timed]]], minlength=len(self.first))
+        fired = np.bincount(
+            self.state[self.position[self.graph.source[timed]]], minlength=len(self.first)
+        )
         return absorbing(self.rules, self.graph.markings.rows(self.tangible[self.first]), fired)
 
     def _steps(self, timed: Ints, general: Bools, passing: Passages) -> _Steps:
@@ -259,9 +299,15 @@ class _Explored:
         source, target, arc, chance = self._spread(timed, passing)
         owner = self.owner[self.first]
         speed = np.zeros(n)
-        speed[self.state[self.position[graph.source[timed[general]]]]] = graph.weight[timed[general]]
+        speed[self.state[self.position[graph.source[timed[general]]]]] = graph.weight[
+            timed[general]
+        ]
         expires = general[arc]
-        same = (self.owner[source] != NOBODY) & (self.owner[source] == self.owner[target]) & ~self._fresh()[target]
+        same = (
+            (self.owner[source] != NOBODY)
+            & (self.owner[source] == self.owner[target])
+            & ~self._fresh()[target]
+        )
         rate = np.where(expires, 1.0, graph.weight[timed][arc]) * chance
         moves = Moves(rows=self.state[source], columns=self.state[target], values=rate, n=n)
         moving = moves.rows != moves.columns
@@ -269,14 +315,18 @@ class _Explored:
             owner=owner,
             speed=speed,
             suspended=(owner != NOBODY) & ~np.any(self.running[:, self.first] > 0, axis=0),
-            initial=np.bincount(self.state, initial_distribution(graph, passing, self.position, len(self.rows)), n).astype(np.float64),
+            initial=np.bincount(
+                self.state, initial_distribution(graph, passing, self.position, len(self.rows)), n
+            ).astype(np.float64),
             kept=moves.where(~expires & same & moving),
             events=moves.where(~expires & ~same & (moving | (owner[moves.rows] != NOBODY))),
             completion=moves.where(expires),
         )
 
     def _spread(self, timed: Ints, passing: Passages) -> tuple[Ints, Ints, Ints, Floats]:
-        """Firings from tangible to tangible markings: source, target, which of ``timed``, and the probability of ending there."""
+        """Firings from tangible to tangible markings: source, target, which of ``timed``, and the
+        probability of ending there.
+        """
         graph = self.graph
         source, target = graph.source[timed], graph.target[timed]
         into = np.flatnonzero(graph.vanishing[target])

@@ -1,18 +1,22 @@
-"""The course over time of a process with one clock at a time, whatever the distribution of its life.
+"""The course over time of a process with one clock at a time, whatever the distribution of its
+life.
 
-A clock that starts at time s and lives for x expires at s + x unless it ends before, so the expiries follow from the starts before them:
-with y the distribution over the states, s the flow of starts, c that of expiries, T the rates that leave the clock alone, F the distribution of a
-life,
+A clock that starts at time s and lives for x expires at s + x unless it ends before, so the
+expiries follow from the starts before them: with y the distribution over the states, s the flow of
+starts, c that of expiries, T the rates that leave the clock alone, F the distribution of a life,
 
-    y' = y Q + c (D - I),   c(t) = integral over x of s(t - x) exp(T x) dF(x),   s = the part of y B + c D that starts clocks,
+    y' = y Q + c (D - I),   c(t) = integral over x of s(t - x) exp(T x) dF(x),   s = the part of y B
+    + c D that starts clocks,
 
-Q being all exponential firings, B those of them that start a clock, D where an expiry leads: the Markov renewal equations (E. Cinlar,
-Introduction to Stochastic Processes, 1975, ch. 10) in the form of supplementary variables (R. German and J. Mitzlaff, LNCS 977 (1995)
-209). They are solved panel by panel by collocation at Gauss points. Starts are polynomials within a panel, and integrals of these against
-dF are taken by parts, from the distribution function alone, between its jumps and kinks. What begins all at once, as at time 0, is followed
-apart: it expires with the density of the distribution, and all at once where the distribution has a value of positive probability. These jumps, and kinks
-that follow at sums of such places, are ends of panels. (Constant lives alone: the method of steps, R. Bellman and K. L. Cooke,
-Differential-Difference Equations, 1963, ch. 3.)
+Q being all exponential firings, B those of them that start a clock, D where an expiry leads: the
+Markov renewal equations (E. Cinlar, Introduction to Stochastic Processes, 1975, ch. 10) in the form
+of supplementary variables (R. German and J. Mitzlaff, LNCS 977 (1995) 209). They are solved panel
+by panel by collocation at Gauss points. Starts are polynomials within a panel, and integrals of
+these against dF are taken by parts, from the distribution function alone, between its jumps and
+kinks. What begins all at once, as at time 0, is followed apart: it expires with the density of the
+distribution, and all at once where the distribution has a value of positive probability. These
+jumps, and kinks that follow at sums of such places, are ends of panels. (Constant lives alone: the
+method of steps, R. Bellman and K. L. Cooke, Differential-Difference Equations, 1963, ch. 3.)
 """
 
 from __future__ import annotations
@@ -35,7 +39,8 @@ from spn.solvers.mrp.renewal import Clock
 from spn.solvers.mrp.state_space import NOBODY, Moves, Regenerative
 from spn.statespace.space import Bools, Floats
 
-FINE, COARSE = 12, 8  # Gauss points of a panel, and of the same panels solved again for an estimate of the error
+# Gauss points of a panel, and of the same panels solved again for an estimate of the error
+FINE, COARSE = 12, 8
 PICARD = 200  # iterations of a panel at most
 LARGEST = 600  # states: the matrices are dense
 MAX_WORK = 3e11  # multiplications of all panels
@@ -51,8 +56,10 @@ MAX_PLACES = 600  # ends of panels that jumps and kinks ask for
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Moment:
-    """At a time: the distribution ``at`` (n), the flow of ``expiries`` there (n, per second), whether some ``jump`` there (n: their
-    probability); and from 0 on: the time ``spent`` (n) in each state, the number of expiries ``counted`` (n)."""
+    """At a time: the distribution ``at`` (n), the flow of ``expiries`` there (n, per second),
+    whether some ``jump`` there (n: their probability); and from 0 on: the time ``spent`` (n) in
+    each state, the number of expiries ``counted`` (n).
+    """
 
     at: Floats
     expiries: Floats
@@ -63,8 +70,10 @@ class Moment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Moments:
-    """The moments, those of the same panels with fewer Gauss points ``coarse``, and the largest ``error`` that their difference shows: of a
-    probability, or of a mean number of expiries as a part of all."""
+    """The moments, those of the same panels with fewer Gauss points ``coarse``, and the largest
+    ``error`` that their difference shows: of a probability, or of a mean number of expiries as a
+    part of all.
+    """
 
     fine: list[Moment]
     coarse: list[Moment]
@@ -72,9 +81,12 @@ class Moments:
 
 
 def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction]) -> Moments:
-    """The process at ascending times. Panels are halved until the estimated error is small, as long as that is cheap.
+    """The process at ascending times. Panels are halved until the estimated error is small, as long
+    as that is cheap.
 
-    AnalysisError E0662 where a clock changes its speed, or may be frozen or suspended; TooStiff where the panels are too many."""
+    AnalysisError E0662 where a clock changes its speed, or may be frozen or suspended; TooStiff
+    where the panels are too many.
+    """
     lives = [_life(p, k, clock) for k, clock in enumerate(clocks)]
     if p.n > LARGEST:
         raise unanswered(f"the net has {p.n:,} markings, more than {LARGEST}")
@@ -88,8 +100,14 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
             break
         if best is not None and len(grid) > MAX_PANELS:
             break
-        fine, coarse = (_Course(p, lives, grid, rule(points)).run(times) for points in (FINE, COARSE))
-        found = Moments(fine=fine, coarse=coarse, error=max(_off(a, b) for a, b in zip(fine, coarse, strict=True)))
+        fine, coarse = (
+            _Course(p, lives, grid, rule(points)).run(times) for points in (FINE, COARSE)
+        )
+        found = Moments(
+            fine=fine,
+            coarse=coarse,
+            error=max(_off(a, b) for a, b in zip(fine, coarse, strict=True)),
+        )
         best = found if best is None or found.error < best.error else best
         if best.error <= GOAL:
             break
@@ -98,7 +116,9 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
 
 
 def _off(a: Moment, b: Moment) -> float:
-    counted = float(np.abs(a.counted - b.counted).max(initial=0.0)) / max(1.0, float(a.counted.sum()))
+    counted = float(np.abs(a.counted - b.counted).max(initial=0.0)) / max(
+        1.0, float(a.counted.sum())
+    )
     return max(float(np.abs(a.at - b.at).max()) + abs(1 - float(a.at.sum())), counted)
 
 
@@ -120,20 +140,28 @@ def _life(p: Regenerative, k: int, clock: Clock) -> Life | None:
         raise unanswered("a clock is stopped and repeats its work")
     if len(speeds) > 1 or speeds[0] <= 0:
         raise unanswered("a clock changes its speed, or is stopped and keeps its age")
-    found = life_of(clock.distribution, Fraction(exact(clock.scale)) / Fraction(exact(float(speeds[0]))))
+    found = life_of(
+        clock.distribution, Fraction(exact(clock.scale)) / Fraction(exact(float(speeds[0])))
+    )
     if any(x <= 0 for x, _ in found.atoms):
         raise unanswered("a clock may expire at once")
     return found
 
 
-# --- panels -----------------------------------------------------------------------------------------------------------------------
+# --- panels ---------------------------------------------------------------------------------------
 
 
-def _grid(p: Regenerative, lives: Sequence[Life | None], times: Sequence[Fraction], part: float) -> Floats:
-    """Ends of panels, ascending from 0, beyond the last time by one panel: all times, jumps and kinks are among them."""
+def _grid(
+    p: Regenerative, lives: Sequence[Life | None], times: Sequence[Fraction], part: float
+) -> Floats:
+    """Ends of panels, ascending from 0, beyond the last time by one panel: all times, jumps and
+    kinks are among them.
+    """
     alive = [life for life in lives if life is not None]
     q = float((p.kept.sums() + p.events.sums()).max(initial=0.0))
-    longest = part * min([STEP / q if q else math.inf, *(life.step for life in alive), max(float(times[-1]), 1e-9)])
+    longest = part * min(
+        [STEP / q if q else math.inf, *(life.step for life in alive), max(float(times[-1]), 1e-9)]
+    )
     panels = float(times[-1]) / longest
     memory = min(panels, max((life.end for life in alive), default=0.0) / longest)
     if panels * FINE * (ITERATIONS * p.n**2 * 4 + memory * (p.n**2 + FINE * p.n)) > MAX_WORK:
@@ -143,7 +171,10 @@ def _grid(p: Regenerative, lives: Sequence[Life | None], times: Sequence[Fractio
     found = [0.0]
     for i, (a, b) in enumerate(pairwise(places)):
         cuts = np.linspace(a, b, 1 + max(1, math.ceil((b - a) / longest - 1e-9)))[1:]
-        found += [*(_towards(a, float(cuts[0]), HALVINGS if i == 0 else HALVINGS // 2) if rough else []), *cuts.tolist()]
+        found += [
+            *(_towards(a, float(cuts[0]), HALVINGS if i == 0 else HALVINGS // 2) if rough else []),
+            *cuts.tolist(),
+        ]
     return np.array([*found, found[-1] + min(longest, 1.0 if math.isinf(longest) else longest)])
 
 
@@ -152,7 +183,9 @@ def _towards(a: float, b: float, halvings: int) -> list[float]:
 
 
 def _places(lives: Sequence[Life], times: Sequence[Fraction]) -> list[float]:
-    """0, all times, and sums of jumps and kinks of lives up to the last time: kinks are smoothed at each integration, jumps are not."""
+    """0, all times, and sums of jumps and kinks of lives up to the last time: kinks are smoothed at
+    each integration, jumps are not.
+    """
     for smoothings in range(SMOOTHINGS, -1, -1):
         found = _sums(lives, times[-1], smoothings)
         if found is not None:
@@ -176,7 +209,12 @@ def _sums(lives: Sequence[Life], last: Fraction, smoothings: int) -> set[Fractio
         at = queue.pop()
         for step, more in [*((v, 0) for v in jumps), *((x, 1) for x in kinks)]:
             then, smoothed = at + step, level[at] + more
-            if step > 0 and then <= last and smoothed <= smoothings and smoothed < level.get(then, smoothings + 1):
+            if (
+                step > 0
+                and then <= last
+                and smoothed <= smoothings
+                and smoothed < level.get(then, smoothings + 1)
+            ):
                 level[then] = smoothed
                 queue.append(then)
                 if len(level) > MAX_PLACES:
@@ -184,7 +222,7 @@ def _sums(lives: Sequence[Life], last: Fraction, smoothings: int) -> set[Fractio
     return set(level)
 
 
-# --- the course -------------------------------------------------------------------------------------------------------------------
+# --- the course -----------------------------------------------------------------------------------
 
 
 @dataclass(slots=True)
@@ -197,15 +235,20 @@ class _Now:
     started: list[tuple[float, Floats]] = field(
         default_factory=list
     )  # clocks started all at once: when, and their states if none had expired
-    jumps: dict[int, Floats] = field(default_factory=dict)  # expiries all at once, by the end of a panel
+    # expiries all at once, by the end of a panel
+    jumps: dict[int, Floats] = field(default_factory=dict)
 
 
 class _Course:
     """One march over a grid; rows of blocks are the Gauss points of a panel."""
 
-    def __init__(self, p: Regenerative, lives: Sequence[Life | None], grid: Floats, rule: Rule) -> None:
+    def __init__(
+        self, p: Regenerative, lives: Sequence[Life | None], grid: Floats, rule: Rule
+    ) -> None:
         self.p, self.grid, self.rule = p, grid, rule
-        self.clocks: list[tuple[Bools, Life]] = [(p.owner == k, life) for k, life in enumerate(lives) if life is not None]
+        self.clocks: list[tuple[Bools, Life]] = [
+            (p.owner == k, life) for k, life in enumerate(lives) if life is not None
+        ]
         self.memory = max((life.end for _, life in self.clocks), default=0.0)
         alive = p.owner != NOBODY
         kept, events = dense(p.kept), dense(p.events)
@@ -225,7 +268,9 @@ class _Course:
         self._begin(now, 0, np.where(self.alive, now.y, 0.0))
         wanted = [float(t) for t in times]
         found: list[Moment] = []
-        for k, (t, h) in enumerate(zip(self.grid[:-1].tolist(), np.diff(self.grid).tolist(), strict=True)):
+        for k, (t, h) in enumerate(
+            zip(self.grid[:-1].tolist(), np.diff(self.grid).tolist(), strict=True)
+        ):
             budget.check()
             jump = self._jump(now, k)
             _, outside, over = self._moves(h)
@@ -235,11 +280,15 @@ class _Course:
             now.counted = now.counted + h * self.rule.weights @ expiries
             now.spent = now.spent + h * self.rule.weights @ at
             now.y = now.y + h * self.rule.weights @ slope
-            past = np.concatenate([past, np.matmul(starts[:, None, :], outside)[None, :, 0, :]]) @ over
+            past = (
+                np.concatenate([past, np.matmul(starts[:, None, :], outside)[None, :, 0, :]]) @ over
+            )
             begins = np.concatenate([begins, [[t, h]]])
             young = t + h - begins.sum(axis=1) <= self.memory
             past, begins = past[young], begins[young]
-            now.started = [(when, u @ over) for when, u in now.started if t + h - when <= self.memory]
+            now.started = [
+                (when, u @ over) for when, u in now.started if t + h - when <= self.memory
+            ]
         return found
 
     def _moment(self, now: _Now, expiries: Floats, jump: Floats) -> Moment:
@@ -274,7 +323,9 @@ class _Course:
         return jump
 
     def _moves(self, h: float) -> tuple[Floats, Floats, Floats]:
-        """exp(T θ h) for the Gauss points θ, the same for 1 - θ … as seen from the beginning (exp(-T θ h)), and exp(T h)."""
+        """exp(T θ h) for the Gauss points θ, the same for 1 - θ … as seen from the beginning
+        (exp(-T θ h)), and exp(T h).
+        """
         key = _rounded(h)
         if key not in self._moved:
             points = self.rule.points.tolist()
@@ -283,8 +334,12 @@ class _Course:
             self._moved[key] = inside, outside, exponential(self.killed, h)
         return self._moved[key]
 
-    def _panel(self, now: _Now, past: Floats, begins: Floats, t: float, h: float) -> tuple[Floats, Floats, Floats, Floats]:
-        """y', expiries, starts and y at the Gauss points, by iteration; panels are short enough for that."""
+    def _panel(
+        self, now: _Now, past: Floats, begins: Floats, t: float, h: float
+    ) -> tuple[Floats, Floats, Floats, Floats]:
+        """y', expiries, starts and y at the Gauss points, by iteration; panels are short enough for
+        that.
+        """
         inside, outside, _ = self._moves(h)
         given = self._given(now, past, begins, t, h)
         own = [(mask, self._weight(c, 0.0, h, h)) for c, (mask, _) in enumerate(self.clocks)]
@@ -302,26 +357,42 @@ class _Course:
             slope = at @ self.generator + expiries @ self.expired - expiries
             at = now.y + h * self.rule.integrals @ slope
             change = max(float(np.abs(slope - before).max()), float(np.abs(expiries - flow).max()))
-            if change <= SETTLED * max(1 / h, float(np.abs(slope).max()), float(np.abs(expiries).max())):
+            if change <= SETTLED * max(
+                1 / h, float(np.abs(slope).max()), float(np.abs(expiries).max())
+            ):
                 break
         return slope, expiries, at @ self.events_into + expiries @ self.expired_into, at
 
     def _given(self, now: _Now, past: Floats, begins: Floats, t: float, h: float) -> Floats:
-        """What earlier starts let expire at the Gauss points, in terms of the states at the beginning of the panel."""
+        """What earlier starts let expire at the Gauss points, in terms of the states at the
+        beginning of the panel.
+        """
         found = np.zeros((len(self.rule.points), self.p.n))
         for c, (mask, life) in enumerate(self.clocks):
             for when, u in now.started:
                 if u[mask].any() and t - when <= life.end:
-                    found[:, mask] += self.rule.density(life.smooth(t - when + h * self.rule.ends), h)[:, None] * u[mask]
+                    found[:, mask] += (
+                        self.rule.density(life.smooth(t - when + h * self.rule.ends), h)[:, None]
+                        * u[mask]
+                    )
             near = np.flatnonzero(t - begins.sum(axis=1) <= life.end)
             if len(near):
-                weights = np.array([self._weight(c, t - float(begins[j, 0]), h, float(begins[j, 1])) for j in near.tolist()])
-                found[:, mask] += np.tensordot(weights, past[near][:, :, mask], axes=([0, 2], [0, 1]))
+                weights = np.array(
+                    [
+                        self._weight(c, t - float(begins[j, 0]), h, float(begins[j, 1]))
+                        for j in near.tolist()
+                    ]
+                )
+                found[:, mask] += np.tensordot(
+                    weights, past[near][:, :, mask], axes=([0, 2], [0, 1])
+                )
         return found
 
     def _weight(self, c: int, apart: float, h: float, before: float) -> Floats:
-        """For starts in a panel of length ``before`` that begins ``apart`` before another of length ``h``: the expiries at the points of
-        that one, by the values of the starts at their points. ``apart`` 0: the same panel, up to the point in question."""
+        """For starts in a panel of length ``before`` that begins ``apart`` before another of length
+        ``h``: the expiries at the points of that one, by the values of the starts at their points.
+        ``apart`` 0: the same panel, up to the point in question.
+        """
         key = c, _rounded(apart), _rounded(h), _rounded(before)
         if key not in self._weights:
             self._weights[key] = _weighted(self.clocks[c][1], apart, h, before, self.rule)
@@ -359,7 +430,9 @@ def dense(moves: Moves) -> Floats:
 
 
 def exponential(killed: Floats, time: float) -> Floats:
-    """exp(T time) of a killed generator, by uniformisation of a short step and squaring: no subtraction."""
+    """exp(T time) of a killed generator, by uniformisation of a short step and squaring: no
+    subtraction.
+    """
     q = float(-killed.diagonal().min(initial=0.0))
     n = len(killed)
     if q == 0:

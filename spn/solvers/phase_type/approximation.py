@@ -1,10 +1,13 @@
-"""Phase-type distributions near any distribution: by moments, or by mixtures of Erlangs that converge to it.
+"""Phase-type distributions near any distribution: by moments, or by mixtures of Erlangs that
+converge to it.
 
-Mixtures of Erlangs. ``converging(distribution, k)`` spreads the distribution over the points j/c, c = k/mean, each value over the two points beside it so
-that its mean is kept, and makes an Erlang distribution of j stages of every point. All measures that depend smoothly on the distribution have an expansion in
-powers of 1/k, so that extrapolation (Romberg) from k, 2k, 4k … gains an order each. A constant becomes the Erlang distribution of k stages.
-Source: S. Asmussen, Applied Probability and Queues, 2nd ed. (Springer, 2003), theorem III.4.2; H. C. Tijms, Stochastic Models
-(Wiley, 1994), p. 163.
+Mixtures of Erlangs. ``converging(distribution, k)`` spreads the distribution over the points j/c, c
+= k/mean, each value over the two points beside it so that its mean is kept, and makes an Erlang
+distribution of j stages of every point. All measures that depend smoothly on the distribution have
+an expansion in powers of 1/k, so that extrapolation (Romberg) from k, 2k, 4k … gains an order each.
+A constant becomes the Erlang distribution of k stages. Source: S. Asmussen, Applied Probability and
+Queues, 2nd ed. (Springer, 2003), theorem III.4.2; H. C. Tijms, Stochastic Models (Wiley, 1994), p.
+163.
 
 Three moments. The acyclic distribution of fewest phases that has them: see :func:`three_moments`.
 """
@@ -43,35 +46,50 @@ class Unfit(ValueError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Distance:
-    """Between two distributions: ``kolmogorov``, the largest difference of their distribution functions, and ``area`` between those, over the mean
-    of the first (the Wasserstein distance of order 1)."""
+    """Between two distributions: ``kolmogorov``, the largest difference of their distribution
+    functions, and ``area`` between those, over the mean of the first (the Wasserstein distance of
+    order 1).
+    """
 
     kolmogorov: float
     area: float
 
 
 def distance(distribution: Distribution, other: Distribution) -> Distance:
-    """Both distances, on a grid of quantiles of the two distributions that is refined where jumps are; the largest difference is met to the grid's
-    precision, the area to some percent."""
+    """Both distances, on a grid of quantiles of the two distributions that is refined where jumps
+    are; the largest difference is met to the grid's precision, the area to some percent.
+    """
     p = (np.arange(GRID) + 0.5) / GRID
-    points = np.unique(np.concatenate([distribution.quantile(p), [float(distribution.quantile(1 - 1e-6))], np.linspace(0, 4 * distribution.mean(), GRID)]))
+    points = np.unique(
+        np.concatenate(
+            [
+                distribution.quantile(p),
+                [float(distribution.quantile(1 - 1e-6))],
+                np.linspace(0, 4 * distribution.mean(), GRID),
+            ]
+        )
+    )
     points = points[np.isfinite(points)]
     below = np.nextafter(points, -np.inf)
     gap = np.abs(distribution.cdf(points) - other.cdf(points))
     gap_before = np.abs(distribution.cdf(below) - other.cdf(points))
     area = float(np.sum((gap[:-1] + gap_before[1:]) / 2 * np.diff(points)))
-    return Distance(kolmogorov=float(max(gap.max(), gap_before.max())), area=area / distribution.mean())
+    return Distance(
+        kolmogorov=float(max(gap.max(), gap_before.max())), area=area / distribution.mean()
+    )
 
 
-# --- mixtures of Erlangs ------------------------------------------------------------------------------------------------------------
+# --- mixtures of Erlangs --------------------------------------------------------------------------
 
 
 def converging(distribution: Distribution, k: int) -> Acyclic:
-    """The mixture of Erlangs of ``k`` stages a mean; its mean is that of the distribution. Unfit where it takes too many phases, or where the mean
-    is 0 or infinite.
+    """The mixture of Erlangs of ``k`` stages a mean; its mean is that of the distribution. Unfit
+    where it takes too many phases, or where the mean is 0 or infinite.
 
-    What lies beyond the last point (``FAR`` means, or all but 1e-8 of the distribution) is that point plus an exponential of the right mean; what
-    is nearer to 0 than to the first point goes to the first point, and all rates are changed so that the mean is kept."""
+    What lies beyond the last point (``FAR`` means, or all but 1e-8 of the distribution) is that
+    point plus an exponential of the right mean; what is nearer to 0 than to the first point goes to
+    the first point, and all rates are changed so that the mean is kept.
+    """
     mean = distribution.mean()
     if not 0 < mean < math.inf:
         raise Unfit("its mean is infinite" if mean > 0 else "it is 0")
@@ -91,12 +109,16 @@ def converging(distribution: Distribution, k: int) -> Acyclic:
     else:
         alpha, rates = alpha[1:], rates[1:]
     first = int(np.flatnonzero(alpha)[0])
-    made = Acyclic(alpha=tuple((alpha[first:] / alpha.sum()).tolist()), rates=tuple(rates[first:].tolist()))
+    made = Acyclic(
+        alpha=tuple((alpha[first:] / alpha.sum()).tolist()), rates=tuple(rates[first:].tolist())
+    )
     return Acyclic(alpha=made.alpha, rates=tuple(r * made.mean() / mean for r in made.rates))
 
 
 def _excess(distribution: Distribution, top: float, beyond: float) -> float:
-    """The mean of what exceeds ``top``, given that it does, which has the chance ``beyond``: over the quantiles on a logarithmic scale."""
+    """The mean of what exceeds ``top``, given that it does, which has the chance ``beyond``: over
+    the quantiles on a logarithmic scale.
+    """
     y = np.linspace(0.0, 12.0, 241)
     over = np.maximum(np.asarray(distribution.quantile(1 - beyond * np.exp(-y))) - top, 0.0)
     found = float(_simpson(over * np.exp(-y), y[1]))
@@ -104,13 +126,16 @@ def _excess(distribution: Distribution, top: float, beyond: float) -> float:
 
 
 def _points(distribution: Distribution, n: int, pace: float) -> Floats:
-    """The chances of 0, 1, …, n points when every value goes to the two beside it in proportion; what is beyond n points is left out."""
+    """The chances of 0, 1, …, n points when every value goes to the two beside it in proportion;
+    what is beyond n points is left out.
+    """
     atoms = distribution.atoms()
     if atoms is not None:
         return _points_of_atoms([(float(v), p) for v, p in atoms], n, pace)
     node, weight = np.polynomial.legendre.leggauss(NODES)
     middle = (np.arange(n) + 0.5) / pace
-    inside = (distribution.cdf(middle[:, None] + node[None, :] / (2 * pace)) @ weight) / 2  # the mean of F over each interval
+    # the mean of F over each interval
+    inside = (distribution.cdf(middle[:, None] + node[None, :] / (2 * pace)) @ weight) / 2
     level = np.concatenate([[0.0], inside])
     last = float(distribution.cdf(n / pace))
     chance = np.diff(np.concatenate([level, [last]]))
@@ -141,12 +166,14 @@ def _tidied(alpha: Floats) -> Floats:
     return found
 
 
-# --- moments ------------------------------------------------------------------------------------------------------------------------
+# --- moments --------------------------------------------------------------------------------------
 
 
 def two_moments(distribution: Distribution) -> Distribution:
-    """A distribution of few phases with the mean and the variance: below a coefficient of variation of 1 a mixture of Erlangs of k - 1 and k stages
-    of one rate (Tijms 1994, p. 358), from 1 on two exponentials of balanced means. Unfit for constants and infinite variances."""
+    """A distribution of few phases with the mean and the variance: below a coefficient of variation
+    of 1 a mixture of Erlangs of k - 1 and k stages of one rate (Tijms 1994, p. 358), from 1 on two
+    exponentials of balanced means. Unfit for constants and infinite variances.
+    """
     mean, cv = distribution.mean(), distribution.cv()
     if not math.isfinite(cv):
         raise Unfit("its variance is infinite")
@@ -162,7 +189,9 @@ def two_moments(distribution: Distribution) -> Distribution:
 
 
 def third_moment(distribution: Distribution) -> float:
-    """E X^3 by quadrature over quantiles, both halves on their own logarithmic scale; infinite where the tail has not died out."""
+    """E X^3 by quadrature over quantiles, both halves on their own logarithmic scale; infinite
+    where the tail has not died out.
+    """
     y = np.linspace(0.0, 32.0, 6_401)
     with np.errstate(over="ignore"):
         low = np.asarray(distribution.quantile(0.5 * np.exp(-y))) ** 3 * 0.5 * np.exp(-y)
@@ -172,16 +201,21 @@ def third_moment(distribution: Distribution) -> float:
 
 
 def _simpson(values: Floats, step: float) -> float:
-    return float(step / 3 * (values[0] + values[-1] + 4 * values[1:-1:2].sum() + 2 * values[2:-1:2].sum()))
+    return float(
+        step / 3 * (values[0] + values[-1] + 4 * values[1:-1:2].sum() + 2 * values[2:-1:2].sum())
+    )
 
 
 def three_moments(distribution: Distribution) -> Acyclic:
-    """The acyclic phase-type distribution of fewest phases with the mean, the variance and the third moment, in canonical form.
+    """The acyclic phase-type distribution of fewest phases with the mean, the variance and the
+    third moment, in canonical form.
 
-    Whatever n acyclic phases can have for three moments, n - 1 of one rate and an exponential of another can: the exponential first or
-    last, and the part that comes first left out with some chance. Source: A. Bobbio, A. Horváth and M. Telek, Matching three moments with
-    minimal acyclic phase type distributions, Stoch. Models 21 (2005) 303, doi:10.1081/STM-200056210.
-    Unfit for constants, infinite moments and where that takes too many phases."""
+    Whatever n acyclic phases can have for three moments, n - 1 of one rate and an exponential of
+    another can: the exponential first or last, and the part that comes first left out with some
+    chance. Source: A. Bobbio, A. Horváth and M. Telek, Matching three moments with minimal acyclic
+    phase type distributions, Stoch. Models 21 (2005) 303, doi:10.1081/STM-200056210. Unfit for
+    constants, infinite moments and where that takes too many phases.
+    """
     mean, variance, third = distribution.mean(), distribution.variance(), third_moment(distribution)
     if not math.isfinite(third) or third > MAX_SPREAD * mean**3:
         raise Unfit("its third moment is infinite")
@@ -195,17 +229,21 @@ def three_moments(distribution: Distribution) -> Acyclic:
     for n in range(max(2, least), MAX_PHASES + 1):
         for way in (_exponential_first, _exponential_last):
             found = way(n - 1, second, third)
-            if found is not None and min(found[1]) * FASTEST * n >= 1:  # else one phase is nearly a value of 0
+            # else one phase is nearly a value of 0
+            if found is not None and min(found[1]) * FASTEST * n >= 1:
                 alpha, means = found
                 return Acyclic(alpha=alpha, rates=tuple(1 / (mean * x) for x in means))
     raise Unfit(f"its three moments take more than {MAX_PHASES} phases")
 
 
-Chain = tuple[tuple[float, ...], tuple[float, ...]]  # chances of the first phase, mean times in the phases
+# chances of the first phase, mean times in the phases
+Chain = tuple[tuple[float, ...], tuple[float, ...]]
 
 
 def _exponential_first(k: int, second: float, third: float) -> Chain | None:
-    """With a chance p an exponential time of mean b, then k phases of mean a, the mean of all being 1."""
+    """With a chance p an exponential time of mean b, then k phases of mean a, the mean of all being
+    1.
+    """
 
     def parts(rest: Floats) -> tuple[Floats, Floats, Floats]:
         """a, b and the third moment, where ``rest`` = p b is the mean of the first part."""
@@ -213,7 +251,11 @@ def _exponential_first(k: int, second: float, third: float) -> Chain | None:
         twice = second - (1 + 1 / k) * (1 - rest) ** 2 - 2 * rest * (1 - rest)  # 2 p b^2
         b = twice / (2 * rest)
         erlang = (1 - rest) ** 2 * (k + 1) / k
-        return a, b, erlang * (k + 2) * a + 3 * erlang * rest + 3 * (1 - rest) * twice + 3 * b * twice
+        return (
+            a,
+            b,
+            erlang * (k + 2) * a + 3 * erlang * rest + 3 * (1 - rest) * twice + 3 * b * twice,
+        )
 
     rest = _root(parts, third, lambda x, b: x / b)
     if rest is None:
@@ -224,7 +266,9 @@ def _exponential_first(k: int, second: float, third: float) -> Chain | None:
 
 
 def _exponential_last(k: int, second: float, third: float) -> Chain | None:
-    """With a chance p first k phases of mean a, then an exponential time of mean b, the mean of all being 1."""
+    """With a chance p first k phases of mean a, then an exponential time of mean b, the mean of all
+    being 1.
+    """
 
     def parts(rest: Floats) -> tuple[Floats, Floats, Floats]:
         """b, a and the third moment, where ``rest`` = p k a is the mean of the first part."""
@@ -242,9 +286,13 @@ def _exponential_last(k: int, second: float, third: float) -> Chain | None:
 
 
 def _root(
-    parts: Callable[[Floats], tuple[Floats, Floats, Floats]], third: float, chance: Callable[[Floats, Floats], Floats]
+    parts: Callable[[Floats], tuple[Floats, Floats, Floats]],
+    third: float,
+    chance: Callable[[Floats, Floats], Floats],
 ) -> float | None:
-    """A mean of the first part with which the third moment is right and all is a probability or positive, or None."""
+    """A mean of the first part with which the third moment is right and all is a probability or
+    positive, or None.
+    """
 
     def off(x: Floats) -> tuple[Floats, Bools]:
         with np.errstate(divide="ignore", invalid="ignore"):

@@ -1,8 +1,10 @@
-"""Any distribution by phase type: nets with general distributions as Markov chains, with the error of the approximation estimated.
+"""Any distribution by phase type: nets with general distributions as Markov chains, with the error
+of the approximation estimated.
 
-Distributions that are phase-type are expanded exactly, as by :mod:`spn.solvers.ctmc.solver`. Every other distribution is replaced by one near it
-(:mod:`spn.solvers.phase_type.approximation`). Mixtures of Erlangs converge as their number of stages k grows; the chain is solved for k = 2, 4, 8, … and
-the values are extrapolated to the limit, until the correction is small.
+Distributions that are phase-type are expanded exactly, as by :mod:`spn.solvers.ctmc.solver`. Every
+other distribution is replaced by one near it (:mod:`spn.solvers.phase_type.approximation`).
+Mixtures of Erlangs converge as their number of stages k grows; the chain is solved for k = 2, 4, 8,
+… and the values are extrapolated to the limit, until the correction is small.
 """
 
 from __future__ import annotations
@@ -24,7 +26,13 @@ from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.deterministic.rational_measures import once
-from spn.solvers.phase_type.approximation import Unfit, converging, distance, three_moments, two_moments
+from spn.solvers.phase_type.approximation import (
+    Unfit,
+    converging,
+    distance,
+    three_moments,
+    two_moments,
+)
 from spn.solvers.phase_type.extrapolation import Limit, limit
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.classes import classes
@@ -33,17 +41,22 @@ NAME = "phase-type"
 HIGHEST = 128  # stages a mean
 TOO_LARGE = frozenset({"E0602", "E0603", "E0605"})
 ROUNDING = 1e-9  # of a value: from here on corrections are those of the linear solver
-BY_MOMENTS: Mapping[str, Callable[[Distribution], Distribution]] = {"moments2": two_moments, "moments3": three_moments}
+BY_MOMENTS: Mapping[str, Callable[[Distribution], Distribution]] = {
+    "moments2": two_moments,
+    "moments3": three_moments,
+}
 WAYS = ("converging", "moments2", "moments3")
 MIN_ORDERS = 3  # orders before the values may count as settled
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """``phases``: how a distribution is replaced. "converging": mixtures of Erlangs of k stages a mean, k doubled until the values are known to
-    ``accuracy`` (relative); "moments2", "moments3": few phases with two or three moments.
-    ``order``: one number of stages instead of a growing one. ``max_states``: of the largest chain. ``max_seconds``: orders are
-    not raised further where the next is expected to take longer than what is left of it; the first one is always tried."""
+    """``phases``: how a distribution is replaced. "converging": mixtures of Erlangs of k stages a
+    mean, k doubled until the values are known to ``accuracy`` (relative); "moments2", "moments3":
+    few phases with two or three moments. ``order``: one number of stages instead of a growing one.
+    ``max_states``: of the largest chain. ``max_seconds``: orders are not raised further where the
+    next is expected to take longer than what is left of it; the first one is always tried.
+    """
 
     phases: str = "converging"
     order: int | None = None
@@ -57,11 +70,25 @@ class Options:
             known = f"{f'did you mean {near}? ' if near else ''}known are {', '.join(WAYS)}"
             raise make_error(AnalysisError, "E0616", f"unknown phases: {self.phases}", help=known)
         for name, given in (("order", self.order), ("max_states", self.max_states)):
-            if given is not None and (isinstance(given, bool) or not isinstance(given, int) or given < 1):
-                raise make_error(AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on")
-        for name, found, most in (("accuracy", self.accuracy, math.inf), ("max_seconds", self.max_seconds, math.nan)):
-            if isinstance(found, bool) or not isinstance(found, int | float) or not found > 0 or found == most:
-                raise make_error(AnalysisError, "E0617", f"{name} is {found!r}; it is a positive number")
+            if given is not None and (
+                isinstance(given, bool) or not isinstance(given, int) or given < 1
+            ):
+                raise make_error(
+                    AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on"
+                )
+        for name, found, most in (
+            ("accuracy", self.accuracy, math.inf),
+            ("max_seconds", self.max_seconds, math.nan),
+        ):
+            if (
+                isinstance(found, bool)
+                or not isinstance(found, int | float)
+                or not found > 0
+                or found == most
+            ):
+                raise make_error(
+                    AnalysisError, "E0617", f"{name} is {found!r}; it is a positive number"
+                )
 
 
 def may(model: Model) -> list[Diagnostic]:
@@ -71,14 +98,21 @@ def may(model: Model) -> list[Diagnostic]:
 
 
 def _coinciding(model: Model) -> Iterator[Diagnostic]:
-    """Where all delays have finitely many values, firings coincide and their order counts; with phases they never do, however many."""
+    """Where all delays have finitely many values, firings coincide and their order counts; with
+    phases they never do, however many.
+    """
     clocks = timed_transitions(model.net)
     discrete = [t for t in clocks if t.distribution.atoms() is not None]
-    if len(discrete) > 1 and len(discrete) == len(clocks) and "marked graph" not in classes(model.net):
+    if (
+        len(discrete) > 1
+        and len(discrete) == len(clocks)
+        and "marked graph" not in classes(model.net)
+    ):
         names = ", ".join(t.name for t in discrete[:4])
         yield Diagnostic(
             code="E0676",
-            message=f"the delays of {names} have finitely many values, so that firings coincide, which no phases keep",
+            message=f"the delays of {names} have finitely many values, so that firings coincide, "
+            "which no phases keep",
             span=discrete[0].distribution_span or discrete[0].span,
             help="use --method schedule, or simulate",
         )
@@ -89,7 +123,9 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
     yield from (d for d in ctmc.refusals_of(t) if d.code != "E0610")
     mean = t.distribution.mean()
     if t.distribution.phase_type() is None and not 0 < mean < math.inf:
-        what = "0: no phase takes no time" if mean == 0 else "infinite, so that its mean is not kept"
+        what = (
+            "0: no phase takes no time" if mean == 0 else "infinite, so that its mean is not kept"
+        )
         yield Diagnostic(
             code="E0675",
             message=f"the mean of the distribution of {t.name} is {what}",
@@ -99,10 +135,13 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
 
 
 def compute(model: Model, options: Options | None = None, *, reason: str = "") -> Result:
-    """The values of all measures, each with the estimated error of the approximation as its half-width (none under "moments2", "moments3"
-    and a given ``order``, where nothing is known of it).
+    """The values of all measures, each with the estimated error of the approximation as its
+    half-width (none under "moments2", "moments3" and a given ``order``, where nothing is known of
+    it).
 
-    Raises AnalysisError with all refusals at once; E0676 where a distribution has no such approximation or even the first chain is too large."""
+    Raises AnalysisError with all refusals at once; E0676 where a distribution has no such
+    approximation or even the first chain is too large.
+    """
     began = time.perf_counter()
     options = options or Options()
     refused = may(model)
@@ -111,7 +150,9 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     general = tuple(t for t in timed_transitions(model.net) if t.distribution.phase_type() is None)
     if not general:
         exact = ctmc.compute(model, ctmc.Options(max_states=options.max_states))
-        return replace(exact, reason=reason or "all distributions are phase-type: nothing is approximated")
+        return replace(
+            exact, reason=reason or "all distributions are phase-type: nothing is approximated"
+        )
     found = _Answer(model, general, options)
     return Result(
         method=NAME,
@@ -152,18 +193,27 @@ class _Answer:
         return [2**i for i in range(1, int(math.log2(HIGHEST)) + 1)]
 
     def _too_long(self, order: int) -> bool:
-        """Whether the next order, and those that are needed at least, would take more than the time left: each as many times longer than
-        the last one as that took longer than the one before, at least twice; after the first, twice for every clock that runs at once."""
+        """Whether the next order, and those that are needed at least, would take more than the time
+        left: each as many times longer than the last one as that took longer than the one before,
+        at least twice; after the first, twice for every clock that runs at once.
+        """
         left = min(budget.remaining(), self.options.max_seconds - math.fsum(self.spent))
         if not self.spent or left == math.inf:
             return False
-        ratio = self.spent[-1] / self.spent[-2] if len(self.spent) > 1 else 2.0 ** min(64, sum(max_concurrent_clocks(self.model.net, self.general)))
+        ratio = (
+            self.spent[-1] / self.spent[-2]
+            if len(self.spent) > 1
+            else 2.0 ** min(64, sum(max_concurrent_clocks(self.model.net, self.general)))
+        )
         needed = max(1, MIN_ORDERS - len(self.spent))
         expected = self.spent[-1] * math.fsum(max(2.0, ratio) ** k for k in range(1, needed + 1))
         if expected <= left:
             return False
         what = "it" if needed == 1 else f"the {needed} that are needed"
-        self.stopped = f"order {order} was left out: {what} would take about {expected:.2g} s, and {max(0.0, left):.2g} s are left"
+        self.stopped = (
+            f"order {order} was left out: {what} would take about {expected:.2g} s, and "
+            f"{max(0.0, left):.2g} s are left"
+        )
         return True
 
     def _solve(self, order: int) -> bool:
@@ -172,17 +222,32 @@ class _Answer:
         try:
             distributions = {t.name: self._near(t, order) for t in self.general}
             net = self.model.net
-            changed = tuple(replace(t, distribution=distributions[t.name]) if isinstance(t, Timed) and t.name in distributions else t for t in net.transitions)
+            changed = tuple(
+                replace(t, distribution=distributions[t.name])
+                if isinstance(t, Timed) and t.name in distributions
+                else t
+                for t in net.transitions
+            )
             model = replace(self.model, net=replace(net, transitions=changed))
             with budget.share(0.95):  # Leaves time to extrapolate from the lower orders.
                 result = ctmc.compute(model, ctmc.Options(max_states=self.options.max_states))
         except AnalysisError as error:
             first = error.diagnostics[0]
-            if first.code not in TOO_LARGE and (first.code not in ("E0676", "E0697") or not self.results):
+            if first.code not in TOO_LARGE and (
+                first.code not in ("E0676", "E0697") or not self.results
+            ):
                 raise
             if not self.results:
-                message = f"even with {order or 'the fewest'} phases a distribution the chain is too large: {first.message}"
-                raise make_error(AnalysisError, "E0676", message, help="raise max_states, use --phases moments2, or simulate") from None
+                message = (
+                    f"even with {order or 'the fewest'} phases a distribution the chain is too "
+                    f"large: {first.message}"
+                )
+                raise make_error(
+                    AnalysisError,
+                    "E0676",
+                    message,
+                    help="raise max_states, use --phases moments2, or simulate",
+                ) from None
             self.stopped = f"order {order} was out of reach: {first.message}"
             return False
         self.spent.append(time.perf_counter() - began)
@@ -201,7 +266,8 @@ class _Answer:
             raise make_error(
                 AnalysisError,
                 "E0676",
-                f"the distribution of {t.name}, {t.distribution.describe()}, has no such phase-type distribution near it: {why}",
+                f"the distribution of {t.name}, {t.distribution.describe()}, has no such "
+                f"phase-type distribution near it: {why}",
                 span=t.distribution_span or t.span,
                 help="use --phases converging with a lower order, or simulate",
             ) from None
@@ -210,11 +276,15 @@ class _Answer:
         return limit([r.measures[name].value for r in self.results])
 
     def _enough(self) -> bool:
-        return len(self.results) >= MIN_ORDERS and all(self._close(m.name) for m in self.model.measures)
+        return len(self.results) >= MIN_ORDERS and all(
+            self._close(m.name) for m in self.model.measures
+        )
 
     def _close(self, name: str) -> bool:
         found = self.limit(name)
-        return math.isnan(found.value) or found.error <= self.options.accuracy * max(abs(found.value), ROUNDING)
+        return math.isnan(found.value) or found.error <= self.options.accuracy * max(
+            abs(found.value), ROUNDING
+        )
 
     def measures(self) -> dict[str, Estimate]:
         last = self.results[-1].measures
@@ -228,28 +298,40 @@ class _Answer:
         return found
 
     def classes(self) -> tuple[RecurrentClass, ...]:
-        """Those of the highest order; chances and values extrapolated, where every order has the same classes."""
+        """Those of the highest order; chances and values extrapolated, where every order has the
+        same classes.
+        """
         last = self.results[-1].classes
         every = [{(c.kind, tuple(c.marking.items())): c for c in r.classes} for r in self.results]
         if not self.growing() or any(found.keys() != every[-1].keys() for found in every):
             return last
-        return tuple(_limits([found[c.kind, tuple(c.marking.items())] for found in every]) for c in last)
+        return tuple(
+            _limits([found[c.kind, tuple(c.marking.items())] for found in every]) for c in last
+        )
 
     def converged(self) -> bool:
         own = all(r.converged for r in self.results)
         return own and (not self.growing() or all(self._close(m.name) for m in self.model.measures))
 
     def names(self) -> str:
-        return ", ".join(t.name for t in self.general[:4]) + (f" and {len(self.general) - 4} more" if len(self.general) > 4 else "")
+        return ", ".join(t.name for t in self.general[:4]) + (
+            f" and {len(self.general) - 4} more" if len(self.general) > 4 else ""
+        )
 
     def details(self) -> dict[str, object]:
         last = self.results[-1].details
-        found: dict[str, object] = {"states": last.get("states", 0), "arcs": last.get("arcs", 0), "solver": last.get("solver", "")}
+        found: dict[str, object] = {
+            "states": last.get("states", 0),
+            "arcs": last.get("arcs", 0),
+            "solver": last.get("solver", ""),
+        }
         if self.orders != [0]:
             found["order"] = self.orders[-1]
         found["phases"] = last.get("phases", {})
         found["orders"] = list(self.orders)
-        found["course"] = {m.name: [r.measures[m.name].value for r in self.results] for m in self.model.measures}
+        found["course"] = {
+            m.name: [r.measures[m.name].value for r in self.results] for m in self.model.measures
+        }
         return found
 
     def notes(self) -> Iterator[str]:
@@ -262,17 +344,26 @@ class _Answer:
             phases = near.phase_type()
             n = len(phases.alpha) if phases is not None else 0
             yield (
-                f"{name}: {distribution.describe()} by {n} phase{'s' * (n != 1)}, largest difference of the distribution functions "
+                f"{name}: {distribution.describe()} by {n} phase{'s' * (n != 1)}, largest "
+                "difference of the distribution functions "
                 f"{number(d.kolmogorov, 2)}, area between them {number(d.area, 2)} of the mean"
             )
-        discrete = [t.name for t in timed_transitions(self.model.net) if t.distribution.atoms() is not None]
+        discrete = [
+            t.name for t in timed_transitions(self.model.net) if t.distribution.atoms() is not None
+        ]
         if len(discrete) > 1 and "marked graph" not in classes(self.model.net):
             names = ", ".join(discrete[:4])
-            yield f"where firings of {names} coincide with positive probability and their order counts, phases have another limit"
+            yield (
+                f"where firings of {names} coincide with positive probability and their order "
+                "counts, phases have another limit"
+            )
         if not self.growing():
             yield "an approximation of fixed order: nothing is known about its error"
         else:
-            yield f"extrapolated from {', '.join(map(str, self.orders))} stages a mean; the error is twice the last change"
+            yield (
+                f"extrapolated from {', '.join(map(str, self.orders))} stages a mean; the error "
+                "is twice the last change"
+            )
         if self.stopped:
             yield self.stopped
         yield from (n for n in self.results[-1].notes if "expanded exactly into phases" not in n)
@@ -283,4 +374,8 @@ class _Answer:
 def _limits(same: Sequence[RecurrentClass]) -> RecurrentClass:
     """One class, by growing orders."""
     measures = {name: limit([c.measures[name] for c in same]).value for name in same[-1].measures}
-    return replace(same[-1], probability=min(1.0, max(0.0, limit([c.probability for c in same]).value)), measures=measures)
+    return replace(
+        same[-1],
+        probability=min(1.0, max(0.0, limit([c.probability for c in same]).value)),
+        measures=measures,
+    )

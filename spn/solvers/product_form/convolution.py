@@ -1,9 +1,11 @@
 """Normalising constants of closed product-form networks of several chains by convolution.
 
-The constant G(n) of a population vector n is the sum over all ways to spread the tokens over the stations of the product of the
-stations' terms (Buzen 1973, Commun. ACM 16, 527, doi:10.1145/362342.362345; Reiser and Kobayashi 1975, IBM J. Res. Dev. 19, 283). Terms are
-positive, so nothing cancels. Demands are scaled by the throughput that fills the network on average, which changes no ratio of constants
-that is used here and keeps all terms that matter within the range of numbers.
+The constant G(n) of a population vector n is the sum over all ways to spread the tokens over the
+stations of the product of the stations' terms (Buzen 1973, Commun. ACM 16, 527,
+doi:10.1145/362342.362345; Reiser and Kobayashi 1975, IBM J. Res. Dev. 19, 283). Terms are positive,
+so nothing cancels. Demands are scaled by the throughput that fills the network on average, which
+changes no ratio of constants that is used here and keeps all terms that matter within the range of
+numbers.
 """
 
 from __future__ import annotations
@@ -23,21 +25,30 @@ MAX_WORK = 2e10  # multiplications of the convolutions
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Queue:
-    """``demands`` (chains): visits times work; ``pace`` (n): work per second with 1, 2, … tokens, the last for all beyond."""
+    """``demands`` (chains): visits times work; ``pace`` (n): work per second with 1, 2, … tokens,
+    the last for all beyond.
+    """
 
     demands: Floats
     pace: Floats
 
 
 class Convolution:
-    """All constants up to ``populations`` (chains), for the total ``delays`` (chains, seconds) and the ``queues``.
+    """All constants up to ``populations`` (chains), for the total ``delays`` (chains, seconds) and
+    the ``queues``.
 
-    Time O(L^2) a queue, memory O(L) a queue, with L the product of (populations + 1)."""
+    Time O(L^2) a queue, memory O(L) a queue, with L the product of (populations + 1).
+    """
 
     def __init__(self, populations: Sequence[int], delays: Floats, queues: Sequence[Queue]) -> None:
         self.populations = tuple(populations)
         self.shape = tuple(n + 1 for n in populations)
-        self.scale = np.array([_scale(n, delays[c], [_alone(q, c) for q in queues]) for c, n in enumerate(populations)])
+        self.scale = np.array(
+            [
+                _scale(n, delays[c], [_alone(q, c) for q in queues])
+                for c, n in enumerate(populations)
+            ]
+        )
         self.counts = np.indices(self.shape)
         self.factorials = log_factorials(sum(populations))
         self.queues = list(queues)
@@ -55,25 +66,35 @@ class Convolution:
         whole = self._index(less)
         if whole[chain] == 0:
             return 0.0
-        return float(self.scale[chain] * self.total[self._index([*less, chain])] / self.total[whole])
+        return float(
+            self.scale[chain] * self.total[self._index([*less, chain])] / self.total[whole]
+        )
 
     def marginal(self, queue: int, less: Sequence[int] = ()) -> Floats:
-        """Joint distribution of the tokens of every chain at a queue, over the lattice of the population."""
+        """Joint distribution of the tokens of every chain at a queue, over the lattice of the
+        population.
+        """
         others = self.without(queue)
         at = self._index(less)
         box = tuple(slice(0, k + 1) for k in at)
         p = self.terms[queue][box] * np.flip(others[box])
         return np.asarray(p / p.sum())
 
-    def delayed_marginal(self, chain: int, demand: float, rest: Floats, less: Sequence[int] = ()) -> Floats:
-        """Distribution of the tokens of a chain in a part of its delays with this ``demand``; ``rest`` are the delays without it."""
+    def delayed_marginal(
+        self, chain: int, demand: float, rest: Floats, less: Sequence[int] = ()
+    ) -> Floats:
+        """Distribution of the tokens of a chain in a part of its delays with this ``demand``;
+        ``rest`` are the delays without it.
+        """
         others = self.delayed(rest)
         for term in self.terms:
             others = self.convolved(others, term)
         at = self._index(less)
         n = np.arange(at[chain] + 1)
         logs = n * math.log(demand * self.scale[chain]) - self.factorials[n]
-        line = others[tuple(slice(None, at[chain] + 1) if c == chain else k for c, k in enumerate(at))]
+        line = others[
+            tuple(slice(None, at[chain] + 1) if c == chain else k for c, k in enumerate(at))
+        ]
         p = np.exp(logs - logs.max()) * line[::-1]
         return np.asarray(p / p.sum())
 
@@ -85,18 +106,28 @@ class Convolution:
             self._after.reverse()
         if queue not in self._without:
             before = self._before[queue]
-            self._without[queue] = self.convolved(before, self._after[queue]) if queue < len(self._after) else before
+            self._without[queue] = (
+                self.convolved(before, self._after[queue]) if queue < len(self._after) else before
+            )
         return self._without[queue]
 
     def delayed(self, delays: Floats) -> Floats:
         """The terms of delays."""
         return _positive(
-            sum((_powers(d * y, k) - self.factorials[k] for d, y, k in zip(delays, self.scale, self.counts, strict=True)), np.zeros(1))
+            sum(
+                (
+                    _powers(d * y, k) - self.factorials[k]
+                    for d, y, k in zip(delays, self.scale, self.counts, strict=True)
+                ),
+                np.zeros(1),
+            )
         )
 
     def _queue(self, q: Queue) -> Floats:
         together = self.counts.sum(axis=0)
-        paces = np.concatenate([q.pace, np.full(max(0, sum(self.populations) - len(q.pace)), q.pace[-1])])
+        paces = np.concatenate(
+            [q.pace, np.full(max(0, sum(self.populations) - len(q.pace)), q.pace[-1])]
+        )
         slow = np.concatenate([[0.0], np.cumsum(np.log(paces))])[together]
         logs = self.factorials[together] - slow
         for d, y, k in zip(q.demands, self.scale, self.counts, strict=True):
@@ -134,7 +165,9 @@ def log_factorials(most: int) -> Floats:
 
 def _powers(base: float, k: NDArray[np.int_]) -> Floats:
     """Logarithms of base^k, that of 0^0 being 0."""
-    return np.asarray(k * math.log(base) if base > 0 else np.where(k > 0, -math.inf, 0.0), dtype=np.float64)
+    return np.asarray(
+        k * math.log(base) if base > 0 else np.where(k > 0, -math.inf, 0.0), dtype=np.float64
+    )
 
 
 def _positive(logs: Floats) -> Floats:
@@ -146,7 +179,9 @@ def _alone(q: Queue, chain: int) -> tuple[float, Floats]:
 
 
 def _scale(tokens: int, delay: float, queues: Sequence[tuple[float, Floats]]) -> float:
-    """The factor of the demands of a chain, alone in the network, at which independent stations hold ``tokens`` tokens on average."""
+    """The factor of the demands of a chain, alone in the network, at which independent stations
+    hold ``tokens`` tokens on average.
+    """
     logs = [_logs(tokens, delay, None)] if delay > 0 else []
     logs += [_logs(tokens, d, pace) for d, pace in queues if d > 0]
     n = np.arange(tokens + 1)

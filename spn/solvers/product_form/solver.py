@@ -1,7 +1,9 @@
-"""Product form: exact long-run values of closed queueing networks of any size from the means of their distributions alone.
+"""Product form: exact long-run values of closed queueing networks of any size from the means of
+their distributions alone.
 
-What networks these are, :mod:`spn.structural.stations` says; the figures come from normalising constants (:mod:`spn.solvers.product_form.convolution`).
-Conditions on firings use that a token on its way sees the network without itself (Sevcik and Mitrani 1981, J. ACM 28, 358,
+What networks these are, :mod:`spn.structural.stations` says; the figures come from normalising
+constants (:mod:`spn.solvers.product_form.convolution`). Conditions on firings use that a token on
+its way sees the network without itself (Sevcik and Mitrani 1981, J. ACM 28, 358,
 doi:10.1145/322248.322257; Lavenberg and Reiser 1980, J. Appl. Probab. 17, 1048).
 """
 
@@ -17,7 +19,16 @@ from spn.core.errors import AnalysisError, Diagnostic
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, Unary, UnaryOp, places_of
 from spn.core.formatting import count
-from spn.core.measure import FiringRate, LinkRate, Measure, Primitive, RunningClocks, TimeAverage, primitives, value
+from spn.core.measure import (
+    FiringRate,
+    LinkRate,
+    Measure,
+    Primitive,
+    RunningClocks,
+    TimeAverage,
+    primitives,
+    value,
+)
 from spn.core.model import Model
 from spn.core.net.model import Timed
 from spn.core.provenance import provenance
@@ -35,7 +46,9 @@ class Joint(Exception):
 
 
 def may(model: Model) -> list[Diagnostic]:
-    """All reasons why the net is no closed network of this kind, or a measure does not follow from it; empty where the method applies."""
+    """All reasons why the net is no closed network of this kind, or a measure does not follow from
+    it; empty where the method applies.
+    """
     found = stations(model.net)
     if not isinstance(found, Network):
         return list(found)
@@ -47,18 +60,35 @@ def refusals(model: Model, network: Network) -> list[Diagnostic]:
     merged = _Merged(network)
     cost = work(merged.populations, len(merged.queues))
     if cost > MAX_WORK:
-        message = f"the convolution takes {cost:.1e} multiplications for {_said(merged)}, more than {MAX_WORK:.0e}"
-        return [Diagnostic(code=CODE, message=message, span=model.net.span, help="lower the populations, or use another method")]
+        message = (
+            f"the convolution takes {cost:.1e} multiplications for {_said(merged)}, more than "
+            f"{MAX_WORK:.0e}"
+        )
+        return [
+            Diagnostic(
+                code=CODE,
+                message=message,
+                span=model.net.span,
+                help="lower the populations, or use another method",
+            )
+        ]
     return [d for m in model.measures for d in _unanswered(m, model, network)]
 
 
 def markings(model: Model) -> int:
-    """How many markings a closed network has, without those of vanishing places; 0 where the net is none."""
+    """How many markings a closed network has, without those of vanishing places; 0 where the net is
+    none.
+    """
     found = stations(model.net)
     if not isinstance(found, Network):
         return 0
-    placed = [len({s.place for s in found.stages if s.chain == c}) for c in range(len(found.chains))]
-    return math.prod(math.comb(chain.tokens + n - 1, n - 1) for chain, n in zip(found.chains, placed, strict=True))
+    placed = [
+        len({s.place for s in found.stages if s.chain == c}) for c in range(len(found.chains))
+    ]
+    return math.prod(
+        math.comb(chain.tokens + n - 1, n - 1)
+        for chain, n in zip(found.chains, placed, strict=True)
+    )
 
 
 def _unanswered(m: Measure, model: Model, network: Network) -> Iterator[Diagnostic]:
@@ -75,8 +105,16 @@ def _unanswered(m: Measure, model: Model, network: Network) -> Iterator[Diagnost
                 case _:
                     raise Joint("it is no long-run average")
         except Joint as why:
-            help = "ask for throughputs, utilisations, and averages of one place each; or use another method"
-            yield Diagnostic(code=CODE, message=f"measure {m.name} does not follow from the product form: {why}", span=m.span, help=help)
+            help = (
+                "ask for throughputs, utilisations, and averages of one place each; or use "
+                "another method"
+            )
+            yield Diagnostic(
+                code=CODE,
+                message=f"measure {m.name} does not follow from the product form: {why}",
+                span=m.span,
+                help=help,
+            )
             return
 
 
@@ -93,7 +131,8 @@ def compute(model: Model, *, reason: str = "") -> Result:
     measures, residual = answers(model, network)
     return Result(
         method=NAME,
-        reason=reason or "a closed network of product form, in which distributions matter by their means alone",
+        reason=reason
+        or "a closed network of product form, in which distributions matter by their means alone",
         measures=measures,
         residual=residual,
         converged=residual < 1e-8,
@@ -110,10 +149,15 @@ def compute(model: Model, *, reason: str = "") -> Result:
 
 
 def answers(model: Model, network: Network) -> tuple[dict[str, Estimate], float]:
-    """The measures of a model from the product form of a network, and how far mean tokens are from the tokens there are, relative."""
+    """The measures of a model from the product form of a network, and how far mean tokens are from
+    the tokens there are, relative.
+    """
     solved = Solved(model, network)
     values = {m.name: value(m.body, model.net, solved.known([m])) for m in model.measures}
-    found = {m.name: Estimate(value=values[m.name], unit=m.unit, unit_factor=float(m.unit_factor)) for m in model.measures}
+    found = {
+        m.name: Estimate(value=values[m.name], unit=m.unit, unit_factor=float(m.unit_factor))
+        for m in model.measures
+    }
     return found, solved.residual()
 
 
@@ -121,7 +165,9 @@ def answers(model: Model, network: Network) -> tuple[dict[str, Estimate], float]
 
 
 class _Merged:
-    """Visits and demands, where single tokens with equal demands, in places of their own, count as one chain."""
+    """Visits and demands, where single tokens with equal demands, in places of their own, count as
+    one chain.
+    """
 
     def __init__(self, network: Network) -> None:
         self.network = network
@@ -130,7 +176,9 @@ class _Merged:
         for s in network.stages:
             if s.station is not None:
                 met[s.station].add(s.chain)
-        self.alone = [len(chains) == 1 and network.chains[min(chains)].tokens == 1 for chains in met]
+        self.alone = [
+            len(chains) == 1 and network.chains[min(chains)].tokens == 1 for chains in met
+        ]
         self.queues = [i for i, alone in enumerate(self.alone) if not alone]
         profiles: dict[object, int] = {}
         self.group: list[int] = []  # of each chain
@@ -147,7 +195,9 @@ class _Merged:
                 self.demands.append(demands)
             self.group.append(profiles[key])
             self.members[profiles[key]].append(c)
-        self.populations = [sum(network.chains[c].tokens for c in members) for members in self.members]
+        self.populations = [
+            sum(network.chains[c].tokens for c in members) for members in self.members
+        ]
 
     def seconds(self, s: Stage) -> float | None:
         """Time in a stage that is a delay."""
@@ -172,7 +222,10 @@ class _Merged:
         """The constants; with so many ``tokens`` in the one chain, if given."""
         populations = self.populations if tokens is None else [tokens]
         demands = np.array(self.demands).reshape(len(self.members), len(self.queues))
-        queues = [Queue(demands=demands[:, k], pace=np.array(self.network.stations[i].pace)) for k, i in enumerate(self.queues)]
+        queues = [
+            Queue(demands=demands[:, k], pace=np.array(self.network.stations[i].pace))
+            for k, i in enumerate(self.queues)
+        ]
         return Convolution(populations, np.array(self.delays), queues)
 
 
@@ -199,7 +252,10 @@ def _visits(chain: Chain) -> dict[str, float]:
 
 
 def _said(merged: _Merged) -> str:
-    return f"{count(len(merged.populations), 'chain')} of {', '.join(f'{n:,}' for n in merged.populations)} tokens"
+    return (
+        f"{count(len(merged.populations), 'chain')} of "
+        f"{', '.join(f'{n:,}' for n in merged.populations)} tokens"
+    )
 
 
 # --- expressions over one place each
@@ -220,15 +276,30 @@ class Expressions:
         for _, part in terms(e):
             for p in self.varying(part):
                 if not is_tokens(part) and len(self.stages[p]) > 1 and self._tokens(p) > 1:
-                    raise Joint(f"the tokens of {p} are at two stages, of latency and transfer, of which only the mean is known")
-                if given and self._tokens(p) == 1 and len(self.network.chains) > 1 and not isinstance(part, Number):
-                    raise Joint("averages over firings are not computed where a token goes round alone beside others")
+                    raise Joint(
+                        f"the tokens of {p} are at two stages, of latency and transfer, of which "
+                        "only the mean is known"
+                    )
+                if (
+                    given
+                    and self._tokens(p) == 1
+                    and len(self.network.chains) > 1
+                    and not isinstance(part, Number)
+                ):
+                    raise Joint(
+                        "averages over firings are not computed where a token goes round alone "
+                        "beside others"
+                    )
 
     def varying(self, part: Node) -> list[str]:
-        """The places of a term that can hold tokens in the long run and do so for a while: one at most."""
+        """The places of a term that can hold tokens in the long run and do so for a while: one at
+        most.
+        """
         found = [p for p in sorted(places_of(part)) if p in self.stages]
         if len(found) > 1:
-            raise Joint(f"{' and '.join(found)} stand in one term, whose joint distribution is not computed")
+            raise Joint(
+                f"{' and '.join(found)} stand in one term, whose joint distribution is not computed"
+            )
         return found
 
     def _tokens(self, place: str) -> int:
@@ -243,7 +314,10 @@ def terms(e: Node, factor: float = 1.0) -> Iterator[tuple[float, Node]]:
             yield from terms(b, factor if op is BinaryOp.ADD else -factor)
         case Unary(op=UnaryOp.NEGATE, operand=a):
             yield from terms(a, -factor)
-        case Binary(op=BinaryOp.MUL, left=Number(value=v), right=a) | Binary(op=BinaryOp.MUL, left=a, right=Number(value=v)):
+        case (
+            Binary(op=BinaryOp.MUL, left=Number(value=v), right=a)
+            | Binary(op=BinaryOp.MUL, left=a, right=Number(value=v))
+        ):
             yield from terms(a, factor * float(v))
         case Binary(op=BinaryOp.DIV, left=a, right=Number(value=v)) if v:
             yield from terms(a, factor / float(v))
@@ -281,7 +355,11 @@ class Solved:
     def residual(self) -> float:
         """How far the mean tokens of all places are from the tokens that there are, relative."""
         return max(
-            abs(sum(self.mean(p) for p in chain.places if p in self.expressions.stages) - chain.tokens) / chain.tokens
+            abs(
+                sum(self.mean(p) for p in chain.places if p in self.expressions.stages)
+                - chain.tokens
+            )
+            / chain.tokens
             for chain in self.network.chains
         )
 
@@ -296,16 +374,24 @@ class Solved:
             case RunningClocks(transition=t):
                 return self._running(t)
             case LinkRate(link=name):
-                return sum(self.flow(s.place) * s.work for s in self.network.stages if self._at(s) == name)
+                return sum(
+                    self.flow(s.place) * s.work for s in self.network.stages if self._at(s) == name
+                )
         raise TypeError(f"no long-run average: {p!r}")
 
     def _at(self, s: Stage) -> str:
-        return self.network.stations[s.station].name if s.station is not None and self.network.stations[s.station].link else ""
+        return (
+            self.network.stations[s.station].name
+            if s.station is not None and self.network.stations[s.station].link
+            else ""
+        )
 
     # --- flows
 
     def flow(self, place: str, less: Sequence[int] = ()) -> float:
-        """Tokens per second through a place; ``less`` are groups of chains that have a token less."""
+        """Tokens per second through a place; ``less`` are groups of chains that have a token
+        less.
+        """
         c = self.expressions.chain.get(place)
         if c is None:
             return 0.0
@@ -324,7 +410,10 @@ class Solved:
         if hop is None:
             return 0.0
         servers = t.servers
-        if servers == "inf" or servers >= self.network.chains[self.expressions.chain[hop.source]].tokens:
+        if (
+            servers == "inf"
+            or servers >= self.network.chains[self.expressions.chain[hop.source]].tokens
+        ):
             return self.mean(hop.source)
         p = self.distribution(hop.source)
         return float(np.minimum(np.arange(len(p)), servers) @ p)
@@ -367,7 +456,9 @@ class Solved:
         return _thinned(held, self.merged.demand(s) / self.merged.demands[g][queue])
 
     def _average(self, e: Node, given: str | None) -> float:
-        """The average of an expression over time, or over the firings of a transition, in the marking just before."""
+        """The average of an expression over time, or over the firings of a transition, in the
+        marking just before.
+        """
         source = self.hops[given].source if given else ""
         less = (self.merged.group[self.expressions.chain[source]],) if given else ()
         parts = [factor * self._term(part, source, less) for factor, part in terms(e)]
@@ -375,7 +466,8 @@ class Solved:
 
     def _term(self, part: Node, source: str, less: Sequence[int]) -> float:
         places = self.expressions.varying(part)
-        passing = source not in self.expressions.stages  # the token is on its way through a vanishing place
+        # the token is on its way through a vanishing place
+        passing = source not in self.expressions.stages
         rest = {q: int(passing and q == source) for q in places_of(part)}
         if not places:
             return float(evaluate(part, rest))
@@ -384,11 +476,15 @@ class Solved:
         if is_tokens(part):
             return self.mean(place, less) + more
         chances = enumerate(self.distribution(place, less).tolist())
-        return math.fsum(p * float(evaluate(part, {**rest, place: n + more})) for n, p in chances if p > 0)
+        return math.fsum(
+            p * float(evaluate(part, {**rest, place: n + more})) for n, p in chances if p > 0
+        )
 
 
 def _thinned(held: Floats, share: float) -> Floats:
-    """The tokens of one place among those at a station: each is of that place with probability ``share``, independently."""
+    """The tokens of one place among those at a station: each is of that place with probability
+    ``share``, independently.
+    """
     if share >= 1.0 - 1e-15:
         return held
     made = np.zeros(len(held))

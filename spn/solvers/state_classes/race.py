@@ -1,7 +1,8 @@
 """Independent times that start together: which is over first, when, and with what probability.
 
-With S the chance that none of the others is over, P(i first, by t) = E[S(X_i); X_i <= t]: an integral over the probability of X_i, by Gauss
-rules between the places where a distribution has a jump or a kink, or a sum over its atoms. Exponential clocks count together, as one rate.
+With S the chance that none of the others is over, P(i first, by t) = E[S(X_i); X_i <= t]: an
+integral over the probability of X_i, by Gauss rules between the places where a distribution has a
+jump or a kink, or a sum over its atoms. Exponential clocks count together, as one rate.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints, doublings, integrate, mean_of
 
-RATES = np.array([0.01, 0.1, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 38.0])  # of means of the exponential, where its course is looked at
+# of means of the exponential, where its course is looked at
+RATES = np.array([0.01, 0.1, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 38.0])
 NODES = 12
 
 
@@ -35,12 +37,22 @@ class Runner:
         found: list[tuple[float, float]] = []
         for leaf in leaves(self.distribution):
             for v, p in leaf.distribution.atoms() or ():
-                found.append((self.factor * (float(leaf.shift) + float(leaf.scale) * float(v)), leaf.prob * p))
+                found.append(
+                    (
+                        self.factor * (float(leaf.shift) + float(leaf.scale) * float(v)),
+                        leaf.prob * p,
+                    )
+                )
         return found
 
     def kinks(self) -> list[float]:
         """Where the support of a leaf without atoms begins and ends."""
-        found = [(leaf, float(x)) for leaf in self.smooth() for x in leaf.distribution.quantile(np.array([0.0, 1.0])) if np.isfinite(x)]
+        found = [
+            (leaf, float(x))
+            for leaf in self.smooth()
+            for x in leaf.distribution.quantile(np.array([0.0, 1.0]))
+            if np.isfinite(x)
+        ]
         return [self.factor * (float(leaf.shift) + float(leaf.scale) * x) for leaf, x in found]
 
     def smooth(self) -> list[Leaf]:
@@ -50,7 +62,9 @@ class Runner:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Race:
-    """``runners`` and, beside them, exponential clocks of ``rate`` in all, 0 for none. No two runners may have an atom in common."""
+    """``runners`` and, beside them, exponential clocks of ``rate`` in all, 0 for none. No two
+    runners may have an atom in common.
+    """
 
     runners: tuple[Runner, ...]
     rate: float = 0.0
@@ -74,17 +88,29 @@ class Race:
         return np.asarray(found)
 
     def corners(self) -> Floats:
-        """Places between which the survival is smooth, ascending from 0, as far as it is not negligible."""
+        """Places between which the survival is smooth, ascending from 0, as far as it is not
+        negligible.
+        """
         found = self._places()
         return np.append(found, doublings(self.survival, float(found[-1]), self._scale()))
 
     def _places(self) -> Floats:
         own = [r.factor * breakpoints([r.distribution]) for r in self.runners]
-        return np.unique(np.concatenate([*own, RATES / self.rate if self.rate else np.zeros(0), np.zeros(1)]))
+        return np.unique(
+            np.concatenate([*own, RATES / self.rate if self.rate else np.zeros(0), np.zeros(1)])
+        )
 
     def _scale(self) -> float:
         """The least median, or the mean of the exponential clocks where that is less."""
-        return min([1 / self.rate if self.rate else math.inf, *(r.factor * float(r.distribution.quantile(0.5)) for r in self.runners)]) or 1.0
+        return (
+            min(
+                [
+                    1 / self.rate if self.rate else math.inf,
+                    *(r.factor * float(r.distribution.quantile(0.5)) for r in self.runners),
+                ]
+            )
+            or 1.0
+        )
 
     def mean(self) -> tuple[float, float]:
         """The mean time until the first is over, and the estimated error."""
@@ -95,7 +121,9 @@ class Race:
         return mean_of(self.survival, self._places(), self._scale())
 
     def first(self) -> tuple[Floats, float]:
-        """For each runner the probability that it is over first, and the largest estimated error."""
+        """For each runner the probability that it is over first, and the largest estimated
+        error.
+        """
         if len(self.runners) == 1 and not self.rate:
             return np.ones(1), 0.0
         found = [self._first(k) for k in range(len(self.runners))]
@@ -108,24 +136,40 @@ class Race:
         total = float(np.array([p for _, p in atoms]) @ self.survival(times, k)) if atoms else 0.0
         error = 0.0
         for leaf in runner.smooth():
-            chances = np.unique(np.clip(leaf.distribution.cdf(_inside(self.corners(), runner, leaf)), 0.0, 1.0))
+            chances = np.unique(
+                np.clip(leaf.distribution.cdf(_inside(self.corners(), runner, leaf)), 0.0, 1.0)
+            )
             points = np.unique(np.concatenate([[0.0], chances, [1.0]]))
-            part, off = integrate(lambda u, leaf=leaf: self.survival(_time(u, runner, leaf), k)[None, :], points)  # type: ignore[misc]  # a lambda's defaults have no types
+            part, off = integrate(
+                lambda u, leaf=leaf: self.survival(_time(u, runner, leaf), k)[None, :], points
+            )  # type: ignore[misc]  # a lambda's defaults have no types
             total, error = total + leaf.prob * float(part[0]), error + leaf.prob * float(off[0])
         return total, error
 
     def steps(self, grid: Floats) -> tuple[Floats, Floats]:
-        """For each runner, and last for the exponential clocks, the probability to be over first within each cell (runners + 1, cells) of
-        an ascending grid, without its atoms; and that of its atoms at each point (runners + 1, points), which are to be on the grid."""
+        """For each runner, and last for the exponential clocks, the probability to be over first
+        within each cell (runners + 1, cells) of an ascending grid, without its atoms; and that of
+        its atoms at each point (runners + 1, points), which are to be on the grid.
+        """
         low, high = grid[:-1], grid[1:]
-        smooth, jumps = np.zeros((len(self.runners) + 1, len(low))), np.zeros((len(self.runners) + 1, len(grid)))
+        smooth, jumps = (
+            np.zeros((len(self.runners) + 1, len(low))),
+            np.zeros((len(self.runners) + 1, len(grid))),
+        )
         for k, runner in enumerate(self.runners):
             for t, p in runner.atoms():
                 if t <= grid[-1] * (1 + 1e-12):
-                    jumps[k, int(np.argmin(np.abs(grid - t)))] += p * float(self.survival(np.array([t]), k)[0])
+                    jumps[k, int(np.argmin(np.abs(grid - t)))] += p * float(
+                        self.survival(np.array([t]), k)[0]
+                    )
             for leaf in runner.smooth():
-                a, b = (np.asarray(leaf.distribution.cdf(np.maximum(_inside(x, runner, leaf), 0.0))) for x in (low, high))
-                smooth[k] += leaf.prob * _cells(lambda u, k=k, r=runner, leaf=leaf: self.survival(_time(u, r, leaf), k), a, b)  # type: ignore[misc]  # as above
+                a, b = (
+                    np.asarray(leaf.distribution.cdf(np.maximum(_inside(x, runner, leaf), 0.0)))
+                    for x in (low, high)
+                )
+                smooth[k] += leaf.prob * _cells(
+                    lambda u, k=k, r=runner, leaf=leaf: self.survival(_time(u, r, leaf), k), a, b
+                )  # type: ignore[misc]  # as above
         if self.rate:
             smooth[-1] = self.rate * _cells(self.survival, low, high)
         return smooth, jumps

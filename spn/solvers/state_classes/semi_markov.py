@@ -1,4 +1,6 @@
-"""Exact answers for nets in which every firing starts all clocks anew: semi-Markov processes, with any number of general clocks racing."""
+"""Exact answers for nets in which every firing starts all clocks anew: semi-Markov processes, with
+any number of general clocks racing.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +40,13 @@ from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov import LongRun, long_run
 from spn.solvers.mrp import solver as mrp
-from spn.solvers.state_classes.semi_markov_space import CODE, SemiMarkov, drawn_anew, general, semi_markov
+from spn.solvers.state_classes.semi_markov_space import (
+    CODE,
+    SemiMarkov,
+    drawn_anew,
+    general,
+    semi_markov,
+)
 from spn.solvers.state_classes.semi_markov_transient import Moment, moments
 from spn.statespace.space import Floats, Limits
 
@@ -47,7 +55,9 @@ ACCURACY = 1e-9
 
 
 def may(model: Model) -> list[Diagnostic]:
-    """Why the method does not apply, as far as shows without the state space; each reason with its place in the text."""
+    """Why the method does not apply, as far as shows without the state space; each reason with its
+    place in the text.
+    """
     aging = {t.name for t in general(model.net)}
     reset = {name for t in model.net.transitions for name in t.resets}
     own = chain.from_iterable(_refusals_of(t, aging, reset) for t in timed_transitions(model.net))
@@ -59,7 +69,12 @@ def _refusals_of(t: Timed, aging: set[str], reset: set[str]) -> Iterator[Diagnos
     memory = t.name in aging and t.memory is not Memory.RESTART
     if memory or t.name in reset:
         why = f"has memory {t.memory.value}" if memory else "is reset by other firings"
-        yield Diagnostic(code=CODE, message=f"the clock of {t.name} {why}: the net is not taken for semi-Markov", span=t.span, help=HELP)
+        yield Diagnostic(
+            code=CODE,
+            message=f"the clock of {t.name} {why}: the net is not taken for semi-Markov",
+            span=t.span,
+            help=HELP,
+        )
 
 
 HELP = "use another method, or simulate"
@@ -80,19 +95,29 @@ def _unanswered(model: Model) -> Iterator[Diagnostic]:
                 if not any(isinstance(p, FiringRate) for p in ratio(m, model.net).numerators):
                     continue
                 what = "firings at a time, or over times,"
-        yield Diagnostic(code=CODE, message=f"{what} are not answered by semi-Markov processes", span=q.span, help=HELP)
+        yield Diagnostic(
+            code=CODE,
+            message=f"{what} are not answered by semi-Markov processes",
+            span=q.span,
+            help=HELP,
+        )
 
 
 def look(model: Model, limits: Limits) -> str:
-    """How many markings there are. AnalysisError with what shows only when they are explored: clocks that outlive a firing."""
+    """How many markings there are. AnalysisError with what shows only when they are explored:
+    clocks that outlive a firing.
+    """
     return count(drawn_anew(model.net, limits), "marking")
 
 
 def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = "") -> Result:
-    """The exact long-run values of all measures and means of first passages; values at times with an estimated error.
+    """The exact long-run values of all measures and means of first passages; values at times with
+    an estimated error.
 
-    Raises AnalysisError where the method does not apply (a clock that outlives a firing among the reasons), the net is unbounded, or a
-    limit is reached; SemanticsError where the net means nothing."""
+    Raises AnalysisError where the method does not apply (a clock that outlives a firing among the
+    reasons), the net is unbounded, or a limit is reached; SemanticsError where the net means
+    nothing.
+    """
     began = time.perf_counter()
     options = options or ctmc.Options()
     refused = may(model)
@@ -102,7 +127,8 @@ def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = 
     classes = found.classes()
     return Result(
         method=NAME,
-        reason=reason or "every firing starts all clocks anew, but for exponential ones: a semi-Markov process",
+        reason=reason
+        or "every firing starts all clocks anew, but for exponential ones: a semi-Markov process",
         measures={
             m.name: Estimate(
                 value=value(m.body, model.net, found.known),
@@ -131,7 +157,11 @@ class _Answer:
         self.errors: dict[Primitive, float] = {}
         self.process: SemiMarkov | None = None
         self.solved: LongRun | None = None
-        wanted = tuple(dict.fromkeys(chain.from_iterable(primitives(m.body, model.net) for m in model.measures)))
+        wanted = tuple(
+            dict.fromkeys(
+                chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
+            )
+        )
         special = queries.asked(model)
         plain = [p for p in wanted if not isinstance(p, Special)]
         lasting = [q for q in special if isinstance(q, Quantile)]
@@ -149,8 +179,12 @@ class _Answer:
         return found
 
     def _lasting(self, plain: Sequence[Primitive], lasting: Sequence[Quantile]) -> None:
-        space = self._explored(self.model.net, [*plain, *queries.needed(lasting, self.model.net)]).space
-        self.solved = long_run(space.rates, space.initial, self.options.tolerance, solver=self.options.solver)
+        space = self._explored(
+            self.model.net, [*plain, *queries.needed(lasting, self.model.net)]
+        ).space
+        self.solved = long_run(
+            space.rates, space.initial, self.options.tolerance, solver=self.options.solver
+        )
         self.known.update({p: ctmc.average(space.rewards[p], self.solved.pi) for p in plain})
         queries.quantiles(lasting, space.rewards, self.solved.pi, self.answers)
         self.answers.methods.append(self.solved.method)
@@ -162,27 +196,40 @@ class _Answer:
         if not asked:
             return
         process = self._explored(self.model.net, queries.needed(asked, self.model.net))
-        times = sorted({Fraction(exact(t)) for q in asked for t in (q.start, q.end) if t is not None})
+        times = sorted(
+            {Fraction(exact(t)) for q in asked for t in (q.start, q.end) if t is not None}
+        )
         found = dict(zip(times, self._moments(asked[0], process, times), strict=True))
         for q in asked:
-            (reward,) = (process.space.rewards[p] for p in ratio(q.measure, self.model.net).numerators)
+            (reward,) = (
+                process.space.rewards[p] for p in ratio(q.measure, self.model.net).numerators
+            )
             end = found[Fraction(exact(q.end))]
             if q.start is None:
                 self._answer(q, reward, end.at, end.at_error)
                 continue
-            start, length = found[Fraction(exact(q.start))], 1.0 if q.total else float(q.end) - float(q.start)
-            self._answer(q, reward / length, end.spent - start.spent, end.spent_error + start.spent_error)
+            start, length = (
+                found[Fraction(exact(q.start))],
+                1.0 if q.total else float(q.end) - float(q.start),
+            )
+            self._answer(
+                q, reward / length, end.spent - start.spent, end.spent_error + start.spent_error
+            )
 
     def _answer(self, q: Primitive, reward: Floats, weights: Floats, off: Floats) -> None:
         seen = weights > off  # what is undefined where there is no weight does not matter
         self.answers.values[q] = math.fsum((reward[seen] * weights[seen]).tolist())
         self.errors[q] = math.fsum((np.abs(reward[seen]) * off[seen]).tolist())
 
-    def _moments(self, q: Horizon | Passage, process: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
+    def _moments(
+        self, q: Horizon | Passage, process: SemiMarkov, times: Sequence[Fraction]
+    ) -> list[Moment]:
         try:
             found = moments(process, times)
         except AnalysisError as error:
-            raise AnalysisError(*(replace(d, span=d.span or q.span) for d in error.diagnostics)) from None
+            raise AnalysisError(
+                *(replace(d, span=d.span or q.span) for d in error.diagnostics)
+            ) from None
         self.answers.methods.append("Markov renewal equations")
         return found
 
@@ -203,21 +250,32 @@ class _Answer:
             queries.passages(means, process.space, target, self.answers, self.options.tolerance)
 
     def off(self, m: Measure) -> float | None:
-        """The estimated error of a measure of values at a time, to first order; None where its figures are exact but for rounding."""
+        """The estimated error of a measure of values at a time, to first order; None where its
+        figures are exact but for rounding.
+        """
         return queries.propagated(m, self.model.net, self.known, self.errors)
 
     def classes(self) -> tuple[RecurrentClass, ...]:
         if self.solved is None or self.process is None:
             return ()
         space = self.process.space
-        kinds = {**dict.fromkeys(space.dead.tolist(), "dead"), **dict.fromkeys(space.stuck.tolist(), "stuck")}
+        kinds = {
+            **dict.fromkeys(space.dead.tolist(), "dead"),
+            **dict.fromkeys(space.stuck.tolist(), "stuck"),
+        }
         if len(self.solved.classes) == 1 and not kinds:
             return ()
-        lasting = [m for m in self.model.measures if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))]
+        lasting = [
+            m
+            for m in self.model.measures
+            if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))
+        ]
         found = []
         for c in self.solved.classes:
             known = {
-                p: ctmc.average(space.rewards[p][c.states], c.solution.pi) for m in lasting for p in primitives(m.body, self.model.net)
+                p: ctmc.average(space.rewards[p][c.states], c.solution.pi)
+                for m in lasting
+                for p in primitives(m.body, self.model.net)
             }
             found.append(
                 RecurrentClass(
@@ -249,8 +307,13 @@ class _Answer:
 
     def notes(self, classes: Sequence[RecurrentClass]) -> Iterator[str]:
         assert self.process is not None
-        yield from ctmc.undefined({m.name: value(m.body, self.model.net, self.known) for m in self.model.measures})
+        yield from ctmc.undefined(
+            {m.name: value(m.body, self.model.net, self.known) for m in self.model.measures}
+        )
         yield from recurrent_classes.notes(classes)
         if not self.answers.converged or self.error >= ACCURACY:
-            yield f"not converged: the quadrature's error is {self.error:.1e}; the figures are not to be trusted"
+            yield (
+                f"not converged: the quadrature's error is {self.error:.1e}; the figures are not "
+                "to be trusted"
+            )
         yield from self.answers.notes

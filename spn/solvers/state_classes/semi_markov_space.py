@@ -1,7 +1,9 @@
-"""The tangible markings of a net in which every firing starts all clocks anew, but for exponential ones: a semi-Markov process.
+"""The tangible markings of a net in which every firing starts all clocks anew, but for exponential
+ones: a semi-Markov process.
 
-In each marking the clocks race from the start (:mod:`spn.solvers.state_classes.race`). Long-run fractions of time, and means of first passages, depend on
-the chances of the race and on the mean of its length alone: they are those of the Markov chain with rates chance / mean (E. Cinlar,
+In each marking the clocks race from the start (:mod:`spn.solvers.state_classes.race`). Long-run
+fractions of time, and means of first passages, depend on the chances of the race and on the mean of
+its length alone: they are those of the Markov chain with rates chance / mean (E. Cinlar,
 Introduction to Stochastic Processes, 1975, ch. 10).
 """
 
@@ -31,8 +33,9 @@ CODE = "E0683"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Way:
-    """A competitor of the race in a state: its number among the runners, -1 for exponential clocks; where its firing leads, with the
-    chance (given that it is first)."""
+    """A competitor of the race in a state: its number among the runners, -1 for exponential clocks;
+    where its firing leads, with the chance (given that it is first).
+    """
 
     runner: int
     targets: Ints
@@ -41,8 +44,10 @@ class Way:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SemiMarkov:
-    """``space`` is the Markov chain of the same long run; ``races`` and ``ways`` those of each tangible state. ``error``: the largest
-    estimated error of a chance, or of a mean length as a part of it."""
+    """``space`` is the Markov chain of the same long run; ``races`` and ``ways`` those of each
+    tangible state. ``error``: the largest estimated error of a chance, or of a mean length as a
+    part of it.
+    """
 
     space: StateSpace
     races: tuple[Race, ...]
@@ -56,23 +61,30 @@ def general(net: Net) -> tuple[Timed, ...]:
 
 
 def exponentials(net: Net, general: Sequence[Timed]) -> Net:
-    """The net with exponential clocks of rate 1 in the place of some: the weight of a firing is the speed of its clocks together."""
+    """The net with exponential clocks of rate 1 in the place of some: the weight of a firing is the
+    speed of its clocks together.
+    """
     names = {t.name for t in general}
     plain = tuple(
-        replace(t, distribution=Exponential(rate=1.0), scale=as_node(1)) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
+        replace(t, distribution=Exponential(rate=1.0), scale=as_node(1))
+        if isinstance(t, Timed) and t.name in names
+        else t
+        for t in net.transitions
     )
     return replace(net, transitions=plain)
 
 
 def semi_markov(net: Net, wanted: Sequence[Primitive], limits: Limits) -> SemiMarkov:
-    """Explore a net. AnalysisError E0683 where a clock that is not exponential outlives a firing, several of one transition run at once, or
-    two may expire together with positive probability."""
+    """Explore a net. AnalysisError E0683 where a clock that is not exponential outlives a firing,
+    several of one transition run at once, or two may expire together with positive probability.
+    """
     return _Explored(net, limits).result(wanted)
 
 
 def drawn_anew(net: Net, limits: Limits) -> int:
-    """The number of tangible markings of a net in which every firing draws all clocks anew, but for exponential ones. AnalysisError E0683
-    where one does not."""
+    """The number of tangible markings of a net in which every firing draws all clocks anew, but for
+    exponential ones. AnalysisError E0683 where one does not.
+    """
     found = _Explored(net, limits)
     found.followed()
     return int(found.number[-1]) + 1
@@ -99,16 +111,24 @@ class _Explored:
                 if running > 1:
                     raise self._several(t, np.array(m))
                 for fired, after in firings if running else ():
-                    if fired != k and (end := settled(r, after)) is not None and semantics.running_clocks(r, k, end):
+                    if (
+                        fired != k
+                        and (end := settled(r, after)) is not None
+                        and semantics.running_clocks(r, k, end)
+                    ):
                         raise self._outlives(t, fired, np.array(m))
 
     def result(self, wanted: Sequence[Primitive]) -> SemiMarkov:
         return self._raced(wanted, *self.followed())
 
     def followed(self) -> tuple[Ints, list[tuple[Ints, Floats]]]:
-        """The state in which each timed firing happens, and where it leads; an error where a clock outlives one."""
+        """The state in which each timed firing happens, and where it leads; an error where a clock
+        outlives one.
+        """
         graph = self.graph
-        passing = passages(semantics.rules(self.plain), graph, np.zeros((len(graph.source), 0)), self.limits.memory)
+        passing = passages(
+            semantics.rules(self.plain), graph, np.zeros((len(graph.source), 0)), self.limits.memory
+        )
         source = self.number[graph.source[self.timed]]
         ends: list[tuple[Ints, Floats]] = []
         for arc in self.timed.tolist():
@@ -131,21 +151,32 @@ class _Explored:
             on = running[t.name]
             if (on > 1).any():
                 raise self._several(t, rows[int(np.flatnonzero(on > 1)[0])])
-            for arc, i, (targets, _) in zip(self.timed.tolist(), source.tolist(), ends, strict=True):
-                if self.graph.transition[arc] != self.index[t.name] and on[i] and (on[targets] > 0).any():
+            for arc, i, (targets, _) in zip(
+                self.timed.tolist(), source.tolist(), ends, strict=True
+            ):
+                if (
+                    self.graph.transition[arc] != self.index[t.name]
+                    and on[i]
+                    and (on[targets] > 0).any()
+                ):
                     raise self._outlives(t, int(self.graph.transition[arc]), rows[i])
 
     def _several(self, t: Timed, marking: Ints) -> AnalysisError:
         return self._lasting(t, f"several clocks of {t.name} run", marking)
 
     def _outlives(self, t: Timed, fired: int, marking: Ints) -> AnalysisError:
-        return self._lasting(t, f"the clock of {t.name} goes on when {self.net.transitions[fired].name} fires", marking)
+        return self._lasting(
+            t,
+            f"the clock of {t.name} goes on when {self.net.transitions[fired].name} fires",
+            marking,
+        )
 
     def _lasting(self, t: Timed, what: str, marking: Ints) -> AnalysisError:
         error = make_error(
             AnalysisError,
             CODE,
-            f"{what} in marking {semantics.marking_text(self.net, tuple(marking.tolist()))}: the net is not semi-Markov",
+            f"{what} in marking {semantics.marking_text(self.net, tuple(marking.tolist()))}: the "
+            "net is not semi-Markov",
             span=t.distribution_span or t.span,
             label=t.distribution.describe(),
             help="use another method, or simulate",
@@ -153,7 +184,9 @@ class _Explored:
         assert isinstance(error, AnalysisError)
         return error
 
-    def _raced(self, wanted: Sequence[Primitive], source: Ints, ends: Sequence[tuple[Ints, Floats]]) -> SemiMarkov:
+    def _raced(
+        self, wanted: Sequence[Primitive], source: Ints, ends: Sequence[tuple[Ints, Floats]]
+    ) -> SemiMarkov:
         graph = self.graph
         weight, error = graph.weight.copy(), 0.0
         races, ways = [], []
@@ -171,13 +204,22 @@ class _Explored:
             place = [k for k, t in enumerate(fired) if t is not None]
             weight[arcs[place]] = first / mean if place else 0.0
             races.append(race)
-            ways.append(tuple(_ways([ends[k] for k in own.tolist()], fired, graph.weight[arcs], race.rate)))
+            ways.append(
+                tuple(_ways([ends[k] for k in own.tolist()], fired, graph.weight[arcs], race.rate))
+            )
         changed = replace(graph, weight=weight)
-        return SemiMarkov(space=state_space_of(self.plain, changed, wanted, self.limits), races=tuple(races), ways=tuple(ways), error=error)
+        return SemiMarkov(
+            space=state_space_of(self.plain, changed, wanted, self.limits),
+            races=tuple(races),
+            ways=tuple(ways),
+            error=error,
+        )
 
     def _race(self, fired: Sequence[Timed | None], weight: Floats) -> Race:
         runners = [
-            Runner(distribution=t.distribution, factor=float(constant(t.scale) or 1) / float(w)) for t, w in zip(fired, weight, strict=True) if t is not None
+            Runner(distribution=t.distribution, factor=float(constant(t.scale) or 1) / float(w))
+            for t, w in zip(fired, weight, strict=True)
+            if t is not None
         ]
         rate = float(sum(w for t, w in zip(fired, weight.tolist(), strict=True) if t is None))
         return Race(runners=tuple(runners), rate=rate)
@@ -188,7 +230,8 @@ class _Explored:
             error = make_error(
                 AnalysisError,
                 CODE,
-                f"the clock of {t.name} may expire together with another, with positive probability",
+                f"the clock of {t.name} may expire together with another, with positive "
+                "probability",
                 span=t.distribution_span or t.span,
                 help="use distributions without a value in common, or another method",
             )
@@ -196,11 +239,14 @@ class _Explored:
         (mean, off), (first, wrong) = race.mean(), race.first()
         if not race.runners:
             return mean, first, 0.0
-        missing = abs(1.0 - float(first.sum()) - race.rate * mean)  # the chances of all, by quadratures apart
+        # the chances of all, by quadratures apart
+        missing = abs(1.0 - float(first.sum()) - race.rate * mean)
         return mean, first, max(off / mean, wrong, missing)
 
 
-def _ways(ends: Sequence[tuple[Ints, Floats]], fired: Sequence[Timed | None], weight: Floats, rate: float) -> list[Way]:
+def _ways(
+    ends: Sequence[tuple[Ints, Floats]], fired: Sequence[Timed | None], weight: Floats, rate: float
+) -> list[Way]:
     found, runner = [], 0
     for (targets, chances), t, w in zip(ends, fired, weight.tolist(), strict=True):
         if t is None:

@@ -1,13 +1,16 @@
 """The course over time of a semi-Markov process, by its Markov renewal equations.
 
-M_j(t) is the mean number of entries into state j up to t, K the kernel (the chance that a race is over by t, and leads to k):
+M_j(t) is the mean number of entries into state j up to t, K the kernel (the chance that a race is
+over by t, and leads to k):
 
     M_k(t) = a_k + sum over j of the integral of M_j(t - u) dK_jk(u) over [0, t]
 
-(E. Cinlar, Introduction to Stochastic Processes, 1975, ch. 10). On a grid of step h, K is taken exactly in every cell and M as the mean of
-its ends; atoms of K and the jumps of M that come of them lie on the grid and are exact. What is left is an error in powers of h^2 where all
-is smooth between the points of the grid, so that halved steps are extrapolated (Romberg); where the differences of successive steps do not
-show it, the last values are taken as they are, and the error stated is twice their last change.
+(E. Cinlar, Introduction to Stochastic Processes, 1975, ch. 10). On a grid of step h, K is taken
+exactly in every cell and M as the mean of its ends; atoms of K and the jumps of M that come of them
+lie on the grid and are exact. What is left is an error in powers of h^2 where all is smooth between
+the points of the grid, so that halved steps are extrapolated (Romberg); where the differences of
+successive steps do not show it, the last values are taken as they are, and the error stated is
+twice their last change.
 """
 
 from __future__ import annotations
@@ -35,7 +38,9 @@ SQUARES = (3.6, 4.4)  # successive differences that shrink so show an error in h
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Moment:
-    """At a time: the probability ``at`` (n) of each state, the mean time ``spent`` (n) there from 0 on; errors estimated for both."""
+    """At a time: the probability ``at`` (n) of each state, the mean time ``spent`` (n) there from 0
+    on; errors estimated for both.
+    """
 
     at: Floats
     spent: Floats
@@ -46,7 +51,9 @@ class Moment:
 def moments(p: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
     """The process at ascending times.
 
-    AnalysisError E0683 where constants and times have no common measure that is large enough, or the net has too many markings."""
+    AnalysisError E0683 where constants and times have no common measure that is large enough, or
+    the net has too many markings.
+    """
     if p.space.n > LARGEST:
         raise _unanswered(f"the net has {p.space.n:,} markings, more than {LARGEST}")
     if not times[-1]:
@@ -55,7 +62,11 @@ def moments(p: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
     cells, end = _grid(p, times), float(times[-1])
     rows = sum(len(r.runners) + 1 for r in p.races)
     tables: list[Floats] = []
-    while len(tables) < LEVELS and cells <= MAX_CELLS and (float(cells) ** 2 * rows <= MAX_WORK or len(tables) < 3):
+    while (
+        len(tables) < LEVELS
+        and cells <= MAX_CELLS
+        and (float(cells) ** 2 * rows <= MAX_WORK or len(tables) < 3)
+    ):
         budget.check()
         at = [round(float(t / times[-1] * cells)) for t in times]
         tables.append(_solved(p, end, cells, at))
@@ -63,29 +74,53 @@ def moments(p: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
         if len(tables) > 2 and float(error.max()) < GOAL:
             break
         cells *= 2
-    return [Moment(at=found[0, k], spent=found[1, k], at_error=error[0, k], spent_error=error[1, k]) for k in range(len(times))]
+    return [
+        Moment(at=found[0, k], spent=found[1, k], at_error=error[0, k], spent_error=error[1, k])
+        for k in range(len(times))
+    ]
 
 
 def _unanswered(why: str) -> AnalysisError:
-    error = make_error(AnalysisError, CODE, f"values at a time are not answered: {why}", help="ask for the long run, or simulate")
+    error = make_error(
+        AnalysisError,
+        CODE,
+        f"values at a time are not answered: {why}",
+        help="ask for the long run, or simulate",
+    )
     assert isinstance(error, AnalysisError)
     return error
 
 
 def _grid(p: SemiMarkov, times: Sequence[Fraction]) -> int:
-    """Cells up to the last time such that times and atoms are on the grid, and kinks too if that makes not too many."""
-    atoms = {near_fraction(t) for r in p.races for x in r.runners for t, c in x.atoms() if c and t <= float(times[-1])}
+    """Cells up to the last time such that times and atoms are on the grid, and kinks too if that
+    makes not too many.
+    """
+    atoms = {
+        near_fraction(t)
+        for r in p.races
+        for x in r.runners
+        for t, c in x.atoms()
+        if c and t <= float(times[-1])
+    }
     if Fraction(0) in atoms:
         raise _unanswered("a clock may take no time")
     needed = [*(t for t in times if t), *atoms]
-    kinks = [near_fraction(t) for r in p.races for x in r.runners for t in x.kinks() if 0 < t < float(times[-1])]
+    kinks = [
+        near_fraction(t)
+        for r in p.races
+        for x in r.runners
+        for t in x.kinks()
+        if 0 < t < float(times[-1])
+    ]
     step = Fraction(1)
     for points in ([*needed, *kinks], needed):
         step = common_measure(points) or step
         count = times[-1] / step
         if count <= MAX_CELLS / 8:
             return int(count) * max(1, math.ceil(FEWEST / count))
-    raise _unanswered(f"constants and times are whole multiples of {float(step):g} only: too many steps")
+    raise _unanswered(
+        f"constants and times are whole multiples of {float(step):g} only: too many steps"
+    )
 
 
 def common_measure(values: Sequence[Fraction]) -> Fraction | None:
@@ -123,7 +158,13 @@ def _solved(p: SemiMarkov, end: float, cells: int, at: Sequence[int]) -> Floats:
                 smooth[-1] = smooth[-1] * share
                 route = route / share
             routes.append(route)
-    entered = _Entered(n, np.array(owner, dtype=np.int64), _rows(smooth, cells), _rows(jumps, cells + 1), _rows(routes, n))
+    entered = _Entered(
+        n,
+        np.array(owner, dtype=np.int64),
+        _rows(smooth, cells),
+        _rows(jumps, cells + 1),
+        _rows(routes, n),
+    )
     left, right = entered.course(p.space.initial, cells)
     spent = np.vstack([np.zeros(n), np.cumsum((right[:-1] + left[1:]) * (h / 2), axis=0)])
     return np.array([right[list(at)], spent[list(at)]])
@@ -134,9 +175,18 @@ def _rows(found: list[Floats], width: int) -> Floats:
 
 
 class _Entered:
-    """``owner`` (r): the state of each way out; ``smooth`` (r, cells), ``jumps`` (r, points): its kernel; ``routes`` (r, n): where to."""
+    """``owner`` (r): the state of each way out; ``smooth`` (r, cells), ``jumps`` (r, points): its
+    kernel; ``routes`` (r, n): where to.
+    """
 
-    def __init__(self, n: int, owner: np.ndarray[tuple[int], np.dtype[np.int64]], smooth: Floats, jumps: Floats, routes: Floats) -> None:
+    def __init__(
+        self,
+        n: int,
+        owner: np.ndarray[tuple[int], np.dtype[np.int64]],
+        smooth: Floats,
+        jumps: Floats,
+        routes: Floats,
+    ) -> None:
         self.n, self.owner, self.smooth, self.routes = n, owner, smooth, routes
         self.atom, self.late = np.nonzero(jumps)  # way out, points later
         self.chance, self.start = jumps[self.atom, self.late], owner[self.atom]
@@ -151,12 +201,15 @@ class _Entered:
         before, after = np.zeros((cells + 1, self.n)), np.zeros((cells + 1, self.n))
         left, right = np.zeros((cells + 1, self.n)), np.zeros((cells + 1, self.n))
         after[0] = right[0] = left[0] = initial
-        mean = np.zeros((len(self.owner), cells + 1))  # of the entries in each cell, by way out; reversed in time by the slices below
+        # of the entries in each cell, by way out; reversed in time by the slices below
+        mean = np.zeros((len(self.owner), cells + 1))
         backwards = np.ascontiguousarray(self.smooth[:, ::-1])
         for k in range(1, cells + 1):
             done = self.smooth[:, 0] * after[k - 1, self.owner] / 2
             if k > 1:
-                done = done + np.einsum("rk,rk->r", backwards[:, cells - k : cells - 1], mean[:, : k - 1])
+                done = done + np.einsum(
+                    "rk,rk->r", backwards[:, cells - k : cells - 1], mean[:, : k - 1]
+                )
             late, jumped = self._delayed(before, k), self._delayed(after, k)
             jumped = jumped - late
             before[k] = (initial + (done + late) @ self.routes) @ self.inverse
@@ -175,7 +228,9 @@ class _Entered:
 
 
 def extrapolated(tables: Sequence[Floats]) -> tuple[Floats, Floats]:
-    """Romberg's values where errors are in powers of h^2, and estimated errors; elsewhere the last ones."""
+    """Romberg's values where errors are in powers of h^2, and estimated errors; elsewhere the last
+    ones.
+    """
     last = tables[-1]
     if len(tables) < 3:
         return last, np.full_like(last, np.inf)

@@ -1,11 +1,14 @@
-"""The tangible markings of a net with general clocks at once, and the classes of clock ages in them: at most one age is not known.
+"""The tangible markings of a net with general clocks at once, and the classes of clock ages in
+them: at most one age is not known.
 
-An *epoch* begins whenever a clock starts, ends, is suspended or goes on. Clocks that began together have one age, so that at the beginning of
-an epoch those alive fall into groups: those just drawn, of age 0, and older ones. Where all older ones share one age, as where two clocks
-overlap at a time, or where a fork starts many and they end one by one, the state is a marking, the clocks of both groups, and one
-number: a stochastic state class of one dimension (E. Vicario, L. Sassoli and L. Carnevali, IEEE Trans. Softw. Eng. 35 (2009) 703,
-doi:10.1109/TSE.2009.36; A. Horvath, M. Paolieri, L. Ridi and E. Vicario, Perform. Eval. 69 (2012) 315). Nets in which more ages
-are unknown at once are refused, with the transitions and the marking.
+An *epoch* begins whenever a clock starts, ends, is suspended or goes on. Clocks that began together
+have one age, so that at the beginning of an epoch those alive fall into groups: those just drawn,
+of age 0, and older ones. Where all older ones share one age, as where two clocks overlap at a time,
+or where a fork starts many and they end one by one, the state is a marking, the clocks of both
+groups, and one number: a stochastic state class of one dimension (E. Vicario, L. Sassoli and L.
+Carnevali, IEEE Trans. Softw. Eng. 35 (2009) 703, doi:10.1109/TSE.2009.36; A. Horvath, M. Paolieri,
+L. Ridi and E. Vicario, Perform. Eval. 69 (2012) 315). Nets in which more ages are unknown at once
+are refused, with the transitions and the marking.
 """
 
 from __future__ import annotations
@@ -32,12 +35,15 @@ from spn.statespace.vanishing import Passages, passages
 CODE = "E0694"
 HELP = "use --method phase-type, or simulate"
 MAX_CLASSES = 3_000
-NOTHING, FRESH, SAME, GROWN = "nothing", "fresh", "same", "grown"  # what the age of the older clocks is after an epoch of length x
+# what the age of the older clocks is after an epoch of length x
+NOTHING, FRESH, SAME, GROWN = "nothing", "fresh", "same", "grown"
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Alive:
-    """``count`` clocks of general transition ``owner``, just drawn or ``older``; ``suspended`` ones are not enabled."""
+    """``count`` clocks of general transition ``owner``, just drawn or ``older``; ``suspended`` ones
+    are not enabled.
+    """
 
     owner: int
     older: bool
@@ -46,16 +52,20 @@ class Alive:
 
 
 Clocks = tuple[Alive, ...]
-_Alive = dict[tuple[int, str, bool], int]  # how many clocks, by owner, what becomes of their age, and whether they are suspended
+# how many clocks, by owner, what becomes of their age, and whether they are suspended
+_Alive = dict[tuple[int, str, bool], int]
 
 
 @dataclass(slots=True)
 class Class:
-    """``clocks`` alive, of which those of the owners in ``ageing`` advance; ``markings``: the tangible markings (numbers) it visits.
+    """``clocks`` alive, of which those of the owners in ``ageing`` advance; ``markings``: the
+    tangible markings (numbers) it visits.
 
-    ``kept``: triplets of places in ``markings`` and the rate of an exponential firing that leaves all clocks alone; ``exits``: the rate of
-    all firings out of each. ``ways``: by cause (the place in ``clocks`` of the clock that expires, None for exponential firings), what the
-    age of older clocks becomes, and the class that follows: triplets of places in both and chances, or rates."""
+    ``kept``: triplets of places in ``markings`` and the rate of an exponential firing that leaves
+    all clocks alone; ``exits``: the rate of all firings out of each. ``ways``: by cause (the place
+    in ``clocks`` of the clock that expires, None for exponential firings), what the age of older
+    clocks becomes, and the class that follows: triplets of places in both and chances, or rates.
+    """
 
     clocks: Clocks
     ageing: frozenset[int]
@@ -63,7 +73,9 @@ class Class:
     place: dict[int, int] = field(default_factory=dict)
     kept: list[tuple[int, int, float]] = field(default_factory=list)
     exits: list[float] = field(default_factory=list)
-    ways: dict[tuple[int | None, str, int], list[tuple[int, int, float]]] = field(default_factory=lambda: defaultdict(list))
+    ways: dict[tuple[int | None, str, int], list[tuple[int, int, float]]] = field(
+        default_factory=lambda: defaultdict(list)
+    )
 
     @property
     def aged(self) -> bool:
@@ -77,10 +89,12 @@ class Class:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgeClasses:
-    """``general``: the transitions with clocks, each at its ``speed`` wherever it runs. ``initial``: class, place in it, probability.
-    ``flowing`` maps a primitive to its mean per second in each tangible marking (n), ``completing`` to what an expiry of each general
-    transition adds there (transitions, n). ``dead``, ``stuck``: markings from which
-    nothing leads, as those of a :class:`spn.statespace.space.StateSpace`."""
+    """``general``: the transitions with clocks, each at its ``speed`` wherever it runs.
+    ``initial``: class, place in it, probability. ``flowing`` maps a primitive to its mean per
+    second in each tangible marking (n), ``completing`` to what an expiry of each general transition
+    adds there (transitions, n). ``dead``, ``stuck``: markings from which nothing leads, as those of
+    a :class:`spn.statespace.space.StateSpace`.
+    """
 
     general: tuple[Timed, ...]
     speed: Floats
@@ -95,7 +109,9 @@ class AgeClasses:
 
 
 def age_classes(net: Net, wanted: Sequence[Primitive], limits: Limits) -> AgeClasses:
-    """Explore a net. AnalysisError E0694 where more than one age is unknown at once, a clock changes its speed, or classes are too many."""
+    """Explore a net. AnalysisError E0694 where more than one age is unknown at once, a clock
+    changes its speed, or classes are too many.
+    """
     return _Explored(net, limits).result(wanted)
 
 
@@ -132,7 +148,9 @@ class _Explored:
         return found
 
     def _speeds(self) -> Floats:
-        """The speed of each general transition's clocks, 0 in the markings in which they do not run: (transitions, markings)."""
+        """The speed of each general transition's clocks, 0 in the markings in which they do not
+        run: (transitions, markings).
+        """
         found = np.zeros(self.running.shape)
         for i, arcs in enumerate(self.arcs):
             for a in arcs:
@@ -147,9 +165,17 @@ class _Explored:
 
     def _refused(self, transitions: Sequence[Timed], what: str, where: str) -> AnalysisError:
         first = transitions[0]
-        others = tuple(f"{t.name}: {t.distribution.describe()}, {_line(t)}" for t in transitions[1:])
+        others = tuple(
+            f"{t.name}: {t.distribution.describe()}, {_line(t)}" for t in transitions[1:]
+        )
         error = make_error(
-            AnalysisError, CODE, what + where, span=first.distribution_span or first.span, label=first.distribution.describe(), help=HELP, notes=others
+            AnalysisError,
+            CODE,
+            what + where,
+            span=first.distribution_span or first.span,
+            label=first.distribution.describe(),
+            help=HELP,
+            notes=others,
         )
         assert isinstance(error, AnalysisError)
         return error
@@ -170,7 +196,11 @@ class _Explored:
             budget.check()
             self._followed(*self.queue.pop(), passing)
         others = [p for p in wanted if not isinstance(p, FiringRate)]
-        dead, stuck = absorbing(self.rules, self.graph.markings.rows(self.tangible), np.array([len(arcs) for arcs in self.arcs]))
+        dead, stuck = absorbing(
+            self.rules,
+            self.graph.markings.rows(self.tangible),
+            np.array([len(arcs) for arcs in self.arcs]),
+        )
         flowing, completing = self._rewards(firing, values, passing)
         flowing.update(state_rewards(self.net, self.rows, others))
         return AgeClasses(
@@ -189,8 +219,13 @@ class _Explored:
     def _rewards(
         self, firing: Sequence[Primitive], values: Floats, passing: Passages
     ) -> tuple[dict[Primitive, Floats], dict[Primitive, Floats]]:
-        """What exponential firings collect per second in each marking, and what each expiry collects there."""
-        flows, ends = np.zeros((len(firing), len(self.rows))), np.zeros((len(firing), len(self.general), len(self.rows)))
+        """What exponential firings collect per second in each marking, and what each expiry
+        collects there.
+        """
+        flows, ends = (
+            np.zeros((len(firing), len(self.rows))),
+            np.zeros((len(firing), len(self.general), len(self.rows))),
+        )
         for i, arcs in enumerate(self.arcs):
             for a in arcs:
                 found = values[a] + passing.rewards[self.graph.target[a]]
@@ -202,21 +237,39 @@ class _Explored:
         return dict(zip(firing, flows, strict=True)), dict(zip(firing, ends, strict=True))
 
     def _class(self, alive: _Alive, i: int, told: Sequence[str]) -> tuple[int, str]:
-        """The class of a marking entered with these clocks, by owner, age and whether suspended; and what became of the age."""
+        """The class of a marking entered with these clocks, by owner, age and whether suspended;
+        and what became of the age.
+        """
         if not self.arcs[i]:
             alive = {}
         ages = sorted({age for _, age, _ in alive if age != NOTHING})
         if len(ages) > 1:
-            involved = [self.general[k] for k in sorted({k for k, age, _ in alive if age != NOTHING})]
+            involved = [
+                self.general[k] for k in sorted({k for k, age, _ in alive if age != NOTHING})
+            ]
             names = " and ".join(dict.fromkeys(t.name for t in involved))
             marking = semantics.marking_text(self.net, tuple(self.rows[i].tolist()))
-            raise self._refused(involved, f"the clocks of {names} have ages of their own", f", in marking {marking}{' '.join(told)}")
-        clocks = tuple(sorted(Alive(k, age != NOTHING, suspended, n) for (k, age, suspended), n in alive.items()))
-        ageing = frozenset(c.owner for c in clocks if not c.suspended and self.speeds[c.owner, i] > 0)
+            raise self._refused(
+                involved,
+                f"the clocks of {names} have ages of their own",
+                f", in marking {marking}{' '.join(told)}",
+            )
+        clocks = tuple(
+            sorted(
+                Alive(k, age != NOTHING, suspended, n) for (k, age, suspended), n in alive.items()
+            )
+        )
+        ageing = frozenset(
+            c.owner for c in clocks if not c.suspended and self.speeds[c.owner, i] > 0
+        )
         key = clocks, ageing
         if key not in self.known:
             if len(self.classes) >= MAX_CLASSES:
-                raise self._refused(list(self.general), f"there are more than {MAX_CLASSES:,} classes of clock ages", "")
+                raise self._refused(
+                    list(self.general),
+                    f"there are more than {MAX_CLASSES:,} classes of clock ages",
+                    "",
+                )
             self.known[key] = len(self.classes)
             self.classes.append(Class(clocks=clocks, ageing=ageing))
         return self.known[key], ages[0] if ages else NOTHING
@@ -243,7 +296,9 @@ class _Explored:
                     for j, chance in self._ends(a, passing):
                         self._way(c, here, at, self._survivors(own, at, t), j, chance)
 
-    def _exponential(self, c: int, here: int, i: int, a: int, ends: Sequence[tuple[int, float]]) -> None:
+    def _exponential(
+        self, c: int, here: int, i: int, a: int, ends: Sequence[tuple[int, float]]
+    ) -> None:
         own, rate = self.classes[c], float(self.graph.weight[a])
         own.exits[here] += rate
         for j, chance in ends:
@@ -260,13 +315,23 @@ class _Explored:
         """No clock starts, ends, or begins or ceases to advance."""
         same = sum(alive.values()) == sum(c.count for c in own.clocks) and bool(self.arcs[j])
         speeds = self.speeds[:, i] > 0, self.speeds[:, j] > 0
-        return same and bool((self.running[:, i] == self.running[:, j]).all() and (speeds[0] == speeds[1]).all())
+        return same and bool(
+            (self.running[:, i] == self.running[:, j]).all() and (speeds[0] == speeds[1]).all()
+        )
 
-    def _way(self, c: int, here: int, cause: int | None, alive: _Alive, j: int, weight: float) -> None:
-        fired = "" if cause is None else f", when {self.general[self.classes[c].clocks[cause].owner].name} expires"
+    def _way(
+        self, c: int, here: int, cause: int | None, alive: _Alive, j: int, weight: float
+    ) -> None:
+        fired = (
+            ""
+            if cause is None
+            else f", when {self.general[self.classes[c].clocks[cause].owner].name} expires"
+        )
         for chance, after in self._in_line(alive, j):
             target, age = self._class(after, j, [fired])
-            self.classes[c].ways[cause, age, target].append((here, self._placed(target, j), weight * chance))
+            self.classes[c].ways[cause, age, target].append(
+                (here, self._placed(target, j), weight * chance)
+            )
 
     def _ends(self, a: int, passing: Passages) -> Iterator[tuple[int, float]]:
         to = self.graph.target[a : a + 1]
@@ -279,7 +344,9 @@ class _Explored:
     # --- what becomes of the clocks
 
     def _survivors(self, own: Class, expired: int | None, fired: int) -> _Alive:
-        """The clocks alive just after a firing, before they are brought in line, by owner, age and whether suspended."""
+        """The clocks alive just after a firing, before they are brought in line, by owner, age and
+        whether suspended.
+        """
         resets = {self.index[name] for name in self.rules.transitions[fired].transition.resets}
         found: _Alive = {}
         for at, c in enumerate(own.clocks):
@@ -292,14 +359,22 @@ class _Explored:
         return found
 
     def _in_line(self, alive: _Alive, j: int) -> list[tuple[float, _Alive]]:
-        """Clocks in excess are stopped, missing ones go on or are drawn: all ways, with their chances."""
+        """Clocks in excess are stopped, missing ones go on or are drawn: all ways, with their
+        chances.
+        """
         found = [(1.0, alive)]
         for k in range(len(self.general)):
-            found = [(p * q, after) for p, now in found for q, after in self._adjusted(now, k, int(self.running[k, j]))]
+            found = [
+                (p * q, after)
+                for p, now in found
+                for q, after in self._adjusted(now, k, int(self.running[k, j]))
+            ]
         return found
 
     def _adjusted(self, now: _Alive, k: int, wanted: int) -> Iterator[tuple[float, _Alive]]:
-        """One clock of a transition is chosen at random at a time, until as many run as are wanted."""
+        """One clock of a transition is chosen at random at a time, until as many run as are
+        wanted.
+        """
         running = {key: n for key, n in now.items() if key[0] == k and not key[2]}
         suspended = {key: n for key, n in now.items() if key[0] == k and key[2]}
         missing = wanted - sum(running.values())
@@ -324,4 +399,8 @@ class _Explored:
 
 def _line(t: Timed) -> str:
     span = t.distribution_span or t.span
-    return f"line {position(span.source, span.start).line}" if span is not None else "without a place in a text"
+    return (
+        f"line {position(span.source, span.start).line}"
+        if span is not None
+        else "without a place in a text"
+    )

@@ -1,11 +1,14 @@
-"""Long-run behaviour of nets with general clocks at once, one unknown age at a time (:mod:`spn.solvers.state_classes.state_space`).
+"""Long-run behaviour of nets with general clocks at once, one unknown age at a time
+(:mod:`spn.solvers.state_classes.state_space`).
 
-From the beginning of an epoch, in a marking with older clocks of age b, the clocks race while exponential firings move the marking. What
-follows an epoch, and the mean time in each marking until then, are integrals over its length. As functions of b they are smooth between
-places that the distributions tell: values of positive probability and ends of supports, their differences, and the differences of these once more.
-So functions of the age are polynomials on panels through Gauss points (Nyström's method: W. Hackbusch, Integral Equations, 1995, ch. 4),
-and the embedded chain becomes a finite one: of a marking, the clocks, and one of the points. It is the transpose of an operator on such
-functions, so that long-run values are as exact as the functions are resolved.
+From the beginning of an epoch, in a marking with older clocks of age b, the clocks race while
+exponential firings move the marking. What follows an epoch, and the mean time in each marking until
+then, are integrals over its length. As functions of b they are smooth between places that the
+distributions tell: values of positive probability and ends of supports, their differences, and the
+differences of these once more. So functions of the age are polynomials on panels through Gauss
+points (Nyström's method: W. Hackbusch, Integral Equations, 1995, ch. 4), and the embedded chain
+becomes a finite one: of a marking, the clocks, and one of the points. It is the transpose of an
+operator on such functions, so that long-run values are as exact as the functions are resolved.
 """
 
 from __future__ import annotations
@@ -21,7 +24,16 @@ from spn.core import budget
 from spn.core.errors import AnalysisError, make_error
 from spn.solvers.markov.collocation import Rule
 from spn.solvers.mrp.firing_time import Life
-from spn.solvers.state_classes.state_space import CODE, FRESH, GROWN, HELP, NOTHING, SAME, AgeClasses, Class
+from spn.solvers.state_classes.state_space import (
+    CODE,
+    FRESH,
+    GROWN,
+    HELP,
+    NOTHING,
+    SAME,
+    AgeClasses,
+    Class,
+)
 from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import Bools, Floats, Ints, Whole, compressed
 
@@ -36,8 +48,10 @@ SAME_PLACE = 1e-11
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgedClass:
-    """A recurrent class: the ``probability`` of ending there, and in the long run inside the fraction of time ``pi`` (n) in each marking,
-    and the ``expiries`` (transitions, n) per second there."""
+    """A recurrent class: the ``probability`` of ending there, and in the long run inside the
+    fraction of time ``pi`` (n) in each marking, and the ``expiries`` (transitions, n) per second
+    there.
+    """
 
     probability: float
     pi: Floats
@@ -61,25 +75,32 @@ class AgedRun:
         return np.asarray(sum(c.probability * c.expiries for c in self.classes), dtype=np.float64)
 
 
-def aged_run(a: AgeClasses, lives: Sequence[Life | None], rule: Rule, most: int = MAX_POINTS) -> AgedRun:
-    """The long run, by at most so many points. AnalysisError E0694 where these are not enough, or two clocks may expire at the same time
-    with positive probability."""
+def aged_run(
+    a: AgeClasses, lives: Sequence[Life | None], rule: Rule, most: int = MAX_POINTS
+) -> AgedRun:
+    """The long run, by at most so many points. AnalysisError E0694 where these are not enough, or
+    two clocks may expire at the same time with positive probability.
+    """
     no_ties(a, lives)
     return _Chain(a, lives, rule, most).solved()
 
 
 def _refused(what: str, a: AgeClasses, owners: Sequence[int] = ()) -> AnalysisError:
-    span = next((t.distribution_span or t.span for k, t in enumerate(a.general) if k in owners), None)
+    span = next(
+        (t.distribution_span or t.span for k, t in enumerate(a.general) if k in owners), None
+    )
     error = make_error(AnalysisError, CODE, what, span=span, help=HELP)
     assert isinstance(error, AnalysisError)
     return error
 
 
-# --- clocks that expire together --------------------------------------------------------------------------------------------------
+# --- clocks that expire together ------------------------------------------------------------------
 
 
 def no_ties(a: AgeClasses, lives: Sequence[Life | None]) -> None:
-    """AnalysisError E0694 where two clocks may expire together: ages of positive probability are followed from class to class."""
+    """AnalysisError E0694 where two clocks may expire together: ages of positive probability are
+    followed from class to class.
+    """
     seen: set[tuple[int, float]] = set()
     queue = [(c, 0.0) for c, own in enumerate(a.classes) if not own.aged]
     while queue:
@@ -95,18 +116,27 @@ def no_ties(a: AgeClasses, lives: Sequence[Life | None]) -> None:
             if abs(x - y) <= SAME_PLACE * max(1.0, x):
                 owners = [a.classes[c].clocks[i].owner for i in (at, other)]
                 names = " and ".join(dict.fromkeys(a.general[k].name for k in owners))
-                raise _refused(f"clocks of {names} may expire at the very same time, with positive probability", a, owners)
+                raise _refused(
+                    f"clocks of {names} may expire at the very same time, with positive "
+                    "probability",
+                    a,
+                    owners,
+                )
         for (cause, becomes, target), _ in a.classes[c].ways.items():
             if not a.classes[target].aged:
                 continue
             if becomes == SAME:  # suspended: whatever ended the epoch, the age is what it was
                 queue.append((target, age))
                 continue
-            queue.extend((target, age + x if becomes == GROWN else x) for x, at in due if at == cause)
+            queue.extend(
+                (target, age + x if becomes == GROWN else x) for x, at in due if at == cause
+            )
 
 
 def _due(own: Class, age: float, lives: Sequence[Life | None]) -> list[tuple[float, int]]:
-    """When clocks of an epoch may expire with positive probability, ascending, a clock for each that advances."""
+    """When clocks of an epoch may expire with positive probability, ascending, a clock for each
+    that advances.
+    """
     race, found = _Race(own, age, lives), []
     for at, (life, reached, _) in race.clocks.items():
         c = own.clocks[at]
@@ -117,7 +147,7 @@ def _due(own: Class, age: float, lives: Sequence[Life | None]) -> list[tuple[flo
     return sorted(found)
 
 
-# --- panels of ages ---------------------------------------------------------------------------------------------------------------
+# --- panels of ages -------------------------------------------------------------------------------
 
 
 def _limit(life: Life) -> float:
@@ -128,19 +158,33 @@ def _limit(life: Life) -> float:
     low, high = 0.0, life.end
     for _ in range(60):
         middle = (low + high) / 2
-        low, high = (middle, high) if float(life.below(np.array([middle]))[0]) < 1 - BEYOND else (low, middle)
+        low, high = (
+            (middle, high)
+            if float(life.below(np.array([middle]))[0]) < 1 - BEYOND
+            else (low, middle)
+        )
     return high
 
 
 def _places(life: Life) -> list[tuple[float, int]]:
-    """Where the distribution function is not smooth, and how many integrations that has seen: none for jumps."""
+    """Where the distribution function is not smooth, and how many integrations that has seen: none
+    for jumps.
+    """
     return [*((float(v), 0) for v, _ in life.atoms), *((float(x), 1) for x in life.edges)]
 
 
 def _kinks(a: AgeClasses, lives: Sequence[Life | None]) -> list[list[float]]:
-    """For each class the ages at which its functions may have a kink, ascending from 0 to the largest age."""
+    """For each class the ages at which its functions may have a kink, ascending from 0 to the
+    largest age.
+    """
     found: list[dict[float, int]] = [{} for _ in a.classes]
-    ends = [min([_limit(life) for c in own.clocks if c.older and (life := lives[c.owner]) is not None], default=0.0) for own in a.classes]
+    ends = [
+        min(
+            [_limit(life) for c in own.clocks if c.older and (life := lives[c.owner]) is not None],
+            default=0.0,
+        )
+        for own in a.classes
+    ]
     changed = [c for c, own in enumerate(a.classes) if own.aged]
     sources: dict[int, set[int]] = {c: set() for c in range(len(a.classes))}
     for c, own in enumerate(a.classes):
@@ -169,12 +213,26 @@ def _added(known: dict[float, int], place: float, level: int) -> bool:
     return True
 
 
-def _of_class(a: AgeClasses, c: int, lives: Sequence[Life | None], found: Sequence[dict[float, int]]) -> Iterator[tuple[float, int]]:
+def _of_class(
+    a: AgeClasses, c: int, lives: Sequence[Life | None], found: Sequence[dict[float, int]]
+) -> Iterator[tuple[float, int]]:
     own = a.classes[c]
     moving = [own.clocks[i] for i in own.moving()]
-    older = [p for k in own.clocks if k.older and (life := lives[k.owner]) is not None for p in _places(life)]
-    newer = [p for k in moving if not k.older and (life := lives[k.owner]) is not None for p in _places(life)]
-    ends = [p for k in moving if k.older and (life := lives[k.owner]) is not None for p in _places(life)]
+    older = [
+        p
+        for k in own.clocks
+        if k.older and (life := lives[k.owner]) is not None
+        for p in _places(life)
+    ]
+    newer = [
+        p
+        for k in moving
+        if not k.older and (life := lives[k.owner]) is not None
+        for p in _places(life)
+    ]
+    ends = [
+        p for k in moving if k.older and (life := lives[k.owner]) is not None for p in _places(life)
+    ]
     yield from older
     yield from ((x - y, max(i, j)) for x, i in ends for y, j in newer)
     for (cause, becomes, target), _ in own.ways.items():
@@ -182,26 +240,41 @@ def _of_class(a: AgeClasses, c: int, lives: Sequence[Life | None], found: Sequen
         if becomes == SAME:
             yield from then
             continue
-        causes = _places(lives[own.clocks[cause].owner]) if cause is not None and lives[own.clocks[cause].owner] else []  # type: ignore[arg-type]  # seen not to be None
+        causes = (
+            _places(lives[own.clocks[cause].owner])
+            if cause is not None and lives[own.clocks[cause].owner]
+            else []
+        )  # type: ignore[arg-type]  # seen not to be None
         for p, level in then:
             if level + 1 <= SMOOTHINGS:
                 yield p, level + 1
-                yield from ((p - y if becomes == GROWN else y - p, level + 1) for y, _ in (newer if becomes == GROWN else ends))
-            yield from ((p - y if becomes == GROWN else y - p, level) for y, jump in causes if jump == 0)
+                yield from (
+                    (p - y if becomes == GROWN else y - p, level + 1)
+                    for y, _ in (newer if becomes == GROWN else ends)
+                )
+            yield from (
+                (p - y if becomes == GROWN else y - p, level) for y, jump in causes if jump == 0
+            )
 
 
 def _cut(places: Sequence[float], step: float, bulk: float) -> Floats:
-    """Ends of panels of at most a length, or half of their distance from the place beyond which the distributions have but tails."""
+    """Ends of panels of at most a length, or half of their distance from the place beyond which the
+    distributions have but tails.
+    """
     found = [places[0]]
     for end in places[1:]:
         while end - found[-1] > SAME_PLACE * max(1.0, end):
             longest = max(step, 0.5 * (found[-1] - bulk))
             left = end - found[-1]
-            found.append(end if left <= longest * (1 + 1e-9) else found[-1] + left / math.ceil(left / longest))
+            found.append(
+                end
+                if left <= longest * (1 + 1e-9)
+                else found[-1] + left / math.ceil(left / longest)
+            )
     return np.array(found)
 
 
-# --- the finite chain -------------------------------------------------------------------------------------------------------------
+# --- the finite chain -----------------------------------------------------------------------------
 
 
 class _Chain:
@@ -209,13 +282,20 @@ class _Chain:
         self.a, self.lives, self.rule = a, lives, rule
         self.pace = [max(own.exits, default=0.0) for own in a.classes]
         self.steps = [self._step(c) for c in range(len(a.classes))]
-        self.panels = [_cut(self._spread(c, k), self.steps[c], self._bulk(c)) for c, k in enumerate(_kinks(a, lives))]
+        self.panels = [
+            _cut(self._spread(c, k), self.steps[c], self._bulk(c))
+            for c, k in enumerate(_kinks(a, lives))
+        ]
         self.points = [max(1, (len(p) - 1) * len(rule.points)) for p in self.panels]
         sizes = [len(own.markings) * k for own, k in zip(a.classes, self.points, strict=True)]
         self.first = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int64)
         self.n = int(self.first[-1])
         if self.n > most:
-            raise _refused(f"{len(a.classes)} classes of clock ages ask for {self.n:,} points, more than {most:,}", a)
+            raise _refused(
+                f"{len(a.classes)} classes of clock ages ask for {self.n:,} points, more than "
+                f"{most:,}",
+                a,
+            )
         self.chances = np.zeros((self.n, self.n))
         self.times = np.zeros((self.n, len(a.markings)))
         self.expiries = np.zeros((self.n, len(a.general), len(a.markings)))
@@ -231,7 +311,14 @@ class _Chain:
         return min([*steps, 3.0 / self.pace[c] if self.pace[c] else math.inf])
 
     def _bulk(self, c: int) -> float:
-        return max([life.bulk for k in self.a.classes[c].clocks if (life := self.lives[k.owner]) is not None], default=0.0)
+        return max(
+            [
+                life.bulk
+                for k in self.a.classes[c].clocks
+                if (life := self.lives[k.owner]) is not None
+            ],
+            default=0.0,
+        )
 
     def _spread(self, c: int, kinks: Sequence[float]) -> list[float]:
         """Kinks, and places ever closer to those where a distribution is like no polynomial."""
@@ -255,7 +342,9 @@ class _Chain:
         return np.asarray(panels[:-1, None] + np.diff(panels)[:, None] * self.rule.points).ravel()
 
     def _through(self, target: int, ages: Floats) -> tuple[Ints, Floats]:
-        """Panels (i) of rows of ages (i, m), each row inside one, and the values there of the polynomials of it (i, m, points)."""
+        """Panels (i) of rows of ages (i, m), each row inside one, and the values there of the
+        polynomials of it (i, m, points).
+        """
         panels = self.panels[target]
         if len(panels) < 2:
             return np.zeros(len(ages), dtype=np.int64), np.ones((*ages.shape, 1))
@@ -283,7 +372,11 @@ class _Chain:
         """The states of each marking (markings, points) on a panel of a class."""
         m = 1 if len(self.panels[target]) < 2 else len(self.rule.points)
         markings = np.arange(len(self.a.classes[target].markings))
-        return np.asarray(self.first[target] + (markings * self.points[target] + panel * m)[:, None] + np.arange(m))
+        return np.asarray(
+            self.first[target]
+            + (markings * self.points[target] + panel * m)[:, None]
+            + np.arange(m)
+        )
 
     def _raced(self, c: int, age: float, rows: Ints) -> None:
         own = self.a.classes[c]
@@ -297,13 +390,20 @@ class _Chain:
         marks = np.array(own.markings)
         self.times[np.ix_(rows, marks)] += np.einsum("iq,iqab->ab", before, moves)
         for at in own.moving():
-            density = race.density(at, grid, self.rule) * race.survival(x, but=at) * length * self.rule.weights
+            density = (
+                race.density(at, grid, self.rule)
+                * race.survival(x, but=at)
+                * length
+                * self.rule.weights
+            )
             self._expired(c, age, rows, at, x, moves * density[:, :, None, None])
             jumps = race.jumps(at)
             if jumps:
                 times = np.array([[t] for t, _ in jumps])
                 weight = np.array([[p] for _, p in jumps]) * race.survival(times, but=at)
-                self._expired(c, age, rows, at, times, self._moves(c, times) * weight[:, :, None, None])
+                self._expired(
+                    c, age, rows, at, times, self._moves(c, times) * weight[:, :, None, None]
+                )
 
     def _ends(self, c: int, age: float, race: _Race) -> list[float]:
         """Lengths of an epoch at which something is not smooth."""
@@ -316,11 +416,17 @@ class _Chain:
 
     def _expired(self, c: int, age: float, rows: Ints, at: int, x: Floats, weights: Floats) -> None:
         own = self.a.classes[c]
-        self.expiries[np.ix_(rows, np.array([own.clocks[at].owner]), np.array(own.markings))] += weights.sum(axis=(0, 1))[:, None, :]
+        self.expiries[np.ix_(rows, np.array([own.clocks[at].owner]), np.array(own.markings))] += (
+            weights.sum(axis=(0, 1))[:, None, :]
+        )
         self._add(c, age, rows, at, x, weights)
 
-    def _add(self, c: int, age: float, rows: Ints, cause: int | None, x: Floats, weights: Floats) -> None:
-        """What follows: ``weights`` (i, m, n, n) of the markings in which an epoch of a length ``x`` (i, m) ends."""
+    def _add(
+        self, c: int, age: float, rows: Ints, cause: int | None, x: Floats, weights: Floats
+    ) -> None:
+        """What follows: ``weights`` (i, m, n, n) of the markings in which an epoch of a length
+        ``x`` (i, m) ends.
+        """
         own = self.a.classes[c]
         for (by, becomes, target), entries in own.ways.items():
             if by != cause:
@@ -328,13 +434,20 @@ class _Chain:
             route = np.zeros((len(own.markings), len(self.a.classes[target].markings)))
             for i, j, w in entries:
                 route[i, j] += w
-            ages = {NOTHING: np.zeros_like(x), SAME: np.full_like(x, age), FRESH: x, GROWN: age + x}[becomes]
+            ages = {
+                NOTHING: np.zeros_like(x),
+                SAME: np.full_like(x, age),
+                FRESH: x,
+                GROWN: age + x,
+            }[becomes]
             panel, values = self._through(target, ages)
             after = np.moveaxis(weights @ route, 1, -1)  # (i, n, markings, m)
             ends = after @ values[:, None]
             for k in np.unique(panel).tolist():
                 columns = self._columns(target, k)
-                self.chances[rows[:, None, None], columns[None, :, :]] += ends[panel == k].sum(axis=0)
+                self.chances[rows[:, None, None], columns[None, :, :]] += ends[panel == k].sum(
+                    axis=0
+                )
 
     def _moves(self, c: int, x: Floats) -> Floats:
         """exp(T x) for lengths x (i, m): (i, m, n, n), by a positive series and squaring."""
@@ -355,7 +468,10 @@ class _Chain:
         squarings = np.maximum(0, np.ceil(np.log2(np.maximum(q * flat, 1e-300)))).astype(np.int64)
         mean = q * flat / 2.0**squarings
         weights = np.exp(-mean)[:, None] * np.cumprod(
-            np.concatenate([np.ones((len(mean), 1)), mean[:, None] / np.arange(1, TERMS + 1)], axis=1), axis=1
+            np.concatenate(
+                [np.ones((len(mean), 1)), mean[:, None] / np.arange(1, TERMS + 1)], axis=1
+            ),
+            axis=1,
         )
         found = np.tensordot(weights, np.array(powers), axes=1)
         for k in range(int(squarings.max(initial=0))):
@@ -375,8 +491,14 @@ class _Chain:
         reached = _reached(chain.indptr, chain.columns, start > 0)
         count, label = strong_components(chain.indptr, chain.columns)
         shut = closed(count, label, chain.sources(), chain.columns)
-        final = [g for g, over in zip(members(count, label), shut, strict=True) if over and reached[g[0]]]
-        ways = self._ways(start, final, np.flatnonzero(reached & ~np.isin(np.arange(self.n), np.concatenate(final))))
+        final = [
+            g for g, over in zip(members(count, label), shut, strict=True) if over and reached[g[0]]
+        ]
+        ways = self._ways(
+            start,
+            final,
+            np.flatnonzero(reached & ~np.isin(np.arange(self.n), np.concatenate(final))),
+        )
         found, residual = [], 0.0
         for g, chance in zip(final, ways, strict=True):
             part, off = self._class(g, chance)
@@ -388,8 +510,13 @@ class _Chain:
         """The probability of ending in each class."""
         if len(final) == 1:
             return [1.0]
-        visits = np.linalg.solve(np.eye(len(transient)) - self.chances[np.ix_(transient, transient)].T, start[transient])
-        found = [float(start[g].sum() + visits @ self.chances[np.ix_(transient, g)].sum(axis=1)) for g in final]
+        visits = np.linalg.solve(
+            np.eye(len(transient)) - self.chances[np.ix_(transient, transient)].T, start[transient]
+        )
+        found = [
+            float(start[g].sum() + visits @ self.chances[np.ix_(transient, g)].sum(axis=1))
+            for g in final
+        ]
         return [p / math.fsum(found) for p in found]
 
     def _class(self, states: Ints, chance: float) -> tuple[AgedClass, float]:
@@ -400,7 +527,8 @@ class _Chain:
         right[-1] = 1.0
         entries = np.linalg.solve(matrix, right)
         off = float(np.abs(entries @ inner - entries).sum() / np.abs(entries).sum())
-        off = max(off, abs(1.0 - float((entries @ inner).sum())))  # chances that were lost on the way
+        # chances that were lost on the way
+        off = max(off, abs(1.0 - float((entries @ inner).sum())))
         time = entries @ self.times[states]
         total = float(time.sum())
         expiries = np.tensordot(entries, self.expiries[states], axes=1) / total
@@ -447,8 +575,9 @@ class _Race:
         return found
 
     def density(self, at: int, grid: Floats, rule: Rule) -> Floats:
-        """Of the time at which the first of these clocks would expire, at the points of each panel, without jumps; with the factor that
-        counts them."""
+        """Of the time at which the first of these clocks would expire, at the points of each panel,
+        without jumps; with the factor that counts them.
+        """
         life, age, count = self.clocks[at]
         length = np.diff(grid)[:, None]
         ends = age + grid[:-1, None] + length * rule.ends
@@ -459,7 +588,13 @@ class _Race:
     def jumps(self, at: int) -> list[tuple[float, float]]:
         life, age, count = self.clocks[at]
         here = 1.0 - float(life.below(np.array([age]))[0])
-        return [(float(v) - age, count * p / here) for v, p in life.atoms if float(v) - age > SAME_PLACE]
+        return [
+            (float(v) - age, count * p / here) for v, p in life.atoms if float(v) - age > SAME_PLACE
+        ]
 
     def breaks(self) -> list[float]:
-        return [x - age for life, age, _ in self.clocks.values() for x in life.breaks(age, age + self.end).tolist()]
+        return [
+            x - age
+            for life, age, _ in self.clocks.values()
+            for x in life.breaks(age, age + self.end).tolist()
+        ]

@@ -1,7 +1,8 @@
-"""A net and the questions asked of it as a collection of *facts*: labelled trees whose leaves name places, links and transitions.
+"""A net and the questions asked of it as a collection of *facts*: labelled trees whose leaves name
+places, links and transitions.
 
-A permutation of names is a symmetry where it maps the collection of facts to itself. Trees are compared by interned keys in which the
-operands of commutative operations have no order.
+A permutation of names is a symmetry where it maps the collection of facts to itself. Trees are
+compared by interned keys in which the operands of commutative operations have no order.
 """
 
 from __future__ import annotations
@@ -9,8 +10,31 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from spn.core.expr.nodes import Atom, Binary, BinaryOp, Call, Conditional, Function, Node, Number, Tokens, Unary, walk
-from spn.core.measure import Average, Delay, Horizon, Measure, Passage, Quantile, Sojourn, Throughput, Utilisation, atoms
+from spn.core.expr.nodes import (
+    Atom,
+    Binary,
+    BinaryOp,
+    Call,
+    Conditional,
+    Function,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    walk,
+)
+from spn.core.measure import (
+    Average,
+    Delay,
+    Horizon,
+    Measure,
+    Passage,
+    Quantile,
+    Sojourn,
+    Throughput,
+    Utilisation,
+    atoms,
+)
 from spn.core.net.model import Net, Timed, Transition
 from spn.core.source import Span
 
@@ -24,7 +48,9 @@ _PARTIAL_FUNCTIONS = {Function.SQRT, Function.LN}
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Tree:
-    """``head`` says what it is, ``name`` what a leaf names; ``ordered`` False where the order of the parts means nothing."""
+    """``head`` says what it is, ``name`` what a leaf names; ``ordered`` False where the order of
+    the parts means nothing.
+    """
 
     head: Hashable
     parts: tuple[Tree, ...] = ()
@@ -34,7 +60,9 @@ class Tree:
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """One thing that is true of ``subject`` (None: of the model), said of it in ``what``; ``tree`` begins with the subject."""
+    """One thing that is true of ``subject`` (None: of the model), said of it in ``what``; ``tree``
+    begins with the subject.
+    """
 
     tree: Tree
     what: str
@@ -43,7 +71,9 @@ class Fact:
 
 
 class Keys:
-    """Numbers for trees: equal numbers for trees that are equal up to the order of commutative operands, under a naming of the leaves."""
+    """Numbers for trees: equal numbers for trees that are equal up to the order of commutative
+    operands, under a naming of the leaves.
+    """
 
     def __init__(self) -> None:
         self._known: dict[Hashable, int] = {}
@@ -58,7 +88,9 @@ class Keys:
         return self.number(tree.head, *(below if tree.ordered else sorted(below)))
 
     def contexts(self, tree: Tree, naming: Naming) -> tuple[int, list[tuple[Name, int]]]:
-        """The key of a tree and, for every leaf, a number for where it stands: the way down to it with the keys of what it stands in."""
+        """The key of a tree and, for every leaf, a number for where it stands: the way down to it
+        with the keys of what it stands in.
+        """
         if tree.name is not None:
             own = self.number("name", naming(tree.name))
             return own, [(tree.name, own)]
@@ -67,7 +99,10 @@ class Keys:
         for place, part in enumerate(tree.parts):
             k, leaves = self.contexts(part, naming)
             keys.append(k)
-            found += [(name, self.number("in", tree.head, place if tree.ordered else -1, k, context)) for name, context in leaves]
+            found += [
+                (name, self.number("in", tree.head, place if tree.ordered else -1, k, context))
+                for name, context in leaves
+            ]
         return self.number(tree.head, *(keys if tree.ordered else sorted(keys))), found
 
 
@@ -81,7 +116,7 @@ def leaves(tree: Tree) -> Iterator[Name]:
         stack.extend(top.parts)
 
 
-# --- expressions ------------------------------------------------------------------------------------------------------------------
+# --- expressions ----------------------------------------------------------------------------------
 
 
 def _place(name: str) -> Tree:
@@ -95,7 +130,9 @@ def _transition(name: str) -> Tree:
 def total(node: Node) -> bool:
     """Whether an expression has a value in every marking, as far as its operations show."""
     return not any(
-        (isinstance(n, Binary) and n.op in _PARTIAL) or (isinstance(n, Call) and n.function in _PARTIAL_FUNCTIONS) for n in walk(node)
+        (isinstance(n, Binary) and n.op in _PARTIAL)
+        or (isinstance(n, Call) and n.function in _PARTIAL_FUNCTIONS)
+        for n in walk(node)
     )
 
 
@@ -115,7 +152,9 @@ def operands(node: Node, op: BinaryOp | Function) -> list[Node]:
 
 
 def expression(node: Node) -> Tree:
-    """The tree of an expression or a measure. Conjunctions whose operands may be undefined keep their order, for it protects them."""
+    """The tree of an expression or a measure. Conjunctions whose operands may be undefined keep
+    their order, for it protects them.
+    """
     match node:
         case Number(value=v):
             return Tree(("number", v))
@@ -127,11 +166,15 @@ def expression(node: Node) -> Tree:
             return Tree(op, tuple(expression(x) for x in operands(node, op)), ordered=False)
         case Binary(op=BinaryOp.AND | BinaryOp.OR as op):
             parts = operands(node, op)
-            return Tree(op, tuple(expression(x) for x in parts), ordered=not all(total(x) for x in parts))
+            return Tree(
+                op, tuple(expression(x) for x in parts), ordered=not all(total(x) for x in parts)
+            )
         case Binary(op=op, left=a, right=b):
             if op in _TURNED:
                 op, a, b = _TURNED[op], b, a
-            return Tree(op, (expression(a), expression(b)), ordered=op not in (BinaryOp.EQ, BinaryOp.NE))
+            return Tree(
+                op, (expression(a), expression(b)), ordered=op not in (BinaryOp.EQ, BinaryOp.NE)
+            )
         case Conditional(test=c, then=a, otherwise=b):
             return Tree("if", (expression(c), expression(a), expression(b)))
         case Call(function=Function.MIN | Function.MAX as f):
@@ -158,20 +201,26 @@ def _atom(node: Node) -> Tree:
         case Delay(first=a, second=b, quantile=q, within=w):
             return Tree(("delay", w, q), (_transition(a), _transition(b)))
         case Quantile(level=x, value=v, given=t):
-            return Tree(("quantile", x), (expression(v), *([_transition(t)] if t is not None else [])))
+            return Tree(
+                ("quantile", x), (expression(v), *([_transition(t)] if t is not None else []))
+            )
     raise TypeError(f"not an expression: {node!r}")
 
 
-# --- nets -------------------------------------------------------------------------------------------------------------------------
+# --- nets -----------------------------------------------------------------------------------------
 
 
 def facts(net: Net, measures: Sequence[Measure] = ()) -> list[Fact]:
-    """All that matters of a net and its measures. Passages and quantiles are facts of their own, since each must be invariant by itself."""
+    """All that matters of a net and its measures. Passages and quantiles are facts of their own,
+    since each must be invariant by itself.
+    """
     found: list[Fact] = []
     for p in net.places:
         found.append(_fact("initial tokens", ("place", p.name), p.span, p.initial))
         found.append(_fact("capacity", ("place", p.name), p.span, p.capacity))
-    found += [_fact("capacity", ("link", link.name), link.span, link.capacity) for link in net.links]
+    found += [
+        _fact("capacity", ("link", link.name), link.span, link.capacity) for link in net.links
+    ]
     for t in net.transitions:
         found += _of_transition(t)
     timed = {t.name for t in net.transitions}
@@ -179,9 +228,18 @@ def facts(net: Net, measures: Sequence[Measure] = ()) -> list[Fact]:
     return found
 
 
-def _fact(what: str, subject: Name, span: Span | None, value: Hashable = None, parts: Iterable[Tree] = (), ordered: bool = True) -> Fact:
+def _fact(
+    what: str,
+    subject: Name,
+    span: Span | None,
+    value: Hashable = None,
+    parts: Iterable[Tree] = (),
+    ordered: bool = True,
+) -> Fact:
     inside = Tree((what, value), tuple(parts), ordered=ordered)
-    return Fact(Tree("fact", (Tree("", name=subject), inside)), f"the {what} of {subject[1]}", subject, span)
+    return Fact(
+        Tree("fact", (Tree("", name=subject), inside)), f"the {what} of {subject[1]}", subject, span
+    )
 
 
 def _of_transition(t: Transition) -> Iterator[Fact]:
@@ -206,7 +264,13 @@ def _of_transition(t: Transition) -> Iterator[Fact]:
     yield _quantity("scale", name, t.scale, t.distribution_span or t.span)
     if t.transfer is not None:
         span = t.transfer.span or t.span
-        yield _fact("path over links", name, span, parts=(Tree("", name=("link", n)) for n in t.transfer.links), ordered=False)
+        yield _fact(
+            "path over links",
+            name,
+            span,
+            parts=(Tree("", name=("link", n)) for n in t.transfer.links),
+            ordered=False,
+        )
         yield _quantity("share of the link", name, t.transfer.share, span)
         yield _fact("cap", name, span, t.transfer.cap)
         yield _fact("latency", name, span, t.transfer.latency)
@@ -221,10 +285,14 @@ def _of_measures(measures: Sequence[Measure], transitions: set[str]) -> Iterator
         yield _asked(("measure", k), m.body, f"measure {m.name}", m.span, transitions)
         for j, atom in enumerate(atoms(m.body)):
             if isinstance(atom, Passage | Quantile | Delay):
-                yield _asked(("question", k, j), atom, f"measure {m.name}", atom.span or m.span, transitions)
+                yield _asked(
+                    ("question", k, j), atom, f"measure {m.name}", atom.span or m.span, transitions
+                )
 
 
-def _asked(head: Hashable, body: Node | Atom, what: str, span: Span | None, transitions: set[str]) -> Fact:
+def _asked(
+    head: Hashable, body: Node | Atom, what: str, span: Span | None, transitions: set[str]
+) -> Fact:
     return Fact(_resolved(Tree(head, (expression(body),)), transitions), what, None, span)
 
 
@@ -233,4 +301,6 @@ def _resolved(tree: Tree, transitions: set[str]) -> Tree:
     if tree.name is not None and tree.name[0] == "target":
         name = tree.name[1]
         return Tree("", name=("transition" if name in transitions else "link", name))
-    return Tree(tree.head, tuple(_resolved(p, transitions) for p in tree.parts), tree.ordered, tree.name)
+    return Tree(
+        tree.head, tuple(_resolved(p, transitions) for p in tree.parts), tree.ordered, tree.name
+    )

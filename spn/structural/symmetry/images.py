@@ -19,7 +19,9 @@ class TooManyImagesError(Exception):
 
 
 def images(p: Primitive, groups: Sequence[Group]) -> tuple[Primitive, ...]:
-    """The primitives that the groups map one to, itself included; those that differ only in the order of sums count once."""
+    """The primitives that the groups map one to, itself included; those that differ only in the
+    order of sums count once.
+    """
     renamings = [r for g in groups for r in _generators(g)]
     keys = Keys()
     found = {_key(p, keys): p}
@@ -43,7 +45,12 @@ def _generators(g: Group) -> list[Mapping[Name, str]]:
     if not g.step:
         turns.append({0: 1, 1: 0})
     return [
-        {name: new[1] for i, j in turn.items() for name, new in zip(g.parts[i].names(), g.parts[j].names(), strict=True)} for turn in turns
+        {
+            name: new[1]
+            for i, j in turn.items()
+            for name, new in zip(g.parts[i].names(), g.parts[j].names(), strict=True)
+        }
+        for turn in turns
     ]
 
 

@@ -1,8 +1,9 @@
 """One marking for all that the permutations of replicas make of it.
 
-Under all permutations of a group's members the canonical marking has the members' parts sorted; under rotations it is the least rotation.
-Inner groups come before those whose members contain them: sorting inside first makes the parts comparable, so that the result is the same
-for every marking of an orbit.
+Under all permutations of a group's members the canonical marking has the members' parts sorted;
+under rotations it is the least rotation. Inner groups come before those whose members contain them:
+sorting inside first makes the parts comparable, so that the result is the same for every marking of
+an orbit.
 """
 
 from __future__ import annotations
@@ -21,9 +22,14 @@ WIDEST = 2**62
 
 
 def canonical(net: Net, groups: Sequence[Group]) -> Callable[[Ints], Ints]:
-    """The function that maps markings (rows) to their canonical ones; ``groups`` with inner ones first."""
+    """The function that maps markings (rows) to their canonical ones; ``groups`` with inner ones
+    first.
+    """
     index = place_index(net)
-    columns = [(np.array([[index[p] for p in part.places] for part in g.parts], dtype=np.int64), g.step) for g in groups]
+    columns = [
+        (np.array([[index[p] for p in part.places] for part in g.parts], dtype=np.int64), g.step)
+        for g in groups
+    ]
     columns = [(c, step) for c, step in columns if c.size]
 
     def mapped(markings: Ints) -> Ints:
@@ -32,7 +38,9 @@ def canonical(net: Net, groups: Sequence[Group]) -> Callable[[Ints], Ints]:
             for at, step in columns:
                 blocks = rows[:, at]
                 rank = _ranks(blocks)
-                order = _least_rotation(rank, step) if step else np.argsort(rank, axis=1, kind="stable")
+                order = (
+                    _least_rotation(rank, step) if step else np.argsort(rank, axis=1, kind="stable")
+                )
                 rows[:, at] = np.take_along_axis(blocks, order[:, :, None], axis=1)
         return rows
 
@@ -40,7 +48,9 @@ def canonical(net: Net, groups: Sequence[Group]) -> Callable[[Ints], Ints]:
 
 
 def _ranks(blocks: Ints) -> Ints:
-    """Numbers of the parts (rows, members) of markings (rows, members, places): equal for equal parts and ordered always in one way."""
+    """Numbers of the parts (rows, members) of markings (rows, members, places): equal for equal
+    parts and ordered always in one way.
+    """
     most = blocks.max(axis=(0, 1)) + 1
     if np.prod(most.astype(np.float64)) < WIDEST and blocks.min() >= 0:
         key = np.zeros(blocks.shape[:2], dtype=np.int64)
@@ -52,7 +62,9 @@ def _ranks(blocks: Ints) -> Ints:
 
 
 def _least_rotation(rank: Ints, step: int) -> Ints:
-    """For each row the order of members that makes it least among its rotations by multiples of ``step``."""
+    """For each row the order of members that makes it least among its rotations by multiples of
+    ``step``.
+    """
     n = rank.shape[1]
     base = np.arange(n)
     best = np.broadcast_to(base, rank.shape).copy()

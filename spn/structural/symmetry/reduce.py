@@ -1,4 +1,6 @@
-"""From the symmetries of a net to the smaller chain: groups folded to counts where that can be, the others by canonical markings."""
+"""From the symmetries of a net to the smaller chain: groups folded to counts where that can be, the
+others by canonical markings.
+"""
 
 from __future__ import annotations
 
@@ -27,10 +29,12 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Reduction:
-    """``net`` (distributions exponential) is to be explored, with ``canonical`` markings if that is not None. ``terms`` gives each primitive asked
-    of the net before as a weighted sum of primitives of this one; ``averaged`` are those that hold for one replica among equals, whose
-    value is the mean over all of them. ``steps`` are the groups folded, in order; ``orbits`` those whose markings are made canonical;
-    ``notes`` say why a group was not folded."""
+    """``net`` (distributions exponential) is to be explored, with ``canonical`` markings if that is
+    not None. ``terms`` gives each primitive asked of the net before as a weighted sum of primitives
+    of this one; ``averaged`` are those that hold for one replica among equals, whose value is the
+    mean over all of them. ``steps`` are the groups folded, in order; ``orbits`` those whose
+    markings are made canonical; ``notes`` say why a group was not folded.
+    """
 
     net: Net
     terms: Mapping[Primitive, Terms]
@@ -41,9 +45,12 @@ class Reduction:
     notes: tuple[str, ...] = ()
 
 
-def reduction(net: Net, expansion: Expansion, groups: Sequence[Group], wanted: Iterable[Primitive]) -> Reduction:
-    """Reduce the phase-type expansion of a net by the symmetry groups of the net. ``wanted`` are primitives of the expansion, running
-    clocks of the net itself."""
+def reduction(
+    net: Net, expansion: Expansion, groups: Sequence[Group], wanted: Iterable[Primitive]
+) -> Reduction:
+    """Reduce the phase-type expansion of a net by the symmetry groups of the net. ``wanted`` are
+    primitives of the expansion, running clocks of the net itself.
+    """
     work = _Work(expansion, groups)
     asked = {p: _of_counts(p, net) if groups else p for p in wanted}
     work.terms = {q: ((1.0, q),) for q in dict.fromkeys(asked.values())}
@@ -77,16 +84,24 @@ class _Work:
 
     def __init__(self, expansion: Expansion, groups: Sequence[Group]) -> None:
         self.net = expansion.net
-        self.groups: list[Group | None] = [_extended(g, expansion) for g in sorted(groups, key=_size)]
+        self.groups: list[Group | None] = [
+            _extended(g, expansion) for g in sorted(groups, key=_size)
+        ]
         self.terms: dict[Primitive, Terms] = {}
         self.averaged: set[Primitive] = set()
         self.steps: list[Step] = []
         self.notes: list[str] = []
         self.changed: set[int] = set()
-        self.late = frozenset(t.name for t in self.net.transitions if isinstance(t, Immediate) and t.name in expansion.owner)
+        self.late = frozenset(
+            t.name
+            for t in self.net.transitions
+            if isinstance(t, Immediate) and t.name in expansion.owner
+        )
 
     def fold(self, k: int) -> None:
-        """Fold group k if it can be; the groups that contain its members get their counts instead."""
+        """Fold group k if it can be; the groups that contain its members get their counts
+        instead.
+        """
         group = self.groups[k]
         if group is None:
             return
@@ -96,7 +111,12 @@ class _Work:
         if group.step:
             return
         try:
-            found = folded(self.net, group, dict.fromkeys(q for terms in self.terms.values() for _, q in terms), self.late)
+            found = folded(
+                self.net,
+                group,
+                dict.fromkeys(q for terms in self.terms.values() for _, q in terms),
+                self.late,
+            )
         except NotFoldable as reason:
             self.notes.append(f"{group.family} is not counted, its markings are sorted: {reason}")
             return
@@ -125,7 +145,10 @@ class _Work:
                     part.label,
                     (*(p for p in part.places if ("place", p) not in names), *found.places),
                     tuple(p for p in part.links if ("link", p) not in names),
-                    (*(t for t in part.transitions if ("transition", t) not in names), *found.transitions),
+                    (
+                        *(t for t in part.transitions if ("transition", t) not in names),
+                        *found.transitions,
+                    ),
                 )
             )
         self.groups[j] = replace(other, parts=tuple(parts))
@@ -162,11 +185,15 @@ def _extended(g: Group, expansion: Expansion) -> Group | None:
     return made if _even(made) else None
 
 
-# --- canonical markings -----------------------------------------------------------------------------------------------------------
+# --- canonical markings ---------------------------------------------------------------------------
 
 
-def _orbit_means(terms: Mapping[Primitive, Terms], groups: Sequence[Group]) -> tuple[dict[Primitive, Terms], set[Primitive]]:
-    """In a chain of canonical markings a primitive that is not invariant has the mean of its images."""
+def _orbit_means(
+    terms: Mapping[Primitive, Terms], groups: Sequence[Group]
+) -> tuple[dict[Primitive, Terms], set[Primitive]]:
+    """In a chain of canonical markings a primitive that is not invariant has the mean of its
+    images.
+    """
     if not groups:
         return dict(terms), set()
     from spn.structural.symmetry.images import images
@@ -184,7 +211,7 @@ def _orbit_means(terms: Mapping[Primitive, Terms], groups: Sequence[Group]) -> t
     return result, averaged
 
 
-# --- back to the net before -------------------------------------------------------------------------------------------------------
+# --- back to the net before -----------------------------------------------------------------------
 
 
 def unfolded(r: Reduction, original: Net, marking: Marking) -> dict[str, int]:
@@ -199,8 +226,10 @@ def unfolded(r: Reduction, original: Net, marking: Marking) -> dict[str, int]:
 
 
 def seen(r: Reduction, original: Net, markings: Ints) -> Iterator[frozenset[object]]:
-    """What the places of the net before hold in each marking (a row) of the reduced net, whichever replica it is in: equal for two markings
-    that differ in nothing but what the expansion added, as the phases of clocks."""
+    """What the places of the net before hold in each marking (a row) of the reduced net, whichever
+    replica it is in: equal for two markings that differ in nothing but what the expansion added, as
+    the phases of clocks.
+    """
     own = {p.name for p in original.places}
     local = {
         name: (step.group.parts[0].places, state)
@@ -220,7 +249,9 @@ def seen(r: Reduction, original: Net, markings: Ints) -> Iterator[frozenset[obje
 
 
 def stands_for(r: Reduction, markings: Ints) -> int:
-    """How many markings of the net before the rows of ``markings`` stand for, as far as groups are folded."""
+    """How many markings of the net before the rows of ``markings`` stand for, as far as groups are
+    folded.
+    """
     index = place_index(r.net)
     known = [[index[p] for p in step.folded.places if p in index] for step in r.steps]
     if len(r.steps) != 1:
@@ -241,15 +272,29 @@ def describe_reduction(r: Reduction) -> list[str]:
     told = []
     alike: dict[tuple[str, int, int], list[str]] = {}
     for step in r.steps:
-        key = (re.sub(r"\[[^]]*\]", "[]", step.group.family), len(step.group.parts), len(step.folded.states))
+        key = (
+            re.sub(r"\[[^]]*\]", "[]", step.group.family),
+            len(step.group.parts),
+            len(step.folded.states),
+        )
         alike.setdefault(key, []).append(step.group.family)
     for (_, n, k), families in alike.items():
         most = math.comb(n + k - 1, k - 1)
         what = f"{n} interchangeable replicas of {k} local states"
-        who = families[0] if len(families) == 1 else f"{families[0]} and {len(families) - 1} more like it"
-        told.append(f"{who}: {what} are counted, {most:,} combinations at most instead of {_power(k, n)}")
+        who = (
+            families[0]
+            if len(families) == 1
+            else f"{families[0]} and {len(families) - 1} more like it"
+        )
+        told.append(
+            f"{who}: {what} are counted, {most:,} combinations at most instead of {_power(k, n)}"
+        )
     for g in r.orbits:
-        how = f"rotations of its {len(g.parts)} members by {g.step}" if g.step else f"permutations of its {len(g.parts)} members"
+        how = (
+            f"rotations of its {len(g.parts)} members by {g.step}"
+            if g.step
+            else f"permutations of its {len(g.parts)} members"
+        )
         told.append(f"{g.family}: markings that {how} map to one another are one state")
     return told
 

@@ -24,4 +24,8 @@ def rebuild_expression(node: Node, change: Callable[[Node], Node]) -> Node:
 
 def map_expression(node: Node, leaf: Callable[[Tokens], Node]) -> Node:
     """The tree with ``leaf`` applied to every marking of a place."""
-    return leaf(node) if isinstance(node, Tokens) else rebuild_expression(node, lambda c: map_expression(c, leaf))
+    return (
+        leaf(node)
+        if isinstance(node, Tokens)
+        else rebuild_expression(node, lambda c: map_expression(c, leaf))
+    )

@@ -1,4 +1,6 @@
-"""Distributions from data: maximum-likelihood fits, choice of the family, and how good the fit is."""
+"""Distributions from data: maximum-likelihood fits, choice of the family, and how good the fit
+is.
+"""
 
 from spn.traces.fitting.files import durations, fit_file
 from spn.traces.fitting.moments import Matched, match_moments
@@ -6,4 +8,14 @@ from spn.traces.fitting.resample import Bootstrap, bootstrap
 from spn.traces.fitting.result import Alternative, Fit
 from spn.traces.fitting.select import fit
 
-__all__ = ["Alternative", "Bootstrap", "Fit", "Matched", "bootstrap", "durations", "fit", "fit_file", "match_moments"]
+__all__ = [
+    "Alternative",
+    "Bootstrap",
+    "Fit",
+    "Matched",
+    "bootstrap",
+    "durations",
+    "fit",
+    "fit_file",
+    "match_moments",
+]

@@ -1,11 +1,13 @@
 """Acyclic phase-type distributions by maximum likelihood: the EM algorithm for chains of phases.
 
-S. Asmussen, O. Nerman, M. Olsson, Fitting phase-type distributions via the EM algorithm, Scand. J. Statist. 23 (1996) 419; its
-expectations by uniformisation as in H. Okamura, T. Dohi, K. Trivedi, A refined EM algorithm for PH distributions, Perform. Eval. 68 (2011)
-938, doi:10.1016/j.peva.2011.04.001. Every acyclic phase-type distribution is a chain of phases entered at its first and left anywhere
-(Coxian), or entered anywhere and left at its end (canonical form; Cumani, Microelectron. Reliab. 22 (1982) 583), so that chains are enough.
-Rates are bounded, so that the sums stay short: :data:`EVENTS` over the longest duration, or :data:`FASTEST` over the mean where that is
-more.
+S. Asmussen, O. Nerman, M. Olsson, Fitting phase-type distributions via the EM algorithm, Scand. J.
+Statist. 23 (1996) 419; its expectations by uniformisation as in H. Okamura, T. Dohi, K. Trivedi, A
+refined EM algorithm for PH distributions, Perform. Eval. 68 (2011) 938,
+doi:10.1016/j.peva.2011.04.001. Every acyclic phase-type distribution is a chain of phases entered
+at its first and left anywhere (Coxian), or entered anywhere and left at its end (canonical form;
+Cumani, Microelectron. Reliab. 22 (1982) 583), so that chains are enough. Rates are bounded, so that
+the sums stay short: :data:`EVENTS` over the longest duration, or :data:`FASTEST` over the mean
+where that is more.
 """
 
 from __future__ import annotations
@@ -40,7 +42,9 @@ Builder = Callable[["Chain", float], Distribution]
 
 @dataclass(frozen=True, slots=True)
 class Chain:
-    """Probabilities of the first phase, rates to the next phase, rates to the end: arrays over the phases in their order."""
+    """Probabilities of the first phase, rates to the next phase, rates to the end: arrays over the
+    phases in their order.
+    """
 
     start: Floats
     onward: Floats
@@ -54,10 +58,16 @@ class Uniformised:
         from scipy.special import gammaln
 
         self.weights = groups.weights
-        longest, mean = float(groups.values[-1]), float(np.average(groups.values, weights=groups.weights))
+        longest, mean = (
+            float(groups.values[-1]),
+            float(np.average(groups.values, weights=groups.weights)),
+        )
         events = max(events, fastest * longest / mean)
         if events > MAX_EVENTS:
-            raise Unfit(f"the longest duration is {longest / mean:.4g} times the mean: too long a tail for a few phases")
+            raise Unfit(
+                f"the longest duration is {longest / mean:.4g} times the mean: too long a tail "
+                "for a few phases"
+            )
         self.rate = events / longest
         k = np.arange(int(events + 9 * math.sqrt(events) + 30), dtype=float)
         expected = self.rate * groups.values
@@ -65,7 +75,9 @@ class Uniformised:
         self.bands = np.zeros((0, 0))  # kept from step to step
 
     def expectations(self, chain: Chain) -> tuple[Chain, Floats, float]:
-        """Expected starts, moves and completions per phase, expected times in each, and the log-likelihood."""
+        """Expected starts, moves and completions per phase, expected times in each, and the
+        log-likelihood.
+        """
         total = chain.onward + chain.leave
         stay, move = 1 - total / self.rate, chain.onward / self.rate
         size = self.events.shape[1]
@@ -85,7 +97,9 @@ class Uniformised:
         return Chain(starts, onward, leave), time, float(np.log(density) @ self.weights)
 
     def _recursion(self, stay: Floats, move: Floats) -> Floats:
-        """I minus one event of the clock, over all (event, phase): lower triangular with two bands, in LAPACK's storage."""
+        """I minus one event of the clock, over all (event, phase): lower triangular with two bands,
+        in LAPACK's storage.
+        """
         n, size = len(stay), self.events.shape[1]
         if self.bands.shape != (n + 2, size * n):
             self.bands = np.zeros((n + 2, size * n), order="F")
@@ -96,15 +110,21 @@ class Uniformised:
 
 
 def _solved(bands: Floats, right: Floats, transposed: bool) -> Floats:
-    """Phases after each number of events from where they begin, or (transposed) sums over what is still to come."""
+    """Phases after each number of events from where they begin, or (transposed) sums over what is
+    still to come.
+    """
     from scipy.linalg.lapack import dtbtrs
 
-    found, _ = dtbtrs(bands, right.reshape(-1, 1), uplo="L", trans="T" if transposed else "N", diag="U")
+    found, _ = dtbtrs(
+        bands, right.reshape(-1, 1), uplo="L", trans="T" if transposed else "N", diag="U"
+    )
     return np.asarray(found).reshape(right.shape)
 
 
 def coxian(x: Floats, criterion: str = "aicc", phases: int = PHASES) -> Distribution:
-    """The best Coxian distribution of 2 to ``phases`` phases: any acyclic phase-type distribution of so many phases, fitted in canonical form."""
+    """The best Coxian distribution of 2 to ``phases`` phases: any acyclic phase-type distribution
+    of so many phases, fitted in canonical form.
+    """
     return _acyclic(x, criterion, phases, _as_coxian)
 
 
@@ -121,18 +141,24 @@ def _acyclic(x: Floats, criterion: str, phases: int, build: Builder) -> Distribu
 
 
 def hypoexponential(x: Floats, criterion: str = "aicc", stages: int = STAGES) -> Distribution:
-    """The best sum of 2 to ``stages`` exponentials; Unfit where the durations vary more than one exponential or less than so many."""
+    """The best sum of 2 to ``stages`` exponentials; Unfit where the durations vary more than one
+    exponential or less than so many.
+    """
     cv = float(x.std() / x.mean())
     if cv >= 1:
         raise Unfit(f"the durations vary as much as an exponential (cv {cv:.4g})")
     if cv == 0 or 1 / cv**2 > stages:
         raise Unfit(f"it would take more than {stages} stages (cv {cv:.4g})")
     least = max(2, math.ceil(1 / cv**2 - 1e-9))
-    return _best(x, criterion, [_hypo_start(n) for n in range(least, min(least + 1, stages) + 1)], _as_hypo)
+    return _best(
+        x, criterion, [_hypo_start(n) for n in range(least, min(least + 1, stages) + 1)], _as_hypo
+    )
 
 
 def refit(distribution: Distribution, x: Floats) -> Distribution:
-    """A chain of the same kind and number of phases fitted to other durations, from the parameters of ``distribution``."""
+    """A chain of the same kind and number of phases fitted to other durations, from the parameters
+    of ``distribution``.
+    """
     mean = float(x.mean())
     if isinstance(distribution, Coxian):
         rates, ends = np.array(distribution.rates)[::-1] * mean, np.array(distribution.completion)
@@ -143,16 +169,33 @@ def refit(distribution: Distribution, x: Floats) -> Distribution:
         chain, build = _entered_anywhere(np.eye(len(rates))[0], rates), _as_hypo
     else:
         assert isinstance(distribution, PhaseTypeDistribution)
-        chain, build = _entered_anywhere(np.array(distribution.alpha), -np.array(distribution.generator).diagonal() * mean), _as_phase_type
-    clock = Uniformised(_scaled(grouped(x, GROUPS // 3), mean), events=EVENTS // 2, fastest=1.5 * float((chain.onward + chain.leave).max()))
-    return build(_ascended(clock, _within(chain, clock.rate), REFIT_CYCLES, REFIT_TOLERANCE)[0], mean)
+        chain, build = (
+            _entered_anywhere(
+                np.array(distribution.alpha), -np.array(distribution.generator).diagonal() * mean
+            ),
+            _as_phase_type,
+        )
+    clock = Uniformised(
+        _scaled(grouped(x, GROUPS // 3), mean),
+        events=EVENTS // 2,
+        fastest=1.5 * float((chain.onward + chain.leave).max()),
+    )
+    return build(
+        _ascended(clock, _within(chain, clock.rate), REFIT_CYCLES, REFIT_TOLERANCE)[0], mean
+    )
 
 
 def parameters(distribution: Distribution) -> int:
-    """Coxian of n phases: n rates and n - 1 completions; canonical alike; hypoexponential: n rates."""
+    """Coxian of n phases: n rates and n - 1 completions; canonical alike; hypoexponential: n
+    rates.
+    """
     if isinstance(distribution, HypoExponential):
         return len(distribution.rates)
-    return 2 * (len(distribution.rates) if isinstance(distribution, Coxian) else len(distribution.alpha)) - 1  # type: ignore[attr-defined]  # a phase-type distribution
+    return (
+        2
+        * (len(distribution.rates) if isinstance(distribution, Coxian) else len(distribution.alpha))
+        - 1
+    )  # type: ignore[attr-defined]  # a phase-type distribution
 
 
 def _best(x: Floats, criterion: str, starts: list[Chain], build: Builder) -> Distribution:
@@ -174,8 +217,12 @@ def _best(x: Floats, criterion: str, starts: list[Chain], build: Builder) -> Dis
     return max(found, key=lambda f: f[0])[1]
 
 
-def _ascended(clock: Uniformised, chain: Chain, cycles: int, tolerance: float = TOLERANCE) -> tuple[Chain, float]:
-    """EM steps on the logarithms of what is not 0: what is 0 stays so, which keeps the form of the chain."""
+def _ascended(
+    clock: Uniformised, chain: Chain, cycles: int, tolerance: float = TOLERANCE
+) -> tuple[Chain, float]:
+    """EM steps on the logarithms of what is not 0: what is 0 stays so, which keeps the form of the
+    chain.
+    """
     form = np.concatenate((chain.start, chain.onward, chain.leave)) > 0
     n = len(chain.start)
 
@@ -186,9 +233,12 @@ def _ascended(clock: Uniformised, chain: Chain, cycles: int, tolerance: float = 
         return _within(Chain(start / start.sum(), onward, leave), clock.rate)
 
     def step(theta: Floats) -> tuple[Floats, float]:
-        with np.errstate(all="ignore"):  # a phase that died out gives logarithms that are not finite, where the ascent stops
+        # a phase that died out gives logarithms that are not finite, where the ascent stops
+        with np.errstate(all="ignore"):
             counts, time, value = clock.expectations(chain_of(theta))
-            new = np.concatenate((counts.start / counts.start.sum(), counts.onward / time, counts.leave / time))
+            new = np.concatenate(
+                (counts.start / counts.start.sum(), counts.onward / time, counts.leave / time)
+            )
             return np.maximum(np.log(new[form]), -60), value
 
     first = np.log(np.concatenate((chain.start, chain.onward, chain.leave))[form])
@@ -214,7 +264,9 @@ def _canonical_start(n: int) -> Chain:
 
 
 def _hypo_start(n: int) -> Chain:
-    return _entered_anywhere(np.eye(n)[0], n * np.power(1.2, np.arange(n, dtype=float) - (n - 1) / 2))
+    return _entered_anywhere(
+        np.eye(n)[0], n * np.power(1.2, np.arange(n, dtype=float) - (n - 1) / 2)
+    )
 
 
 def _as_coxian(chain: Chain, mean: float) -> Distribution:
@@ -233,7 +285,9 @@ def _as_hypo(chain: Chain, mean: float) -> Distribution:
 def _as_phase_type(chain: Chain, mean: float) -> Distribution:
     total = (chain.onward + chain.leave) / mean
     generator = np.diag(-total) + np.diag(total[:-1], 1)
-    return PhaseTypeDistribution(alpha=tuple(chain.start.tolist()), generator=tuple(map(tuple, generator.tolist())))
+    return PhaseTypeDistribution(
+        alpha=tuple(chain.start.tolist()), generator=tuple(map(tuple, generator.tolist()))
+    )
 
 
 def _scaled(groups: Groups, mean: float) -> Groups:

@@ -1,8 +1,11 @@
-"""Durations gathered into groups with weights: what an iterative estimate runs on before it is polished on all of them.
+"""Durations gathered into groups with weights: what an iterative estimate runs on before it is
+polished on all of them.
 
-Ties become one group without any loss. Where there are more distinct values than groups asked for, neighbours of the sorted sample go
-together: quantiles in the middle, and the extremes one by one, for the tails decide much of a likelihood; and no group is wider than a
-cell of a logarithmic grid, so that none lies across a gap. Each group stands at its mean, so that the mean of the sample is kept.
+Ties become one group without any loss. Where there are more distinct values than groups asked for,
+neighbours of the sorted sample go together: quantiles in the middle, and the extremes one by one,
+for the tails decide much of a likelihood; and no group is wider than a cell of a logarithmic grid,
+so that none lies across a gap. Each group stands at its mean, so that the mean of the sample is
+kept.
 """
 
 from __future__ import annotations
@@ -44,7 +47,9 @@ def everything(x: Floats, most: int = 200_000) -> Groups:
 
 
 def _cuts(n: int, most: int) -> Ints:
-    """Where groups begin among ``n`` sorted values: sizes grow with the distance from the nearer end."""
+    """Where groups begin among ``n`` sorted values: sizes grow with the distance from the nearer
+    end.
+    """
     u = np.linspace(-1, 1, most, endpoint=False)
     logistic = 1 / (1 + np.exp(-np.log(n) * u))
     low, high = logistic[0], 1 - logistic[0]

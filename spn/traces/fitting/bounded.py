@@ -1,9 +1,12 @@
-"""Maximum likelihood for the families of the language whose support has an end to be estimated, and for the normal distribution cut at 0.
+"""Maximum likelihood for the families of the language whose support has an end to be estimated, and
+for the normal distribution cut at 0.
 
-Uniform: the least and the largest duration. Pareto: the least, then the mean of the logarithms. Triangular: given its ends the mode
-is one of the durations (Oliver, American Statistician 26 (1972) 35; Kotz and van Dorp, Beyond Beta (2004), section 1.4), the ends by
-simplex search. Beta: the likelihood of four parameters has no maximum, so its ends lie outside the durations by range / (n - 1), the
-mean gap of a uniform sample, and its two shapes are by Newton's method on the two means of logarithms.
+Uniform: the least and the largest duration. Pareto: the least, then the mean of the logarithms.
+Triangular: given its ends the mode is one of the durations (Oliver, American Statistician 26 (1972)
+35; Kotz and van Dorp, Beyond Beta (2004), section 1.4), the ends by simplex search. Beta: the
+likelihood of four parameters has no maximum, so its ends lie outside the durations by range / (n -
+1), the mean gap of a uniform sample, and its two shapes are by Newton's method on the two means of
+logarithms.
 """
 
 from __future__ import annotations
@@ -37,13 +40,17 @@ def pareto(x: Floats) -> Pareto:
 
 
 def normal(x: Floats) -> TruncatedNormal:
-    """Its two moments are sufficient: mean and deviation of the durations are those of the distribution after the cut."""
+    """Its two moments are sufficient: mean and deviation of the durations are those of the
+    distribution after the cut.
+    """
     _varying(x)
     return cut_normal(float(x.mean()), float(x.std()))
 
 
 def cut_normal(mean: float, sd: float) -> TruncatedNormal:
-    """The normal distribution whose mean and deviation after the cut at 0 are these (cv below 1, the exponential distribution's, its limit)."""
+    """The normal distribution whose mean and deviation after the cut at 0 are these (cv below 1,
+    the exponential distribution's, its limit).
+    """
     from scipy.optimize import brentq
 
     cv = sd / mean
@@ -83,8 +90,14 @@ def triangular(x: Floats, precision: float = 1e-7) -> Triangular:
     def loss(theta: Floats) -> float:
         return -_mode(groups, *ends(theta))[1]
 
-    with np.errstate(invalid="ignore"):  # where no ends are possible, in the comparisons of the search
-        found = minimize(loss, np.array([math.log(0.05)] * 2), method="Nelder-Mead", options={"xatol": 100 * precision, "fatol": precision})
+    # where no ends are possible, in the comparisons of the search
+    with np.errstate(invalid="ignore"):
+        found = minimize(
+            loss,
+            np.array([math.log(0.05)] * 2),
+            method="Nelder-Mead",
+            options={"xatol": 100 * precision, "fatol": precision},
+        )
     low, high = ends(found.x)
     return Triangular(low=low, mode=_mode(groups, low, high)[0], high=high)
 
@@ -93,7 +106,8 @@ def _mode(groups: Groups, low: float, high: float) -> tuple[float, float]:
     """The best mode among the values, and its log-likelihood."""
     x, w = groups.values, groups.weights
     count = np.cumsum(w)
-    with np.errstate(divide="ignore", invalid="ignore", over="ignore"):  # -inf at an end that is a value, and -inf less -inf
+    # -inf at an end that is a value, and -inf less -inf
+    with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
         left, right = np.log(x - low), np.log(high - x)
         falling = w * right
         down = falling[::-1].cumsum()[::-1] - falling
@@ -107,7 +121,9 @@ def beta(x: Floats) -> Beta:
     _varying(x)
     low, high = _outside(float(x.min()), float(x.max()), len(x))
     y = (x - low) / (high - low)
-    a, b = _beta_shapes(float(np.log(y).mean()), float(np.log1p(-y).mean()), float(y.mean()), float(y.var()))
+    a, b = _beta_shapes(
+        float(np.log(y).mean()), float(np.log1p(-y).mean()), float(y.mean()), float(y.var())
+    )
     return Beta(alpha=a, beta=b, low=low, high=high)
 
 
@@ -126,8 +142,12 @@ def _outside(least: float, most: float, n: int) -> tuple[float, float]:
     return max(0.0, least - gap), most + gap
 
 
-def _beta_shapes(log_mean: float, log_rest: float, mean: float, variance: float) -> tuple[float, float]:
-    """Newton's method for digamma(a) - digamma(a + b) = mean of ln y and its mirror image, from the moments."""
+def _beta_shapes(
+    log_mean: float, log_rest: float, mean: float, variance: float
+) -> tuple[float, float]:
+    """Newton's method for digamma(a) - digamma(a + b) = mean of ln y and its mirror image, from the
+    moments.
+    """
     from scipy.special import digamma, polygamma
 
     common = mean * (1 - mean) / variance - 1

@@ -1,8 +1,10 @@
-"""Distributions from durations of which some were cut short (censored to the right): all that is known of those is that they are longer.
+"""Distributions from durations of which some were cut short (censored to the right): all that is
+known of those is that they are longer.
 
-The likelihood is the product of densities of the complete durations and of survival probabilities of the others (Kalbfleisch and
-Prentice, The Statistical Analysis of Failure Time Data, 2nd ed. (2002), chapter 3). The exponential distribution has a closed form, complete
-durations over the total time; the others are by simplex search on the logarithms of their parameters.
+The likelihood is the product of densities of the complete durations and of survival probabilities
+of the others (Kalbfleisch and Prentice, The Statistical Analysis of Failure Time Data, 2nd ed.
+(2002), chapter 3). The exponential distribution has a closed form, complete durations over the
+total time; the others are by simplex search on the logarithms of their parameters.
 """
 
 from __future__ import annotations
@@ -29,7 +31,9 @@ STAGES = 100  # of an Erlang distribution
 
 def censored_likelihood(distribution: Distribution, x: Floats, cut: Flags) -> float:
     """The log-likelihood; ``cut`` (booleans) says which durations were cut short."""
-    return float(log_density(distribution, x[~cut]).sum() + log_survival(distribution, x[cut]).sum())
+    return float(
+        log_density(distribution, x[~cut]).sum() + log_survival(distribution, x[cut]).sum()
+    )
 
 
 def estimate_censored(family: str, x: Floats, cut: Flags) -> Distribution:
@@ -42,8 +46,12 @@ def estimate_censored(family: str, x: Floats, cut: Flags) -> Distribution:
         orders = {max(1, math.floor(shape)), math.ceil(shape)}
         if max(orders) > STAGES:
             raise Unfit(f"it would take {shape:.4g} stages")
-        distributions = [_erlang(k)(_searched(_erlang(k), x, cut, np.array([-math.log(rate)]))) for k in orders]
-        return max(distributions, key=lambda distribution: censored_likelihood(distribution, x, cut))
+        distributions = [
+            _erlang(k)(_searched(_erlang(k), x, cut, np.array([-math.log(rate)]))) for k in orders
+        ]
+        return max(
+            distributions, key=lambda distribution: censored_likelihood(distribution, x, cut)
+        )
     build, start = {
         "gamma": (_gamma, [0.0, -math.log(rate)]),
         "weibull": (_weibull, [0.0, -math.log(rate)]),
@@ -54,7 +62,9 @@ def estimate_censored(family: str, x: Floats, cut: Flags) -> Distribution:
 
 
 def kaplan_meier(x: Floats, cut: Flags) -> tuple[Floats, Floats]:
-    """Complete durations in order, and the product-limit estimate of P(X <= x) at each (Kaplan and Meier 1958)."""
+    """Complete durations in order, and the product-limit estimate of P(X <= x) at each (Kaplan and
+    Meier 1958).
+    """
     values, index = np.unique(x, return_inverse=True)
     ends = np.bincount(index, weights=~cut, minlength=len(values))
     total = np.bincount(index, minlength=len(values))
@@ -64,7 +74,9 @@ def kaplan_meier(x: Floats, cut: Flags) -> tuple[Floats, Floats]:
 
 
 def censored_distance(distribution: Distribution, x: Floats, cut: Flags) -> float:
-    """The largest difference between the product-limit estimate and the distribution at the complete durations, on either side of the jumps."""
+    """The largest difference between the product-limit estimate and the distribution at the
+    complete durations, on either side of the jumps.
+    """
     values, after = kaplan_meier(x, cut)
     fitted = evaluate_cdf(distribution, values)
     before = np.append(0.0, after[:-1])
@@ -82,7 +94,12 @@ def _searched(build: Build, x: Floats, cut: Flags, start: Floats) -> Floats:
         return value if math.isfinite(value) else math.inf
 
     with np.errstate(all="ignore"):  # parameters far off give densities of 0
-        found = minimize(loss, start, method="Nelder-Mead", options={"xatol": 1e-9, "fatol": 1e-9, "maxiter": 4000, "maxfev": 4000})
+        found = minimize(
+            loss,
+            start,
+            method="Nelder-Mead",
+            options={"xatol": 1e-9, "fatol": 1e-9, "maxiter": 4000, "maxfev": 4000},
+        )
     if not math.isfinite(found.fun):
         raise Unfit("its likelihood of these durations is 0")
     return np.asarray(found.x)

@@ -1,4 +1,6 @@
-"""The cross-validated log-likelihood: how well a family predicts durations that it was not fitted to."""
+"""The cross-validated log-likelihood: how well a family predicts durations that it was not fitted
+to.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +15,17 @@ FOLDS = 5
 MOST = 5000  # durations taken for it, drawn at random from more
 
 
-def cross_validated(estimate: Callable[[Floats], Distribution], x: Floats, rng: np.random.Generator, folds: int = FOLDS) -> float:
+def cross_validated(
+    estimate: Callable[[Floats], Distribution],
+    x: Floats,
+    rng: np.random.Generator,
+    folds: int = FOLDS,
+) -> float:
     """Mean log-density per duration, each under the distribution fitted to the other folds.
 
-    -inf where a duration lies outside the support of such a distribution; nan where a fold cannot be fitted. Of more than :data:`MOST` durations
-    so many, drawn without replacement. Source: Stone, J. Roy. Statist. Soc. B 36 (1974) 111; Smyth, Statistics and Computing 10 (2000) 63.
+    -inf where a duration lies outside the support of such a distribution; nan where a fold cannot
+    be fitted. Of more than :data:`MOST` durations so many, drawn without replacement. Source:
+    Stone, J. Roy. Statist. Soc. B 36 (1974) 111; Smyth, Statistics and Computing 10 (2000) 63.
     """
     order = rng.permutation(len(x))[:MOST]
     total, folds = 0.0, min(folds, len(order))

@@ -27,13 +27,18 @@ from spn.core.distributions.weibull import Weibull
 from spn.traces.fitting.arrays import Flags, Ints
 from spn.traces.fitting.errors import Unfit
 
-STEPS = 2.0**40  # of the fastest rate that a chain is followed through: beyond them powers of matrices have lost their digits
+# of the fastest rate that a chain is followed through: beyond them powers of matrices have lost
+# their digits
+STEPS = 2.0**40
 TERMS = 20  # of a series in numbers up to 1: the next is below 1e-18
-MIN_SURVIVAL = 1e-16  # where a survival function is one minus a distribution function, what is left of its digits
+# where a survival function is one minus a distribution function, what is left of its digits
+MIN_SURVIVAL = 1e-16
 
 
 def log_density(distribution: Distribution, x: Floats) -> Floats:
-    """ln f(x) for each x > 0, -inf outside the support; TypeError for a family without a density here."""
+    """ln f(x) for each x > 0, -inf outside the support; TypeError for a family without a density
+    here.
+    """
     match distribution:
         case Exponential(rate=rate):
             return np.asarray(math.log(rate) - rate * x)
@@ -43,18 +48,29 @@ def log_density(distribution: Distribution, x: Floats) -> Floats:
             return _gamma(float(k), 1 / rate, x)
         case Lognormal(mu=mu, sigma=sigma):
             log = np.log(x)
-            return np.asarray(-log - math.log(sigma) - math.log(2 * math.pi) / 2 - ((log - mu) / sigma) ** 2 / 2)
+            return np.asarray(
+                -log - math.log(sigma) - math.log(2 * math.pi) / 2 - ((log - mu) / sigma) ** 2 / 2
+            )
         case Weibull(shape=shape, scale=scale):
             log = np.log(x / scale)
             return np.asarray(math.log(shape / scale) + (shape - 1) * log - np.exp(shape * log))
         case HyperExponential(probs=probs, rates=rates):
-            return np.asarray(np.logaddexp.reduce([math.log(p * r) - r * x for p, r in zip(probs, rates, strict=True) if p > 0], axis=0))
+            return np.asarray(
+                np.logaddexp.reduce(
+                    [math.log(p * r) - r * x for p, r in zip(probs, rates, strict=True) if p > 0],
+                    axis=0,
+                )
+            )
         case Shifted(distribution=tail, by=by):
             return _inside(x > float(by), x - float(by), lambda y: log_density(tail, y))
         case Scaled(distribution=other, by=by):
             return log_density(other, x / float(by)) - math.log(float(by))
         case Mixture(parts=parts):
-            return np.asarray(np.logaddexp.reduce([math.log(p) + log_density(part, x) for p, part in parts], axis=0))
+            return np.asarray(
+                np.logaddexp.reduce(
+                    [math.log(p) + log_density(part, x) for p, part in parts], axis=0
+                )
+            )
         case Markovian() | HypoExponential():
             return _chain(distribution.phase_type(), x, density=True)
     return _of_an_interval(distribution, x)
@@ -66,25 +82,45 @@ def _of_an_interval(distribution: Distribution, x: Floats) -> Floats:
             return np.where((x >= low) & (x <= high), -math.log(high - low), -np.inf)
         case Triangular(low=low, mode=mode, high=high):
             with np.errstate(divide="ignore", invalid="ignore"):
-                height = np.where(x < mode, (x - low) / (mode - low), (high - x) / (high - mode) if high > mode else 1.0)
+                height = np.where(
+                    x < mode,
+                    (x - low) / (mode - low),
+                    (high - x) / (high - mode) if high > mode else 1.0,
+                )
                 inside = (x >= low) & (x <= high)
-                return np.where(inside, math.log(2 / (high - low)) + np.log(np.where(inside, height, 1.0)), -np.inf)
+                return np.where(
+                    inside,
+                    math.log(2 / (high - low)) + np.log(np.where(inside, height, 1.0)),
+                    -np.inf,
+                )
         case Beta(alpha=alpha, beta=beta, low=low, high=high):
             width = high - low
-            constant = math.lgamma(alpha + beta) - math.lgamma(alpha) - math.lgamma(beta) - math.log(width)
+            constant = (
+                math.lgamma(alpha + beta) - math.lgamma(alpha) - math.lgamma(beta) - math.log(width)
+            )
             inside = (x > low) & (x < high)
             y = np.where(inside, (x - low) / width, 0.5)
-            return np.where(inside, constant + (alpha - 1) * np.log(y) + (beta - 1) * np.log1p(-y), -np.inf)
+            return np.where(
+                inside, constant + (alpha - 1) * np.log(y) + (beta - 1) * np.log1p(-y), -np.inf
+            )
         case Pareto(alpha=alpha, scale=scale):
-            return np.where(x >= scale, math.log(alpha / scale) - (alpha + 1) * np.log(np.maximum(x, scale) / scale), -np.inf)
+            return np.where(
+                x >= scale,
+                math.log(alpha / scale) - (alpha + 1) * np.log(np.maximum(x, scale) / scale),
+                -np.inf,
+            )
         case TruncatedNormal(mu=mu, sigma=sigma):
             share = math.erfc(-mu / sigma / math.sqrt(2)) / 2
-            return np.asarray(-(((x - mu) / sigma) ** 2) / 2 - math.log(sigma * share * math.sqrt(2 * math.pi)))
+            return np.asarray(
+                -(((x - mu) / sigma) ** 2) / 2 - math.log(sigma * share * math.sqrt(2 * math.pi))
+            )
     raise TypeError(f"no density of {distribution.family}")
 
 
 def log_survival(distribution: Distribution, x: Floats) -> Floats:
-    """ln P(X > x) for each x > 0, with the digits of the tail where the family has a formula; else not below ln 1e-16."""
+    """ln P(X > x) for each x > 0, with the digits of the tail where the family has a formula; else
+    not below ln 1e-16.
+    """
     match distribution:
         case Exponential(rate=rate):
             return np.asarray(-rate * x)
@@ -97,17 +133,30 @@ def log_survival(distribution: Distribution, x: Floats) -> Floats:
         case Gamma() | Erlang():
             from scipy.special import gammaincc
 
-            shape, scale = (distribution.shape, distribution.scale) if isinstance(distribution, Gamma) else (float(distribution.k), 1 / distribution.rate)
+            shape, scale = (
+                (distribution.shape, distribution.scale)
+                if isinstance(distribution, Gamma)
+                else (float(distribution.k), 1 / distribution.rate)
+            )
             return np.log(np.maximum(gammaincc(shape, x / scale), np.finfo(float).tiny))
         case HyperExponential(probs=probs, rates=rates):
-            return np.asarray(np.logaddexp.reduce([math.log(p) - r * x for p, r in zip(probs, rates, strict=True) if p > 0], axis=0))
+            return np.asarray(
+                np.logaddexp.reduce(
+                    [math.log(p) - r * x for p, r in zip(probs, rates, strict=True) if p > 0],
+                    axis=0,
+                )
+            )
         case Pareto(alpha=alpha, scale=scale):
             return np.asarray(-alpha * np.log(np.maximum(x, scale) / scale))
         case Shifted(distribution=tail, by=by):
             y = np.maximum(x - float(by), np.finfo(float).tiny)
             return np.where(x > float(by), log_survival(tail, y), 0.0)
         case Mixture(parts=parts):
-            return np.asarray(np.logaddexp.reduce([math.log(p) + log_survival(part, x) for p, part in parts], axis=0))
+            return np.asarray(
+                np.logaddexp.reduce(
+                    [math.log(p) + log_survival(part, x) for p, part in parts], axis=0
+                )
+            )
         case Markovian() | HypoExponential():
             return _chain(distribution.phase_type(), x, density=False)
     return np.log(np.maximum(1 - distribution.cdf(x), MIN_SURVIVAL))
@@ -120,17 +169,21 @@ def _inside(inside: Flags, y: Floats, f: Callable[[Floats], Floats]) -> Floats:
 
 
 def _gamma(shape: float, scale: float, x: Floats) -> Floats:
-    """In terms of x over the mean, so that large shapes lose no digits to large terms of either sign."""
+    """In terms of x over the mean, so that large shapes lose no digits to large terms of either
+    sign.
+    """
     y = x / (shape * scale)
     constant = shape * math.log(shape) - shape - math.lgamma(shape)
     return np.asarray(constant - math.log(shape * scale) - np.log(y) - shape * (y - 1 - np.log(y)))
 
 
 def _chain(chain: PhaseType, x: Floats, *, density: bool) -> Floats:
-    """By steps of one mean time of the fastest rate: the phases after whole steps, taken by binary powers of the matrix of one step, then
-    the series of uniformisation (Jensen 1953) for the rest of the last one.
+    """By steps of one mean time of the fastest rate: the phases after whole steps, taken by binary
+    powers of the matrix of one step, then the series of uniformisation (Jensen 1953) for the rest
+    of the last one.
 
-    All terms are positive, so that no digits cancel. Unfit where a duration takes more than :data:`STEPS` steps.
+    All terms are positive, so that no digits cancel. Unfit where a duration takes more than
+    :data:`STEPS` steps.
     """
     generator = np.array(chain.generator)
     fastest = float(-generator.diagonal().min())
@@ -168,8 +221,12 @@ def _after(start: Floats, jump: Floats, steps: Ints) -> Floats:
 
 
 def evaluate_cdf(distribution: Distribution, x: Floats, survival: Floats | None = None) -> Floats:
-    """P(X <= x) for each x > 0: the distribution's own, but for chains of phases, whose matrix exponential at every point takes long, from the
-    logarithms of ``survival`` at these points, where they are known."""
+    """P(X <= x) for each x > 0: the distribution's own, but for chains of phases, whose matrix
+    exponential at every point takes long, from the logarithms of ``survival`` at these points,
+    where they are known.
+    """
     if isinstance(distribution, Markovian | HypoExponential):
-        return np.asarray(-np.expm1(log_survival(distribution, x) if survival is None else survival))
+        return np.asarray(
+            -np.expm1(log_survival(distribution, x) if survival is None else survival)
+        )
     return distribution.cdf(x)

@@ -1,5 +1,7 @@
-"""Expectation-maximisation made faster: squared extrapolation (Varadhan and Roland, Scand. J. Statist. 35 (2008) 335,
-doi:10.1111/j.1467-9469.2007.00585.x), which falls back to the plain step wherever it does not raise the likelihood."""
+"""Expectation-maximisation made faster: squared extrapolation (Varadhan and Roland, Scand. J.
+Statist. 35 (2008) 335, doi:10.1111/j.1467-9469.2007.00585.x), which falls back to the plain step
+wherever it does not raise the likelihood.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,8 @@ from spn.core.distributions.base import Floats
 CYCLES = 300
 FARTHEST_LEAP = 3.0  # of a logarithm in one extrapolation
 TOLERANCE = 1e-10  # relative gain of the log-likelihood
-REFIT_TOLERANCE = 1e-5  # of durations drawn again: far below what the parameters differ by from sample to sample
+# of durations drawn again: far below what the parameters differ by from sample to sample
+REFIT_TOLERANCE = 1e-5
 
 Step = Callable[[Floats], tuple[Floats, float]]
 
@@ -21,7 +24,8 @@ Step = Callable[[Floats], tuple[Floats, float]]
 def ascend(step: Step, theta: Floats, cycles: int = CYCLES, tolerance: float = TOLERANCE) -> Floats:
     """The parameters (real numbers without bounds) at which steps no longer raise the likelihood.
 
-    ``step`` gives the parameters after one step and the log-likelihood of those that went in (-inf where they mean nothing).
+    ``step`` gives the parameters after one step and the log-likelihood of those that went in (-inf
+    where they mean nothing).
     """
     best = -math.inf
     for _ in range(cycles):

@@ -1,7 +1,8 @@
 """Maximum-likelihood estimates, one function a family: positive durations in, a distribution out.
 
-Sources: gamma by Newton's method on the digamma equation (Minka 2002); Weibull by the profile equation of its shape, which is monotone;
-hyperexponential by expectation-maximisation with squared extrapolation (Varadhan and Roland 2008, doi:10.1111/j.1467-9469.2007.00585.x).
+Sources: gamma by Newton's method on the digamma equation (Minka 2002); Weibull by the profile
+equation of its shape, which is monotone; hyperexponential by expectation-maximisation with squared
+extrapolation (Varadhan and Roland 2008, doi:10.1111/j.1467-9469.2007.00585.x).
 """
 
 from __future__ import annotations
@@ -69,19 +70,25 @@ def weibull(x: Floats, weights: Floats | None = None) -> Weibull:
     spread = math.sqrt(float(np.average((relative - centre) ** 2, weights=weights)))
     if spread < 1e-7:  # its moments would hold no digit
         raise Unfit("all durations are equal, to rounding")
-    shape = _increasing_root(lambda c: _weibull_equation(c, relative, centre, weights), start=1.28 / spread)
+    shape = _increasing_root(
+        lambda c: _weibull_equation(c, relative, centre, weights), start=1.28 / spread
+    )
     power = float(np.average(_power(shape, relative), weights=weights))
     return Weibull(shape=shape, scale=math.exp(top + math.log(power) / shape))
 
 
 def hyperexponential(x: Floats) -> HyperExponential:
-    """Two branches, by expectation-maximisation from the distribution of equal moments; only for durations that vary more than an exponential."""
+    """Two branches, by expectation-maximisation from the distribution of equal moments; only for
+    durations that vary more than an exponential.
+    """
     mean, cv = float(x.mean()), float(x.std() / x.mean())
     if cv <= 1:
         raise Unfit(f"the durations vary less than an exponential (cv {cv:.4g})")
     start = balanced(1.0, max(cv, 1.05))
     theta = np.array([start.probs[0], *np.log(start.rates)])
-    theta = _accelerated(lambda t: _em_step(t, x / mean), theta, lambda t: _mixture_likelihood(t, x / mean))
+    theta = _accelerated(
+        lambda t: _em_step(t, x / mean), theta, lambda t: _mixture_likelihood(t, x / mean)
+    )
     p, fast, slow = float(theta[0]), math.exp(theta[1]), math.exp(theta[2])
     return HyperExponential(probs=(p, 1 - p), rates=(fast / mean, slow / mean))
 
@@ -93,10 +100,13 @@ def deterministic(x: Floats) -> Deterministic:
 
 def empirical(x: Floats) -> Empirical:
     values, counts = np.unique(x, return_counts=True)
-    return Empirical(values=tuple(exact(v) for v in values.tolist()), weights=tuple(map(float, counts)))
+    return Empirical(
+        values=tuple(exact(v) for v in values.tolist()), weights=tuple(map(float, counts))
+    )
 
 
-ESTIMATORS: dict[str, tuple[Callable[[Floats], Distribution], int]] = {  # with the number of parameters
+# with the number of parameters
+ESTIMATORS: dict[str, tuple[Callable[[Floats], Distribution], int]] = {
     "exp": (exponential, 1),
     "erlang": (erlang, 2),
     "gamma": (gamma, 2),
@@ -104,13 +114,21 @@ ESTIMATORS: dict[str, tuple[Callable[[Floats], Distribution], int]] = {  # with 
     "weibull": (weibull, 2),
     "hyperexp": (hyperexponential, 3),
 }
-DISCRETE: dict[str, Callable[[Floats], Distribution]] = {"det": deterministic, "empirical": empirical}
+DISCRETE: dict[str, Callable[[Floats], Distribution]] = {
+    "det": deterministic,
+    "empirical": empirical,
+}
 
 
 def _log_gap(x: Floats, mean: float, weights: Floats | None = None) -> float:
     """ln(mean) - mean of ln, without cancellation where the durations are nearly equal."""
     y = x / mean
-    return -float(np.average(np.where(y > 0.5, np.log1p(np.maximum((x - mean) / mean, -0.5)), np.log(y)), weights=weights))
+    return -float(
+        np.average(
+            np.where(y > 0.5, np.log1p(np.maximum((x - mean) / mean, -0.5)), np.log(y)),
+            weights=weights,
+        )
+    )
 
 
 def _gamma_shape(gap: float) -> float:
@@ -128,8 +146,12 @@ def _gamma_shape(gap: float) -> float:
     return k
 
 
-def _weibull_equation(shape: float, log: Floats, mean: float, weights: Floats | None) -> tuple[float, float]:
-    """The profile equation of the shape and its derivative; ``log`` holds the logarithms over the largest, ``mean`` their mean."""
+def _weibull_equation(
+    shape: float, log: Floats, mean: float, weights: Floats | None
+) -> tuple[float, float]:
+    """The profile equation of the shape and its derivative; ``log`` holds the logarithms over the
+    largest, ``mean`` their mean.
+    """
     power = _power(shape, log) if weights is None else weights * _power(shape, log)
     total, moment = float(power.sum()), float(power @ log)
     first = moment / total
@@ -138,12 +160,16 @@ def _weibull_equation(shape: float, log: Floats, mean: float, weights: Floats | 
 
 
 def _power(shape: float, log: Floats) -> Floats:
-    """exp(shape * log) for logarithms of at most 0, without the numbers near 0 that processors take long for."""
+    """exp(shape * log) for logarithms of at most 0, without the numbers near 0 that processors take
+    long for.
+    """
     return np.exp(np.maximum(shape * log, -700.0))
 
 
 def _increasing_root(f: Callable[[float], tuple[float, float]], start: float) -> float:
-    """The positive root of an increasing function given with its derivative: Newton's method kept inside a bracket."""
+    """The positive root of an increasing function given with its derivative: Newton's method kept
+    inside a bracket.
+    """
     low, high, x = 0.0, math.inf, start
     for _ in range(200):
         value, slope = f(x)
@@ -165,7 +191,8 @@ def _em_step(theta: Floats, x: Floats) -> Floats:
     share = first / np.maximum(first + second, 1e-300)
     counts = np.array([share.sum(), len(x) - share.sum()])
     work = np.array([share @ x, x.sum() - share @ x])
-    with np.errstate(all="ignore"):  # a branch that died out gives a rate that is not finite, and no likelihood
+    # a branch that died out gives a rate that is not finite, and no likelihood
+    with np.errstate(all="ignore"):
         return np.array([counts[0] / len(x), *np.log(counts / work)])
 
 
@@ -177,8 +204,12 @@ def _mixture_likelihood(theta: Floats, x: Floats) -> float:
     return float(np.log(np.maximum(density, 1e-300)).sum())
 
 
-def _accelerated(step: Callable[[Floats], Floats], theta: Floats, gain: Callable[[Floats], float]) -> Floats:
-    """Squared extrapolation of a fixed-point iteration, taken back to the plain step wherever it does not raise ``gain``."""
+def _accelerated(
+    step: Callable[[Floats], Floats], theta: Floats, gain: Callable[[Floats], float]
+) -> Floats:
+    """Squared extrapolation of a fixed-point iteration, taken back to the plain step wherever it
+    does not raise ``gain``.
+    """
     best = gain(theta)
     for _ in range(EM_CYCLES):
         once = step(theta)

@@ -1,8 +1,10 @@
-"""The families that are fitted by maximum likelihood: how each is estimated, estimated again near a known distribution, and how much it adapts.
+"""The families that are fitted by maximum likelihood: how each is estimated, estimated again near a
+known distribution, and how much it adapts.
 
-The number of parameters is that of the criteria. An end of the support that is estimated counts as two: fitted to noise, it raises twice
-the log-likelihood by a chi-squared variable of two degrees of freedom, not one (R. V. Hogg, On the distribution of the likelihood ratio,
-Ann. Math. Statist. 27 (1956) 529). A number of stages counts as one.
+The number of parameters is that of the criteria. An end of the support that is estimated counts as
+two: fitted to noise, it raises twice the log-likelihood by a chi-squared variable of two degrees of
+freedom, not one (R. V. Hogg, On the distribution of the likelihood ratio, Ann. Math. Statist. 27
+(1956) 529). A number of stages counts as one.
 """
 
 from __future__ import annotations
@@ -15,13 +17,17 @@ from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting import acyclic_phase_type, bounded, estimate, hyper_erlang, mixtures, shift
 
 END = 2  # parameters that an end of the support counts as
-REFIT_PRECISION = 1e-3  # of the log-likelihood of durations drawn again, which differs by whole units from sample to sample
+# of the log-likelihood of durations drawn again, which differs by whole units from sample to sample
+REFIT_PRECISION = 1e-3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimator:
-    """``estimate``: the distribution for these durations (the criterion chooses orders); ``refit``: again for others, from a distribution of the same
-    structure, which keeps its orders; ``parameters``: of a distribution of the family; ``least``: durations below which `auto` does not try it."""
+    """``estimate``: the distribution for these durations (the criterion chooses orders); ``refit``:
+    again for others, from a distribution of the same structure, which keeps its orders;
+    ``parameters``: of a distribution of the family; ``least``: durations below which `auto` does
+    not try it.
+    """
 
     name: str
     estimate: Callable[[Floats, str], Distribution]
@@ -30,7 +36,9 @@ class Estimator:
     least: int = 0
 
 
-def _plain(name: str, estimate: Callable[[Floats], Distribution], parameters: int, least: int = 0) -> Estimator:
+def _plain(
+    name: str, estimate: Callable[[Floats], Distribution], parameters: int, least: int = 0
+) -> Estimator:
     return Estimator(
         name=name,
         estimate=lambda x, criterion: estimate(x),
@@ -40,7 +48,9 @@ def _plain(name: str, estimate: Callable[[Floats], Distribution], parameters: in
     )
 
 
-def _mixed(refit: Callable[[Mixture, Floats], Distribution]) -> Callable[[Distribution, Floats], Distribution]:
+def _mixed(
+    refit: Callable[[Mixture, Floats], Distribution],
+) -> Callable[[Distribution, Floats], Distribution]:
     def again(distribution: Distribution, x: Floats) -> Distribution:
         assert isinstance(distribution, Mixture)
         return refit(distribution, x)
@@ -54,14 +64,23 @@ def _branches(distribution: Distribution) -> int:
 
 
 def _chain(name: str, fitted: Callable[[Floats, str], Distribution], least: int) -> Estimator:
-    return Estimator(name=name, estimate=fitted, refit=acyclic_phase_type.refit, parameters=acyclic_phase_type.parameters, least=least)
+    return Estimator(
+        name=name,
+        estimate=fitted,
+        refit=acyclic_phase_type.refit,
+        parameters=acyclic_phase_type.parameters,
+        least=least,
+    )
 
 
 _SIMPLE = [_plain(name, f, parameters) for name, (f, parameters) in estimate.ESTIMATORS.items()]
 _BOUNDED = [
     _plain("normal", bounded.normal, 2),
     _plain("uniform", bounded.uniform, 2 * END),
-    replace(_plain("triangular", bounded.triangular, 1 + 2 * END, 10), refit=lambda distribution, x: bounded.triangular(x, REFIT_PRECISION)),
+    replace(
+        _plain("triangular", bounded.triangular, 1 + 2 * END, 10),
+        refit=lambda distribution, x: bounded.triangular(x, REFIT_PRECISION),
+    ),
     _plain("beta", bounded.beta, 2 + 2 * END, 10),
     _plain("pareto", bounded.pareto, 1 + END, 30),
 ]
@@ -74,9 +93,22 @@ _FLOORS = [
 _COMPOSED = [
     _chain("hypoexp", acyclic_phase_type.hypoexponential, 30),
     _chain("coxian", acyclic_phase_type.coxian, 30),
-    Estimator(name="hyper_erlang", estimate=hyper_erlang.hyper_erlang, refit=_mixed(hyper_erlang.refit), parameters=_branches, least=50),
-    Estimator(name="mix_lognormal", estimate=mixtures.mixed_lognormal, refit=_mixed(mixtures.refit), parameters=_branches, least=50),
+    Estimator(
+        name="hyper_erlang",
+        estimate=hyper_erlang.hyper_erlang,
+        refit=_mixed(hyper_erlang.refit),
+        parameters=_branches,
+        least=50,
+    ),
+    Estimator(
+        name="mix_lognormal",
+        estimate=mixtures.mixed_lognormal,
+        refit=_mixed(mixtures.refit),
+        parameters=_branches,
+        least=50,
+    ),
 ]
 ESTIMATED: dict[str, Estimator] = {e.name: e for e in (*_SIMPLE, *_BOUNDED, *_FLOORS, *_COMPOSED)}
 AUTO = tuple(ESTIMATED)  # what `auto` tries
-ESTIMATED["ph"] = _chain("ph", acyclic_phase_type.phase_type, 30)  # asked for alone: the distribution of coxian, written otherwise
+# asked for alone: the distribution of coxian, written otherwise
+ESTIMATED["ph"] = _chain("ph", acyclic_phase_type.phase_type, 30)

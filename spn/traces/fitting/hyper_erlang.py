@@ -1,10 +1,12 @@
-"""Hyper-Erlang distributions, mixtures of Erlang distributions, by maximum likelihood: the EM algorithm over the partitions of the number of stages.
+"""Hyper-Erlang distributions, mixtures of Erlang distributions, by maximum likelihood: the EM
+algorithm over the partitions of the number of stages.
 
-A. Thuemmler, P. Buchholz, M. Telek, A novel approach for phase-type fitting with the EM algorithm, IEEE Trans. Dependable Secure Comput. 3
-(2006) 245, doi:10.1109/TDSC.2006.27 (G-FIT): the orders of the branches are a partition of the stages, each partition has an EM of its
-own whose steps are closed forms, and the best wins. Here all partitions up to :data:`STAGES` stages in at most :data:`BRANCHES` branches go
-through a few steps at once, on grouped durations; the best of each number of branches go on to convergence, and the best by the criterion
-is polished on all durations.
+A. Thuemmler, P. Buchholz, M. Telek, A novel approach for phase-type fitting with the EM algorithm,
+IEEE Trans. Dependable Secure Comput. 3 (2006) 245, doi:10.1109/TDSC.2006.27 (G-FIT): the orders of
+the branches are a partition of the stages, each partition has an EM of its own whose steps are
+closed forms, and the best wins. Here all partitions up to :data:`STAGES` stages in at most
+:data:`BRANCHES` branches go through a few steps at once, on grouped durations; the best of each
+number of branches go on to convergence, and the best by the criterion is polished on all durations.
 """
 
 from __future__ import annotations
@@ -23,14 +25,19 @@ from spn.traces.fitting.errors import Unfit
 
 STAGES = 20  # in all branches together: the phases that exact solvers get
 BRANCHES = 3
-COARSE, FINE, REFIT = 120, 2000, 250  # groups of the first and of the second pass, and of durations drawn again
+# groups of the first and of the second pass, and of durations drawn again
+COARSE, FINE, REFIT = 120, 2000, 250
 FIRST_STEPS = 25
 FINALISTS = 3  # of each number of branches
 POLISH = 6  # steps on all durations, each with its extrapolation
 
 
-def hyper_erlang(x: Floats, criterion: str = "aicc", stages: int = STAGES, branches: int = BRANCHES) -> Distribution:
-    """The best mixture of at least two Erlang distributions by aicc or bic; Unfit where the durations vary less than ``stages`` stages do."""
+def hyper_erlang(
+    x: Floats, criterion: str = "aicc", stages: int = STAGES, branches: int = BRANCHES
+) -> Distribution:
+    """The best mixture of at least two Erlang distributions by aicc or bic; Unfit where the
+    durations vary less than ``stages`` stages do.
+    """
     mean, cv = float(x.mean()), float(x.std() / x.mean())
     if cv == 0 or 1 / cv**2 > stages:
         raise Unfit(f"it would take more than {stages} stages (cv {cv:.4g})")
@@ -47,9 +54,15 @@ def refit(distribution: Mixture, x: Floats) -> Distribution:
     """The same orders fitted to other durations, from the parameters of ``distribution``."""
     mean = float(x.mean())
     orders = tuple(part.k for _, part in distribution.parts if isinstance(part, Erlang))
-    rates = np.array([part.rate * mean for _, part in distribution.parts if isinstance(part, Erlang)])
+    rates = np.array(
+        [part.rate * mean for _, part in distribution.parts if isinstance(part, Erlang)]
+    )
     start = np.concatenate((np.log([p for p, _ in distribution.parts]), np.log(rates)))
-    return _distribution(orders, _ascended(_scaled(grouped(x, REFIT), mean), orders, start, 40, REFIT_TOLERANCE)[0], mean)
+    return _distribution(
+        orders,
+        _ascended(_scaled(grouped(x, REFIT), mean), orders, start, 40, REFIT_TOLERANCE)[0],
+        mean,
+    )
 
 
 def parameters(branches: int) -> int:
@@ -60,10 +73,16 @@ def parameters(branches: int) -> int:
 def penalty(branches: int, n: int, criterion: str) -> float:
     """What the criterion takes off the log-likelihood."""
     k = parameters(branches)
-    return k * math.log(n) / 2 if criterion == "bic" else k + (k * (k + 1) / (n - k - 1) if n > k + 1 else math.inf)
+    return (
+        k * math.log(n) / 2
+        if criterion == "bic"
+        else k + (k * (k + 1) / (n - k - 1) if n > k + 1 else math.inf)
+    )
 
 
-def _finalists(x: Floats, mean: float, stages: int, branches: int) -> list[tuple[tuple[int, ...], Floats]]:
+def _finalists(
+    x: Floats, mean: float, stages: int, branches: int
+) -> list[tuple[tuple[int, ...], Floats]]:
     coarse = _scaled(grouped(x, COARSE), mean)
     chosen: list[tuple[tuple[int, ...], Floats]] = []
     for m in range(2, branches + 1):
@@ -77,23 +96,36 @@ def _finalists(x: Floats, mean: float, stages: int, branches: int) -> list[tuple
 
 
 def _rungs(stages: int) -> Floats:
-    """Orders that are tried where three branches make many: each about a third above the one before."""
+    """Orders that are tried where three branches make many: each about a third above the one
+    before.
+    """
     return np.array([k for k in (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 48, 64, 85) if k <= stages])
 
 
 def _together(groups: Groups, orders: Floats) -> tuple[Floats, Floats, Floats]:
-    """A few plain steps of all partitions at once (P, branches); each branch begins at its share of the sorted durations."""
+    """A few plain steps of all partitions at once (P, branches); each branch begins at its share of
+    the sorted durations.
+    """
     from scipy.special import gammaln
 
     x, w = groups.values, groups.weights / groups.n
     share = np.minimum((np.cumsum(w) - w / 2) * orders.shape[1], orders.shape[1] - 1e-9).astype(int)
-    means = np.array([np.average(x[share == j], weights=w[share == j]) if np.any(share == j) else 1.0 for j in range(orders.shape[1])])
+    means = np.array(
+        [
+            np.average(x[share == j], weights=w[share == j]) if np.any(share == j) else 1.0
+            for j in range(orders.shape[1])
+        ]
+    )
     log_p = np.full(orders.shape, -math.log(orders.shape[1]))
     rates = orders / means
     log_x, constant = np.log(x), gammaln(orders)
     score = np.full(len(orders), -np.inf)
     for _ in range(FIRST_STEPS):
-        log_f = (log_p + orders * np.log(rates) - constant)[..., None] + (orders - 1)[..., None] * log_x - rates[..., None] * x
+        log_f = (
+            (log_p + orders * np.log(rates) - constant)[..., None]
+            + (orders - 1)[..., None] * log_x
+            - rates[..., None] * x
+        )
         top = log_f.max(axis=1, keepdims=True)
         f = np.exp(log_f - top)
         total = f.sum(axis=1)
@@ -105,7 +137,11 @@ def _together(groups: Groups, orders: Floats) -> tuple[Floats, Floats, Floats]:
 
 
 def _ascended(
-    groups: Groups, orders: tuple[int, ...], theta: Floats, cycles: int = 200, tolerance: float = TOLERANCE
+    groups: Groups,
+    orders: tuple[int, ...],
+    theta: Floats,
+    cycles: int = 200,
+    tolerance: float = TOLERANCE,
 ) -> tuple[Floats, float]:
     k = np.array(orders, dtype=float)[:, None]
     log_x, m = np.log(groups.values), len(orders)
@@ -121,8 +157,11 @@ def _ascended(
         total = f.sum(axis=0)
         f *= w / total
         counts, work = f.sum(axis=1), f @ x
-        with np.errstate(all="ignore"):  # a branch that died out gives logarithms that are not finite, where the ascent stops
-            return np.concatenate((np.log(counts / counts.sum()), np.log(k[:, 0] * counts / work))), float((top + np.log(total)) @ w)
+        # a branch that died out gives logarithms that are not finite, where the ascent stops
+        with np.errstate(all="ignore"):
+            return np.concatenate(
+                (np.log(counts / counts.sum()), np.log(k[:, 0] * counts / work))
+            ), float((top + np.log(total)) @ w)
 
     theta = ascend(step, theta, cycles, tolerance)
     return theta, step(theta)[1]
@@ -131,8 +170,13 @@ def _ascended(
 def _distribution(orders: tuple[int, ...], theta: Floats, mean: float) -> Distribution:
     m = len(orders)
     probs = np.exp(theta[:m] - np.logaddexp.reduce(theta[:m]))
-    branches = sorted(zip(orders, np.exp(theta[m:]).tolist(), probs.tolist(), strict=True), key=lambda b: b[0] / b[1])
-    return Mixture(parts=tuple((p, Erlang(k=k, rate=rate / mean)) for k, rate, p in branches if p > 0))
+    branches = sorted(
+        zip(orders, np.exp(theta[m:]).tolist(), probs.tolist(), strict=True),
+        key=lambda b: b[0] / b[1],
+    )
+    return Mixture(
+        parts=tuple((p, Erlang(k=k, rate=rate / mean)) for k, rate, p in branches if p > 0)
+    )
 
 
 def _scaled(groups: Groups, mean: float) -> Groups:

@@ -1,4 +1,6 @@
-"""Links from pairs of bytes and seconds: capacity and latency by a regression that outliers do not move."""
+"""Links from pairs of bytes and seconds: capacity and latency by a regression that outliers do not
+move.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +26,12 @@ Interval = tuple[float, float]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkFit:
-    """``capacity`` in bytes/s and ``latency`` in seconds (None where the sizes are too alike to tell it), with their intervals at
-    :data:`LEVEL` (None where nothing tells them: of a value that was given, of fewer than six pairs of one size). ``n`` pairs;
-    ``outliers``: pairs more than five robust deviations off. ``sizes``: the least and the largest message. ``given`` names the one of the
-    two that was known beforehand, "" for neither. ``note`` says what the pairs cannot tell."""
+    """``capacity`` in bytes/s and ``latency`` in seconds (None where the sizes are too alike to
+    tell it), with their intervals at :data:`LEVEL` (None where nothing tells them: of a value that
+    was given, of fewer than six pairs of one size). ``n`` pairs; ``outliers``: pairs more than five
+    robust deviations off. ``sizes``: the least and the largest message. ``given`` names the one of
+    the two that was known beforehand, "" for neither. ``note`` says what the pairs cannot tell.
+    """
 
     capacity: float
     latency: float | None
@@ -41,23 +45,35 @@ class LinkFit:
 
 
 def fit_link(
-    sizes: Sequence[float] | Floats, seconds: Sequence[float] | Floats, *, capacity: float | None = None, latency: float | None = None
+    sizes: Sequence[float] | Floats,
+    seconds: Sequence[float] | Floats,
+    *,
+    capacity: float | None = None,
+    latency: float | None = None,
 ) -> LinkFit:
-    """seconds = latency + bytes / capacity, by iteratively reweighted least squares with Huber's weights of the relative residuals.
+    """seconds = latency + bytes / capacity, by iteratively reweighted least squares with Huber's
+    weights of the relative residuals.
 
-    Intervals are those of the M-estimator's asymptotic covariance. With a known ``capacity`` (bytes/s) the latency is the median of what
-    is left of the times, with a known ``latency`` (seconds) the capacity is the median rate of what is left; their intervals are those
-    of the order statistics. Sizes within a tenth of each other cannot tell latency from capacity, where neither is known: latency is then
-    refused (None), and the capacity is the median of bytes over seconds, which is the least that it can be. A
-    latency that comes out negative is taken as 0.
+    Intervals are those of the M-estimator's asymptotic covariance. With a known ``capacity``
+    (bytes/s) the latency is the median of what is left of the times, with a known ``latency``
+    (seconds) the capacity is the median rate of what is left; their intervals are those of the
+    order statistics. Sizes within a tenth of each other cannot tell latency from capacity, where
+    neither is known: latency is then refused (None), and the capacity is the median of bytes over
+    seconds, which is the least that it can be. A latency that comes out negative is taken as 0.
     Source: Huber and Ronchetti, Robust Statistics (2009), chapter 7 (the covariance: section 7.6).
 
-    DataError E0810 without pairs; E0813 for values that are not positive, times that do not grow with sizes, and known
-    values that the times contradict (shorter than the latency), or both known.
+    DataError E0810 without pairs; E0813 for values that are not positive, times that do not grow
+    with sizes, and known values that the times contradict (shorter than the latency), or both
+    known.
     """
     x, y = _pairs(sizes, seconds)
     if capacity is not None and latency is not None:
-        raise make_error(DataError, "E0813", "capacity and latency are both given, so that nothing is to be fitted", help="give one of them")
+        raise make_error(
+            DataError,
+            "E0813",
+            "capacity and latency are both given, so that nothing is to be fitted",
+            help="give one of them",
+        )
     if capacity is not None:
         return _with_capacity(x, y, capacity)
     if latency is not None:
@@ -67,10 +83,16 @@ def fit_link(
     return _line_fit(x, y)
 
 
-def _pairs(sizes: Sequence[float] | Floats, seconds: Sequence[float] | Floats) -> tuple[Floats, Floats]:
+def _pairs(
+    sizes: Sequence[float] | Floats, seconds: Sequence[float] | Floats
+) -> tuple[Floats, Floats]:
     x, y = np.asarray(sizes, dtype=float), np.asarray(seconds, dtype=float)
     if len(x) != len(y) or not len(x):
-        raise make_error(DataError, "E0810", f"a link needs pairs of bytes and seconds, not {len(x)} and {len(y)} values")
+        raise make_error(
+            DataError,
+            "E0810",
+            f"a link needs pairs of bytes and seconds, not {len(x)} and {len(y)} values",
+        )
     if not (np.all(np.isfinite(x) & (x > 0)) and np.all(np.isfinite(y) & (y > 0))):
         raise make_error(DataError, "E0813", "bytes and seconds of a link must be positive")
     return x, y
@@ -78,12 +100,17 @@ def _pairs(sizes: Sequence[float] | Floats, seconds: Sequence[float] | Floats) -
 
 def _with_capacity(x: Floats, y: Floats, capacity: float) -> LinkFit:
     if not (math.isfinite(capacity) and capacity > 0):
-        raise make_error(DataError, "E0813", f"the capacity of a link is positive, not {capacity:g}")
+        raise make_error(
+            DataError, "E0813", f"the capacity of a link is positive, not {capacity:g}"
+        )
     left = y - x / capacity
     found = float(np.median(left))
     note = ""
     if found < 0:
-        note = f"the transfers are faster than {capacity:.6g} bytes/s, so that the latency is taken as 0: is the capacity right?"
+        note = (
+            f"the transfers are faster than {capacity:.6g} bytes/s, so that the latency is taken "
+            "as 0: is the capacity right?"
+        )
     return LinkFit(
         capacity=capacity,
         latency=max(0.0, found),
@@ -98,9 +125,15 @@ def _with_capacity(x: Floats, y: Floats, capacity: float) -> LinkFit:
 
 def _with_latency(x: Floats, y: Floats, latency: float) -> LinkFit:
     if not (math.isfinite(latency) and latency >= 0):
-        raise make_error(DataError, "E0813", f"the latency of a link is not negative, as {latency:g} is")
+        raise make_error(
+            DataError, "E0813", f"the latency of a link is not negative, as {latency:g} is"
+        )
     if np.median(y) <= latency:
-        raise make_error(DataError, "E0813", f"half of the transfers take no longer than the latency of {latency:g} s that is given")
+        raise make_error(
+            DataError,
+            "E0813",
+            f"half of the transfers take no longer than the latency of {latency:g} s that is given",
+        )
     rate = x / np.maximum(y - latency, 1e-12)
     capacity = float(np.median(rate))
     return LinkFit(
@@ -124,7 +157,8 @@ def _of_one_size(x: Floats, y: Floats) -> LinkFit:
         outliers=_outliers(y * capacity / x - 1),
         sizes=_range(x),
         capacity_interval=_of_median(rate),
-        note="messages of one size cannot tell a start-up time from the capacity; the capacity is at least this",
+        note="messages of one size cannot tell a start-up time from the capacity; the capacity "
+        "is at least this",
     )
 
 
@@ -133,7 +167,11 @@ def _line_fit(x: Floats, y: Floats) -> LinkFit:
     if latency < 0:
         latency, slope = 0.0, float(np.median(y / x))
     if slope <= 0:
-        raise make_error(DataError, "E0813", "the times do not grow with the bytes, so that no capacity can be told")
+        raise make_error(
+            DataError,
+            "E0813",
+            "the times do not grow with the bytes, so that no capacity can be told",
+        )
     far_of_latency, far = (NORMAL * math.sqrt(v) for v in np.diag(covariance).tolist())
     return LinkFit(
         capacity=1 / slope,
@@ -147,9 +185,11 @@ def _line_fit(x: Floats, y: Floats) -> LinkFit:
 
 
 def _line(x: Floats, y: Floats) -> tuple[tuple[float, float], Floats]:
-    """Intercept and slope, and their covariance. Residuals are relative to the times that the line gives (at first to those observed,
-    which alone would favour the short ones), and to the spread of the times of the messages of that size: a few bytes take between one
-    and two latencies, ten megabytes nearly always the same."""
+    """Intercept and slope, and their covariance. Residuals are relative to the times that the line
+    gives (at first to those observed, which alone would favour the short ones), and to the spread
+    of the times of the messages of that size: a few bytes take between one and two latencies, ten
+    megabytes nearly always the same.
+    """
     spread, times = _spreads(x, y), y
     for _ in range(REFITS):
         (latency, slope), covariance = _huber(x, y, times * spread)
@@ -173,8 +213,9 @@ def _huber(x: Floats, y: Floats, scales: Floats) -> tuple[tuple[float, float], F
 
 
 def _spreads(x: Floats, y: Floats) -> Floats:
-    """For every pair the robust relative spread of the times of messages of about its size, where there are :data:`GROUP` of them for every
-    size; else 1: one spread for all."""
+    """For every pair the robust relative spread of the times of messages of about its size, where
+    there are :data:`GROUP` of them for every size; else 1: one spread for all.
+    """
     order = np.argsort(x)
     group = np.zeros(len(x), dtype=np.int64)
     group[order] = np.cumsum(np.append(False, x[order][1:] > ALIKE * x[order][:-1]))
@@ -189,7 +230,9 @@ def _spreads(x: Floats, y: Floats) -> Floats:
 
 
 def _covariance(columns: Floats, residual: Floats, scale: float) -> Floats:
-    """Of Huber's M-estimator (Huber and Ronchetti 2009, equations 7.81 to 7.83, with their correction for small samples)."""
+    """Of Huber's M-estimator (Huber and Ronchetti 2009, equations 7.81 to 7.83, with their
+    correction for small samples).
+    """
     n, p = columns.shape
     inside = np.abs(residual) <= TUNING * scale
     share = float(inside.mean())
@@ -200,8 +243,10 @@ def _covariance(columns: Floats, residual: Floats, scale: float) -> Floats:
 
 
 def _of_median(values: Floats) -> Interval | None:
-    """The interval between two order statistics that covers the median with a probability of at least :data:`LEVEL` whatever the distribution;
-    None where there are too few (David and Nagaraja, Order Statistics, 2003, section 7.1)."""
+    """The interval between two order statistics that covers the median with a probability of at
+    least :data:`LEVEL` whatever the distribution; None where there are too few (David and Nagaraja,
+    Order Statistics, 2003, section 7.1).
+    """
     ordered, n = np.sort(values), len(values)
     below, k = 0.5**n, 0  # P(Binomial(n, 1/2) <= k - 1) for the next k
     if n > 1000:

@@ -50,7 +50,8 @@ def estimate_maximum(x: Floats, k: int) -> tuple[float, float]:
 
 
 def find_mismatch(distribution: Distribution, x: Floats) -> str | None:
-    """Describe the first expected maximum in which ``distribution`` differs from the durations ``x``.
+    """Describe the first expected maximum in which ``distribution`` differs from the durations
+    ``x``.
 
     Group sizes double from 2 to the largest that the sample supports. Returns None if all agree
     within sampling error and the longest duration is possible under ``distribution``.
@@ -63,14 +64,19 @@ def find_mismatch(distribution: Distribution, x: Floats) -> str | None:
         expected = expected_maximum([(distribution, k)])[0]
         # One straggler inflates the sample's error enough to excuse a distribution that could never
         # produce it, so the difference must also be plausible under the distribution.
-        tolerance = min(STANDARD_ERRORS * error, MODEL_ERRORS * _influence_deviation(distribution, k) / math.sqrt(len(x)))
+        tolerance = min(
+            STANDARD_ERRORS * error,
+            MODEL_ERRORS * _influence_deviation(distribution, k) / math.sqrt(len(x)),
+        )
         if not abs(expected - estimate) <= max(tolerance, NEGLIGIBLE * estimate):
             return f"its expected maximum of {k} is {expected:.4g} s, the sample's {estimate:.4g} s"
     return None
 
 
 def _influence_deviation(distribution: Distribution, k: int) -> float:
-    """The standard error of :func:`estimate_maximum`, times sqrt(n), for samples from ``distribution``."""
+    """The standard error of :func:`estimate_maximum`, times sqrt(n), for samples from
+    ``distribution``.
+    """
     edges = 1 - np.geomspace(1, 1e-3 / k, 65)
     gaps = np.diff(distribution.quantile((edges[:-1] + edges[1:]) / 2))
     influence = np.append(0.0, np.cumsum(gaps * (k * edges[1:-1] ** (k - 1) - 1)))
@@ -82,7 +88,9 @@ def match_mean(distribution: Distribution, mean: float) -> Distribution:
     if not math.isfinite(distribution.mean()):
         raise ValueError("its mean is infinite")
     factor = mean / distribution.mean()
-    return distribution if math.isclose(factor, 1, rel_tol=1e-12) else _rescale(distribution, factor)
+    return (
+        distribution if math.isclose(factor, 1, rel_tol=1e-12) else _rescale(distribution, factor)
+    )
 
 
 def _rescale(distribution: Any, factor: float) -> Distribution:
@@ -90,11 +98,22 @@ def _rescale(distribution: Any, factor: float) -> Distribution:
         case Lognormal():
             return replace(distribution, mu=distribution.mu + math.log(factor))
         case Mixture():
-            return Mixture(parts=tuple((p, _rescale(part, factor)) for p, part in distribution.parts))
+            return Mixture(
+                parts=tuple((p, _rescale(part, factor)) for p, part in distribution.parts)
+            )
         case Shifted():
             # Moving the floor would make the shortest durations impossible.
-            return Shifted(distribution=match_mean(distribution.distribution, factor * distribution.mean() - float(distribution.by)), by=distribution.by)
-    changes = {name: getattr(distribution, name) * factor for name in _TIME_FIELDS if hasattr(distribution, name)}
+            return Shifted(
+                distribution=match_mean(
+                    distribution.distribution, factor * distribution.mean() - float(distribution.by)
+                ),
+                by=distribution.by,
+            )
+    changes = {
+        name: getattr(distribution, name) * factor
+        for name in _TIME_FIELDS
+        if hasattr(distribution, name)
+    }
     if hasattr(distribution, "rates"):
         changes["rates"] = tuple(rate / factor for rate in distribution.rates)
     elif not changes:

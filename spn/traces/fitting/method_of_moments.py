@@ -1,7 +1,8 @@
-"""Distributions of the families that share mean, deviation and where there are three parameters skewness with the durations.
+"""Distributions of the families that share mean, deviation and where there are three parameters
+skewness with the durations.
 
-Robust where a likelihood is not at its best (rounded or trimmed durations), and what many tools report; maximum likelihood is the rule.
-The moments of the sample are those by n.
+Robust where a likelihood is not at its best (rounded or trimmed durations), and what many tools
+report; maximum likelihood is the rule. The moments of the sample are those by n.
 """
 
 from __future__ import annotations
@@ -42,7 +43,9 @@ class Sample:
 
 
 def by_moments(family: str, x: Floats) -> Distribution:
-    """The distribution of ``family`` with the moments of the durations; Unfit where it cannot have them, KeyError for a family without."""
+    """The distribution of ``family`` with the moments of the durations; Unfit where it cannot have
+    them, KeyError for a family without.
+    """
     sd = float(x.std())
     if sd == 0:
         raise Unfit("all durations are equal")
@@ -69,12 +72,19 @@ def _uniform(s: Sample) -> Distribution:
 
 
 def _triangular(s: Sample) -> Distribution:
-    """The distribution with three moments: its ends and its mode less the mean are the roots of u^3 - 6 sd^2 u - 10 sd^3 skewness."""
+    """The distribution with three moments: its ends and its mode less the mean are the roots of u^3
+    - 6 sd^2 u - 10 sd^3 skewness.
+    """
     limit = 2 * math.sqrt(2) / 5
     if abs(s.skewness) > limit:
-        raise Unfit(f"a triangular distribution has a skewness of at most {limit:.4g} (here {s.skewness:.4g})")
+        raise Unfit(
+            f"a triangular distribution has a skewness of at most {limit:.4g} (here "
+            f"{s.skewness:.4g})"
+        )
     angle = math.acos(max(-1.0, min(1.0, s.skewness / limit))) / 3
-    low, mode, high = sorted(s.mean + math.sqrt(8) * s.sd * math.cos(angle - 2 * math.pi * k / 3) for k in range(3))
+    low, mode, high = sorted(
+        s.mean + math.sqrt(8) * s.sd * math.cos(angle - 2 * math.pi * k / 3) for k in range(3)
+    )
     if low < 0:
         raise Unfit("its low end would be negative")
     return Triangular(low=low, mode=mode, high=high)

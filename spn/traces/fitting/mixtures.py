@@ -1,8 +1,10 @@
-"""Mixtures of lognormal distributions by maximum likelihood (EM), their number chosen by the criterion.
+"""Mixtures of lognormal distributions by maximum likelihood (EM), their number chosen by the
+criterion.
 
-Modes that differ in kind (a cache hit and a miss, a warm and a cold start) are what they are for. A component may not become narrower
-than a thousandth of the whole spread, nor than the resolution of the clock: without a bound the likelihood of a mixture has no maximum
-(Hathaway, Ann. Statist. 13 (1985) 795).
+Modes that differ in kind (a cache hit and a miss, a warm and a cold start) are what they are for. A
+component may not become narrower than a thousandth of the whole spread, nor than the resolution of
+the clock: without a bound the likelihood of a mixture has no maximum (Hathaway, Ann. Statist. 13
+(1985) 795).
 """
 
 from __future__ import annotations
@@ -41,7 +43,9 @@ def mixed_lognormal(x: Floats, criterion: str = "aicc", most: int = MOST) -> Dis
         raise Unfit("one of its components would hold next to nothing")
     (theta, _) = max(alive, key=lambda f: f[1] - penalty(f[0].shape[1], len(x), criterion))
     whole = everything(x)
-    theta, _ = _ascended(Groups((np.log(whole.values) - centre) / spread, whole.weights), theta, POLISH)
+    theta, _ = _ascended(
+        Groups((np.log(whole.values) - centre) / spread, whole.weights), theta, POLISH
+    )
     return _distribution(theta, centre, spread)
 
 
@@ -51,7 +55,9 @@ def refit(distribution: Mixture, x: Floats) -> Distribution:
     if np.ptp(x) == 0:
         raise Unfit("all durations are equal")
     parts = [
-        (math.log(p), (part.mu - centre) / spread, math.log(part.sigma / spread)) for p, part in distribution.parts if isinstance(part, Lognormal)
+        (math.log(p), (part.mu - centre) / spread, math.log(part.sigma / spread))
+        for p, part in distribution.parts
+        if isinstance(part, Lognormal)
     ]
     groups = grouped(x, REFIT)
     fine = Groups((np.log(groups.values) - centre) / spread, groups.weights)
@@ -59,7 +65,9 @@ def refit(distribution: Mixture, x: Floats) -> Distribution:
 
 
 def _starts(groups: Groups, m: int) -> list[Floats]:
-    """Equal shares of the sorted durations, and all in one mode with a wide one around it: rows of ln p, centre, ln deviation."""
+    """Equal shares of the sorted durations, and all in one mode with a wide one around it: rows of
+    ln p, centre, ln deviation.
+    """
     cumulated = (np.cumsum(groups.weights) - groups.weights / 2) / groups.n
     shares = np.minimum((cumulated * m).astype(int), m - 1)
     rows = []
@@ -68,13 +76,17 @@ def _starts(groups: Groups, m: int) -> list[Floats]:
         if not np.any(inside):
             continue
         centre = float(np.average(groups.values[inside], weights=groups.weights[inside]))
-        width = math.sqrt(float(np.average((groups.values[inside] - centre) ** 2, weights=groups.weights[inside])))
+        width = math.sqrt(
+            float(np.average((groups.values[inside] - centre) ** 2, weights=groups.weights[inside]))
+        )
         rows.append((-math.log(m), centre, math.log(max(width, 0.05))))
     nested = [(-math.log(m), 0.3 * j, math.log(0.5 * 2.0**j)) for j in range(m)]
     return [np.array(rows).T, np.array(nested).T]
 
 
-def _ascended(groups: Groups, start: Floats, cycles: int = 200, tolerance: float = TOLERANCE) -> tuple[Floats, float]:
+def _ascended(
+    groups: Groups, start: Floats, cycles: int = 200, tolerance: float = TOLERANCE
+) -> tuple[Floats, float]:
     y, w = groups.values, groups.weights
     m = start.shape[1]
 
@@ -88,7 +100,8 @@ def _ascended(groups: Groups, start: Floats, cycles: int = 200, tolerance: float
         total = f.sum(axis=0)
         f *= w / total
         counts = f.sum(axis=1)
-        with np.errstate(all="ignore"):  # a component that died out gives values that are not finite, where the ascent stops
+        # a component that died out gives values that are not finite, where the ascent stops
+        with np.errstate(all="ignore"):
             middle = f @ y / counts
             width = np.sqrt(np.maximum(f @ (y * y) / counts - middle**2, NARROWEST**2))
             new = np.concatenate((np.log(counts / counts.sum()), middle, np.log(width)))
@@ -100,5 +113,12 @@ def _ascended(groups: Groups, start: Floats, cycles: int = 200, tolerance: float
 
 def _distribution(theta: Floats, centre: float, spread: float) -> Distribution:
     probs = np.exp(theta[0] - np.logaddexp.reduce(theta[0]))
-    parts = sorted(zip((centre + spread * theta[1]).tolist(), (spread * np.exp(theta[2])).tolist(), probs.tolist(), strict=True))
+    parts = sorted(
+        zip(
+            (centre + spread * theta[1]).tolist(),
+            (spread * np.exp(theta[2])).tolist(),
+            probs.tolist(),
+            strict=True,
+        )
+    )
     return Mixture(parts=tuple((p, Lognormal(mu=mu, sigma=sigma)) for mu, sigma, p in parts))

@@ -1,12 +1,16 @@
-"""A floor plus a tail: shift(distribution, c), by profile likelihood over the floor c, bounded below the least duration.
+"""A floor plus a tail: shift(distribution, c), by profile likelihood over the floor c, bounded
+below the least duration.
 
-The likelihood of a floor has no maximum: for a tail of shape below 1 (gamma, Weibull), and for every lognormal tail, it grows without
-limit as c comes to the least duration x1 (Hill, J. Amer. Statist. Assoc. 58 (1963) 72; Smith, Biometrika 72 (1985) 67). So c is kept
-at least (mean - x1) / (n - 1) below x1, the gap that an exponential tail leaves on average: for the exponential distribution this bound is
-the maximum and is the unbiased estimate; for others the largest likelihood in 0 <= c <= bound is taken. Where that lies on the bound (a
-tail whose density falls from the floor on), the gap becomes the one that the fitted tail itself leaves, its quantile 1 / (n + 1), until
-both agree. Where several durations equal the least one, a clock has rounded them, and c lies at least half the distance to the next value
-below. c is never negative, so that no duration can be.
+The likelihood of a floor has no maximum: for a tail of shape below 1 (gamma, Weibull), and for
+every lognormal tail, it grows without limit as c comes to the least duration x1 (Hill, J. Amer.
+Statist. Assoc. 58 (1963) 72; Smith, Biometrika 72 (1985) 67). So c is kept at least (mean - x1) /
+(n - 1) below x1, the gap that an exponential tail leaves on average: for the exponential
+distribution this bound is the maximum and is the unbiased estimate; for others the largest
+likelihood in 0 <= c <= bound is taken. Where that lies on the bound (a tail whose density falls
+from the floor on), the gap becomes the one that the fitted tail itself leaves, its quantile 1 / (n
++ 1), until both agree. Where several durations equal the least one, a clock has rounded them, and c
+lies at least half the distance to the next value below. c is never negative, so that no duration
+can be.
 """
 
 from __future__ import annotations
@@ -24,7 +28,8 @@ from spn.traces.fitting.binning import grouped
 from spn.traces.fitting.density import log_density
 from spn.traces.fitting.errors import Unfit
 
-GROUPS = 4000  # of the sorted durations, on which the floor is sought: the least ones are groups of their own
+# of the sorted durations, on which the floor is sought: the least ones are groups of their own
+GROUPS = 4000
 SCAN = 12  # floors tried before the search between the best one's neighbours
 ROUNDS = 8  # of agreement between a gap and the tail
 LEAST = 10  # durations
@@ -74,10 +79,14 @@ def shifted_exponential(x: Floats) -> Shifted:
 
 
 def _own_gap(x: Floats, tail: Tail, gap: float) -> float:
-    """The gap below the least duration that the tail fitted above it leaves too, at most ``gap``."""
+    """The gap below the least duration that the tail fitted above it leaves too, at most
+    ``gap``.
+    """
     least = float(x.min())
     for _ in range(ROUNDS):
-        found = min(gap, max(float(tail(x - (least - gap), None).quantile(1 / (len(x) + 1))), least * 1e-12))
+        found = min(
+            gap, max(float(tail(x - (least - gap), None).quantile(1 / (len(x) + 1))), least * 1e-12)
+        )
         if found > 0.9 * gap:
             break
         gap = found
@@ -85,7 +94,9 @@ def _own_gap(x: Floats, tail: Tail, gap: float) -> float:
 
 
 def _best_gap(x: Floats, tail: Tail, low: float, high: float) -> float:
-    """The logarithm of the gap below the least duration with the largest profile likelihood: a scan, then a golden section."""
+    """The logarithm of the gap below the least duration with the largest profile likelihood: a
+    scan, then a golden section.
+    """
     from scipy.optimize import minimize_scalar
 
     groups = grouped(x, GROUPS)

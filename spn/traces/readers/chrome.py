@@ -1,9 +1,10 @@
 """The Chrome Trace Event Format, in every form, and what the profilers that use it write in it.
 
-Times are microseconds, whole or not. Durations come from complete events (``X``), from pairs of begin and end (``B``, ``E``) on a thread
-and from asynchronous pairs (``b``, ``e`` of one identity; also the old ``S``, ``F``); flows (``s``, ``t``, ``f``) and the correlation of
-kernels with launches become dependencies; other phases carry no duration. Kineto tells some ranges of the host again on the device
-(``gpu_user_annotation``): those copies are left out.
+Times are microseconds, whole or not. Durations come from complete events (``X``), from pairs of
+begin and end (``B``, ``E``) on a thread and from asynchronous pairs (``b``, ``e`` of one identity;
+also the old ``S``, ``F``); flows (``s``, ``t``, ``f``) and the correlation of kernels with launches
+become dependencies; other phases carry no duration. Kineto tells some ranges of the host again on
+the device (``gpu_user_annotation``): those copies are left out.
 Source: "Trace Event Format", Google; https://github.com/pytorch/kineto.
 """
 
@@ -27,7 +28,9 @@ from spn.traces.table import NO_DEPENDENCIES, Columns, Marks, Table, finish, mar
 
 LATEST: Final = 2.0**52  # microseconds (140 years): beyond it the number is no time
 FINE: Final = 2.0**43  # microseconds: from here on a double no longer tells nanoseconds apart
-LOST: Final = 0.5  # share of numbered events that are not there, or of kernels without a launch, that means: the trace was thinned out
+# share of numbered events that are not there, or of kernels without a launch, that means: the trace
+# was thinned out
+LOST: Final = 0.5
 ASYNC: Final = "async"  # the thread of a process's asynchronous events, which may overlap
 NESTING_SLACK_NS: Final = 1000  # ends may disagree by a microsecond of rounding
 
@@ -44,19 +47,26 @@ class Events:
     """What the events of one file say, taken in run by run."""
 
     table: Table = field(default_factory=Table)
-    codes: dict[tuple[Any, Any], tuple[int, int]] = field(default_factory=dict)  # (category, name) -> label, what to do
+    # (category, name) -> label, what to do
+    codes: dict[tuple[Any, Any], tuple[int, int]] = field(default_factory=dict)
     rows: dict[tuple[Any, Any], int] = field(default_factory=dict)  # (pid, tid) -> thread
     process_names: dict[str, str] = field(default_factory=dict)
     thread_names: dict[tuple[str, str], str] = field(default_factory=dict)
     marks: dict[tuple[int, int], int] = field(default_factory=dict)  # (start, number) -> duration
     launches: array[int] = field(default_factory=lambda: array("q"))  # correlation, start
-    told: array[int] = field(default_factory=lambda: array("q"))  # entry, the number of the step that its arguments tell
-    halves: array[int] = field(default_factory=lambda: array("q"))  # thread, start, begins, label, name, bytes, entry
+    # entry, the number of the step that its arguments tell
+    told: array[int] = field(default_factory=lambda: array("q"))
+    # thread, start, begins, label, name, bytes, entry
+    halves: array[int] = field(default_factory=lambda: array("q"))
     names: dict[str, int] = field(default_factory=dict)
-    opened: dict[tuple[str, ...], list[tuple[int, int, int, int, int]]] = field(default_factory=dict)
-    flows: array[int] = field(default_factory=lambda: array("q"))  # flow, phase, thread, time, enclosing
+    opened: dict[tuple[str, ...], list[tuple[int, int, int, int, int]]] = field(
+        default_factory=dict
+    )
+    # flow, phase, thread, time, enclosing
+    flows: array[int] = field(default_factory=lambda: array("q"))
     flow_ids: dict[tuple[str, str], int] = field(default_factory=dict)
-    inputs: dict[int, tuple[str, ...]] = field(default_factory=dict)  # entry -> names of the operations it waited for
+    # entry -> names of the operations it waited for
+    inputs: dict[int, tuple[str, ...]] = field(default_factory=dict)
     seen: set[str] = field(default_factory=set)  # signs of who wrote the file
     entry: int = -1
     events: int = 0
@@ -74,7 +84,8 @@ class Events:
             self.events += 1
             get: Callable[[str], Any] = event.get
             if get("ph") != "X":
-                if get("cat") != "ac2g":  # the correlation of a kernel with its launch tells the same
+                # the correlation of a kernel with its launch tells the same
+                if get("cat") != "ac2g":
                     self._other(event)
                 continue
             try:
@@ -93,7 +104,8 @@ class Events:
                 self._odd(event, start, duration, use)
                 continue
             start_ns, duration_ns = round(start * 1000), round(duration * 1000) or 1
-            if start >= FINE and start.__class__ is float:  # the product would lose what the double still has
+            # the product would lose what the double still has
+            if start >= FINE and start.__class__ is float:
                 start_ns = int(start) * 1000 + round(start % 1.0 * 1000)
                 if start % 1.0:
                     self.coarsest = max(self.coarsest, start)
@@ -106,7 +118,9 @@ class Events:
             else:
                 self._add_with_arguments(event, use, label, thread, start_ns, duration_ns)
 
-    def _add_with_arguments(self, event: Event, use: int, label: int, thread: int, start_ns: int, duration_ns: int) -> None:
+    def _add_with_arguments(
+        self, event: Event, use: int, label: int, thread: int, start_ns: int, duration_ns: int
+    ) -> None:
         arguments = event.get("args")
         if use == _MARK:
             self.marks[start_ns, label] = duration_ns
@@ -139,16 +153,27 @@ class Events:
         self.table.add(label, thread, start_ns, duration_ns, size, group, key, self.entry)
 
     def _node(self, event: Event, arguments: Mapping[str, Any], label: int) -> tuple[int, int]:
-        """A TensorFlow operation: the event's name is its type, and the arguments name it and its inputs."""
+        """A TensorFlow operation: the event's name is its type, and the arguments name it and its
+        inputs.
+        """
         node, op = arguments.get("name"), str(event.get("name", ""))
         if not isinstance(node, str) or not node:
             return label, -1
         kind = classify.tensorflow_kind(op)
         self.table.types.setdefault(node, op)
-        inputs = tuple(str(v).lstrip("^").partition(":")[0] for k, v in arguments.items() if k.startswith("input"))
+        inputs = tuple(
+            str(v).lstrip("^").partition(":")[0]
+            for k, v in arguments.items()
+            if k.startswith("input")
+        )
         if inputs:
             self.inputs[self.entry] = inputs
-        return self.table.label(node, kind, Layer.HOST, classify.collective(op) if kind is Kind.COMMUNICATION else Collective.NONE), -1
+        return self.table.label(
+            node,
+            kind,
+            Layer.HOST,
+            classify.collective(op) if kind is Kind.COMMUNICATION else Collective.NONE,
+        ), -1
 
     def _code(self, category: Any, name: Any) -> tuple[int, int]:
         """Label and use of events of this category and name, looked up once for each pair."""
@@ -181,11 +206,19 @@ class Events:
         return label, _INDEX if lower in ("cpu_op", "operator", "cpu_instant_event") else _PLAIN
 
     def _sign(self, category: str, name: str) -> None:
-        if category in ("cpu_op", "operator", "kernel", "cuda_runtime", "user_annotation") or STEP_MARK.match(name):
+        if category in (
+            "cpu_op",
+            "operator",
+            "kernel",
+            "cuda_runtime",
+            "user_annotation",
+        ) or STEP_MARK.match(name):
             self.seen.add("Kineto")
         elif name.startswith(("NEGOTIATE_", "HOROVOD_")):
             self.seen.add("Horovod timeline")
-        elif name.startswith("Comm.byteps") or (name[:5] in ("push-", "pull-") and name[5:].isdecimal()):
+        elif name.startswith("Comm.byteps") or (
+            name[:5] in ("push-", "pull-") and name[5:].isdecimal()
+        ):
             self.seen.add("BytePS timeline")
 
     def _thread(self, event: Event) -> int:
@@ -208,7 +241,12 @@ class Events:
             problem("duration of 0", name)
             self.table.zeros[name] += 1
             arguments = event.get("args")
-            if use == _CALL and isinstance(arguments, dict) and isinstance(key := arguments.get("correlation"), int) and 0 <= key < LARGEST:
+            if (
+                use == _CALL
+                and isinstance(arguments, dict)
+                and isinstance(key := arguments.get("correlation"), int)
+                and 0 <= key < LARGEST
+            ):
                 self.launches.extend((key, round(start * 1000)))
             elif isinstance(arguments, dict):
                 self._count_index(arguments)
@@ -219,7 +257,7 @@ class Events:
             self.numbered += 1
             self.highest = max(self.highest, index)
 
-    # --- phases other than complete events -----------------------------------------------------------------------------------------
+    # --- phases other than complete events --------------------------------------------------------
 
     def _other(self, event: Event) -> None:
         phase = event.get("ph")
@@ -261,14 +299,27 @@ class Events:
         arguments = event.get("args")
         size = classify.size(arguments) if isinstance(arguments, dict) else -1
         self.halves.extend(
-            (self._thread(event), _nanoseconds(moment), begins, label if use != _MARK else -2 - label, number, size, self.entry)
+            (
+                self._thread(event),
+                _nanoseconds(moment),
+                begins,
+                label if use != _MARK else -2 - label,
+                number,
+                size,
+                self.entry,
+            )
         )
 
     def _async(self, event: Event, begins: bool) -> None:
         moment, name = _number(event.get("ts")), str(event.get("name", ""))
         identity = event.get("id", event.get("id2", ""))
         old = event.get("ph") in ("S", "F")
-        key = (str(event.get("cat", "")), str(identity), str(event.get("pid", "")) if "id2" in event else "", name if old else "")
+        key = (
+            str(event.get("cat", "")),
+            str(identity),
+            str(event.get("pid", "")) if "id2" in event else "",
+            name if old else "",
+        )
         if not abs(moment) < LATEST:
             self.table.problem("event without a time or duration", name)
             return
@@ -278,7 +329,15 @@ class Events:
         if begins:
             label, use = self._code(event.get("cat"), event.get("name"))
             thread = self.table.thread(str(event.get("pid", "")), ASYNC)
-            stack.append((_nanoseconds(moment), label if use != _MARK else -2 - label, thread, size, self.entry))
+            stack.append(
+                (
+                    _nanoseconds(moment),
+                    label if use != _MARK else -2 - label,
+                    thread,
+                    size,
+                    self.entry,
+                )
+            )
         elif stack:
             start, label, thread, told, entry = stack.pop()
             self._paired(label, thread, start, _nanoseconds(moment), max(size, told), entry)
@@ -307,7 +366,9 @@ class Events:
             self.table.add(label, thread, start, end - start, size, -1, -1, entry)
 
     def close(self) -> None:
-        """Match begins and ends per thread in order of time: an end closes the innermost begin, of its name if it has one."""
+        """Match begins and ends per thread in order of time: an end closes the innermost begin, of
+        its name if it has one.
+        """
         rows = np.array(self.halves, dtype=np.int64).reshape(-1, 7)
         self.halves = array("q")
         texts = list(self.names)
@@ -326,7 +387,9 @@ class Events:
             if row[2]:
                 stack.append(row)
                 continue
-            depth = next((i for i in range(len(stack) - 1, -1, -1) if row[4] in (-1, stack[i][4])), -1)
+            depth = next(
+                (i for i in range(len(stack) - 1, -1, -1) if row[4] in (-1, stack[i][4])), -1
+            )
             if depth < 0:
                 self.table.problem("end without a begin", texts[row[4]] if row[4] >= 0 else "?")
                 continue
@@ -358,7 +421,9 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
     events.launches = array("q")
     launched, launches = launches_of(columns, layer, pairs[pairs[:, 0] >= 0], table)
     _sizes_of_kernels(columns, table, layer, launches)
-    marks = marks_of([(start, number, duration) for (start, number), duration in events.marks.items()])
+    marks = marks_of(
+        [(start, number, duration) for (start, number), duration in events.marks.items()]
+    )
     step = step_of(launched, marks)
     if format_ == "TensorFlow timeline" and not events.marks:
         marks = _runs(table, columns)
@@ -368,10 +433,16 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
     kind = np.array([label[1] for label in table.labels], dtype=np.int8)[columns.label]
     kind = _update_kernels(kind, layer, columns, launched)
     _check_whole(events)
-    nested = np.array([not thread.startswith(ASYNC) for _, thread in table.threads] or [True])[columns.thread] & (layer != Layer.DEVICE)
-    crossing = nesting(columns.thread, nested, columns.start_ns, columns.duration_ns, NESTING_SLACK_NS)
+    nested = np.array([not thread.startswith(ASYNC) for _, thread in table.threads] or [True])[
+        columns.thread
+    ] & (layer != Layer.DEVICE)
+    crossing = nesting(
+        columns.thread, nested, columns.start_ns, columns.duration_ns, NESTING_SLACK_NS
+    )
     if crossing:
-        table.problem("overlap on one thread without nesting", "unions are used, never sums", crossing)
+        table.problem(
+            "overlap on one thread without nesting", "unions are used, never sums", crossing
+        )
     flows = dependencies_of_flows(np.array(events.flows, dtype=np.int64).reshape(-1, 5), columns)
     inputs = _inputs(events, columns)
     ranks = sorted(int(sign[5:]) for sign in events.seen if sign.startswith("rank "))
@@ -396,14 +467,26 @@ def _written_by(events: Events, about: Mapping[str, Any]) -> str:
     metadata = about.get("metadata")
     if isinstance(metadata, dict) and "highres-ticks" in metadata:
         return "TensorFlow profile"
-    found = next((sign for sign in ("TensorFlow timeline", "Horovod timeline", "BytePS timeline") if sign in events.seen), None)
+    found = next(
+        (
+            sign
+            for sign in ("TensorFlow timeline", "Horovod timeline", "BytePS timeline")
+            if sign in events.seen
+        ),
+        None,
+    )
     return found or "Chrome trace"
 
 
 def _rename_threads(events: Events) -> None:
-    """Processes and threads by the names that the file gives them, with the number where a name is given twice."""
+    """Processes and threads by the names that the file gives them, with the number where a name is
+    given twice.
+    """
     given = list(events.process_names.values())
-    node = {pid: name if given.count(name) == 1 else f"{name} ({pid})" for pid, name in events.process_names.items()}
+    node = {
+        pid: name if given.count(name) == 1 else f"{name} ({pid})"
+        for pid, name in events.process_names.items()
+    }
     renamed: dict[tuple[str, str], int] = {}
     for (pid, tid), index in events.table.threads.items():
         name = events.thread_names.get((pid, tid))
@@ -413,8 +496,10 @@ def _rename_threads(events: Events) -> None:
 
 
 def launches_of(columns: Columns, layer: Ints, pairs: Ints, table: Table) -> tuple[Ints, Ints]:
-    """When the host began each record (for a device record the start of its launch, where that is known), and pairs (record, record
-    that launched it); from pairs (correlation, start of the call)."""
+    """When the host began each record (for a device record the start of its launch, where that is
+    known), and pairs (record, record that launched it); from pairs (correlation, start of the
+    call).
+    """
     launched = columns.start_ns.copy()
     device = np.flatnonzero(layer == Layer.DEVICE)
     if len(device):
@@ -422,7 +507,10 @@ def launches_of(columns: Columns, layer: Ints, pairs: Ints, table: Table) -> tup
         launched[device[known]] = pairs[index, 1]
         missing = len(device) - int(known.sum())
         if missing > LOST * len(device):
-            table.problem("trace that is not complete", f"{missing} of {len(device)} device records have no launch")
+            table.problem(
+                "trace that is not complete",
+                f"{missing} of {len(device)} device records have no launch",
+            )
     calls = np.flatnonzero((layer == Layer.HOST) & (columns.key >= 0))
     if not len(device) or not len(calls):
         return launched, NO_DEPENDENCIES
@@ -441,12 +529,17 @@ def _found(wanted: Ints, keys: Ints) -> tuple[Ints, Ints]:
 
 
 def _sizes_of_kernels(columns: Columns, table: Table, layer: Ints, launches: Ints) -> None:
-    """Fill in the bytes and the group of collectives on the device from the range in which the host launched them: before PyTorch 2.3 only
-    that range (``nccl:all_reduce``) tells the shapes."""
+    """Fill in the bytes and the group of collectives on the device from the range in which the host
+    launched them: before PyTorch 2.3 only that range (``nccl:all_reduce``) tells the shapes.
+    """
     labels = list(table.labels)
     pattern = np.array([label[3] for label in labels], dtype=np.int8)[columns.label]
-    told = np.flatnonzero((layer == Layer.RANGE) & (pattern != Collective.NONE) & (columns.bytes >= 0))
-    silent = launches[(pattern[launches[:, 0]] != Collective.NONE) & (columns.bytes[launches[:, 0]] < 0)]
+    told = np.flatnonzero(
+        (layer == Layer.RANGE) & (pattern != Collective.NONE) & (columns.bytes >= 0)
+    )
+    silent = launches[
+        (pattern[launches[:, 0]] != Collective.NONE) & (columns.bytes[launches[:, 0]] < 0)
+    ]
     if not len(told) or not len(silent):
         return
     kernel, call = silent.T
@@ -455,15 +548,22 @@ def _sizes_of_kernels(columns: Columns, table: Table, layer: Ints, launches: Int
         ranges, here = told[columns.thread[told] == thread], columns.thread[call] == thread
         if len(ranges):
             moment = columns.start_ns[call[here]]
-            around = ranges[np.maximum(np.searchsorted(columns.start_ns[ranges], moment, side="right") - 1, 0)]
-            inside = (columns.start_ns[around] <= moment) & (moment < columns.start_ns[around] + columns.duration_ns[around])
+            around = ranges[
+                np.maximum(np.searchsorted(columns.start_ns[ranges], moment, side="right") - 1, 0)
+            ]
+            inside = (columns.start_ns[around] <= moment) & (
+                moment < columns.start_ns[around] + columns.duration_ns[around]
+            )
             columns.bytes[kernel[here][inside]] = columns.bytes[around[inside]]
-            columns.group[kernel[here][inside]] = np.maximum(columns.group[kernel[here][inside]], columns.group[around[inside]])
+            columns.group[kernel[here][inside]] = np.maximum(
+                columns.group[kernel[here][inside]], columns.group[around[inside]]
+            )
 
 
 def _told(told: Ints, columns: Columns) -> tuple[Marks, Ints]:
-    """Marks, and the step of every record, where no event marks steps but the arguments of the events number them: a step lasts from the
-    first start to the last end of its records."""
+    """Marks, and the step of every record, where no event marks steps but the arguments of the
+    events number them: a step lasts from the first start to the last end of its records.
+    """
     known, at = _found(columns.entry.astype(np.int64), told[:, 0])
     numbers, place = np.unique(told[at, 1], return_inverse=True)
     step = np.full(len(columns.entry), -1, dtype=np.int32)
@@ -483,34 +583,56 @@ def _update_kernels(kind: Ints, layer: Ints, columns: Columns, launched: Ints) -
     update = union(start, start + columns.duration_ns[ranges])
     index = np.searchsorted(update.start, launched, side="right") - 1
     inside = (index >= 0) & (launched < update.end[index])
-    return np.where(inside & (kind == Kind.COMPUTE) & (layer == Layer.DEVICE), np.int8(Kind.UPDATE), kind)
+    return np.where(
+        inside & (kind == Kind.COMPUTE) & (layer == Layer.DEVICE), np.int8(Kind.UPDATE), kind
+    )
 
 
 def _check_whole(events: Events) -> None:
     """Report a trace that lost events, and starts that their writer rounded."""
     problem = events.table.problem
     if events.numbered < (1 - LOST) * (events.highest + 1):
-        problem("trace that is not complete", f"of events numbered up to {events.highest} there are {events.numbered}")
+        problem(
+            "trace that is not complete",
+            f"of events numbered up to {events.highest} there are {events.numbered}",
+        )
     marks = sorted((start, start + duration) for (start, _), duration in events.marks.items())
     crossing = sum(a[1] > b[0] + NESTING_SLACK_NS for a, b in pairwise(marks))
     if crossing:
-        problem("trace whose step marks overlap", f"{crossing} pairs: are these several processes in one file?")
+        problem(
+            "trace whose step marks overlap",
+            f"{crossing} pairs: are these several processes in one file?",
+        )
     if events.coarsest >= FINE:
         step = float(np.spacing(events.coarsest))
-        problem("trace whose starts are rounded", f"microseconds written as floats this late are {step:g} us apart")
+        problem(
+            "trace whose starts are rounded",
+            f"microseconds written as floats this late are {step:g} us apart",
+        )
 
 
 def _runs(table: Table, columns: Columns) -> Marks:
-    """A mark for every run of a TensorFlow graph, from the source node of the partition that began first to its next start. A single run
-    has the number -1, for the file does not tell which step it is."""
+    """A mark for every run of a TensorFlow graph, from the source node of the partition that began
+    first to its next start. A single run has the number -1, for the file does not tell which step
+    it is.
+    """
     sources = [i for i, label in enumerate(table.labels) if label[0] == "_SOURCE"]
     at = np.flatnonzero(np.isin(columns.label, sources))
     end = int((columns.start_ns + columns.duration_ns).max()) if len(columns.start_ns) else 0
-    starts = columns.start_ns[at[columns.thread[at] == columns.thread[at[0]]]].tolist() if len(at) else columns.start_ns[:1].tolist()
+    starts = (
+        columns.start_ns[at[columns.thread[at] == columns.thread[at[0]]]].tolist()
+        if len(at)
+        else columns.start_ns[:1].tolist()
+    )
     if len(starts) == 1:
         starts = columns.start_ns[:1].tolist()
     ends = [*starts[1:], end][: len(starts)]
-    return marks_of([(a, i if len(starts) > 1 else -1, b - a) for i, (a, b) in enumerate(zip(starts, ends, strict=True))])
+    return marks_of(
+        [
+            (a, i if len(starts) > 1 else -1, b - a)
+            for i, (a, b) in enumerate(zip(starts, ends, strict=True))
+        ]
+    )
 
 
 def _inputs(events: Events, columns: Columns) -> Ints:
@@ -520,7 +642,9 @@ def _inputs(events: Events, columns: Columns) -> Ints:
     names = [label[0] for label in events.table.labels]
     latest: dict[str, int] = {}
     pairs = []
-    for i, (label, entry) in enumerate(zip(columns.label.tolist(), columns.entry.tolist(), strict=True)):
+    for i, (label, entry) in enumerate(
+        zip(columns.label.tolist(), columns.entry.tolist(), strict=True)
+    ):
         pairs += [(i, latest[name]) for name in events.inputs.get(entry, ()) if name in latest]
         latest[names[label]] = i
     return np.array(pairs, dtype=np.int64).reshape(-1, 2)

@@ -1,8 +1,10 @@
-"""Graphs of execution: the PyTorch Execution Trace (all its schemas to 1.1.1-chakra) and Chakra in JSON and as protocol buffers.
+"""Graphs of execution: the PyTorch Execution Trace (all its schemas to 1.1.1-chakra) and Chakra in
+JSON and as protocol buffers.
 
-An Execution Trace tells no times: its records have neither start nor duration, but sizes and dependencies (of a node on its parent, and
-of an operator on those that wrote its input tensors). Chakra nodes may have durations, in microseconds.
-Schemas: https://github.com/mlcommons/chakra (schema/protobuf/et_def.proto), https://github.com/facebookresearch/param (et_replay).
+An Execution Trace tells no times: its records have neither start nor duration, but sizes and
+dependencies (of a node on its parent, and of an operator on those that wrote its input tensors).
+Chakra nodes may have durations, in microseconds. Schemas: https://github.com/mlcommons/chakra
+(schema/protobuf/et_def.proto), https://github.com/facebookresearch/param (et_replay).
 """
 
 from __future__ import annotations
@@ -16,7 +18,20 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
-from spn.traces.readers.wire import FIXED32, FIXED64, Value, WireError, double, fields, numbers, signed, text, varint, view, whole
+from spn.traces.readers.wire import (
+    FIXED32,
+    FIXED64,
+    Value,
+    WireError,
+    double,
+    fields,
+    numbers,
+    signed,
+    text,
+    varint,
+    view,
+    whole,
+)
 from spn.traces.records import NO_TIME, Collective, Ints, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Table, finish
 
@@ -39,11 +54,14 @@ _LARGEST = 2**62
 
 @dataclass(slots=True)
 class Graph:
-    """Nodes under construction; ``waits`` are pairs of identities (node, node that it waited for)."""
+    """Nodes under construction; ``waits`` are pairs of identities (node, node that it waited
+    for).
+    """
 
     table: Table = field(default_factory=Table)
     waits: list[tuple[int, int]] = field(default_factory=list)
-    writer: dict[tuple[Any, ...], int] = field(default_factory=dict)  # tensor -> the node that wrote it last
+    # tensor -> the node that wrote it last
+    writer: dict[tuple[Any, ...], int] = field(default_factory=dict)
     identities: set[int] = field(default_factory=set)
     nodes: int = 0
     rank: int = -1
@@ -53,15 +71,24 @@ class Graph:
             self.table.problem("trace without any events", source.path)
         missing = {b for _, b in self.waits if b not in self.identities}
         if missing:
-            self.table.problem("dependency on a node that is not there", f"node {min(missing)}", len(missing))
+            self.table.problem(
+                "dependency on a node that is not there", f"node {min(missing)}", len(missing)
+            )
         columns = self.table.columns()
-        origin = Origin(path=source.path, format=format_, events=self.nodes, sha256=source.sha256, about=about)
-        return finish(self.table, columns, origin, rank=self.rank, dependencies=self._dependencies(columns))
+        origin = Origin(
+            path=source.path, format=format_, events=self.nodes, sha256=source.sha256, about=about
+        )
+        return finish(
+            self.table, columns, origin, rank=self.rank, dependencies=self._dependencies(columns)
+        )
 
     def _dependencies(self, columns: Columns) -> Ints:
         if not self.waits or not len(columns.key):
             return NO_DEPENDENCIES
-        pairs = np.array([(a, b) for a, b in dict.fromkeys(self.waits) if a != b and b in self.identities], dtype=np.int64).reshape(-1, 2)
+        pairs = np.array(
+            [(a, b) for a, b in dict.fromkeys(self.waits) if a != b and b in self.identities],
+            dtype=np.int64,
+        ).reshape(-1, 2)
         order = np.argsort(columns.key, kind="stable")
         return np.asarray(order[np.searchsorted(columns.key[order], pairs)])
 
@@ -74,25 +101,45 @@ class ExecutionConsumer:
 
     def take(self, elements: Sequence[Any]) -> None:
         for node in elements:
-            if isinstance(node, dict) and isinstance(node.get("id"), int) and 0 <= node["id"] < _LARGEST:
+            if (
+                isinstance(node, dict)
+                and isinstance(node.get("id"), int)
+                and 0 <= node["id"] < _LARGEST
+            ):
                 self._node(node)
             else:
                 self.graph.table.problem("node without an identity", str(node)[:60])
 
     def _node(self, node: Mapping[str, Any]) -> None:
-        graph, table, identity, name = self.graph, self.graph.table, node["id"], str(node.get("name", ""))
+        graph, table, identity, name = (
+            self.graph,
+            self.graph.table,
+            node["id"],
+            str(node.get("name", "")),
+        )
         attributes = _attributes(node)
         graph.nodes += 1
         graph.identities.add(identity)
         kind, layer = _execution_kind(name, attributes)
         told = attributes.get("collective_name")
-        pattern = classify.collective(str(told or name)) if kind is Kind.COMMUNICATION else Collective.NONE
+        pattern = (
+            classify.collective(str(told or name))
+            if kind is Kind.COMMUNICATION
+            else Collective.NONE
+        )
         thread = table.thread("", str(attributes.get("tid", node.get("tid", ""))))
         group = attributes.get("pg_size", -1)
         label = table.label(name, kind, layer, pattern)
         size = _execution_size(node, attributes) if kind is Kind.COMMUNICATION else -1
         table.add(
-            label, thread, NO_TIME, -1, size, group if isinstance(group, int) and 0 < group < 2**31 else -1, identity, graph.nodes - 1
+            label,
+            thread,
+            NO_TIME,
+            -1,
+            size,
+            group if isinstance(group, int) and 0 < group < 2**31 else -1,
+            identity,
+            graph.nodes - 1,
         )
         parent = node.get("ctrl_deps", node.get("parent"))
         known = isinstance(parent, int) and 1 < parent < _LARGEST  # the root is in no file
@@ -106,9 +153,15 @@ class ExecutionConsumer:
 
     def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
         if cut:
-            self.graph.table.problem("event cut off at the end of the file", "the writer was stopped")
+            self.graph.table.problem(
+                "event cut off at the end of the file", "the writer was stopped"
+            )
         if not self.graph.nodes:
-            raise make_error(DataError, "E0802", f"{source.path} is JSON, but no trace: it has no traceEvents (found: nodes)")
+            raise make_error(
+                DataError,
+                "E0802",
+                f"{source.path} is JSON, but no trace: it has no traceEvents (found: nodes)",
+            )
         return self.graph.trace(source, "PyTorch Execution Trace", about)
 
 
@@ -130,14 +183,20 @@ def _types(node: Mapping[str, Any]) -> Any:
 
 
 def _tensors(values: Any) -> list[tuple[Any, ...]]:
-    """Identities of tensors (identity, storage, offset, elements, bytes of one, device), also inside lists."""
+    """Identities of tensors (identity, storage, offset, elements, bytes of one, device), also
+    inside lists.
+    """
     found: list[tuple[Any, ...]] = []
     waiting = [values]
     while waiting:
         value = waiting.pop()
         if not isinstance(value, list):
             continue
-        if len(value) == 6 and isinstance(value[5], str) and all(isinstance(v, int) for v in value[:5]):
+        if (
+            len(value) == 6
+            and isinstance(value[5], str)
+            and all(isinstance(v, int) for v in value[:5])
+        ):
             found.append((*value[1:3], value[5]))
         else:
             waiting += value[:1000]
@@ -150,7 +209,12 @@ def _execution_kind(name: str, attributes: Mapping[str, Any]) -> tuple[Kind, Lay
     if name == "record_param_comms" and attributes.get("collective_name") in ("wait", "init"):
         return Kind.WAIT, Layer.HOST
     kind, layer = classify.classify("cpu_op", name)
-    return kind, Layer.RANGE if name.split(":", maxsplit=1)[0] in ("nccl", "gloo", "mpi", "ucc") else layer
+    return kind, Layer.RANGE if name.split(":", maxsplit=1)[0] in (
+        "nccl",
+        "gloo",
+        "mpi",
+        "ucc",
+    ) else layer
 
 
 def _execution_size(node: Mapping[str, Any], attributes: Mapping[str, Any]) -> int:
@@ -159,7 +223,11 @@ def _execution_size(node: Mapping[str, Any], attributes: Mapping[str, Any]) -> i
     if isinstance(elements, int) and elements >= 0 and width:
         return elements * width if elements * width < _LARGEST else -1
     values, types = _values(node, "inputs"), _types(node)
-    sizes = [_bytes_of(v) for v in values] if isinstance(values, list) and isinstance(types, list) else []
+    sizes = (
+        [_bytes_of(v) for v in values]
+        if isinstance(values, list) and isinstance(types, list)
+        else []
+    )
     known = [s for s in sizes if s >= 0]
     return sum(known) if known and sum(known) < _LARGEST else -1
 
@@ -168,14 +236,19 @@ def _bytes_of(value: Any) -> int:
     """Bytes of a tensor, or of a list of tensors; -1 for anything else."""
     if not isinstance(value, list):
         return -1
-    if len(value) == 6 and isinstance(value[5], str) and isinstance(value[3], int) and isinstance(value[4], int):
+    if (
+        len(value) == 6
+        and isinstance(value[5], str)
+        and isinstance(value[3], int)
+        and isinstance(value[4], int)
+    ):
         return int(value[3]) * int(value[4]) if value[3] >= 0 and value[4] >= 0 else -1
     inner = [_bytes_of(v) for v in value[:1000] if isinstance(v, list)]
     known = [size for size in inner if size >= 0]
     return sum(known) if known else -1
 
 
-# --- Chakra --------------------------------------------------------------------------------------------------------------------------
+# --- Chakra ---------------------------------------------------------------------------------------
 
 
 @dataclass(slots=True)
@@ -206,7 +279,11 @@ def _add_chakra(graph: Graph, node: Node) -> None:
     if duration < 0:
         graph.table.problem("negative duration", node.name)
         duration = 0
-    layer = Layer.HOST if node.attributes.get("is_cpu_op") in (True, 1, "True", "true") else Layer.DEVICE
+    layer = (
+        Layer.HOST
+        if node.attributes.get("is_cpu_op") in (True, 1, "True", "true")
+        else Layer.DEVICE
+    )
     graph.table.add(
         graph.table.label(node.name, kind, layer, pattern),
         graph.table.thread("", "host" if layer is Layer.HOST else "device"),
@@ -226,11 +303,17 @@ def _chakra_pattern(node: Node, kind: Kind) -> Collective:
     if node.type in (_SEND, _RECV):
         return Collective.SEND if node.type == _SEND else Collective.RECV
     told = node.attributes.get("comm_type")
-    return _PATTERNS.get(told, Collective.NONE) if isinstance(told, int) else classify.collective(str(told or node.name))
+    return (
+        _PATTERNS.get(told, Collective.NONE)
+        if isinstance(told, int)
+        else classify.collective(str(told or node.name))
+    )
 
 
 class ChakraConsumer:
-    """``workload_graph`` of Chakra in JSON; names of fields in any case, with or without underscores."""
+    """``workload_graph`` of Chakra in JSON; names of fields in any case, with or without
+    underscores.
+    """
 
     def __init__(self) -> None:
         self.graph = Graph()
@@ -244,17 +327,30 @@ class ChakraConsumer:
 
     def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
         if cut:
-            self.graph.table.problem("event cut off at the end of the file", "the writer was stopped")
+            self.graph.table.problem(
+                "event cut off at the end of the file", "the writer was stopped"
+            )
         return self.graph.trace(source, "Chakra", about)
 
 
 def _from_json(element: Mapping[str, Any]) -> Node:
     told = {key.lower().replace("_", ""): value for key, value in element.items()}
-    attributes = {key: value for key, value in element.items() if key in ("comm_size", "comm_type", "is_cpu_op")}
+    attributes = {
+        key: value
+        for key, value in element.items()
+        if key in ("comm_size", "comm_type", "is_cpu_op")
+    }
     for a in told.get("attr", ()) if isinstance(told.get("attr"), list) else ():
         if isinstance(a, dict):
-            attributes[str(a.get("name"))] = next((v for k, v in a.items() if k not in ("name", "docString", "doc_string")), None)
-    waits = [d for listed in (told.get("ctrldeps"), told.get("datadeps")) if isinstance(listed, list) for d in listed]
+            attributes[str(a.get("name"))] = next(
+                (v for k, v in a.items() if k not in ("name", "docString", "doc_string")), None
+            )
+    waits = [
+        d
+        for listed in (told.get("ctrldeps"), told.get("datadeps"))
+        if isinstance(listed, list)
+        for d in listed
+    ]
     duration = told.get("durationmicros", told.get("runtime", 0))
     return Node(
         identity=_int(told.get("id"), -1),
@@ -262,7 +358,9 @@ def _from_json(element: Mapping[str, Any]) -> Node:
         type=_int(told.get("nodetype", told.get("type")), 0),
         waits=[_int(d, -1) for d in waits],
         start_us=_int(told.get("starttimemicros"), 0),
-        duration_us=float(duration) if isinstance(duration, int | float) and abs(duration) < 2.0**52 else 0,
+        duration_us=float(duration)
+        if isinstance(duration, int | float) and abs(duration) < 2.0**52
+        else 0,
         attributes=attributes,
     )
 
@@ -275,7 +373,9 @@ def _int(value: Any, missing: int) -> int:
 
 
 def recognises(head: bytes) -> bool:
-    """Length-delimited messages, the first of which is nothing but a version such as "0.0.4" (and attributes)."""
+    """Length-delimited messages, the first of which is nothing but a version such as "0.0.4" (and
+    attributes).
+    """
     try:
         size, at = varint(memoryview(head), 0)
         first = list(fields(memoryview(head)[at : at + size]))
@@ -284,11 +384,18 @@ def recognises(head: bytes) -> bool:
     if at + size > len(head) or not first or any(number not in (1, 2) for number, _, _ in first):
         return False
     number, _, value = first[0]
-    return number == 1 and not isinstance(value, int) and 0 < len(value) < 64 and bytes(value).replace(b".", b"").isalnum()
+    return (
+        number == 1
+        and not isinstance(value, int)
+        and 0 < len(value) < 64
+        and bytes(value).replace(b".", b"").isalnum()
+    )
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """Chakra as protocol buffers; what follows a cut is left out and reported. DataError E0802 where the first node is broken."""
+    """Chakra as protocol buffers; what follows a cut is left out and reported. DataError E0802
+    where the first node is broken.
+    """
     graph, data, at = Graph(), memoryview(source.all()), 0
     about: dict[str, Any] = {}
     try:
@@ -304,7 +411,12 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             at = begin + size
     except WireError as error:
         if not graph.nodes:
-            raise make_error(DataError, "E0802", f"{source.path} is a damaged Chakra trace: {error}", help="write it again") from None
+            raise make_error(
+                DataError,
+                "E0802",
+                f"{source.path} is a damaged Chakra trace: {error}",
+                help="write it again",
+            ) from None
         graph.table.problem("event cut off at the end of the file", str(error))
     return graph.trace(source, "Chakra", about)
 

@@ -1,8 +1,9 @@
-"""JSON of traces in a stream: one element of a long array at a time, what the Trace Event Format allows beyond JSON, and the place
-where a file is broken.
+"""JSON of traces in a stream: one element of a long array at a time, what the Trace Event Format
+allows beyond JSON, and the place where a file is broken.
 
-orjson reads the elements of a window of the text that slides, all at once, and the C scanner of the standard library what orjson refuses.
-That was measured against reading the whole file: as fast, and the memory is that of a window.
+orjson reads the elements of a window of the text that slides, all at once, and the C scanner of the
+standard library what orjson refuses. That was measured against reading the whole file: as fast, and
+the memory is that of a window.
 """
 
 from __future__ import annotations
@@ -27,8 +28,10 @@ _BETWEEN = re.compile(r"[ \t\r\n]*(,?)[ \t\r\n]*").match
 
 
 class Item(NamedTuple):
-    """A value of the file under ``key`` of the outermost object, or a run of the elements of the array under it (``elements``). The
-    key is None for elements of an outermost array and for values a line."""
+    """A value of the file under ``key`` of the outermost object, or a run of the elements of the
+    array under it (``elements``). The key is None for elements of an outermost array and for values
+    a line.
+    """
 
     key: str | None
     value: Any
@@ -42,7 +45,8 @@ class Window:
         self.source = source
         self.chunks = source.text()
         self.text, self.at, self.ended = "", 0, False
-        self.gone = self.lines = self.column = 0  # characters, line ends, and characters since the last line end that went by
+        # characters, line ends, and characters since the last line end that went by
+        self.gone = self.lines = self.column = 0
 
     def more(self) -> bool:
         """Make the window at least as large again; whether there was more."""
@@ -81,7 +85,9 @@ class Window:
                 return ""
 
     def value(self) -> Any:
-        """The value that begins here. EOFError where the text ends within it; DataError E0802 where it is broken."""
+        """The value that begins here. EOFError where the text ends within it; DataError E0802 where
+        it is broken.
+        """
         while True:
             try:
                 value, end = _SCAN(self.text, self.at)
@@ -90,7 +96,11 @@ class Window:
             except json.JSONDecodeError as error:
                 message, place = error.msg, error.pos
             except RecursionError:
-                raise make_error(DataError, "E0802", f"{self.source.path} nests its values too deeply to be a trace") from None
+                raise make_error(
+                    DataError,
+                    "E0802",
+                    f"{self.source.path} nests its values too deeply to be a trace",
+                ) from None
             else:
                 if end < len(self.text) or self.ended or isinstance(value, dict | list | str):
                     self.at = end
@@ -114,14 +124,17 @@ class Window:
         return make_error(
             DataError,
             "E0802",
-            f"{self.source.path} is not valid JSON: {message}, at line {line}, column {column} (character {self.gone + at})",
+            f"{self.source.path} is not valid JSON: {message}, at line {line}, column {column} "
+            f"(character {self.gone + at})",
             help="the trace was cut off or written wrongly; record it again, or mend that place",
             notes=(f"around it: {' '.join(around.split())}",),
         )
 
 
 class Document:
-    """The values of a file in order; ``cut`` whether the file ended within one (what was whole has been given)."""
+    """The values of a file in order; ``cut`` whether the file ended within one (what was whole has
+    been given).
+    """
 
     def __init__(self, source: Source) -> None:
         self.window = Window(source)
@@ -130,7 +143,9 @@ class Document:
         self.empty = False  # an array without elements
 
     def items(self) -> Iterator[Item]:
-        """Elements of the outermost array, values of the outermost object (elements where they are arrays), or values a line."""
+        """Elements of the outermost array, values of the outermost object (elements where they are
+        arrays), or values a line.
+        """
         try:
             yield from self._items()
         except EOFError:
@@ -155,7 +170,9 @@ class Document:
             raise window.broken("something follows the end of the JSON value")
 
     def _one_a_line(self) -> bool:
-        """Whether a whole object ends within the first characters and another one begins after it."""
+        """Whether a whole object ends within the first characters and another one begins after
+        it.
+        """
         window = self.window
         while len(window.text) - window.at < HEAD and window.more():
             pass
@@ -174,7 +191,9 @@ class Document:
             yield Item(None, run or [window.value()], True)
 
     def _array(self, key: str | None) -> Iterator[Item]:
-        """Elements; the bracket that closes may be missing at the end of the file, with or without a comma before it."""
+        """Elements; the bracket that closes may be missing at the end of the file, with or without
+        a comma before it.
+        """
         window = self.window
         window.at += 1
         while (following := window.peek()) != "]":
@@ -212,14 +231,19 @@ class Document:
             if after == ",":
                 window.at += 1
             elif after != "}":
-                raise window.broken("expected a comma or the end of the object") if after else EOFError()
+                raise (
+                    window.broken("expected a comma or the end of the object")
+                    if after
+                    else EOFError()
+                )
         window.at += 1
 
 
 def _quick_run(text: str, at: int) -> tuple[list[Any], int] | None:
-    """What :func:`_run` finds, by parsing all at once, which is twice as fast: elements as far as the last place that looks like the one
-    between the first two. Where that place was none (it lay in a string or in an element), or the parser is stricter, the answer is
-    None."""
+    """What :func:`_run` finds, by parsing all at once, which is twice as fast: elements as far as
+    the last place that looks like the one between the first two. Where that place was none (it lay
+    in a string or in an element), or the parser is stricter, the answer is None.
+    """
     try:
         _, last = _SCAN(text, at)
     except (StopIteration, json.JSONDecodeError, RecursionError):
@@ -237,8 +261,10 @@ def _quick_run(text: str, at: int) -> tuple[list[Any], int] | None:
 
 
 def _run(text: str, at: int, comma: bool) -> tuple[list[Any], int]:
-    """The objects that lie whole in the text from ``at`` on, with a ``comma`` or else space between them, and where the last one ends.
-    Whatever is odd ends the run, to be looked at again where errors are told."""
+    """The objects that lie whole in the text from ``at`` on, with a ``comma`` or else space between
+    them, and where the last one ends. Whatever is odd ends the run, to be looked at again where
+    errors are told.
+    """
     quick = _quick_run(text, at) if comma and len(text) - at > _WORTH else None
     if quick is not None and all(value.__class__ is dict for value in quick[0]):
         return quick
@@ -258,5 +284,7 @@ def _run(text: str, at: int, comma: bool) -> tuple[list[Any], int]:
 
 
 def is_json(head: bytes) -> bool:
-    """Whether the first character that is no space, after a byte order mark, begins an object or an array."""
+    """Whether the first character that is no space, after a byte order mark, begins an object or an
+    array.
+    """
     return head.replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xff\xfe \t\r\n")[:1] in (b"{", b"[")

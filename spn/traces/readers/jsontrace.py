@@ -14,7 +14,17 @@ from spn.traces.readers import chrome, execution_graphs, stepstats
 from spn.traces.readers.jsonstream import Document, is_json
 from spn.traces.records import Trace
 
-_KEPT = ("distributedInfo", "baseTimeNanoseconds", "displayTimeUnit", "traceName", "schemaVersion", "schema", "metadata", "pid", "start_ts")
+_KEPT = (
+    "distributedInfo",
+    "baseTimeNanoseconds",
+    "displayTimeUnit",
+    "traceName",
+    "schemaVersion",
+    "schema",
+    "metadata",
+    "pid",
+    "start_ts",
+)
 
 
 class Consumer(Protocol):
@@ -34,9 +44,13 @@ class ChromeConsumer:
 
     def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
         if cut:
-            self.events.table.problem("event cut off at the end of the file", "the writer was stopped")
+            self.events.table.problem(
+                "event cut off at the end of the file", "the writer was stopped"
+            )
         if source.replaced:
-            self.events.table.problem("file with invalid UTF-8", f"{source.replaced} characters replaced")
+            self.events.table.problem(
+                "file with invalid UTF-8", f"{source.replaced} characters replaced"
+            )
         return chrome.trace(self.events, about, source.path, source.sha256)
 
 
@@ -61,8 +75,9 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
 
 @contextmanager
 def _uncollected() -> Iterator[None]:
-    """Without the collector of cycles: events are trees that go by the million, and looking through them again and again for cycles, of
-    which they have none, takes a third of the time."""
+    """Without the collector of cycles: events are trees that go by the million, and looking through
+    them again and again for cycles, of which they have none, takes a third of the time.
+    """
     was_on = gc.isenabled()
     gc.disable()
     try:
@@ -111,12 +126,19 @@ def _consumer(key: str | None, value: Any, elements: bool) -> Consumer | None:
 
 def _no_trace(source: Source, document: Document, keys: Sequence[str]) -> SpnError:
     if document.cut:
-        message = f"{source.path} ends in the middle of its JSON, before any trace event: is it cut off?"
+        message = (
+            f"{source.path} ends in the middle of its JSON, before any trace event: is it cut off?"
+        )
     elif document.several:
-        message = f"{source.path} has one JSON value a line (JSON lines), but these are not trace events (objects with ph, ts, dur)"
+        message = (
+            f"{source.path} has one JSON value a line (JSON lines), but these are not trace "
+            "events (objects with ph, ts, dur)"
+        )
     elif keys:
         found = ", ".join(sorted(set(keys))[:8])
         message = f"{source.path} is JSON, but no trace: it has no traceEvents (found: {found})"
     else:
-        message = f"{source.path} is a JSON array, but not of trace events (objects with ph, ts, dur)"
+        message = (
+            f"{source.path} is a JSON array, but not of trace events (objects with ph, ts, dur)"
+        )
     return make_error(DataError, "E0802", message)

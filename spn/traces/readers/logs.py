@@ -1,8 +1,10 @@
-"""Step times in the lines that training programs print: "iter 3: loss 10.8, time 469.40ms", "(0.123 sec/step)", "30ms/step",
-"elapsed time per iteration (ms): 834.2", "1.23it/s", "global_step/sec: 12.5", "457.8 examples/sec".
+"""Step times in the lines that training programs print: "iter 3: loss 10.8, time 469.40ms", "(0.123
+sec/step)", "30ms/step", "elapsed time per iteration (ms): 834.2", "1.23it/s", "global_step/sec:
+12.5", "457.8 examples/sec".
 
-A rate of examples gives a step time only where the log tells the batch size. Means that a program printed over several steps are read as
-they are: their spread is not that of single steps, which is reported.
+A rate of examples gives a step time only where the log tells the batch size. Means that a program
+printed over several steps are read as they are: their spread is not that of single steps, which is
+reported.
 """
 
 from __future__ import annotations
@@ -35,7 +37,10 @@ _TIMES: Final = tuple(
 )
 _RATES: Final = tuple(
     re.compile(pattern, re.IGNORECASE)
-    for pattern in (rf"global_step/sec\s*[:=]\s*{_NUMBER}", rf"(?<![\w.]){_NUMBER}\s*{_STEP}\s*/\s*s(?:ec(?:ond)?)?\b")
+    for pattern in (
+        rf"global_step/sec\s*[:=]\s*{_NUMBER}",
+        rf"(?<![\w.]){_NUMBER}\s*{_STEP}\s*/\s*s(?:ec(?:ond)?)?\b",
+    )
 )
 _EXAMPLES: Final = tuple(
     re.compile(pattern, re.IGNORECASE)
@@ -45,17 +50,23 @@ _EXAMPLES: Final = tuple(
     )
 )
 _BATCH: Final = re.compile(r"\b(?:global[ _])?batch[ _]?size\s*[:=]?\s*(\d{1,12})\b", re.IGNORECASE)
-_WHICH: Final = re.compile(r"\b(?:global[ _])?(?:step|iter(?:ation)?)s?\s*[:=#\[]?\s*(\d{1,18})\b", re.IGNORECASE)
+_WHICH: Final = re.compile(
+    r"\b(?:global[ _])?(?:step|iter(?:ation)?)s?\s*[:=#\[]?\s*(\d{1,18})\b", re.IGNORECASE
+)
 _LINE = 2000  # characters of a line that are looked at
 _LEAST = 2  # lines that make a log
 _OF_NUMBERS = "0123456789+-.,;eE \t"  # a line of nothing else tells no step: it has no unit
 
 
 def recognises(head: bytes) -> bool:
-    """At least two lines that tell a step time or a rate, and no character that text does not have."""
+    """At least two lines that tell a step time or a rate, and no character that text does not
+    have.
+    """
     if b"\0" in head and head[:2] not in UTF16:
         return False
-    lines = head.decode("utf-16" if head[:2] in UTF16 else "utf-8-sig", errors="replace").splitlines()
+    lines = head.decode(
+        "utf-16" if head[:2] in UTF16 else "utf-8-sig", errors="replace"
+    ).splitlines()
     found = 0
     for line in lines:
         if not line.strip(_OF_NUMBERS):
@@ -67,7 +78,9 @@ def recognises(head: bytes) -> bool:
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """A record "step" for every line that tells a step time; DataError E0803 where in the end there is none."""
+    """A record "step" for every line that tells a step time; DataError E0803 where in the end there
+    is none.
+    """
     table, told = Table(), list[int]()
     thread, label = table.thread("", ""), table.label("step", Kind.OTHER, Layer.RANGE)
     batch, lines = 0, 0
@@ -81,7 +94,10 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         if duration is None:
             continue
         if not 0 < duration < 2**62:
-            table.problem("duration of 0" if duration == 0 else "duration that is not finite", text.strip()[:80])
+            table.problem(
+                "duration of 0" if duration == 0 else "duration that is not finite",
+                text.strip()[:80],
+            )
             table.zeros["step"] += duration == 0
             continue
         which = _WHICH.search(text)
@@ -96,7 +112,9 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
 
 
 def _steps(table: Table, told: Ints, origin: Origin) -> Trace:
-    """Every line is a step, with the number that it tells where these go upwards, else its place; when it began nobody knows."""
+    """Every line is a step, with the number that it tells where these go upwards, else its place;
+    when it began nobody knows.
+    """
     columns, place = table.columns(), np.arange(len(told))
     number = told if told[0] >= 0 and (np.diff(told) > 0).all() else place
     marks = Marks(number=number, start_ns=columns.start_ns, duration_ns=columns.duration_ns)
@@ -125,7 +143,11 @@ def _report_gaps(table: Table, told: list[int]) -> None:
     numbers = [step for step in told if step >= 0]
     gaps = [b - a for a, b in pairwise(numbers) if b > a]
     if gaps and min(gaps) > 1:
-        table.problem("step time told only every few steps", f"every {min(gaps)}: perhaps a mean, whose spread is smaller", len(gaps))
+        table.problem(
+            "step time told only every few steps",
+            f"every {min(gaps)}: perhaps a mean, whose spread is smaller",
+            len(gaps),
+        )
 
 
 __all__ = ["read", "recognises"]

@@ -16,22 +16,34 @@ def recognises(head: bytes) -> bool:
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """One record a row; DataError E0802 where the file is damaged or pyarrow is missing, E0806 where the layout is not clear."""
+    """One record a row; DataError E0802 where the file is damaged or pyarrow is missing, E0806
+    where the layout is not clear.
+    """
     try:
         import pyarrow
         import pyarrow.parquet
     except ImportError:
         raise make_error(
-            DataError, "E0802", f"{source.path} is a Parquet file, for which pyarrow is missing", help="pip install 'spn[parquet]'"
+            DataError,
+            "E0802",
+            f"{source.path} is a Parquet file, for which pyarrow is missing",
+            help="pip install 'spn[parquet]'",
         ) from None
     try:
-        opened: Any = str(source.plain) if source.plain is not None else pyarrow.BufferReader(source.all())
+        opened: Any = (
+            str(source.plain) if source.plain is not None else pyarrow.BufferReader(source.all())
+        )
         file = pyarrow.parquet.ParquetFile(opened)
         layout = layout_of(header_of(file.schema_arrow.names), source.path, options)
         digest = digest_of(source.plain).hexdigest() if source.plain is not None else source.sha256
         return fill(layout, _rows(file), source.path, "Parquet", lambda: digest)
     except (pyarrow.ArrowException, OSError) as error:
-        raise make_error(DataError, "E0802", f"{source.path} is a damaged Parquet file: {error}", help="write it again") from None
+        raise make_error(
+            DataError,
+            "E0802",
+            f"{source.path} is a damaged Parquet file: {error}",
+            help="write it again",
+        ) from None
 
 
 def _rows(file: Any) -> Iterator[tuple[int, list[str]]]:

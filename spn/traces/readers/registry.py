@@ -9,13 +9,24 @@ from pathlib import Path
 from spn.core.errors import DataError, closest_match, make_error
 from spn.traces.combine import combine
 from spn.traces.files import Source, open_sources
-from spn.traces.readers import csv_durations, execution_graphs, jsontrace, logs, nsight, parquet, stepstats, xplane
+from spn.traces.readers import (
+    csv_durations,
+    execution_graphs,
+    jsontrace,
+    logs,
+    nsight,
+    parquet,
+    stepstats,
+    xplane,
+)
 from spn.traces.records import Trace
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reader:
-    """A format: its name, whether the first bytes of a file look like it, and how to read it with which options."""
+    """A format: its name, whether the first bytes of a file look like it, and how to read it with
+    which options.
+    """
 
     name: str
     recognises: Callable[[bytes], bool]
@@ -26,23 +37,35 @@ class Reader:
 READERS: tuple[Reader, ...] = (
     Reader(name="trace in JSON", recognises=jsontrace.recognises, read=jsontrace.read),
     Reader(name="Nsight Systems database", recognises=nsight.recognises, read=nsight.read),
-    Reader(name="Parquet of durations", recognises=parquet.recognises, read=parquet.read, options=frozenset({"column", "unit"})),
+    Reader(
+        name="Parquet of durations",
+        recognises=parquet.recognises,
+        read=parquet.read,
+        options=frozenset({"column", "unit"}),
+    ),
     Reader(name="TensorFlow RunMetadata", recognises=stepstats.recognises, read=stepstats.read),
     Reader(name="TensorFlow XSpace", recognises=xplane.recognises, read=xplane.read),
     Reader(name="Chakra trace", recognises=execution_graphs.recognises, read=execution_graphs.read),
     Reader(name="training log", recognises=logs.recognises, read=logs.read),
-    Reader(name="CSV of durations", recognises=csv_durations.recognises, read=csv_durations.read, options=frozenset({"column", "unit"})),
+    Reader(
+        name="CSV of durations",
+        recognises=csv_durations.recognises,
+        read=csv_durations.read,
+        options=frozenset({"column", "unit"}),
+    ),
 )
 
 
 def read(path: str | Path | Sequence[str | Path], **options: str) -> Trace:
-    """Read a trace of any known format, gzipped or not, or one table from several files (a list of them, or a tar archive).
+    """Read a trace of any known format, gzipped or not, or one table from several files (a list of
+    them, or a tar archive).
 
-    ``options`` are the reader's own: for tables ``column`` (which one holds the durations) and ``unit`` (ns, us, ms, s, min, h).
-    Times come out in whole nanoseconds. What is odd in the data but does not stop the reading is listed in ``problems`` (see
-    :func:`sound`); zero and negative durations of a timeline are counted there and are in no record. Raises
-    DataError: E0801 no such file, E0802 broken or unknown format, E0803 empty, E0806 unclear columns or units, E0807 a cell that is
-    no number.
+    ``options`` are the reader's own: for tables ``column`` (which one holds the durations) and
+    ``unit`` (ns, us, ms, s, min, h). Times come out in whole nanoseconds. What is odd in the data
+    but does not stop the reading is listed in ``problems`` (see :func:`sound`); zero and negative
+    durations of a timeline are counted there and are in no record. Raises DataError: E0801 no such
+    file, E0802 broken or unknown format, E0803 empty, E0806 unclear columns or units, E0807 a cell
+    that is no number.
     """
     paths = [path] if isinstance(path, str | Path) else list(path)
     traces = [_read(source, options) for given in paths for source in open_sources(given)]
@@ -73,7 +96,9 @@ def _read(source: Source, options: Mapping[str, str]) -> Trace:
             _check_options(reader, options, source.path)
             return reader.read(source, options)
     known = ", ".join(reader.name for reader in READERS)
-    what = "a binary file of an unknown kind" if b"\0" in source.head[:4096] else "of no known format"
+    what = (
+        "a binary file of an unknown kind" if b"\0" in source.head[:4096] else "of no known format"
+    )
     raise make_error(DataError, "E0802", f"{source.path} is {what}", help=f"what is read: {known}")
 
 
@@ -83,4 +108,9 @@ def _check_options(reader: Reader, options: Mapping[str, str], path: str) -> Non
             near = closest_match(option, reader.options)
             listed = ", ".join(sorted(reader.options)) or "none"
             help = f"did you mean {near}?" if near else f"options: {listed}"
-            raise make_error(DataError, "E0806", f"{path} is a {reader.name}, which takes no option {option}", help=help)
+            raise make_error(
+                DataError,
+                "E0806",
+                f"{path} is a {reader.name}, which takes no option {option}",
+                help=help,
+            )

@@ -1,9 +1,12 @@
-"""TensorFlow's StepStats: what every operation of one ``session.run`` took, from RunMetadata (protocol buffer, or JSON of the same).
+"""TensorFlow's StepStats: what every operation of one ``session.run`` took, from RunMetadata
+(protocol buffer, or JSON of the same).
 
-A file is one step. The times are those of the executor in nanoseconds where it tells them, else in microseconds. The record of a received
-tensor (RecvTensor) is named "RecvTensor TENSOR", lies on the node that received it, and has the exact bytes of the tensor. Its duration is
-no service time: many tensors share one connection; see :func:`spn.traces.transfers`.
-Field numbers: tensorflow/core/framework/step_stats.proto, tensor_description.proto, allocation_description.proto; protobuf/config.proto.
+A file is one step. The times are those of the executor in nanoseconds where it tells them, else in
+microseconds. The record of a received tensor (RecvTensor) is named "RecvTensor TENSOR", lies on the
+node that received it, and has the exact bytes of the tensor. Its duration is no service time: many
+tensors share one connection; see :func:`spn.traces.transfers`. Field numbers:
+tensorflow/core/framework/step_stats.proto, tensor_description.proto, allocation_description.proto;
+protobuf/config.proto.
 """
 
 from __future__ import annotations
@@ -23,7 +26,9 @@ from spn.traces.records import Collective, Ints, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Marks, Table, finish
 
 _LABEL = re.compile(r"^(?P<name>\S+) = (?P<op>\w+)\((?P<inputs>[^)]*)\)")
-_RECEIVED = re.compile(r"(?:\[[^\]]*\] )*(?:edge_\d+_)?(?P<tensor>\S+) from (?P<source>/\S+) to (?P<target>/\S+)")
+_RECEIVED = re.compile(
+    r"(?:\[[^\]]*\] )*(?:edge_\d+_)?(?P<tensor>\S+) from (?P<source>/\S+) to (?P<target>/\S+)"
+)
 _TASK = re.compile(r"/job:(?P<job>[^/]+)(?:/replica:\d+)?/task:(?P<task>\d+)")
 _LATEST = 2**61  # nanoseconds, and bytes
 _CLIENT = re.compile(r"_S\d+$|/_\d+$")  # how a partition's graph calls a tensor that it received
@@ -66,7 +71,14 @@ class Run:
         thread = self.table.thread(short(device), f"{device.rpartition('/')[2]} ({node.thread})")
         self.ranks.setdefault(thread, rank_of(device))
         self.table.add(
-            label, thread, start, duration, node.size if self.entry in self.sent and node.size < _LATEST else -1, -1, -1, self.entry
+            label,
+            thread,
+            start,
+            duration,
+            node.size if self.entry in self.sent and node.size < _LATEST else -1,
+            -1,
+            -1,
+            self.entry,
         )
 
     def _label(self, node: Node) -> tuple[int, tuple[str, ...]]:
@@ -75,24 +87,48 @@ class Run:
             name = f"RecvTensor {received['tensor']}"
             self.sent[self.entry] = received["tensor"]
             self.table.types.setdefault(name, "RecvTensor")
-            return self.table.label(name, Kind.COMMUNICATION, Layer.RANGE, Collective.RECV), (received["tensor"],)
+            return self.table.label(name, Kind.COMMUNICATION, Layer.RANGE, Collective.RECV), (
+                received["tensor"],
+            )
         told = _LABEL.match(node.label)
         op = told["op"] if told else node.name
         kind = classify.tensorflow_kind(op)
         self.table.types.setdefault(node.name, op)
         layer = Layer.RANGE if kind is Kind.COMMUNICATION else Layer.HOST
-        inputs = tuple(i.strip().lstrip("^").partition(":")[0] for i in told["inputs"].split(",")) if told and told["inputs"] else ()
-        return self.table.label(node.name, kind, layer, classify.collective(op) if kind is Kind.COMMUNICATION else Collective.NONE), inputs
+        inputs = (
+            tuple(i.strip().lstrip("^").partition(":")[0] for i in told["inputs"].split(","))
+            if told and told["inputs"]
+            else ()
+        )
+        return self.table.label(
+            node.name,
+            kind,
+            layer,
+            classify.collective(op) if kind is Kind.COMMUNICATION else Collective.NONE,
+        ), inputs
 
 
 def recognises(head: bytes) -> bool:
-    """RunMetadata whose first field is StepStats with a device first: the name of a device lies within its first bytes."""
-    match = re.match(rb"\x0a[\x80-\xff]{0,4}[\x00-\x7f]\x0a[\x80-\xff]{0,4}[\x00-\x7f]\x0a[\x00-\x7f](/|[a-z])", head[:32], re.DOTALL)
-    return bool(match) and (b"device:" in head[:256] or b"/cpu:" in head[:256] or b"/gpu:" in head[:256] or b"/job:" in head[:256])
+    """RunMetadata whose first field is StepStats with a device first: the name of a device lies
+    within its first bytes.
+    """
+    match = re.match(
+        rb"\x0a[\x80-\xff]{0,4}[\x00-\x7f]\x0a[\x80-\xff]{0,4}[\x00-\x7f]\x0a[\x00-\x7f](/|[a-z])",
+        head[:32],
+        re.DOTALL,
+    )
+    return bool(match) and (
+        b"device:" in head[:256]
+        or b"/cpu:" in head[:256]
+        or b"/gpu:" in head[:256]
+        or b"/job:" in head[:256]
+    )
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """The step of a RunMetadata file; DataError E0802 where it is broken (a file cut off at its end keeps what is whole)."""
+    """The step of a RunMetadata file; DataError E0802 where it is broken (a file cut off at its end
+    keeps what is whole).
+    """
     run = Run()
     try:
         for number, kind, value in fields(memoryview(source.all())):
@@ -100,7 +136,12 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
                 _step_stats(run, view(value))
     except WireError as error:
         if run.entry < 0:
-            raise make_error(DataError, "E0802", f"{source.path} is a damaged RunMetadata: {error}", help="record it again") from None
+            raise make_error(
+                DataError,
+                "E0802",
+                f"{source.path} is a damaged RunMetadata: {error}",
+                help="record it again",
+            ) from None
         run.table.problem("event cut off at the end of the file", str(error))
     return trace(run, source)
 
@@ -166,33 +207,63 @@ def _time(node: Node) -> tuple[int, int]:
 
 
 def trace(run: Run, source: Source) -> Trace:
-    """The records of a step; its one mark has the number -1, for the file does not tell which step it is."""
+    """The records of a step; its one mark has the number -1, for the file does not tell which step
+    it is.
+    """
     columns = run.table.columns()
     if not len(columns.start_ns):
         run.table.problem("trace without any events", source.path)
-    origin = Origin(path=source.path, format="TensorFlow RunMetadata", events=run.entry + 1, sha256=source.sha256)
+    origin = Origin(
+        path=source.path,
+        format="TensorFlow RunMetadata",
+        events=run.entry + 1,
+        sha256=source.sha256,
+    )
     marks = _mark(columns)
-    ranks = np.array([run.ranks.get(i, -1) for i in range(len(run.table.threads))] or [-1], dtype=np.int32)
+    ranks = np.array(
+        [run.ranks.get(i, -1) for i in range(len(run.table.threads))] or [-1], dtype=np.int32
+    )
     workers = sorted({r for r in run.ranks.values() if r >= 0})
-    rank: Ints | int = ranks[columns.thread] if len(workers) != 1 else workers[0]  # what servers did, they did for this worker's step
-    return finish(run.table, columns, origin, rank=rank, marks=marks, dependencies=_dependencies(run, columns))
+    # what servers did, they did for this worker's step
+    rank: Ints | int = ranks[columns.thread] if len(workers) != 1 else workers[0]
+    return finish(
+        run.table, columns, origin, rank=rank, marks=marks, dependencies=_dependencies(run, columns)
+    )
 
 
 def _mark(columns: Columns) -> Marks:
     if not len(columns.start_ns):
-        return Marks(number=np.zeros(0, np.int64), start_ns=np.zeros(0, np.int64), duration_ns=np.zeros(0, np.int64))
-    start, end = columns.start_ns.min(), (columns.start_ns + columns.duration_ns).max() + 1  # a record may begin with the last end
-    return Marks(number=np.array([-1]), start_ns=np.array([start]), duration_ns=np.array([end - 1 - start if end - 1 > start else 1]))
+        return Marks(
+            number=np.zeros(0, np.int64),
+            start_ns=np.zeros(0, np.int64),
+            duration_ns=np.zeros(0, np.int64),
+        )
+    # a record may begin with the last end
+    start, end = columns.start_ns.min(), (columns.start_ns + columns.duration_ns).max() + 1
+    return Marks(
+        number=np.array([-1]),
+        start_ns=np.array([start]),
+        duration_ns=np.array([end - 1 - start if end - 1 > start else 1]),
+    )
 
 
 def _dependencies(run: Run, columns: Columns) -> Ints:
-    """Operations wait for the operations that they name: on the same node, else for the tensor received from another node."""
+    """Operations wait for the operations that they name: on the same node, else for the tensor
+    received from another node.
+    """
     names = [label[0] for label in run.table.labels]
     node_of = [node for node, _ in run.table.threads]
-    own = {(node_of[t], names[label]): i for i, (t, label) in enumerate(zip(columns.thread.tolist(), columns.label.tolist(), strict=True))}
+    own = {
+        (node_of[t], names[label]): i
+        for i, (t, label) in enumerate(
+            zip(columns.thread.tolist(), columns.label.tolist(), strict=True)
+        )
+    }
     anywhere = {name: i for (_, name), i in own.items()}
     pairs = []
-    for i, (thread, entry) in enumerate(zip(columns.thread.tolist(), columns.entry.tolist(), strict=True)):
+    for i, (thread, entry) in enumerate(
+        zip(columns.thread.tolist(), columns.entry.tolist(), strict=True)
+    ):
         for name in run.inputs.get(entry, ()):
             found = _producer(name, node_of[thread], entry in run.sent, own, anywhere)
             if found is not None and found != i:
@@ -200,7 +271,13 @@ def _dependencies(run: Run, columns: Columns) -> Ints:
     return np.array(pairs, dtype=np.int64).reshape(-1, 2) if pairs else NO_DEPENDENCIES
 
 
-def _producer(name: str, node: str, received: bool, own: Mapping[tuple[str, str], int], anywhere: Mapping[str, int]) -> int | None:
+def _producer(
+    name: str,
+    node: str,
+    received: bool,
+    own: Mapping[tuple[str, str], int],
+    anywhere: Mapping[str, int],
+) -> int | None:
     bare = _CLIENT.sub("", name)
     if received:
         return anywhere.get(bare)
@@ -219,14 +296,22 @@ def short(device: str) -> str:
 def rank_of(device: str) -> int:
     """The task of a worker; -1 for servers and all others."""
     task = _TASK.match(device)
-    return int(task["task"]) if task and task["job"] in ("worker", "localhost", "chief", "master") and len(task["task"]) < 9 else -1
+    return (
+        int(task["task"])
+        if task
+        and task["job"] in ("worker", "localhost", "chief", "master")
+        and len(task["task"]) < 9
+        else -1
+    )
 
 
-# --- the same in JSON ----------------------------------------------------------------------------------------------------------------
+# --- the same in JSON -----------------------------------------------------------------------------
 
 
 class JsonConsumer:
-    """``devStats`` of StepStats, alone or inside RunMetadata, as protocol buffers write JSON (numbers of 64 bits are strings)."""
+    """``devStats`` of StepStats, alone or inside RunMetadata, as protocol buffers write JSON
+    (numbers of 64 bits are strings).
+    """
 
     def __init__(self) -> None:
         self.run = Run()
@@ -251,7 +336,13 @@ def _from_json(told: Mapping[str, Any]) -> Node:
     size = -1
     outputs = node.get("output")
     for output in outputs if isinstance(outputs, list) else ():
-        size = _sum(size, _whole(_inside(output, "tensor_description", "allocation_description", "requested_bytes"), -1))
+        size = _sum(
+            size,
+            _whole(
+                _inside(output, "tensor_description", "allocation_description", "requested_bytes"),
+                -1,
+            ),
+        )
     return Node(
         name=str(node.get("node_name", "")),
         label=str(node.get("timeline_label", "")),
@@ -266,7 +357,11 @@ def _from_json(told: Mapping[str, Any]) -> Node:
 
 def _inside(value: Any, *path: str) -> Any:
     for name in path:
-        value = next((v for k, v in value.items() if _snake(k) == name), None) if isinstance(value, dict) else None
+        value = (
+            next((v for k, v in value.items() if _snake(k) == name), None)
+            if isinstance(value, dict)
+            else None
+        )
     return value
 
 

@@ -39,7 +39,9 @@ def varint(data: memoryview, at: int) -> tuple[int, int]:
 
 
 def fields(data: memoryview) -> Iterator[tuple[int, int, Value]]:
-    """(number, wire type, value) of a message: fixed widths and bytes as views, varints as unsigned numbers. WireError where it is none."""
+    """(number, wire type, value) of a message: fixed widths and bytes as views, varints as unsigned
+    numbers. WireError where it is none.
+    """
     at, end = 0, len(data)
     while at < end:
         tag, at = varint(data, at)

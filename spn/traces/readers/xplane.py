@@ -1,7 +1,8 @@
-"""TensorFlow 2 and JAX profiles as XSpace protocol buffers: planes (hosts, devices) of lines (threads) of events.
+"""TensorFlow 2 and JAX profiles as XSpace protocol buffers: planes (hosts, devices) of lines
+(threads) of events.
 
-Times are picoseconds from the line's own start, rounded to nanoseconds. A step is an event with a ``step_num`` (the context that a
-training loop opens for every step) where there are any.
+Times are picoseconds from the line's own start, rounded to nanoseconds. A step is an event with a
+``step_num`` (the context that a training loop opens for every step) where there are any.
 Field numbers: tsl/profiler/protobuf/xplane.proto.
 """
 
@@ -14,7 +15,17 @@ from typing import Any
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
-from spn.traces.readers.wire import Value, WireError, double, fields, signed, text, varint, view, whole
+from spn.traces.readers.wire import (
+    Value,
+    WireError,
+    double,
+    fields,
+    signed,
+    text,
+    varint,
+    view,
+    whole,
+)
 from spn.traces.records import Collective, Kind, Layer, Origin, Trace
 from spn.traces.table import Table, finish, marks_of
 
@@ -54,27 +65,48 @@ def recognises(head: bytes) -> bool:
     except WireError:
         return False
     name = head[at : at + size]
-    return 0 < size < 256 and (name.startswith(b"/") or name in (b"Task Environment", b"#Chip TPU") or b"CPU" in name or b"GPU" in name)
+    return 0 < size < 256 and (
+        name.startswith(b"/")
+        or name in (b"Task Environment", b"#Chip TPU")
+        or b"CPU" in name
+        or b"GPU" in name
+    )
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """All planes; DataError E0802 where the file is broken before the first of its events (one cut off later keeps what is whole)."""
+    """All planes; DataError E0802 where the file is broken before the first of its events (one cut
+    off later keeps what is whole).
+    """
     space = Space()
     try:
         for number, _, value in fields(memoryview(source.all())):
             if number == 1:
                 _plane(space, view(value))
             elif number in (2, 3):
-                space.table.problem("error told by the profiler" if number == 2 else "warning told by the profiler", text(value))
+                space.table.problem(
+                    "error told by the profiler" if number == 2 else "warning told by the profiler",
+                    text(value),
+                )
     except WireError as error:
         if space.entry < 0:
-            raise make_error(DataError, "E0802", f"{source.path} is a damaged XSpace: {error}", help="record it again") from None
+            raise make_error(
+                DataError,
+                "E0802",
+                f"{source.path} is a damaged XSpace: {error}",
+                help="record it again",
+            ) from None
         space.table.problem("event cut off at the end of the file", str(error))
     if space.entry < 0:
         space.table.problem("trace without any events", source.path)
     columns = space.table.columns()
     about = {"planes": space.planes}
-    origin = Origin(path=source.path, format="TensorFlow XSpace", events=space.entry + 1, sha256=source.sha256, about=about)
+    origin = Origin(
+        path=source.path,
+        format="TensorFlow XSpace",
+        events=space.entry + 1,
+        sha256=source.sha256,
+        about=about,
+    )
     return finish(space.table, columns, origin, marks=marks_of(space.marks))
 
 
@@ -121,7 +153,9 @@ def _line(space: Space, plane: Plane, data: memoryview) -> None:
         _event(space, plane, name, thread, start, event)
 
 
-def _event(space: Space, plane: Plane, line: str, thread: int, line_start: int, data: memoryview) -> None:
+def _event(
+    space: Space, plane: Plane, line: str, thread: int, line_start: int, data: memoryview
+) -> None:
     offset = duration = metadata = 0
     stats: dict[str, Any] = {}
     for number, _, value in fields(data):
@@ -137,7 +171,9 @@ def _event(space: Space, plane: Plane, line: str, thread: int, line_start: int, 
     name = plane.events.get(metadata, f"event {metadata}")
     start_ns, duration_ns = line_start + round(offset / 1000), round(duration / 1000)
     if duration < 0 or not abs(start_ns) < _LATEST:
-        space.table.problem("negative duration" if duration < 0 else "event without a time or duration", name)
+        space.table.problem(
+            "negative duration" if duration < 0 else "event without a time or duration", name
+        )
     elif duration == 0:
         space.table.problem("duration of 0", name)
         space.table.zeros[name] += 1
@@ -147,7 +183,14 @@ def _event(space: Space, plane: Plane, line: str, thread: int, line_start: int, 
         size = stats.get("bytes_accessed", stats.get("bytes", -1)) if "Memcpy" in name else -1
         label = _label(space.table, plane.name, line, name)
         space.table.add(
-            label, thread, start_ns, max(1, duration_ns), size if isinstance(size, int) and 0 <= size < _LATEST else -1, -1, -1, space.entry
+            label,
+            thread,
+            start_ns,
+            max(1, duration_ns),
+            size if isinstance(size, int) and 0 <= size < _LATEST else -1,
+            -1,
+            -1,
+            space.entry,
         )
 
 
@@ -155,11 +198,16 @@ def _label(table: Table, plane: str, line: str, name: str) -> int:
     on_device = plane.startswith("/device:") and "CPU" not in plane
     if on_device and line.startswith(("Stream", "XLA Ops")):
         kind, layer = classify.classify("kernel", name)
-        if kind is Kind.COMPUTE and classify.collective(name) is not Collective.NONE and classify.by_name(name) is Kind.COMMUNICATION:
+        if (
+            kind is Kind.COMPUTE
+            and classify.collective(name) is not Collective.NONE
+            and classify.by_name(name) is Kind.COMMUNICATION
+        ):
             kind = Kind.COMMUNICATION
         kind = Kind.MEMORY if name.lower().startswith(("memcpy", "memset")) else kind
     elif on_device:
-        kind, layer = Kind.OTHER, Layer.HOST  # the steps, modules and scopes that a device's line tells again
+        # the steps, modules and scopes that a device's line tells again
+        kind, layer = Kind.OTHER, Layer.HOST
     else:
         kind, layer = _host_kind(name), Layer.HOST
     pattern = classify.collective(name) if kind is Kind.COMMUNICATION else Collective.NONE

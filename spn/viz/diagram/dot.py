@@ -1,12 +1,16 @@
-"""A diagram in the DOT language, by the field's drawing conventions: what is written as DOT and laid out for all pictures.
+"""A diagram in the DOT language, by the field's drawing conventions: what is written as DOT and
+laid out for all pictures.
 
-Places are circles holding a dot a token (from six on a number), timed transitions boxes (white: exponential, black: deterministic,
-grey: any other distribution, blue: transfer over a link), immediate ones thin black bars. Inhibitor arcs end in a small circle, test arcs are
-dashed, flush arcs have two heads; multiplicities other than 1 stand on the arcs. Frames are clusters. Cycles are folded
-(:mod:`spn.viz.diagram.fold`). The text is a function of the diagram alone, so equal nets give equal files.
+Places are circles holding a dot a token (from six on a number), timed transitions boxes (white:
+exponential, black: deterministic, grey: any other distribution, blue: transfer over a link),
+immediate ones thin black bars. Inhibitor arcs end in a small circle, test arcs are dashed, flush
+arcs have two heads; multiplicities other than 1 stand on the arcs. Frames are clusters. Cycles are
+folded (:mod:`spn.viz.diagram.fold`). The text is a function of the diagram alone, so equal nets
+give equal files.
 
-Every node is a table whose text rows lie above and below the shape: Graphviz then keeps room for them, which it does not for ``xlabel``.
-For a layout the texts are left blank and the cells get the sizes that :mod:`spn.viz.diagram.metrics` gives them, whatever fonts there are.
+Every node is a table whose text rows lie above and below the shape: Graphviz then keeps room for
+them, which it does not for ``xlabel``. For a layout the texts are left blank and the cells get the
+sizes that :mod:`spn.viz.diagram.metrics` gives them, whatever fonts there are.
 """
 
 from __future__ import annotations
@@ -30,7 +34,8 @@ HEIGHT: Final = 36  # of a transition
 BAR, BOX = 4, 11  # its widths
 GAP: Final = 2
 FLOW: Final = 3.0  # the width of an arc with the largest throughput, beyond that of one with none
-LARGE, MANY = 300, 60  # nodes from which on a layout takes fewer rounds, and parts that nothing joins are put side by side
+# nodes from which on a layout takes fewer rounds, and parts that nothing joins are put side by side
+LARGE, MANY = 300, 60
 FRAME_LENGTH: Final = 36  # characters in a line of a frame's title
 
 DOT_ROWS: Final = {1: (1,), 2: (2,), 3: (1, 2), 4: (2, 2), 5: (2, 1, 2)}
@@ -52,33 +57,48 @@ Frames = tuple[Frame, ...]
 
 
 def to_dot(diagram: Diagram, theme: Theme = LIGHT, *, blank: bool = False) -> str:
-    """The DOT text of a diagram; with ``blank`` only what a layout needs, with the texts' room in place of the texts."""
+    """The DOT text of a diagram; with ``blank`` only what a layout needs, with the texts' room in
+    place of the texts.
+    """
     return "\n".join(_Writer(diagram, theme, blank).lines()) + "\n"
 
 
 def frame_title(frame: Frame) -> list[str]:
-    """The text of a frame, in lines: ``w[i] : worker``, ``link down, 10 Gbit/s``, ``i = 1..4 × 4``."""
+    """The text of a frame, in lines: ``w[i] : worker``, ``link down, 10 Gbit/s``, ``i = 1..4 ×
+    4``.
+    """
     match frame.kind:
         case FrameKind.COMPONENT:
             return [f"{frame.title} : {frame.note}"]
         case FrameKind.LINK:
-            kept = frame.note.replace(" ", "\xa0").replace(",\xa0", ", ")  # no number without its unit
-            lines = wrap(f"{'links' if ', ' in frame.title else 'link'} {frame.title}, {kept}", FRAME_LENGTH)
+            # no number without its unit
+            kept = frame.note.replace(" ", "\xa0").replace(",\xa0", ", ")
+            lines = wrap(
+                f"{'links' if ', ' in frame.title else 'link'} {frame.title}, {kept}", FRAME_LENGTH
+            )
             return [line.replace("\xa0", " ") for line in lines]
     return [f"{frame.title}  {frame.note}"]
 
 
 def clusters(diagram: Diagram, inside: Frames = ()) -> Iterator[Frames]:
-    """All frames, each with those round it, in the order of their clusters: every frame before those in it."""
+    """All frames, each with those round it, in the order of their clusters: every frame before
+    those in it.
+    """
     depth = len(inside)
-    for frames in dict.fromkeys(n.frames[: depth + 1] for n in diagram.nodes if n.frames[:depth] == inside and len(n.frames) > depth):
+    for frames in dict.fromkeys(
+        n.frames[: depth + 1]
+        for n in diagram.nodes
+        if n.frames[:depth] == inside and len(n.frames) > depth
+    ):
         yield frames
         yield from clusters(diagram, frames)
 
 
 def size(lines: Sequence[str], point: float) -> tuple[int, int]:
     """Width and height of centred lines of text, whole points."""
-    return round(max((width(line, point) for line in lines), default=0) + 1.5), round(len(lines) * point * LINE + 0.5)
+    return round(max((width(line, point) for line in lines), default=0) + 1.5), round(
+        len(lines) * point * LINE + 0.5
+    )
 
 
 def place_fill(node: Node) -> str:
@@ -104,13 +124,25 @@ class _Writer:
     def lines(self) -> Iterator[str]:
         ink, paper = self.theme.colour("ink"), self.theme.colour("paper")
         yield f"digraph {quoted(self.diagram.title)} {{"
-        yield f'rankdir=LR; bgcolor="{paper}"; outputorder=edgesfirst; nodesep=0.2; ranksep=0.4; pad=0.1; forcelabels=true;'
+        yield (
+            f'rankdir=LR; bgcolor="{paper}"; outputorder=edgesfirst; nodesep=0.2; ranksep=0.4; '
+            "pad=0.1; forcelabels=true;"
+        )
         if self.blank and len(self.diagram.nodes) > LARGE:
-            yield "mclimit=0.2; nslimit=1; nslimit1=1; searchsize=10;"  # fewer rounds against crossings: half of the time
-        if self.blank and len(self.diagram.nodes) > MANY and not any(line.label for line in self.diagram.lines):  # which would stay behind
+            # fewer rounds against crossings: half of the time
+            yield "mclimit=0.2; nslimit=1; nslimit1=1; searchsize=10;"
+        # which would stay behind
+        if (
+            self.blank
+            and len(self.diagram.nodes) > MANY
+            and not any(line.label for line in self.diagram.lines)
+        ):
             yield "pack=20; packmode=array;"
         yield f'node [fontname="Helvetica", fontsize=10, color="{ink}", fontcolor="{ink}"];'
-        yield f'edge [fontname="Helvetica", fontsize=9, color="{ink}", fontcolor="{ink}", arrowsize=0.7];'
+        yield (
+            f'edge [fontname="Helvetica", fontsize=9, color="{ink}", fontcolor="{ink}", '
+            "arrowsize=0.7];"
+        )
         yield from self._inside(())
         yield from map(self._arc, self.diagram.lines, count())
         yield "}"
@@ -119,7 +151,10 @@ class _Writer:
         """The nodes right inside a frame, and the frames in it."""
         for n, node in enumerate(self.diagram.nodes):
             if node.frames == frames:
-                yield f"{self._id(n)} {self._place(node) if node.look is Look.PLACE else self._transition(node)};"
+                yield (
+                    f"{self._id(n)} "
+                    f"{self._place(node) if node.look is Look.PLACE else self._transition(node)};"
+                )
         for inner, n in self.number.items():
             if inner[:-1] == frames:
                 yield f"subgraph cluster_{n} {{"
@@ -128,26 +163,50 @@ class _Writer:
                 yield "}"
 
     def _id(self, n: int) -> str:
-        """Places and transitions may share a name, so the kind is part of the identity; viewers show it as the tooltip."""
+        """Places and transitions may share a name, so the kind is part of the identity; viewers
+        show it as the tooltip.
+        """
         node = self.diagram.nodes[n]
         return f"n{n}" if self.blank else quoted(f"{node.kind} {node.name}")
 
     def _frame(self, frame: Frame) -> str:
         edge, ground, text = (self.theme.colour(role) for role in _FRAME_STYLE[frame.kind])
-        look = f'style="rounded,filled", color="{edge}", fillcolor="{ground}", fontcolor="{text}", fontsize=8, margin=8, labeljust=l'
-        return f"graph [{look}, label=<{_rows(self._label(frame_title(frame), NOTE, text, ground))}>];"
+        look = (
+            f'style="rounded,filled", color="{edge}", fillcolor="{ground}", fontcolor="{text}", '
+            "fontsize=8, margin=8, labeljust=l"
+        )
+        return (
+            f"graph [{look}, label=<{_rows(self._label(frame_title(frame), NOTE, text, ground))}>];"
+        )
 
-    def _label(self, lines: Sequence[str], point: float, color: str, ground: str | None = None) -> str:
+    def _label(
+        self, lines: Sequence[str], point: float, color: str, ground: str | None = None
+    ) -> str:
         """A cell of centred lines of text on a ground that just holds them, or of their room."""
         if self.blank:
             return _room(*size(lines, point))
-        text = "".join(f'<TR><TD><FONT POINT-SIZE="{point:g}" COLOR="{color}">{_escaped(line)}</FONT></TD></TR>' for line in lines)
-        return f'<TD><TABLE BORDER="0" CELLBORDER="0" CELLSPACING="0" CELLPADDING="0" BGCOLOR="{ground}">{text}</TABLE></TD>'
+        text = "".join(
+            f'<TR><TD><FONT POINT-SIZE="{point:g}" '
+            f'COLOR="{color}">{_escaped(line)}</FONT></TD></TR>'
+            for line in lines
+        )
+        return (
+            '<TD><TABLE BORDER="0" CELLBORDER="0" CELLSPACING="0" CELLPADDING="0" '
+            f'BGCOLOR="{ground}">{text}</TABLE></TD>'
+        )
 
     def _place(self, node: Node) -> str:
-        ink, note, veil = self.theme.colour("ink"), self.theme.colour("note"), self.theme.colour("paper") + "a0"
+        ink, note, veil = (
+            self.theme.colour("ink"),
+            self.theme.colour("note"),
+            self.theme.colour("paper") + "a0",
+        )
         above = self._label([node.label], NAME, ink, veil)
-        below = self._label(node.notes, NOTE, note, veil) if node.notes else _room(1, size([""], NAME)[1])
+        below = (
+            self._label(node.notes, NOTE, note, veil)
+            if node.notes
+            else _room(1, size([""], NAME)[1])
+        )
         marks = _room(2 * RADIUS, 2 * RADIUS) if self.blank else _marks(node.tokens, ink)
         look = f"shape=circle, fixedsize=shape, width={2 * RADIUS / 72:g}"
         if not self.blank:
@@ -156,19 +215,29 @@ class _Writer:
 
     def _transition(self, node: Node) -> str:
         ink, note, paper = (self.theme.colour(role) for role in ("ink", "note", "paper"))
-        fill = self.theme.colour("ink" if node.look in (Look.IMMEDIATE, Look.DETERMINISTIC) else node.look.value)
+        fill = self.theme.colour(
+            "ink" if node.look in (Look.IMMEDIATE, Look.DETERMINISTIC) else node.look.value
+        )
         shape = f'PORT="t" FIXEDSIZE="TRUE" WIDTH="{box_width(node.look)}" HEIGHT="{HEIGHT}"'
         cell = f'<TD {shape} BORDER="{0 if self.blank else 1}" COLOR="{ink}" BGCOLOR="{fill}"></TD>'
-        rows = [self._label([node.label], NAME, ink, paper), _room(1, GAP), f"<TD>{_TABLE}<TR>{cell}</TR></TABLE></TD>"]
+        rows = [
+            self._label([node.label], NAME, ink, paper),
+            _room(1, GAP),
+            f"<TD>{_TABLE}<TR>{cell}</TR></TABLE></TD>",
+        ]
         if node.notes:
             rows += [_room(1, GAP), self._label(node.notes, NOTE, note, paper)]
         return f"[shape=plain, label=<{_rows(*rows)}>]"
 
     def _arc(self, line: Line, n: int) -> str:
-        """An arc that leads to the left is written from its head to its tail, so that the layout keeps its direction."""
+        """An arc that leads to the left is written from its head to its tail, so that the layout
+        keeps its direction.
+        """
         place, transition = self._id(line.place), f"{self._id(line.transition)}:t"
         tail, head = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
-        attributes = [a for a in ("" if self.blank else _ARC_STYLE[line.kind], self._arc_label(line)) if a]
+        attributes = [
+            a for a in ("" if self.blank else _ARC_STYLE[line.kind], self._arc_label(line)) if a
+        ]
         if self.blank:
             attributes += ["arrowhead=none", f"id={n}"]
         elif line.flow is not None:
@@ -181,7 +250,11 @@ class _Writer:
     def _arc_label(self, line: Line) -> str:
         if not line.label:
             return ""
-        return f"label=<{_rows(self._label([line.label], ARC, '', ''))}>" if self.blank else f"label={quoted(line.label)}"
+        return (
+            f"label=<{_rows(self._label([line.label], ARC, '', ''))}>"
+            if self.blank
+            else f"label={quoted(line.label)}"
+        )
 
 
 def backwards(line: Line, column: Mapping[int, int]) -> bool:
@@ -215,16 +288,23 @@ def _dots(tokens: int, ink: str) -> str:
     """Dots as tiny round cells: no glyph of a font, so they look alike everywhere."""
     if not tokens:
         return ""
-    return _rows(*_spread([f"<TD>{_dot_row(n, ink)}</TD>" for n in DOT_ROWS[tokens]], lambda h: _room(36, h)))
+    return _rows(
+        *_spread([f"<TD>{_dot_row(n, ink)}</TD>" for n in DOT_ROWS[tokens]], lambda h: _room(36, h))
+    )
 
 
 def _dot_row(n: int, ink: str) -> str:
-    dot = f'<TD FIXEDSIZE="TRUE" WIDTH="8" HEIGHT="8" BORDER="4" STYLE="ROUNDED" COLOR="{ink}" BGCOLOR="{ink}"></TD>'
+    dot = (
+        f'<TD FIXEDSIZE="TRUE" WIDTH="8" HEIGHT="8" BORDER="4" STYLE="ROUNDED" COLOR="{ink}" '
+        f'BGCOLOR="{ink}"></TD>'
+    )
     return f"{_TABLE}<TR>{''.join(_spread([dot] * n, lambda w: _room(w, 8)))}</TR></TABLE>"
 
 
 def _spread(dots: Sequence[str], blank: Callable[[int], str]) -> list[str]:
-    """One to three pieces, each 8 points long, in the middle of 36, with blanks that fill the rest exactly."""
+    """One to three pieces, each 8 points long, in the middle of 36, with blanks that fill the rest
+    exactly.
+    """
     gap = {1: 0, 2: 6, 3: 2}[len(dots)]
     margin = (36 - 8 * len(dots) - gap * (len(dots) - 1)) // 2
     between = [piece for dot in dots for piece in (blank(gap), dot)][1:]

@@ -1,4 +1,6 @@
-"""Diagrams of nets: laid out by a Graphviz engine, written as SVG, PNG, PDF or TikZ; or as DOT or Mermaid, which others lay out."""
+"""Diagrams of nets: laid out by a Graphviz engine, written as SVG, PNG, PDF or TikZ; or as DOT or
+Mermaid, which others lay out.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,10 @@ _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
 
 @dataclass(frozen=True)
 class Drawing:
-    """A net or a state space ready to be rendered; shows itself as a picture in notebooks. ``theme`` is light, dark, or auto: light, but an
-    SVG is dark where its viewer prefers that. The first picture takes the time of a layout, further ones of the same drawing do not."""
+    """A net or a state space ready to be rendered; shows itself as a picture in notebooks.
+    ``theme`` is light, dark, or auto: light, but an SVG is dark where its viewer prefers that. The
+    first picture takes the time of a layout, further ones of the same drawing do not.
+    """
 
     diagram: Diagram | StateGraph
     theme: str = "light"
@@ -73,18 +77,23 @@ class Drawing:
     def svg(self, prefix: str = "") -> str:
         """The SVG text, to be written to a file or to stand in a page.
 
-        Groups of class ``place``, ``transition`` and ``arc`` are found by ``data-name``, the name in the net (arcs: ``data-place`` and
-        ``data-transition``), or by their ids, which are functions of the names (:func:`spn.viz.diagram.scene.identity`). Where several are
-        drawn as one, ``data-name`` is the first of them and ``data-members`` lists all; draw with ``unfold`` to have each for itself. The
-        curve of an arc runs the way of its tokens. ``prefix`` begins all ids, for pages that hold several drawings. Equal nets give equal
-        texts.
+        Groups of class ``place``, ``transition`` and ``arc`` are found by ``data-name``, the name
+        in the net (arcs: ``data-place`` and ``data-transition``), or by their ids, which are
+        functions of the names (:func:`spn.viz.diagram.scene.identity`). Where several are drawn as
+        one, ``data-name`` is the first of them and ``data-members`` lists all; draw with ``unfold``
+        to have each for itself. The curve of an arc runs the way of its tokens. ``prefix`` begins
+        all ids, for pages that hold several drawings. Equal nets give equal texts.
         """
         from spn.viz.diagram.svg import to_svg
 
-        return to_svg(self.scene, theme_named(self.theme), follow=self.theme == "auto", prefix=prefix)
+        return to_svg(
+            self.scene, theme_named(self.theme), follow=self.theme == "auto", prefix=prefix
+        )
 
     def render(self, form: Format = "svg") -> bytes:
-        """The bytes of a file of that format; an AnalysisError where no Graphviz engine is to be had."""
+        """The bytes of a file of that format; an AnalysisError where no Graphviz engine is to be
+        had.
+        """
         match form:
             case "dot":
                 return self.dot.encode()
@@ -114,20 +123,27 @@ def draw(
     unfold: bool = False,
     results: Solver | None = None,
 ) -> Drawing:
-    """A diagram of a net or of a model's net, or the reachability graph that :func:`spn.states` found; written to ``path`` if one is given.
+    """A diagram of a net or of a model's net, or the reachability graph that :func:`spn.states`
+    found; written to ``path`` if one is given.
 
-    Replicas that are alike are drawn once, in a frame that says how many they are; ``unfold`` draws each. ``theme`` is light, dark or auto
-    (see :class:`Drawing`). ``results`` is what answers a model's measures, :func:`spn.solve` say; then mean tokens, utilisation and
-    throughputs are shown on the net, with a legend. The format is ``form`` or else the suffix of the path, one of svg, png, pdf, dot, tikz
-    (tex) and mermaid (mmd); an unknown one, or an unknown theme, is a ModelError. A file that cannot be written is a DataError, a machine
-    without Graphviz an AnalysisError.
+    Replicas that are alike are drawn once, in a frame that says how many they are; ``unfold`` draws
+    each. ``theme`` is light, dark or auto (see :class:`Drawing`). ``results`` is what answers a
+    model's measures, :func:`spn.solve` say; then mean tokens, utilisation and throughputs are shown
+    on the net, with a legend. The format is ``form`` or else the suffix of the path, one of svg,
+    png, pdf, dot, tikz (tex) and mermaid (mmd); an unknown one, or an unknown theme, is a
+    ModelError. A file that cannot be written is a DataError, a machine without Graphviz an
+    AnalysisError.
     """
     theme_named(theme)
     shown = _diagram(subject, fold=not unfold)
     if results is not None and isinstance(shown, Diagram) and isinstance(subject, Net | Model):
         from spn.viz.diagram.overlay import with_results
 
-        shown = with_results(shown, subject if isinstance(subject, Model) else Model(name=subject.name, net=subject), results)
+        shown = with_results(
+            shown,
+            subject if isinstance(subject, Model) else Model(name=subject.name, net=subject),
+            results,
+        )
     drawing = Drawing(shown, theme)
     if path is not None:
         write(drawing.render(chosen_format(path, form)), path)
@@ -136,19 +152,30 @@ def draw(
 
 def _diagram(subject: Net | Model | States, *, fold: bool) -> Diagram | StateGraph:
     if isinstance(subject, Model):
-        return diagram(subject.net, UNITLESS if subject.unitless else WITH_UNITS, subject.name, subject.doc, fold=fold)
+        return diagram(
+            subject.net,
+            UNITLESS if subject.unitless else WITH_UNITS,
+            subject.name,
+            subject.doc,
+            fold=fold,
+        )
     if isinstance(subject, Net):
         return diagram(subject, fold=fold)
     from spn.statespace.states import States
 
     if not isinstance(subject, States):
-        raise TypeError(f"a Model, a Net or its States can be drawn, not {type(subject).__name__}; spn.load(path) makes a model of a file")
+        raise TypeError(
+            f"a Model, a Net or its States can be drawn, not {type(subject).__name__}; "
+            "spn.load(path) makes a model of a file"
+        )
     from spn.viz.diagram.stategraph import state_graph
 
     return state_graph(subject)
 
 
-def chosen_format(path: str | os.PathLike[str], form: str | None = None, formats: tuple[str, ...] = FORMATS) -> Format:
+def chosen_format(
+    path: str | os.PathLike[str], form: str | None = None, formats: tuple[str, ...] = FORMATS
+) -> Format:
     """The format asked for, or that of the path's suffix."""
     suffix = Path(path).suffix.removeprefix(".").lower()
     wanted = (form or suffix).lower()
@@ -156,5 +183,14 @@ def chosen_format(path: str | os.PathLike[str], form: str | None = None, formats
     if wanted in formats:
         return cast(Format, wanted)
     near = closest_match(wanted, formats)
-    what = f"cannot write pictures as {wanted!r}" if wanted else f"the name {os.fspath(path)!r} has no suffix that says the format"
-    raise make_error(ModelError, "E0913", what, help=(f"did you mean {near}? " if near else "") + f"formats: {', '.join(formats)}")
+    what = (
+        f"cannot write pictures as {wanted!r}"
+        if wanted
+        else f"the name {os.fspath(path)!r} has no suffix that says the format"
+    )
+    raise make_error(
+        ModelError,
+        "E0913",
+        what,
+        help=(f"did you mean {near}? " if near else "") + f"formats: {', '.join(formats)}",
+    )

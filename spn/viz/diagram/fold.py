@@ -1,8 +1,9 @@
 """Where the nodes of a net go from left to right, so that its cycles look like cycles.
 
-Laid out by direction alone, a closed net is a long strip with an arc all the way back. Here the strip is folded: from the middle on, nodes
-go back from right to left, as often as keeps the picture from being much wider than high. Places have even columns and transitions odd
-ones, so that every arc leads from one column to another, and a turn is always at a place.
+Laid out by direction alone, a closed net is a long strip with an arc all the way back. Here the
+strip is folded: from the middle on, nodes go back from right to left, as often as keeps the picture
+from being much wider than high. Places have even columns and transitions odd ones, so that every
+arc leads from one column to another, and a turn is always at a place.
 """
 
 from __future__ import annotations
@@ -14,13 +15,20 @@ from spn.core.net.model import ArcKind
 from spn.viz.diagram.model import Diagram
 
 MAX_WIDTH: Final = 4  # columns to a row of nodes, from which on a net is folded once more
-MAX_ROWS: Final = 1.5  # nodes a column of the strip, up to which it is folded more than once: others are tangled enough
+# nodes a column of the strip, up to which it is folded more than once: others are tangled enough
+MAX_ROWS: Final = 1.5
 
 
 def columns(diagram: Diagram) -> dict[int, int]:
-    """The column of every node, by its number. An arc between two nodes leads to the right if the column of its end is the higher one."""
+    """The column of every node, by its number. An arc between two nodes leads to the right if the
+    column of its end is the higher one.
+    """
     heads = _heads(diagram)
-    rank = _ranks(heads, _backward(heads), [n for n, node in enumerate(diagram.nodes) if node.kind == "transition"])
+    rank = _ranks(
+        heads,
+        _backward(heads),
+        [n for n, node in enumerate(diagram.nodes) if node.kind == "transition"],
+    )
     last = max(rank.values(), default=0)
     width = _width(last, len(rank))
     return {node: _folded(r, width) for node, r in rank.items()}
@@ -30,7 +38,11 @@ def _heads(diagram: Diagram) -> dict[int, list[int]]:
     """Where the arcs of each node lead to; nodes that no arc leads to come first."""
     heads: dict[int, list[int]] = {n: [] for n in range(len(diagram.nodes))}
     for line in diagram.lines:
-        tail, head = (line.transition, line.place) if line.kind is ArcKind.OUTPUT else (line.place, line.transition)
+        tail, head = (
+            (line.transition, line.place)
+            if line.kind is ArcKind.OUTPUT
+            else (line.place, line.transition)
+        )
         heads[tail].append(head)
     reached = {head for ends in heads.values() for head in ends}
     return dict(sorted(heads.items(), key=lambda item: item[0] in reached))
@@ -62,8 +74,12 @@ def _backward(heads: Mapping[int, list[int]]) -> set[tuple[int, int]]:
     return found
 
 
-def _ranks(heads: Mapping[int, list[int]], backward: set[tuple[int, int]], transitions: Iterable[int]) -> dict[int, int]:
-    """The length of the longest way to each node along the arcs that close no cycle; even for places, odd for transitions."""
+def _ranks(
+    heads: Mapping[int, list[int]], backward: set[tuple[int, int]], transitions: Iterable[int]
+) -> dict[int, int]:
+    """The length of the longest way to each node along the arcs that close no cycle; even for
+    places, odd for transitions.
+    """
     rank = dict.fromkeys(heads, 0) | dict.fromkeys(transitions, 1)
     forward = {node: [h for h in ends if (node, h) not in backward] for node, ends in heads.items()}
     waiting = dict.fromkeys(heads, 0)
@@ -81,7 +97,9 @@ def _ranks(heads: Mapping[int, list[int]], backward: set[tuple[int, int]], trans
 
 
 def _width(last: int, nodes: int) -> int:
-    """The column at which to turn: half of the way, less where the picture would still be a strip."""
+    """The column at which to turn: half of the way, less where the picture would still be a
+    strip.
+    """
     rows = nodes / (last + 1)
     turns = 2
     while rows <= MAX_ROWS and last / turns > MAX_WIDTH * turns * rows:

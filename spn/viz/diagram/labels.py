@@ -1,4 +1,6 @@
-"""What a diagram says beside each node: the distribution in a few words, then whatever departs from the defaults, a line each."""
+"""What a diagram says beside each node: the distribution in a few words, then whatever departs from
+the defaults, a line each.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,9 @@ from spn.core.net.model import INFINITE, Link, Memory, Place, Timed, Transfer, T
 
 @dataclass(frozen=True, slots=True)
 class Units:
-    """Which dimensions the numbers of a net have: time, data and their quotients, or none at all in a ``units none`` file."""
+    """Which dimensions the numbers of a net have: time, data and their quotients, or none at all in
+    a ``units none`` file.
+    """
 
     time: Dimension = TIME
     data: Dimension = DATA
@@ -43,16 +47,26 @@ def capacity_text(link: Link, units: Units = WITH_UNITS) -> str:
     return quantity(link.capacity, units.bandwidth)
 
 
-def transition_lines(transition: Transition, units: Units = WITH_UNITS, framed: Mapping[str, Link] | None = None) -> tuple[str, ...]:
-    """Distribution, servers, guard, priority and weight, memory and resets, each only where it is not the default. ``framed`` are the links where
-    a frame tells which of them a transfer takes and what they can carry: that, and a cap that never binds, is left out then."""
+def transition_lines(
+    transition: Transition, units: Units = WITH_UNITS, framed: Mapping[str, Link] | None = None
+) -> tuple[str, ...]:
+    """Distribution, servers, guard, priority and weight, memory and resets, each only where it is
+    not the default. ``framed`` are the links where a frame tells which of them a transfer takes and
+    what they can carry: that, and a cap that never binds, is left out then.
+    """
     own = _timed_lines(transition, units, framed) if isinstance(transition, Timed) else ()
     return own + _common_lines(transition)
 
 
 def _timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> tuple[str, ...]:
     transfer = () if t.transfer is None else _transfer_lines(t.transfer, units, framed or {})
-    return (_work(t, units, framed is not None), *_speed_lines(t, units), *transfer, *_servers(t), *_memory(t))
+    return (
+        _work(t, units, framed is not None),
+        *_speed_lines(t, units),
+        *transfer,
+        *_servers(t),
+        *_memory(t),
+    )
 
 
 def _common_lines(t: Transition) -> tuple[str, ...]:
@@ -79,7 +93,12 @@ def _work(t: Timed, units: Units, framed: bool) -> str:
 
 def _is_rate(t: Timed) -> bool:
     """``exp(rate = f(marking))``: Exp(1) at speed f."""
-    return t.speed != ONE and t.distribution.family == "exp" and getattr(t.distribution, "rate", None) == 1 and t.transfer is None
+    return (
+        t.speed != ONE
+        and t.distribution.family == "exp"
+        and getattr(t.distribution, "rate", None) == 1
+        and t.transfer is None
+    )
 
 
 def _rate(speed: Node, units: Units) -> str:
@@ -100,11 +119,15 @@ def _speed_lines(t: Timed, units: Units) -> tuple[str, ...]:
     return () if t.speed == ONE or _is_rate(t) else (f"speed {to_text(t.speed)}",)
 
 
-def _transfer_lines(transfer: Transfer, units: Units, framed: Mapping[str, Link]) -> tuple[str, ...]:
+def _transfer_lines(
+    transfer: Transfer, units: Units, framed: Mapping[str, Link]
+) -> tuple[str, ...]:
     lines = []
     if transfer.share != ONE:
         lines.append(f"share {to_text(transfer.share)}")
-    if transfer.cap is not None and not any(framed[name].capacity <= transfer.cap for name in transfer.links if name in framed):
+    if transfer.cap is not None and not any(
+        framed[name].capacity <= transfer.cap for name in transfer.links if name in framed
+    ):
         lines.append(f"cap {quantity(transfer.cap, units.bandwidth)}")
     if transfer.latency:
         lines.append(f"latency {quantity(transfer.latency, units.time)}")
@@ -124,7 +147,9 @@ def _memory(t: Timed) -> tuple[str, ...]:
 
 
 def distribution_text(distribution: Distribution, units: Units = WITH_UNITS) -> str:
-    """A distribution of durations in a few words: ``exp 4/s``, ``det 1 s``, ``lognormal 180 ms cv 0.08``, ``uniform 0 s to 2 s``."""
+    """A distribution of durations in a few words: ``exp 4/s``, ``det 1 s``, ``lognormal 180 ms cv
+    0.08``, ``uniform 0 s to 2 s``.
+    """
     rate: Exact | None = getattr(distribution, "rate", None)
     if distribution.family == "exp" and rate is not None and is_short(rate, units.rate):
         return f"exp {quantity(rate, units.rate)}"
@@ -132,7 +157,9 @@ def distribution_text(distribution: Distribution, units: Units = WITH_UNITS) -> 
 
 
 def size_text(distribution: Distribution, units: Units = WITH_UNITS) -> str:
-    """A distribution of sizes: a constant by its value alone (``97.5 MiB``), any other as for durations."""
+    """A distribution of sizes: a constant by its value alone (``97.5 MiB``), any other as for
+    durations.
+    """
     if distribution.cv() == 0:
         return _point(distribution, units.data)
     return _described(distribution, units.data)
@@ -154,7 +181,9 @@ def _described(distribution: Distribution, dimension: Dimension) -> str:
 
 
 def core(distribution: Distribution) -> tuple[Distribution, Exact]:
-    """The distribution that a scaled one is made of, and by what it is multiplied; any other distribution and 1."""
+    """The distribution that a scaled one is made of, and by what it is multiplied; any other
+    distribution and 1.
+    """
     by: Exact = Fraction(1)
     inner = distribution
     while isinstance(inner, Scaled):

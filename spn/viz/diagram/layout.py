@@ -1,4 +1,5 @@
-"""Where everything of a diagram goes: laid out by Graphviz from sizes alone, so that equal diagrams get equal layouts on all machines.
+"""Where everything of a diagram goes: laid out by Graphviz from sizes alone, so that equal diagrams
+get equal layouts on all machines.
 
 Points and lengths in 1/72 inch, the origin at the upper left.
 """
@@ -17,7 +18,9 @@ from spn.viz.diagram.graphviz import render
 from spn.viz.diagram.model import Diagram, Line, Look, Node
 
 MARGIN: Final = 8.0
-MOST: Final = 10_000  # places, transitions and arcs: a layout of more takes minutes, and shows nothing that a reader could follow
+# places, transitions and arcs: a layout of more takes minutes, and shows nothing that a reader
+# could follow
+MOST: Final = 10_000
 
 Point = tuple[float, float]
 
@@ -42,8 +45,10 @@ class Box:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """``centres`` of the shapes of nodes; ``curves`` of arcs, each a cubic spline (a point, then three for each piece) in the direction of
-    its tokens; ``labels`` the centres of the texts of arcs; ``frames`` and the centres of their ``titles``."""
+    """``centres`` of the shapes of nodes; ``curves`` of arcs, each a cubic spline (a point, then
+    three for each piece) in the direction of its tokens; ``labels`` the centres of the texts of
+    arcs; ``frames`` and the centres of their ``titles``.
+    """
 
     width: float
     height: float
@@ -56,7 +61,9 @@ class Layout:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What a Graphviz engine made of a DOT text whose arcs have numbers as ids, in the coordinates of drawings."""
+    """What a Graphviz engine made of a DOT text whose arcs have numbers as ids, in the coordinates
+    of drawings.
+    """
 
     bounds: Box
     objects: Mapping[str, Mapping[str, str]]
@@ -99,18 +106,24 @@ def read(dot: str) -> Plan:
     data = json.loads(render(dot, "json"))
     left, low, right, high = (float(x) for x in data.get("bb", "0,0,0,0").split(","))
     objects = {o["name"]: o for o in data.get("objects", ())}
-    return Plan(Box(left, low, right, high), objects, {int(e["id"]): e for e in data.get("edges", ())})
+    return Plan(
+        Box(left, low, right, high), objects, {int(e["id"]): e for e in data.get("edges", ())}
+    )
 
 
 def laid_out(diagram: Diagram) -> Layout:
-    """The layout of a diagram; an AnalysisError where no Graphviz engine is to be had, and at once where there is too much to draw."""
+    """The layout of a diagram; an AnalysisError where no Graphviz engine is to be had, and at once
+    where there is too much to draw.
+    """
     size = len(diagram.nodes) + len(diagram.lines)
     if size > MOST:
         raise make_error(
             AnalysisError,
             "E0911",
-            f"the drawing would have {size:,} places, transitions and arcs; up to {MOST:,} are laid out",
-            help="draw it for smaller parameter values, without --unfold, or write DOT for other programs: `spn draw MODEL -o net.dot`",
+            f"the drawing would have {size:,} places, transitions and arcs; up to {MOST:,} are "
+            "laid out",
+            help="draw it for smaller parameter values, without --unfold, or write DOT for "
+            "other programs: `spn draw MODEL -o net.dot`",
         )
     plan, column = read(to_dot(diagram, blank=True)), columns(diagram)
     frames = list(clusters(diagram))

@@ -1,5 +1,6 @@
-"""A diagram as a Mermaid flowchart, which many web pages and editors draw by themselves. Mermaid decides the layout and has no shapes of
-Petri nets: transitions are boxes, tokens a row of dots."""
+"""A diagram as a Mermaid flowchart, which many web pages and editors draw by themselves. Mermaid
+decides the layout and has no shapes of Petri nets: transitions are boxes, tokens a row of dots.
+"""
 
 from __future__ import annotations
 
@@ -12,18 +13,31 @@ from spn.viz.diagram.model import Diagram, Line, Look, Node
 from spn.viz.theme import LIGHT, Theme
 
 _ARROWS: Final = {ArcKind.TEST: "-.->", ArcKind.INHIBITOR: "--o", ArcKind.FLUSH: "==>"}
-_SPECIAL: Final = {"#": "#35;", '"': "#quot;", "<": "#lt;", ">": "#gt;", "&": "#amp;", "`": "#96;", "\\": "#92;"}
+_SPECIAL: Final = {
+    "#": "#35;",
+    '"': "#quot;",
+    "<": "#lt;",
+    ">": "#gt;",
+    "&": "#amp;",
+    "`": "#96;",
+    "\\": "#92;",
+}
 
 
 def to_mermaid(diagram: Diagram, theme: Theme = LIGHT) -> str:
     """The text of a flowchart."""
-    lines = ["flowchart LR", *_inside(diagram, (), {frames: n for n, frames in enumerate(clusters(diagram))}, "  ")]
+    lines = [
+        "flowchart LR",
+        *_inside(diagram, (), {frames: n for n, frames in enumerate(clusters(diagram))}, "  "),
+    ]
     lines += [f"  {_arc(line)}" for line in diagram.lines]
     for look in Look:
         members = [f"n{n}" for n, node in enumerate(diagram.nodes) if node.look is look]
         if members:
             fill, text = _colours(look)
-            style = f"fill:{theme.colour(fill)},color:{theme.colour(text)},stroke:{theme.colour('ink')}"
+            style = (
+                f"fill:{theme.colour(fill)},color:{theme.colour(text)},stroke:{theme.colour('ink')}"
+            )
             lines += [f"  classDef {look} {style}", f"  class {','.join(members)} {look}"]
     return "\n".join(lines) + "\n"
 
@@ -34,8 +48,14 @@ def _colours(look: Look) -> tuple[str, str]:
     return ("exponential" if look is Look.PLACE else look.value), "ink"
 
 
-def _inside(diagram: Diagram, frames: Frames, numbers: dict[Frames, int], indent: str) -> Iterator[str]:
-    yield from (f"{indent}n{n}{_node(node)}" for n, node in enumerate(diagram.nodes) if node.frames == frames)
+def _inside(
+    diagram: Diagram, frames: Frames, numbers: dict[Frames, int], indent: str
+) -> Iterator[str]:
+    yield from (
+        f"{indent}n{n}{_node(node)}"
+        for n, node in enumerate(diagram.nodes)
+        if node.frames == frames
+    )
     for inner, n in numbers.items():
         if inner[:-1] == frames:
             yield f'{indent}subgraph f{n}["{escaped(" ".join(frame_title(inner[-1])))}"]'
@@ -44,7 +64,11 @@ def _inside(diagram: Diagram, frames: Frames, numbers: dict[Frames, int], indent
 
 
 def _node(node: Node) -> str:
-    marks = [] if not node.tokens else ["●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens)]
+    marks = (
+        []
+        if not node.tokens
+        else ["●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens)]
+    )
     text = "<br/>".join(map(escaped, [node.label, *marks, *node.notes]))
     return f'(("{text}"))' if node.look is Look.PLACE else f'["{text}"]'
 

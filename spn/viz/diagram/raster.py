@@ -1,4 +1,6 @@
-"""A drawing as PNG or PDF, by matplotlib: no other program is needed, and texts stay texts in the PDF."""
+"""A drawing as PNG or PDF, by matplotlib: no other program is needed, and texts stay texts in the
+PDF.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +40,21 @@ def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) 
     for order, shape in enumerate(_shapes(scene.layers)):
         _draw(axes, shape, theme, order, fonts)
     buffer = io.BytesIO()
-    metadata = {"CreationDate": None, "Producer": None, "Creator": None, "Title": scene.title} if form == "pdf" else {"Software": None}
+    metadata = (
+        {"CreationDate": None, "Producer": None, "Creator": None, "Title": scene.title}
+        if form == "pdf"
+        else {"Software": None}
+    )
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", UserWarning)  # a character that the font lacks is drawn as a box
-        figure.savefig(buffer, format=form, dpi=_resolution(scene), metadata=metadata, facecolor=figure.get_facecolor())
+        # a character that the font lacks is drawn as a box
+        warnings.simplefilter("ignore", UserWarning)
+        figure.savefig(
+            buffer,
+            format=form,
+            dpi=_resolution(scene),
+            metadata=metadata,
+            facecolor=figure.get_facecolor(),
+        )
     return buffer.getvalue()
 
 
@@ -57,7 +70,9 @@ def _texts(scene: Scene) -> list[str]:
 def _resolution(scene: Scene) -> float:
     """Less for large drawings, whose pictures no viewer could show whole."""
     wide, high = scene.width / 72, scene.height / 72
-    return min(RESOLUTION, max(LEAST, LONGEST / max(wide, high)), math.sqrt(MAX_PIXELS / (wide * high)))
+    return min(
+        RESOLUTION, max(LEAST, LONGEST / max(wide, high)), math.sqrt(MAX_PIXELS / (wide * high))
+    )
 
 
 def _shapes(groups: Iterable[Shape | Group]) -> Iterator[Shape]:
@@ -86,7 +101,11 @@ def _draw(axes: Axes, s: Shape, theme: Theme, order: int, fonts: Sequence[str]) 
         case Circle(x=x, y=y, r=r):
             axes.add_artist(patches.Circle((x, y), r, **look))
         case Rectangle(x=x, y=y, width=wide, height=high, r=r) if r:
-            axes.add_artist(patches.FancyBboxPatch((x, y), wide, high, boxstyle=f"round,pad=0,rounding_size={r}", **look))
+            axes.add_artist(
+                patches.FancyBboxPatch(
+                    (x, y), wide, high, boxstyle=f"round,pad=0,rounding_size={r}", **look
+                )
+            )
         case Rectangle(x=x, y=y, width=wide, height=high):
             axes.add_artist(patches.Rectangle((x, y), wide, high, **look))
         case Spline(points=points):
@@ -103,8 +122,20 @@ def _write(axes: Axes, s: Text, theme: Theme, order: int, fonts: Sequence[str]) 
 
     text = s.text.replace("$", r"\$")
     size = s.size * NARROWER
-    natural = text_to_path.get_text_width_height_descent(s.text, FontProperties(family=fonts, size=size), ismath=False)[0]
+    natural = text_to_path.get_text_width_height_descent(
+        s.text, FontProperties(family=fonts, size=size), ismath=False
+    )[0]
     squeeze = min(1.0, width(s.text, s.size) / natural) if natural else 1.0
     alignment: Literal["left", "center"] = "left" if s.start else "center"
     colour = theme.colour(s.fill)
-    axes.text(s.x, s.y, text, size=size * squeeze, color=colour, ha=alignment, va="baseline", family=fonts, zorder=order)
+    axes.text(
+        s.x,
+        s.y,
+        text,
+        size=size * squeeze,
+        color=colour,
+        ha=alignment,
+        va="baseline",
+        family=fonts,
+        zorder=order,
+    )

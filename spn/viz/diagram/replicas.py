@@ -1,10 +1,12 @@
 """Replicas of a net that a drawing shows once.
 
-Two nodes are drawn as one where their names differ in indices only, they look alike, and the same holds of what they are connected to, how
-and how often (the coarsest such partition, by colour refinement). Whatever tells replicas apart, a slower worker say, keeps them apart.
+Two nodes are drawn as one where their names differ in indices only, they look alike, and the same
+holds of what they are connected to, how and how often (the coarsest such partition, by colour
+refinement). Whatever tells replicas apart, a slower worker say, keeps them apart.
 
-Indices that go together get one variable: ``w[1].idle`` … ``w[4].idle`` and ``turn[1].begin`` … are ``w[i].idle`` and ``turn[i].begin``,
-since turn i takes from worker i. Each arc of the drawing stands for those between members of equal indices; the others say what differs.
+Indices that go together get one variable: ``w[1].idle`` … ``w[4].idle`` and ``turn[1].begin`` … are
+``w[i].idle`` and ``turn[i].begin``, since turn i takes from worker i. Each arc of the drawing
+stands for those between members of equal indices; the others say what differs.
 """
 
 from __future__ import annotations
@@ -44,8 +46,9 @@ class Variable:
 
 @dataclass(frozen=True, slots=True)
 class Class:
-    """Nodes that are drawn as one. ``indices`` are those in the names of the members, ``slots`` says of each the variable, or the one value
-    that it has."""
+    """Nodes that are drawn as one. ``indices`` are those in the names of the members, ``slots``
+    says of each the variable, or the one value that it has.
+    """
 
     members: tuple[str, ...]
     indices: tuple[Indices, ...]
@@ -55,7 +58,9 @@ class Class:
     def name(self) -> str:
         """The common name: ``w[i].idle``."""
         shown = iter([s.letter if isinstance(s, Variable) else str(s) for s in self.slots])
-        return _INDEX.sub(lambda m: f"[{','.join(next(shown) for _ in m[1].split(','))}]", self.members[0])
+        return _INDEX.sub(
+            lambda m: f"[{','.join(next(shown) for _ in m[1].split(','))}]", self.members[0]
+        )
 
     @property
     def variables(self) -> tuple[Variable, ...]:
@@ -73,8 +78,9 @@ def pattern(text: str) -> str:
 
 
 def common(texts: Sequence[str], slots: Sequence[Variable | int], of: Sequence[Indices]) -> str:
-    """One text for those of several members, which differ in indices only: ``#w[i].idle``, ``#token[i+1]``. ``of`` are the members'
-    own indices, ``slots`` what these are."""
+    """One text for those of several members, which differ in indices only: ``#w[i].idle``,
+    ``#token[i+1]``. ``of`` are the members' own indices, ``slots`` what these are.
+    """
     rows = [indices(text) for text in texts]
     if len(set(texts)) == 1 or len(set(map(len, rows))) > 1:
         return texts[0]
@@ -83,8 +89,9 @@ def common(texts: Sequence[str], slots: Sequence[Variable | int], of: Sequence[I
 
 
 def shortened(text: str) -> str:
-    """A text in which long runs of names that differ in indices only are cut short: ``#w[1].sent + … + #w[8].sent``, also where a sum is
-    grouped, as sums of many terms are."""
+    """A text in which long runs of names that differ in indices only are cut short: ``#w[1].sent +
+    … + #w[8].sent``, also where a sum is grouped, as sums of many terms are.
+    """
     while (level := _GROUPED.sub(_ungrouped, text)) != text:
         text = level
     names = list(_NAME.finditer(text))
@@ -103,11 +110,18 @@ def shortened(text: str) -> str:
 
 def _ungrouped(found: re.Match[str]) -> str:
     """A sum inside of a sum without its parentheses; anything else keeps them."""
-    return found[1] if re.search(r" (?:[<>=!]+|and|or|if|not) |\bnot ", found[1]) is None else found[0]
+    return (
+        found[1] if re.search(r" (?:[<>=!]+|and|or|if|not) |\bnot ", found[1]) is None else found[0]
+    )
 
 
-def _alike(text: str, first: re.Match[str], last: re.Match[str], following: re.Match[str], between: str) -> bool:
-    return pattern(first[0]) == pattern(following[0]) and text[last.end() : following.start()] == between
+def _alike(
+    text: str, first: re.Match[str], last: re.Match[str], following: re.Match[str], between: str
+) -> bool:
+    return (
+        pattern(first[0]) == pattern(following[0])
+        and text[last.end() : following.start()] == between
+    )
 
 
 def _spelled(column: Sequence[int], slots: Sequence[Variable | int], of: Sequence[Indices]) -> str:
@@ -117,14 +131,19 @@ def _spelled(column: Sequence[int], slots: Sequence[Variable | int], of: Sequenc
     for k, slot in enumerate(slots):
         if isinstance(slot, Variable) and set(column) <= set(slot.values):
             n = len(slot.values)
-            steps = {(slot.values.index(v) - slot.values.index(own[k])) % n for v, own in zip(column, of, strict=True)}
+            steps = {
+                (slot.values.index(v) - slot.values.index(own[k])) % n
+                for v, own in zip(column, of, strict=True)
+            }
             if len(steps) == 1:
                 return stepped(slot.letter, steps.pop(), n)
     return "…"
 
 
 def stepped(letter: str, step: int, n: int) -> str:
-    """The index ``step`` after that of a variable with n values, which begin again after the last: ``i``, ``i+1``, ``i−1``."""
+    """The index ``step`` after that of a variable with n values, which begin again after the last:
+    ``i``, ``i+1``, ``i−1``.
+    """
     if not step:
         return letter
     return f"{letter}+{step}" if step <= n // 2 else f"{letter}−{n - step}"
@@ -158,9 +177,21 @@ def classes(net: Net, fold: bool = True) -> dict[Key, Class]:
         [pattern(group[0][1]).partition("]")[0] for group in groups.values()],
         [[indices(name) for _, name in group] for group in groups.values()],
     )
-    variables.join([(e.tag, numbers[e.transition], numbers[e.other], indices(e.transition[1]), indices(e.other[1])) for e in edges])
+    variables.join(
+        [
+            (
+                e.tag,
+                numbers[e.transition],
+                numbers[e.other],
+                indices(e.transition[1]),
+                indices(e.other[1]),
+            )
+            for e in edges
+        ]
+    )
     found = [
-        Class(tuple(name for _, name in group), tuple(variables.members[n]), variables.slots(n)) for n, group in enumerate(groups.values())
+        Class(tuple(name for _, name in group), tuple(variables.members[n]), variables.slots(n))
+        for n, group in enumerate(groups.values())
     ]
     return {key: found[n] for key, n in numbers.items()}
 
@@ -206,15 +237,22 @@ def places_of_all(nodes: Iterable[Node]) -> set[str]:
 
 
 def _refined(start: Mapping[Key, Hashable], edges: Sequence[_Edge]) -> dict[Key, int] | None:
-    """The coarsest partition in which nodes of one class have equally many edges of each kind to every class; None where it takes too long,
-    as along a chain of thousands whose nodes differ by their distance from its end: there is little to fold then."""
+    """The coarsest partition in which nodes of one class have equally many edges of each kind to
+    every class; None where it takes too long, as along a chain of thousands whose nodes differ by
+    their distance from its end: there is little to fold then.
+    """
     around: dict[Key, list[tuple[Hashable, Key]]] = {key: [] for key in start}
     for e in edges:
         around[e.transition].append((e.tag, e.other))
         around[e.other].append(((e.tag,), e.transition))
     colour = _numbered(start)
     for _ in range(max(3, WORK // len(start))):
-        finer = _numbered({key: (c, frozenset(Counter((tag, colour[k]) for tag, k in around[key]).items())) for key, c in colour.items()})
+        finer = _numbered(
+            {
+                key: (c, frozenset(Counter((tag, colour[k]) for tag, k in around[key]).items()))
+                for key, c in colour.items()
+            }
+        )
         if len(set(finer.values())) == len(set(colour.values())):
             return finer
         colour = finer
@@ -226,12 +264,15 @@ def _numbered(colours: Mapping[Key, Hashable]) -> dict[Key, int]:
     return {key: numbers.setdefault(c, len(numbers)) for key, c in colours.items()}
 
 
-Pair = tuple[Hashable, int, int, Indices, Indices]  # how a transition is connected to what, the classes and the indices of both
+# how a transition is connected to what, the classes and the indices of both
+Pair = tuple[Hashable, int, int, Indices, Indices]
 
 
 @dataclass(slots=True)
 class _Variables:
-    """Which index slots are one variable: a union-find whose sets keep the slots of a class apart unless they are always equal."""
+    """Which index slots are one variable: a union-find whose sets keep the slots of a class apart
+    unless they are always equal.
+    """
 
     arrays: list[str]  # the names of the classes up to their first indices
     members: list[list[Indices]]
@@ -243,7 +284,11 @@ class _Variables:
 
     def open(self, n: int) -> list[Slot]:
         """The slots of a class that are no constants."""
-        return [(n, k) for k in range(len(self.members[n][0])) if len({m[k] for m in self.members[n]}) > 1]
+        return [
+            (n, k)
+            for k in range(len(self.members[n][0]))
+            if len({m[k] for m in self.members[n]}) > 1
+        ]
 
     def root(self, slot: Slot) -> Slot:
         while (above := self.parent.get(slot, slot)) != slot:
@@ -251,17 +296,24 @@ class _Variables:
         return slot
 
     def join(self, pairs: Sequence[Pair]) -> None:
-        """Slots that agree in all connected members first, then those that agree in some of every member, then any that are mapped one to
-        one; in each round classes of one index before those of several, which could be either."""
+        """Slots that agree in all connected members first, then those that agree in some of every
+        member, then any that are mapped one to one; in each round classes of one index before those
+        of several, which could be either.
+        """
         between: dict[tuple[Hashable, int, int], list[tuple[Indices, Indices]]] = defaultdict(list)
         for tag, a, b, x, y in pairs:
             between[tag, a, b].append((x, y))
         self._join_arrays()
-        simple_first = sorted(between.items(), key=lambda item: len(self.open(item[0][1])) + len(self.open(item[0][2])))
+        simple_first = sorted(
+            between.items(),
+            key=lambda item: len(self.open(item[0][1])) + len(self.open(item[0][2])),
+        )
         for rule in (_all_equal, _each_equal, _one_to_one):
             for (_, a, b), joined in simple_first:
                 for s, r in product(self.open(a), self.open(b)):
-                    if self.values(s) == self.values(r) and rule([(x[s[1]], y[r[1]]) for x, y in joined]):
+                    if self.values(s) == self.values(r) and rule(
+                        [(x[s[1]], y[r[1]]) for x, y in joined]
+                    ):
                         self._unite(s, r)
         self._join_neighbours(between)
 
@@ -291,7 +343,12 @@ class _Variables:
     def _apart(self, s: Slot, r: Slot) -> bool:
         """Whether a class has both variables and they are not always equal."""
         of_s, of_r = self._set(s), self._set(r)
-        return any(any(m[k] != m[j] for m in self.members[n]) for n, k in of_s for other, j in of_r if n == other)
+        return any(
+            any(m[k] != m[j] for m in self.members[n])
+            for n, k in of_s
+            for other, j in of_r
+            if n == other
+        )
 
     def _set(self, root: Slot) -> list[Slot]:
         return [slot for slot in {root, *self.parent} if self.root(slot) == root]
@@ -304,7 +361,9 @@ class _Variables:
     def _variable(self, root: Slot) -> Variable:
         if root not in self.letters:
             n = len(self.letters)
-            letter = LETTERS[n % len(LETTERS)] + (str(n // len(LETTERS)) if n >= len(LETTERS) else "")
+            letter = LETTERS[n % len(LETTERS)] + (
+                str(n // len(LETTERS)) if n >= len(LETTERS) else ""
+            )
             self.letters[root] = Variable(letter, self.values(root))
         return self.letters[root]
 

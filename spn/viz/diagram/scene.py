@@ -1,4 +1,6 @@
-"""A drawing as shapes: what the writers of all picture formats have in common. Colours are roles of a :mod:`spn.viz.theme`."""
+"""A drawing as shapes: what the writers of all picture formats have in common. Colours are roles of
+a :mod:`spn.viz.theme`.
+"""
 
 from __future__ import annotations
 
@@ -87,7 +89,9 @@ class Text(Shape):
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Shapes that belong together: ``id`` and ``data`` say of what, ``title`` is shown where the pointer rests."""
+    """Shapes that belong together: ``id`` and ``data`` say of what, ``title`` is shown where the
+    pointer rests.
+    """
 
     css: str
     items: tuple[Shape | Group, ...]
@@ -110,12 +114,17 @@ class Scene:
 def scene(diagram: Diagram, layout: Layout) -> Scene:
     """The shapes of a diagram in its layout: frames and glows, arcs over them, nodes over these."""
     frames = tuple(_frame(key, layout) for key in layout.frames)
-    arcs = tuple(_arc(diagram, line, layout.curves[n], layout.labels.get(n)) for n, line in enumerate(diagram.lines))
+    arcs = tuple(
+        _arc(diagram, line, layout.curves[n], layout.labels.get(n))
+        for n, line in enumerate(diagram.lines)
+    )
     nodes = tuple(
         _place(node, at) if node.look is Look.PLACE else _transition(node, at)
         for node, at in zip(diagram.nodes, layout.centres, strict=True)
     )
-    glows = tuple(g for node, at in zip(diagram.nodes, layout.centres, strict=True) for g in _glow(node, at))
+    glows = tuple(
+        g for node, at in zip(diagram.nodes, layout.centres, strict=True) for g in _glow(node, at)
+    )
     layers = (Group("frames", (*frames, *glows)), Group("arcs", arcs), Group("nodes", nodes))
     whole = Scene(layout.width, layout.height, diagram.title, described(diagram), layers)
     return whole if diagram.legend is None else _with_legend(whole, diagram.legend)
@@ -126,15 +135,25 @@ def described(diagram: Diagram) -> str:
     places = [n for n in diagram.nodes if n.kind == "place"]
     transitions = [n for n in diagram.nodes if n.kind == "transition"]
     lines = [diagram.doc] if diagram.doc else []
-    lines.append(f"A stochastic Petri net of {_counted(places, 'place')} and {_counted(transitions, 'transition')}.")
-    around: dict[int, dict[bool, list[str]]] = {n: {True: [], False: []} for n in range(len(diagram.nodes))}
+    lines.append(
+        f"A stochastic Petri net of {_counted(places, 'place')} and "
+        f"{_counted(transitions, 'transition')}."
+    )
+    around: dict[int, dict[bool, list[str]]] = {
+        n: {True: [], False: []} for n in range(len(diagram.nodes))
+    }
     for line in diagram.lines:
         if line.kind in (ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.FLUSH):
-            around[line.transition][line.kind is ArcKind.OUTPUT].append(diagram.nodes[line.place].full)
+            around[line.transition][line.kind is ArcKind.OUTPUT].append(
+                diagram.nodes[line.place].full
+            )
     for n, node in enumerate(diagram.nodes):
         if node.kind == "transition":
             ends = around[n]
-            lines.append(f"{node.full}: {', '.join(ends[False]) or 'nothing'} to {', '.join(ends[True]) or 'nothing'}.")
+            lines.append(
+                f"{node.full}: {', '.join(ends[False]) or 'nothing'} to "
+                f"{', '.join(ends[True]) or 'nothing'}."
+            )
     return "\n".join(lines)
 
 
@@ -144,34 +163,56 @@ def _counted(nodes: Sequence[Node], what: str) -> str:
 
 
 def identity(kind: str, name: str) -> str:
-    """An id that CSS and XML take as it is: letters, digits, dots and minus signs stay, any other character is its code in underscores."""
-    return f"{kind}-" + "".join(c if c.isascii() and (c.isalnum() or c in ".-") else f"_{ord(c):x}_" for c in name)
+    """An id that CSS and XML take as it is: letters, digits, dots and minus signs stay, any other
+    character is its code in underscores.
+    """
+    return f"{kind}-" + "".join(
+        c if c.isascii() and (c.isalnum() or c in ".-") else f"_{ord(c):x}_" for c in name
+    )
 
 
 def _with_legend(drawing: Scene, legend: Legend) -> Scene:
     """The scales below the drawing."""
     top, left, step = drawing.height + 12, 12.0, 14.0
     items: list[Shape] = []
-    for title, scale, last in (("mean tokens", "tokens", legend.tokens), ("utilisation", "use", "100 %")):
-        items += [Rectangle(left + k * step, top, step, 9, fill=f"{scale}:{k / 7:.2f}") for k in range(8)]
+    for title, scale, last in (
+        ("mean tokens", "tokens", legend.tokens),
+        ("utilisation", "use", "100 %"),
+    ):
+        items += [
+            Rectangle(left + k * step, top, step, 9, fill=f"{scale}:{k / 7:.2f}") for k in range(8)
+        ]
         items += _scale(left, left + 8 * step, top, title, last)
         left += 8 * step + 32
-    points = [(left, top + 4), (left + 8 * step, top + 4.5 - FLOW / 2), (left + 8 * step, top + 4.5 + FLOW / 2), (left, top + 5)]
+    points = [
+        (left, top + 4),
+        (left + 8 * step, top + 4.5 - FLOW / 2),
+        (left + 8 * step, top + 4.5 + FLOW / 2),
+        (left, top + 5),
+    ]
     items.append(Polygon(tuple(points), fill="ink"))
     items += _scale(left, left + 8 * step, top, "throughput", legend.throughput)
     left += 8 * step + 32
     items.append(Text(left, top + 8, legend.method, NOTE, start=True, fill="note"))
     wide = max(drawing.width, left + 90)
-    return replace(drawing, width=wide, height=drawing.height + LEGEND, layers=(*drawing.layers, Group("legend", tuple(items))))
+    return replace(
+        drawing,
+        width=wide,
+        height=drawing.height + LEGEND,
+        layers=(*drawing.layers, Group("legend", tuple(items))),
+    )
 
 
 def _scale(left: float, right: float, top: float, title: str, last: str) -> list[Shape]:
     below = top + 9 + LINE * NOTE
-    ends = [Text(left, below, "0", NOTE, start=True, fill="note"), Text(right, below, last, NOTE, fill="note")]
+    ends = [
+        Text(left, below, "0", NOTE, start=True, fill="note"),
+        Text(right, below, last, NOTE, fill="note"),
+    ]
     return [*ends, Text((left + right) / 2, below, title, NOTE, fill="note")]
 
 
-# --- frames -------------------------------------------------------------------------------------------------------------------------
+# --- frames ---------------------------------------------------------------------------------------
 
 
 def _frame(key: Frames, layout: Layout) -> Group:
@@ -180,13 +221,38 @@ def _frame(key: Frames, layout: Layout) -> Group:
     x, y = layout.titles[key]
     items: list[Shape] = []
     if frame.kind is FrameKind.PLATE:  # a pile of what there is several times
-        items.append(Rectangle(box.left + 3, box.top + 3, box.width, box.height, 8, stroke=edge, fill=ground))
+        items.append(
+            Rectangle(box.left + 3, box.top + 3, box.width, box.height, 8, stroke=edge, fill=ground)
+        )
     if frame.heat is not None:
-        items.append(Rectangle(box.left, box.top, box.width, box.height, 8, stroke=f"use:{frame.heat:.2f}", line=HALO, css="halo"))
-    items.append(Rectangle(box.left, box.top, box.width, box.height, 8, stroke=edge, fill=ground, css="shape"))
+        items.append(
+            Rectangle(
+                box.left,
+                box.top,
+                box.width,
+                box.height,
+                8,
+                stroke=f"use:{frame.heat:.2f}",
+                line=HALO,
+                css="halo",
+            )
+        )
+    items.append(
+        Rectangle(
+            box.left, box.top, box.width, box.height, 8, stroke=edge, fill=ground, css="shape"
+        )
+    )
     lines = frame_title(frame)
     items += [
-        Text(x, y + (k - (len(lines) - 1) / 2) * LINE * NOTE + ASCENT * NOTE, t, NOTE, fill=text, css="label") for k, t in enumerate(lines)
+        Text(
+            x,
+            y + (k - (len(lines) - 1) / 2) * LINE * NOTE + ASCENT * NOTE,
+            t,
+            NOTE,
+            fill=text,
+            css="label",
+        )
+        for k, t in enumerate(lines)
     ]
     data = {"name": frame.title, "count": str(frame.count)}
     if frame.members:
@@ -201,12 +267,14 @@ FRAME_ROLES: Final = {
 }
 
 
-# --- nodes --------------------------------------------------------------------------------------------------------------------------
+# --- nodes ----------------------------------------------------------------------------------------
 
 
 def _place(node: Node, at: Point) -> Group:
     x, y = at
-    items: list[Shape | Group] = [Circle(x, y, RADIUS, stroke="ink", fill=place_fill(node), css="shape")]
+    items: list[Shape | Group] = [
+        Circle(x, y, RADIUS, stroke="ink", fill=place_fill(node), css="shape")
+    ]
     items.append(Group("tokens", tuple(_tokens(node.tokens, at))))
     items += _above(node.label, x, y - RADIUS, NAME)
     items += _below(node.notes, x, y + RADIUS)
@@ -221,14 +289,27 @@ def _tokens(n: int, at: Point) -> Iterator[Shape]:
     rows = DOT_ROWS.get(n, ())
     for k, row in enumerate(rows):
         dy = (k - (len(rows) - 1) / 2) * (10 if len(rows) < 3 else 9)
-        yield from (Circle(x + (j - (row - 1) / 2) * (12 if len(rows) < 3 else 16), y + dy, DOT, fill="ink") for j in range(row))
+        yield from (
+            Circle(x + (j - (row - 1) / 2) * (12 if len(rows) < 3 else 16), y + dy, DOT, fill="ink")
+            for j in range(row)
+        )
 
 
 def _glow(node: Node, at: Point) -> Iterator[Shape]:
-    """How busy a transition is, round its box; it lies below the arcs, whose heads would vanish in it."""
+    """How busy a transition is, round its box; it lies below the arcs, whose heads would vanish in
+    it.
+    """
     if node.look is not Look.PLACE and node.heat is not None:
         wide = box_width(node.look) + 2 * HALO
-        yield Rectangle(at[0] - wide / 2, at[1] - HEIGHT / 2 - 1, wide, HEIGHT + 2, 3, fill=f"use:{node.heat:.2f}", css="halo")
+        yield Rectangle(
+            at[0] - wide / 2,
+            at[1] - HEIGHT / 2 - 1,
+            wide,
+            HEIGHT + 2,
+            3,
+            fill=f"use:{node.heat:.2f}",
+            css="halo",
+        )
 
 
 def _transition(node: Node, at: Point) -> Group:
@@ -255,18 +336,26 @@ def _above(text: str, x: float, bottom: float, size: float) -> list[Shape]:
 
 
 def _below(lines: Sequence[str], x: float, top: float) -> list[Shape]:
-    return [Text(x, top + (k + 0.5) * LINE * NOTE + ASCENT * NOTE, line, NOTE, fill="note", css="note") for k, line in enumerate(lines)]
+    return [
+        Text(x, top + (k + 0.5) * LINE * NOTE + ASCENT * NOTE, line, NOTE, fill="note", css="note")
+        for k, line in enumerate(lines)
+    ]
 
 
-# --- arcs ---------------------------------------------------------------------------------------------------------------------------
+# --- arcs -----------------------------------------------------------------------------------------
 
 
 def _arc(diagram: Diagram, line: Line, curve: Sequence[Point], label: Point | None) -> Group:
     thick = flow_width(line)
     heads, rest = _heads(line.kind, curve, max(1.0, thick / 2.2))
-    items: list[Shape | Group] = [Spline(rest, stroke="ink", line=thick, dashed=line.kind is ArcKind.TEST, css="curve"), *heads]
+    items: list[Shape | Group] = [
+        Spline(rest, stroke="ink", line=thick, dashed=line.kind is ArcKind.TEST, css="curve"),
+        *heads,
+    ]
     if label is not None:
-        items.append(Text(label[0], label[1] + ASCENT * ARC, line.label, ARC, fill="ink", css="label"))
+        items.append(
+            Text(label[0], label[1] + ASCENT * ARC, line.label, ARC, fill="ink", css="label")
+        )
     place, transition = diagram.nodes[line.place], diagram.nodes[line.transition]
     data = {"place": place.name, "transition": transition.name}
     first, last = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
@@ -281,12 +370,16 @@ def arrow(curve: Sequence[Point]) -> tuple[tuple[Point, ...], list[Shape]]:
     return rest, heads
 
 
-def _heads(kind: ArcKind, curve: Sequence[Point], scale: float) -> tuple[list[Shape], tuple[Point, ...]]:
+def _heads(
+    kind: ArcKind, curve: Sequence[Point], scale: float
+) -> tuple[list[Shape], tuple[Point, ...]]:
     """The head of an arc and what is left of its curve."""
     if kind is ArcKind.INHIBITOR:
         rest, end = cut(curve, 2 * RING), curve[-1]
         back = rest[-1]
-        return [Circle((end[0] + back[0]) / 2, (end[1] + back[1]) / 2, RING, stroke="ink", fill="paper")], rest
+        return [
+            Circle((end[0] + back[0]) / 2, (end[1] + back[1]) / 2, RING, stroke="ink", fill="paper")
+        ], rest
     heads: list[Shape] = []
     rest = tuple(curve)
     for _ in range(2 if kind is ArcKind.FLUSH else 1):
@@ -299,11 +392,18 @@ def _head(back: Point, tip: Point, half: float) -> Shape:
     dx, dy = tip[0] - back[0], tip[1] - back[1]
     length = math.hypot(dx, dy) or 1.0
     nx, ny = -dy / length * half, dx / length * half
-    return Polygon(((back[0] + nx, back[1] + ny), tip, (back[0] - nx, back[1] - ny)), stroke="ink", fill="ink", css="head")
+    return Polygon(
+        ((back[0] + nx, back[1] + ny), tip, (back[0] - nx, back[1] - ny)),
+        stroke="ink",
+        fill="ink",
+        css="head",
+    )
 
 
 def cut(curve: Sequence[Point], length: float) -> tuple[Point, ...]:
-    """A cubic spline without its last ``length``, measured straight; at least a tenth of its last piece stays."""
+    """A cubic spline without its last ``length``, measured straight; at least a tenth of its last
+    piece stays.
+    """
     end = curve[-1]
     points = list(curve)
     while len(points) > 4 and math.dist(points[-4], end) < length:

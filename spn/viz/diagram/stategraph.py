@@ -1,7 +1,8 @@
 """The reachability graph as a drawing: every marking while there are few, else sets of markings.
 
-Up to :data:`MOST` markings are drawn one by one. Above, markings that can reach each other are one node (the strongly connected
-components); where these are too many as well, each set that is never left is one, and all other markings together are another.
+Up to :data:`MOST` markings are drawn one by one. Above, markings that can reach each other are one
+node (the strongly connected components); where these are too many as well, each set that is never
+left is one, and all other markings together are another.
 """
 
 from __future__ import annotations
@@ -30,14 +31,17 @@ MOST: Final = 100  # nodes
 LENGTH: Final = 28  # characters in a line of a marking
 NAMES: Final = 2  # transitions named at an arc
 PAD: Final = 5  # points between a text and its frame
-ASIDE: Final = 6  # more room for the text of an arc, which begins right at it where the arc leads down
+# more room for the text of an arc, which begins right at it where the arc leads down
+ASIDE: Final = 6
 PAGE: Final = 1000.0  # points that a page or a screen is wide, and
 WIDEST: Final = 1.6  # how many times as wide as high
 
 
 @dataclass(frozen=True, slots=True)
 class StateNode:
-    """One marking or several. ``kind``: "vanishing", "final" (never left once reached, where not all are), "dead" (or stuck), or ""."""
+    """One marking or several. ``kind``: "vanishing", "final" (never left once reached, where not
+    all are), "dead" (or stuck), or "".
+    """
 
     lines: tuple[str, ...]
     notes: tuple[str, ...]
@@ -74,23 +78,45 @@ def state_graph(found: States, most: int = MOST) -> StateGraph:
     graph, n = found.graph, len(found)
     indptr = np.concatenate([[0], np.cumsum(np.bincount(graph.source, minlength=n))])
     components, component = strong_components(indptr, graph.target)
-    final = np.array(closed(components, component, graph.source, graph.target))[component] & (components > 1)
-    label = np.arange(n) if n <= most else component if components <= most else np.where(final, component + 1, 0)
-    _, first, part, sizes = np.unique(label, return_index=True, return_inverse=True, return_counts=True)
+    final = np.array(closed(components, component, graph.source, graph.target))[component] & (
+        components > 1
+    )
+    label = (
+        np.arange(n)
+        if n <= most
+        else component
+        if components <= most
+        else np.where(final, component + 1, 0)
+    )
+    _, first, part, sizes = np.unique(
+        label, return_index=True, return_inverse=True, return_counts=True
+    )
     order = np.argsort(first)  # as the search met them
     shown = order[:most]
     number = np.full(len(order), len(shown))
     number[shown] = np.arange(len(shown))
-    nodes = [_node(found, int(first[p]), int(sizes[p]), bool(final[first[p]]), int(part[0]) == p) for p in shown.tolist()]
+    nodes = [
+        _node(found, int(first[p]), int(sizes[p]), bool(final[first[p]]), int(part[0]) == p)
+        for p in shown.tolist()
+    ]
     if len(order) > most:
         nodes.append(StateNode((f"{len(order) - most:,} more sets that are never left",), ()))
     arcs = _arcs(found, number[part], loops=n <= most)
     drawn = "" if len(nodes) == n else f", drawn as {count(len(nodes), 'set')} of markings"
-    return StateGraph(f"{found.name}: reachable markings", f"{count(n, 'marking')}{drawn}.", tuple(nodes), tuple(arcs))
+    return StateGraph(
+        f"{found.name}: reachable markings",
+        f"{count(n, 'marking')}{drawn}.",
+        tuple(nodes),
+        tuple(arcs),
+    )
 
 
 def _node(found: States, state: int, n: int, final: bool, initial: bool) -> StateNode:
-    marking = {p.name: k for p, k in zip(found.net.places, found.graph.markings[state].tolist(), strict=True) if k}
+    marking = {
+        p.name: k
+        for p, k in zip(found.net.places, found.graph.markings[state].tolist(), strict=True)
+        if k
+    }
     kind = "final" if final else "vanishing" if n == 1 and found.graph.vanishing[state] else ""
     if n == 1 and not (found.graph.source == state).any():
         kind = "dead"
@@ -101,7 +127,12 @@ def _node(found: States, state: int, n: int, final: bool, initial: bool) -> Stat
         notes.append("never left")
     if n > 1:
         notes.append(f"{n:,} markings, the first:")
-    return StateNode(tuple(wrap(marking_text(marking, 8), LENGTH)), (", ".join(notes),) if notes else (), kind, initial)
+    return StateNode(
+        tuple(wrap(marking_text(marking, 8), LENGTH)),
+        (", ".join(notes),) if notes else (),
+        kind,
+        initial,
+    )
 
 
 def _arcs(found: States, number: Ints, *, loops: bool) -> Iterator[StateArc]:
@@ -109,30 +140,47 @@ def _arcs(found: States, number: Ints, *, loops: bool) -> Iterator[StateArc]:
     source, target = number[found.graph.source], number[found.graph.target]
     kept = np.ones(len(source), dtype=bool) if loops else source != target
     between: dict[tuple[int, int], list[str]] = defaultdict(list)
-    for a, b, t in np.unique(np.stack([source, target, found.graph.transition], axis=1)[kept], axis=0).tolist():
+    for a, b, t in np.unique(
+        np.stack([source, target, found.graph.transition], axis=1)[kept], axis=0
+    ).tolist():
         between[a, b].append(names[t])
     yield from (StateArc(a, b, tuple(fired)) for (a, b), fired in between.items())
 
 
-# --- writing ------------------------------------------------------------------------------------------------------------------------
+# --- writing --------------------------------------------------------------------------------------
 
 
-def states_dot(graph: StateGraph, theme: Theme = LIGHT, *, blank: bool = False, direction: str = "LR") -> str:
+def states_dot(
+    graph: StateGraph, theme: Theme = LIGHT, *, blank: bool = False, direction: str = "LR"
+) -> str:
     """The DOT text; with ``blank`` what a layout needs."""
     ink, paper = theme.colour("ink"), theme.colour("paper")
-    lines = [f"digraph {quoted(graph.title)} {{", f'rankdir={direction}; bgcolor="{paper}"; nodesep=0.25; ranksep=0.45;']
-    lines.append(f'node [shape=box, style="rounded,filled", fontname="Helvetica", fontsize=8, color="{ink}", fontcolor="{ink}"];')
-    lines.append(f'edge [fontname="Helvetica", fontsize=8, color="{ink}", fontcolor="{ink}", arrowsize=0.7];')
+    lines = [
+        f"digraph {quoted(graph.title)} {{",
+        f'rankdir={direction}; bgcolor="{paper}"; nodesep=0.25; ranksep=0.45;',
+    ]
+    lines.append(
+        'node [shape=box, style="rounded,filled", fontname="Helvetica", fontsize=8, '
+        f'color="{ink}", fontcolor="{ink}"];'
+    )
+    lines.append(
+        f'edge [fontname="Helvetica", fontsize=8, color="{ink}", fontcolor="{ink}", arrowsize=0.7];'
+    )
     for n, node in enumerate(graph.nodes):
         wide, high = _size(node)
         look = f'label="", fixedsize=true, width={wide / 72:.4f}, height={high / 72:.4f}'
         if not blank:
             label = "\\n".join(quoted(line)[1:-1] for line in (*node.notes, *node.lines))
-            look = f'label="{label}", fillcolor="{theme.colour(_fill(node))}"' + (", penwidth=2" if node.initial else "")
+            look = f'label="{label}", fillcolor="{theme.colour(_fill(node))}"' + (
+                ", penwidth=2" if node.initial else ""
+            )
         lines.append(f"n{n} [{look}];")
     for n, arc in enumerate(graph.arcs):
         wide, high = size([arc.label], NOTE)
-        room = f'<<TABLE BORDER="0" CELLSPACING="0"><TR><TD FIXEDSIZE="TRUE" WIDTH="{wide + ASIDE}" HEIGHT="{high}"></TD></TR></TABLE>>'
+        room = (
+            f'<<TABLE BORDER="0" CELLSPACING="0"><TR><TD FIXEDSIZE="TRUE" WIDTH="{wide + ASIDE}" '
+            f'HEIGHT="{high}"></TD></TR></TABLE>>'
+        )
         look = f"label={room}, arrowhead=none, id={n}" if blank else f"label={quoted(arc.label)}"
         lines.append(f"n{arc.source} -> n{arc.target} [{look}];")
     return "\n".join([*lines, "}"]) + "\n"
@@ -140,7 +188,10 @@ def states_dot(graph: StateGraph, theme: Theme = LIGHT, *, blank: bool = False, 
 
 def states_mermaid(graph: StateGraph) -> str:
     """The text of a Mermaid flowchart."""
-    nodes = (f'  n{n}("{"<br/>".join(escaped(line) for line in (*node.notes, *node.lines))}")' for n, node in enumerate(graph.nodes))
+    nodes = (
+        f'  n{n}("{"<br/>".join(escaped(line) for line in (*node.notes, *node.lines))}")'
+        for n, node in enumerate(graph.nodes)
+    )
     arcs = (f'  n{arc.source} -->|"{escaped(arc.label)}"| n{arc.target}' for arc in graph.arcs)
     return "\n".join(["flowchart LR", *nodes, *arcs]) + "\n"
 
@@ -155,8 +206,21 @@ def states_scene(graph: StateGraph) -> Scene:
         x, y = found.label(n) or (0.0, 0.0)
         label = Text(x, y + ASCENT * NOTE, arc.label, NOTE, fill="note", css="label")
         title = ", ".join(arc.transitions)
-        arcs.append(Group("arc", (Spline(rest, stroke="ink", css="curve"), *heads, label), title=title, data={"name": title}))
-    return Scene(found.width, found.height, graph.title, graph.description, (Group("arcs", tuple(arcs)), Group("nodes", nodes)))
+        arcs.append(
+            Group(
+                "arc",
+                (Spline(rest, stroke="ink", css="curve"), *heads, label),
+                title=title,
+                data={"name": title},
+            )
+        )
+    return Scene(
+        found.width,
+        found.height,
+        graph.title,
+        graph.description,
+        (Group("arcs", tuple(arcs)), Group("nodes", nodes)),
+    )
 
 
 def _plan(graph: StateGraph) -> Plan:
@@ -174,20 +238,38 @@ def _size(node: StateNode) -> tuple[int, int]:
 
 
 def _fill(node: StateNode) -> str:
-    return {"dead": "general", "final": "transfer", "vanishing": "paper"}.get(node.kind, "component")
+    return {"dead": "general", "final": "transfer", "vanishing": "paper"}.get(
+        node.kind, "component"
+    )
 
 
 def _box(node: StateNode, n: int, x: float, y: float) -> Group:
     wide, high = _size(node)
     look = {"stroke": "ink", "fill": _fill(node), "css": "shape"}
     items: list[Shape] = [
-        Rectangle(x - wide / 2, y - high / 2, wide, high, 5, line=2.0 if node.initial else 1.0, dashed=node.kind == "vanishing", **look)
+        Rectangle(
+            x - wide / 2,
+            y - high / 2,
+            wide,
+            high,
+            5,
+            line=2.0 if node.initial else 1.0,
+            dashed=node.kind == "vanishing",
+            **look,
+        )
     ]
     texts = [(line, "note") for line in node.notes] + [(line, "ink") for line in node.lines]
     items += _lines(texts, x, y)
-    return Group(f"state {node.kind}".strip(), tuple(items), id=f"state-{n}", data={"name": " ".join(node.lines)})
+    return Group(
+        f"state {node.kind}".strip(),
+        tuple(items),
+        id=f"state-{n}",
+        data={"name": " ".join(node.lines)},
+    )
 
 
 def _lines(texts: Sequence[tuple[str, str]], x: float, y: float) -> Iterator[Text]:
     for k, (text, role) in enumerate(texts):
-        yield Text(x, y + (k - (len(texts) - 1) / 2) * LINE * NOTE + ASCENT * NOTE, text, NOTE, fill=role)
+        yield Text(
+            x, y + (k - (len(texts) - 1) / 2) * LINE * NOTE + ASCENT * NOTE, text, NOTE, fill=role
+        )

@@ -1,7 +1,8 @@
-"""A drawing as SVG: text as text, every place, transition and arc to be found by its id and ``data-name``, with a title and a description
-for those who do not see it.
+"""A drawing as SVG: text as text, every place, transition and arc to be found by its id and
+``data-name``, with a title and a description for those who do not see it.
 
-Colours are attributes, so that any program shows them. With the theme ``auto`` a style sheet replaces them where the viewer prefers dark.
+Colours are attributes, so that any program shows them. With the theme ``auto`` a style sheet
+replaces them where the viewer prefers dark.
 """
 
 from __future__ import annotations
@@ -19,7 +20,9 @@ DASHES: Final = "4 3"
 
 
 def to_svg(scene: Scene, theme: Theme = LIGHT, *, follow: bool = False, prefix: str = "") -> str:
-    """The SVG text of a drawing. ``follow`` lets it be dark where its viewer is; ``prefix`` begins all ids, for pages with several."""
+    """The SVG text of a drawing. ``follow`` lets it be dark where its viewer is; ``prefix`` begins
+    all ids, for pages with several.
+    """
     return "\n".join(_Writer(theme, follow, prefix).lines(scene)) + "\n"
 
 
@@ -31,9 +34,15 @@ class _Writer:
     def lines(self, scene: Scene) -> Iterator[str]:
         body = [line for layer in scene.layers for line in self._group(layer, 1)]
         paper = self._shape(Rectangle(0, 0, scene.width, scene.height, fill="paper", css="paper"))
-        size = f'width="{scene.width:.0f}pt" height="{scene.height:.0f}pt" viewBox="0 0 {_n(scene.width)} {_n(scene.height)}"'
+        size = (
+            f'width="{scene.width:.0f}pt" height="{scene.height:.0f}pt" viewBox="0 0 '
+            f'{_n(scene.width)} {_n(scene.height)}"'
+        )
         names = f'aria-labelledby="{self.prefix}title {self.prefix}description"'
-        yield f'<svg xmlns="http://www.w3.org/2000/svg" {size} class="spn-net" role="img" {names} font-family="{escape(FAMILY)}">'
+        yield (
+            f'<svg xmlns="http://www.w3.org/2000/svg" {size} class="spn-net" role="img" {names} '
+            f'font-family="{escape(FAMILY)}">'
+        )
         yield f'<title id="{self.prefix}title">{_text(scene.title)}</title>'
         yield f'<desc id="{self.prefix}description">{_text(scene.description)}</desc>'
         if self.follow:
@@ -46,7 +55,9 @@ class _Writer:
         yield "<style>@media (prefers-color-scheme: dark) {"
         for role in self.roles:
             name, colour = _class(role), DARK.colour(role)
-            yield f".spn-net .f-{name} {{ fill: {colour} }} .spn-net .s-{name} {{ stroke: {colour} }}"
+            yield (
+                f".spn-net .f-{name} {{ fill: {colour} }} .spn-net .s-{name} {{ stroke: {colour} }}"
+            )
         yield "}</style>"
 
     def _group(self, group: Group, depth: int) -> Iterator[str]:
@@ -70,25 +81,35 @@ class _Writer:
                 return f'<circle{look} cx="{_n(x)}" cy="{_n(y)}" r="{_n(r)}"/>'
             case Rectangle(x=x, y=y, width=width, height=height, r=r):
                 corner = f' rx="{_n(r)}"' if r else ""
-                return f'<rect{look} x="{_n(x)}" y="{_n(y)}" width="{_n(width)}" height="{_n(height)}"{corner}/>'
+                return (
+                    f'<rect{look} x="{_n(x)}" y="{_n(y)}" width="{_n(width)}" '
+                    f'height="{_n(height)}"{corner}/>'
+                )
             case Spline(points=points):
                 return f'<path{look} d="M{_points(points[:1])}C{_points(points[1:])}"/>'
             case Polygon(points=points):
                 return f'<polygon{look} points="{_points(points)}"/>'
             case Text(x=x, y=y, text=text, size=size, start=start):
                 anchor = "" if start else ' text-anchor="middle"'
-                return f'<text{look} x="{_n(x)}" y="{_n(y)}" font-size="{_n(size)}"{anchor}>{_text(text)}</text>'
+                return (
+                    f'<text{look} x="{_n(x)}" y="{_n(y)}" '
+                    f'font-size="{_n(size)}"{anchor}>{_text(text)}</text>'
+                )
         raise TypeError(f"no shape: {s!r}")
 
     def _look(self, s: Shape) -> str:
         names = [s.css] if s.css else []
         if self.follow:
             self.roles.update(dict.fromkeys(role for role in (s.fill, s.stroke) if role))
-            names += [f"{kind}-{_class(role)}" for kind, role in (("f", s.fill), ("s", s.stroke)) if role]
+            names += [
+                f"{kind}-{_class(role)}" for kind, role in (("f", s.fill), ("s", s.stroke)) if role
+            ]
         look = f' class="{" ".join(names)}"' if names else ""
         look += f' fill="{self.theme.colour(s.fill) if s.fill else "none"}"'
         if s.stroke:
-            look += f' stroke="{self.theme.colour(s.stroke)}"' + (f' stroke-width="{_n(s.line)}"' if s.line != 1 else "")
+            look += f' stroke="{self.theme.colour(s.stroke)}"' + (
+                f' stroke-width="{_n(s.line)}"' if s.line != 1 else ""
+            )
         return look + (f' stroke-dasharray="{DASHES}"' if s.dashed else "")
 
 

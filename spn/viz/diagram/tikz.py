@@ -1,4 +1,6 @@
-"""A drawing as a TikZ picture, to be read by ``\\input`` into a LaTeX document: its fonts, and colours that it may change."""
+"""A drawing as a TikZ picture, to be read by ``\\input`` into a LaTeX document: its fonts, and
+colours that it may change.
+"""
 
 from __future__ import annotations
 
@@ -26,11 +28,25 @@ _SPECIAL: Final = {c: f"\\{c}" for c in "&%$#_{}"} | {
 
 
 def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
-    """The text of a ``tikzpicture``; it needs the package tikz, and lmodern or another font of all sizes."""
-    roles = dict.fromkeys(role for shape in _shapes(scene.layers) for role in (shape.fill, shape.stroke) if role)
-    lines = ["% \\usepackage[T1]{fontenc}\\usepackage{lmodern,tikz}", *(f"% {line}" for line in scene.title.splitlines())]
-    lines += [f"\\definecolor{{{_name(role)}}}{{HTML}}{{{theme.colour(role)[1:].upper()}}}" for role in ["paper", *roles] if role]
-    lines.append("\\begin{tikzpicture}[x=1bp, y=-1bp, line width=0.8bp, every node/.style={inner sep=0pt, font=\\sffamily}]")
+    """The text of a ``tikzpicture``; it needs the package tikz, and lmodern or another font of all
+    sizes.
+    """
+    roles = dict.fromkeys(
+        role for shape in _shapes(scene.layers) for role in (shape.fill, shape.stroke) if role
+    )
+    lines = [
+        "% \\usepackage[T1]{fontenc}\\usepackage{lmodern,tikz}",
+        *(f"% {line}" for line in scene.title.splitlines()),
+    ]
+    lines += [
+        f"\\definecolor{{{_name(role)}}}{{HTML}}{{{theme.colour(role)[1:].upper()}}}"
+        for role in ["paper", *roles]
+        if role
+    ]
+    lines.append(
+        "\\begin{tikzpicture}[x=1bp, y=-1bp, line width=0.8bp, every node/.style={inner "
+        "sep=0pt, font=\\sffamily}]"
+    )
     if theme is not LIGHT:
         lines.append(f"\\fill[spnpaper] (0,0) rectangle ({_n(scene.width)},{_n(scene.height)});")
     for layer in scene.layers:
@@ -60,9 +76,14 @@ def _shape(s: Shape) -> str:
     if isinstance(s, Text):
         anchor = "base west" if s.start else "base"
         font = f"\\sffamily\\fontsize{{{_n(s.size)}}}{{{_n(1.2 * s.size)}}}\\selectfont"
-        return f"\\node[anchor={anchor}, text={_name(s.fill)}, font={font}] at {_at((s.x, s.y))} {{{escaped(s.text)}}};"
+        return (
+            f"\\node[anchor={anchor}, text={_name(s.fill)}, font={font}] at {_at((s.x, s.y))} "
+            f"{{{escaped(s.text)}}};"
+        )
     look = [f"draw={_name(s.stroke)}"] * bool(s.stroke) + [f"fill={_name(s.fill)}"] * bool(s.fill)
-    look += [f"line width={_n(0.8 * s.line)}bp"] * (s.line != 1) + ["dash pattern=on 4bp off 3bp"] * s.dashed
+    look += [f"line width={_n(0.8 * s.line)}bp"] * (s.line != 1) + [
+        "dash pattern=on 4bp off 3bp"
+    ] * s.dashed
     return f"\\path[{', '.join(look)}] {_path(s)};"
 
 
@@ -75,7 +96,9 @@ def _path(s: Shape) -> str:
             return f"{corners}{_at((x, y))} rectangle {_at((x + width, y + height))}"
         case Spline(points=points):
             pieces = (points[n : n + 3] for n in range(1, len(points), 3))
-            return _at(points[0]) + "".join(f" .. controls {_at(a)} and {_at(b)} .. {_at(c)}" for a, b, c in pieces)
+            return _at(points[0]) + "".join(
+                f" .. controls {_at(a)} and {_at(b)} .. {_at(c)}" for a, b, c in pieces
+            )
         case Polygon(points=points):
             return " -- ".join(map(_at, points)) + " -- cycle"
     raise TypeError(f"no shape: {s!r}")

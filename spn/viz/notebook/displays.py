@@ -1,4 +1,6 @@
-"""Models and results as HTML for the cells of a notebook: the blocks that reports are made of, with pictures instead of a script."""
+"""Models and results as HTML for the cells of a notebook: the blocks that reports are made of, with
+pictures instead of a script.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,12 @@ from spn.core.result_format import (
 )
 from spn.core.table import Align, Column, Table
 from spn.experiments.tables.sweep import sweep_grid, sweep_notes
-from spn.statespace.summary_format import bounds_grid, never_left_grid, states_headline, states_notes
+from spn.statespace.summary_format import (
+    bounds_grid,
+    never_left_grid,
+    states_headline,
+    states_notes,
+)
 from spn.viz.chart import Chart
 from spn.viz.diagram.draw import Drawing, draw
 from spn.viz.html import Html, element, grid
@@ -50,12 +57,16 @@ _STYLE: Final = Html("""\
 
 
 def html(found: object) -> str | None:
-    """The markup, or None for what shows itself as text: what is unknown here, and what cannot be drawn on this machine."""
+    """The markup, or None for what shows itself as text: what is unknown here, and what cannot be
+    drawn on this machine.
+    """
     maker = MAKERS.get(type(found).__name__)
     if maker is None:
         return None
     try:
-        return element("div", element("style", _STYLE), *map(_markup, maker(found)), class_="spn-shown")
+        return element(
+            "div", element("style", _STYLE), *map(_markup, maker(found)), class_="spn-shown"
+        )
     except SpnError:
         return None
 
@@ -85,7 +96,13 @@ def _model(model: Model) -> Iterator[Block]:
 
 def _result(result: Result) -> Iterator[Block]:
     yield headline(result)
-    yield from _present((measures_grid(result) if result.measures else None, classes_grid(result), properties_grid(result)))
+    yield from _present(
+        (
+            measures_grid(result) if result.measures else None,
+            classes_grid(result),
+            properties_grid(result),
+        )
+    )
     yield from counterexamples(result.properties)
     yield from warnings_of(result)
     yield figures(result)
@@ -111,7 +128,10 @@ def _sweep(table: SweepTable) -> Iterator[Block]:
 
 def _sensitivities(found: Sensitivities) -> Iterator[Block]:
     yield from tornado(found)
-    yield from (f"{measure} depends most on the speed of {transition}." for measure, transition in found.bottleneck.items())
+    yield from (
+        f"{measure} depends most on the speed of {transition}."
+        for measure, transition in found.bottleneck.items()
+    )
 
 
 def _states(found: States) -> Iterator[Block]:
@@ -124,9 +144,15 @@ def _states(found: States) -> Iterator[Block]:
 
 def _fit(fit: Fit) -> Iterator[Block]:
     yield fit.describe()
-    columns = (Column("family"), *(Column(name, Align.POINT) for name in ("AICc", "BIC", "KS")), Column("distribution"))
+    columns = (
+        Column("family"),
+        *(Column(name, Align.POINT) for name in ("AICc", "BIC", "KS")),
+        Column("distribution"),
+    )
     rows = tuple(
-        (a.family, number(a.aicc, 7), number(a.bic, 7), number(a.ks, 3), _spelled(a.distribution)) if a.distribution else (a.family, "", "", "", a.note)
+        (a.family, number(a.aicc, 7), number(a.bic, 7), number(a.ks, 3), _spelled(a.distribution))
+        if a.distribution
+        else (a.family, "", "", "", a.note)
         for a in fit.alternatives
     )
     if rows:
@@ -135,7 +161,9 @@ def _fit(fit: Fit) -> Iterator[Block]:
 
 
 def _spelled(distribution: Distribution) -> str:
-    """A distribution as a model would hold it, to six digits; nothing for one that would fill the page."""
+    """A distribution as a model would hold it, to six digits; nothing for one that would fill the
+    page.
+    """
     text = distribution.spelling(Style(unit="s"))
     return text if len(text) <= LONGEST else ""
 

@@ -5,8 +5,8 @@
     place free = 10
     …
 
-makes the model of the cell, gives it the name ``queue`` (``model`` where none is given), and shows it. Values of parameters may follow the
-name, quoted where they hold blanks: ``'nic=25 Gbit/s'``.
+makes the model of the cell, gives it the name ``queue`` (``model`` where none is given), and shows
+it. Values of parameters may follow the name, quoted where they hold blanks: ``'nic=25 Gbit/s'``.
 """
 
 from __future__ import annotations
@@ -35,17 +35,26 @@ def load_ipython_extension(shell: Any) -> None:
 
 
 def read_line(line: str) -> tuple[str, dict[str, str]]:
-    """The name and the settings of a cell's first line; ModelError E0934 where it cannot be read."""
+    """The name and the settings of a cell's first line; ModelError E0934 where it cannot be
+    read.
+    """
     try:
         words = shlex.split(line)
     except ValueError as error:
         raise _unread(line, str(error)) from None
     name = words.pop(0) if words and "=" not in words[0] else NAME
     pairs = [word.partition("=") for word in words]
-    if not name.isidentifier() or not all(key.strip() and sign and value.strip() for key, sign, value in pairs):
+    if not name.isidentifier() or not all(
+        key.strip() and sign and value.strip() for key, sign, value in pairs
+    ):
         raise _unread(line, "after the name come settings, parameter=value")
     return name, {key.strip(): value.strip() for key, _, value in pairs}
 
 
 def _unread(line: str, why: str) -> Exception:
-    return make_error(ModelError, "E0934", f"cannot read `%%spn {line}`: {why}", help="write %%spn queue load=0.5/s 'nic=10 Gbit/s'")
+    return make_error(
+        ModelError,
+        "E0934",
+        f"cannot read `%%spn {line}`: {why}",
+        help="write %%spn queue load=0.5/s 'nic=10 Gbit/s'",
+    )

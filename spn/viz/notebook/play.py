@@ -21,21 +21,27 @@ HEIGHT = 560  # pixels
 
 @dataclass(frozen=True, slots=True)
 class Played:
-    """A game that shows itself as a page in the page: a recorded run, which the reader can leave where the net is small."""
+    """A game that shows itself as a page in the page: a recorded run, which the reader can leave
+    where the net is small.
+    """
 
     model: str
     page: str = field(repr=False)
 
     def _repr_html_(self) -> str:
-        return f'<iframe srcdoc="{escape(self.page)}" style="width: 100%; height: {HEIGHT}px; border: 1px solid #ccc"></iframe>'
+        return (
+            f'<iframe srcdoc="{escape(self.page)}" style="width: 100%; height: {HEIGHT}px; '
+            'border: 1px solid #ccc"></iframe>'
+        )
 
 
 @strict_keywords
 def play(model: Model, *, seed: int | None = None, follow: History | str | None = None) -> Any:
     """The token game of a model, to be the last line of a notebook's cell.
 
-    Where anywidget is installed it is live: every state comes from the engine in the notebook's kernel. Else it is a page with a recorded
-    run. ``follow`` is a trajectory (:func:`spn.path`), or the name of a property whose counterexample is shown. The errors are those of
+    Where anywidget is installed it is live: every state comes from the engine in the notebook's
+    kernel. Else it is a page with a recorded run. ``follow`` is a trajectory (:func:`spn.path`), or
+    the name of a property whose counterexample is shown. The errors are those of
     :mod:`spn.viz.tokengame.recordings`.
     """
     view, chosen = View(model), fresh_seed() if seed is None else seed
@@ -54,7 +60,11 @@ def play(model: Model, *, seed: int | None = None, follow: History | str | None 
     data = {**described(view, seed=chosen, recording=recording), "live": True, "embedded": True}
     widget = type("TokenGame", (anywidget.AnyWidget,), content)(data=data)
     games = Games(model)
-    widget.on_msg(lambda _widget, message, _buffers: widget.send({"id": message["id"], "answer": games.answer(message["request"])}))
+    widget.on_msg(
+        lambda _widget, message, _buffers: widget.send(
+            {"id": message["id"], "answer": games.answer(message["request"])}
+        )
+    )
     return widget
 
 

@@ -20,7 +20,9 @@ Moved = list[tuple[int, int]]  # places and how many tokens
 
 
 class Frame(TypedDict):
-    """The state after a firing, or at the beginning. Transitions and places are told by their place in the net."""
+    """The state after a firing, or at the beginning. Transitions and places are told by their place
+    in the net.
+    """
 
     fired: int | None  # None at the beginning
     chosen: bool  # fired because someone wanted it, not by chance and clocks
@@ -30,7 +32,8 @@ class Frame(TypedDict):
     marking: list[int]
     able: list[int]  # the transitions of which one fires next
     end: str  # "dead", "stuck", or empty where something can fire
-    clocks: list[tuple[int, int, list[tuple[float | None, float]]]]  # transition, how many run; seconds and part of the work left to some
+    # transition, how many run; seconds and part of the work left to some
+    clocks: list[tuple[int, int, list[tuple[float | None, float]]]]
     counts: list[int]  # firings of every transition
     tokens: list[float | None]  # mean tokens of every place so far
     measures: list[float | None]  # estimates so far, in the units in which they are shown
@@ -40,8 +43,10 @@ Clocks = Mapping[int, tuple[int, list[tuple[float, float]]]]
 
 
 class View:
-    """A model as games and recordings need it: its rules, and what is measured while it is played. Measures that one course in time
-    does not answer (first passages, quantiles, values at a time) are left out."""
+    """A model as games and recordings need it: its rules, and what is measured while it is played.
+    Measures that one course in time does not answer (first passages, quantiles, values at a time)
+    are left out.
+    """
 
     def __init__(self, model: Model) -> None:
         self.model = validate_model(model)
@@ -54,8 +59,17 @@ class View:
         self.primitives = tuple(dict.fromkeys((*self._tokens, *self._firings, *asked)))
         self.compiled = prepare(self.net, self.primitives)
 
-    def frame(self, marking: Marking, totals: Floats, elapsed: float, time: float | None, clocks: Clocks | None = None) -> Frame:
-        """The frame of a state that nothing has led to. ``totals`` are the integrals of the primitives over ``elapsed`` seconds."""
+    def frame(
+        self,
+        marking: Marking,
+        totals: Floats,
+        elapsed: float,
+        time: float | None,
+        clocks: Clocks | None = None,
+    ) -> Frame:
+        """The frame of a state that nothing has led to. ``totals`` are the integrals of the
+        primitives over ``elapsed`` seconds.
+        """
         known = dict(zip(self.primitives, totals.tolist(), strict=True))
         means = {p: x / elapsed for p, x in known.items()} if elapsed > 0 else {}
         able = semantics.may_fire(self.rules, marking)
@@ -68,16 +82,28 @@ class View:
             marking=list(marking),
             able=able,
             end="" if able else "dead" if semantics.is_dead(self.rules, marking) else "stuck",
-            clocks=[(t, n, [(shown(left), round(part, 3)) for left, part in some]) for t, (n, some) in (clocks or {}).items()],
+            clocks=[
+                (t, n, [(shown(left), round(part, 3)) for left, part in some])
+                for t, (n, some) in (clocks or {}).items()
+            ],
             counts=[round(known[p]) for p in self._firings],
             tokens=[shown(means.get(p, math.nan)) for p in self._tokens],
-            measures=[shown(value(m.body, self.net, means) / float(m.unit_factor)) if means else None for m in self.measures],
+            measures=[
+                shown(value(m.body, self.net, means) / float(m.unit_factor)) if means else None
+                for m in self.measures
+            ],
         )
 
     def fired(self, frame: Frame, t: int, before: Marking, *, chosen: bool = False) -> Frame:
         """The same frame, reached by a firing in the marking ``before``."""
         taken, brought = semantics.moved(self.rules, t, before)
-        return {**frame, "fired": t, "chosen": chosen, "taken": list(taken.items()), "brought": list(brought.items())}
+        return {
+            **frame,
+            "fired": t,
+            "chosen": chosen,
+            "taken": list(taken.items()),
+            "brought": list(brought.items()),
+        }
 
 
 def shown(x: float) -> float | None:

@@ -22,10 +22,13 @@ MAX_KNOWN = 100_000  # markings that a trajectory remembers things of
 
 
 class Game:
-    """One run of a model from a marking on, that can be taken up again at every firing it had: from snapshots, and by doing the firings in
-    between again."""
+    """One run of a model from a marking on, that can be taken up again at every firing it had: from
+    snapshots, and by doing the firings in between again.
+    """
 
-    def __init__(self, view: View, seed: int, marking: Marking | None = None, time: float = 0.0) -> None:
+    def __init__(
+        self, view: View, seed: int, marking: Marking | None = None, time: float = 0.0
+    ) -> None:
         self.view = view
         self.time = time  # at which it begins
         self.steps = Steps(view.compiled, view.primitives, generator(seed, 0), marking)
@@ -38,8 +41,10 @@ class Game:
         return self.view.frame(s.marking, s.totals(), s.time, self.time + s.time, s.clocks())
 
     def go_on(self, at: int, chosen: int | None, count: int) -> list[Frame]:
-        """The frames of the next firings after the first ``at``, the very next being that of ``chosen`` if one is given; fewer than
-        ``count`` where nothing will ever fire again. IndexError where that is too long ago, ValueError where ``chosen`` may not fire."""
+        """The frames of the next firings after the first ``at``, the very next being that of
+        ``chosen`` if one is given; fewer than ``count`` where nothing will ever fire again.
+        IndexError where that is too long ago, ValueError where ``chosen`` may not fire.
+        """
         if at != len(self.choices):
             self._return_to(at)
         if chosen is not None and chosen not in self.steps.may_fire():
@@ -52,11 +57,14 @@ class Game:
                 if not self._step(wanted):
                     break
             except SpnError:
-                self._return_to(len(self.choices))  # the trajectory stands in the middle of a firing
+                # the trajectory stands in the middle of a firing
+                self._return_to(len(self.choices))
                 if not found:
                     raise
                 break
-            found.append(self.view.fired(self.now(), self.steps.last, before, chosen=wanted is not None))
+            found.append(
+                self.view.fired(self.now(), self.steps.last, before, chosen=wanted is not None)
+            )
         return found
 
     def _step(self, chosen: int | None) -> bool:
@@ -87,9 +95,11 @@ class Game:
 class Games:
     """All games that are played of a model, and the protocol: one request in JSON, one answer.
 
-    ``{"begin": seed}`` (null for a fresh one), with ``marking`` and ``time`` where it goes on from elsewhere, gives ``game``, ``seed`` and
-    the first of ``frames``. ``{"game": …, "at": n, "fire": transition or null, "count": k}`` gives the ``frames`` of the next k firings
-    after the first n; fewer where nothing can fire any more. What cannot be answered gives ``error``, a text."""
+    ``{"begin": seed}`` (null for a fresh one), with ``marking`` and ``time`` where it goes on from
+    elsewhere, gives ``game``, ``seed`` and the first of ``frames``. ``{"game": …, "at": n, "fire":
+    transition or null, "count": k}`` gives the ``frames`` of the next k firings after the first n;
+    fewer where nothing can fire any more. What cannot be answered gives ``error``, a text.
+    """
 
     def __init__(self, model: Model) -> None:
         self.view = View(model)
@@ -105,14 +115,26 @@ class Games:
             except SpnError as error:
                 return {"error": error.diagnostics[0].message}
             except (KeyError, TypeError, ValueError, IndexError) as error:
-                return {"error": str(error.args[0]) if isinstance(error, ValueError | IndexError) else "that is no request of a game"}
+                return {
+                    "error": str(error.args[0])
+                    if isinstance(error, ValueError | IndexError)
+                    else "that is no request of a game"
+                }
 
     def _begin(self, request: Mapping[str, Any]) -> dict[str, Any]:
         seed = fresh_seed() if request["begin"] is None else int(request["begin"])
         marking = request.get("marking")
-        if marking is not None and (len(marking) != len(self.view.net.places) or not all(isinstance(k, int) and k >= 0 for k in marking)):
+        if marking is not None and (
+            len(marking) != len(self.view.net.places)
+            or not all(isinstance(k, int) and k >= 0 for k in marking)
+        ):
             raise ValueError("that is no marking of the net")
-        game = Game(self.view, seed, None if marking is None else tuple(marking), float(request.get("time") or 0.0))
+        game = Game(
+            self.view,
+            seed,
+            None if marking is None else tuple(marking),
+            float(request.get("time") or 0.0),
+        )
         self._begun += 1
         self._games[self._begun] = game
         if len(self._games) > MAX_GAMES:

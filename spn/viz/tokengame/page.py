@@ -1,5 +1,6 @@
-"""The page on which the token game is played: one HTML text with the net's picture, its names, the script and, where it has no server, what
-it needs to be played without."""
+"""The page on which the token game is played: one HTML text with the net's picture, its names, the
+script and, where it has no server, what it needs to be played without.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +20,10 @@ from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.recordings import Recording
 
 _FOLDER = Path(__file__).parent / "page"
-_POLICY = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:"
+_POLICY = (
+    "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src "
+    "'self'; img-src data:"
+)
 _PAGE = Template("""\
 <!doctype html>
 <html lang="en">
@@ -51,8 +55,12 @@ def asset(name: str) -> str:
     return (_FOLDER / name).read_text(encoding="utf-8")
 
 
-def described(view: View, *, seed: int | None = None, recording: Recording | None = None) -> dict[str, Any]:
-    """What the script must know of a model, in JSON's terms: its picture without tokens, names, texts, and a run to follow, if any."""
+def described(
+    view: View, *, seed: int | None = None, recording: Recording | None = None
+) -> dict[str, Any]:
+    """What the script must know of a model, in JSON's terms: its picture without tokens, names,
+    texts, and a run to follow, if any.
+    """
     model = view.model
     units = UNITLESS if model.unitless else WITH_UNITS
     return {
@@ -60,10 +68,16 @@ def described(view: View, *, seed: int | None = None, recording: Recording | Non
         "seed": seed,
         "places": [{"name": p.name, "doc": p.doc} for p in view.net.places],
         "transitions": [
-            {"name": t.name, "timed": isinstance(t, Timed), "text": "; ".join((*transition_lines(t, units), *filter(None, [t.doc])))}
+            {
+                "name": t.name,
+                "timed": isinstance(t, Timed),
+                "text": "; ".join((*transition_lines(t, units), *filter(None, [t.doc]))),
+            }
             for t in view.net.transitions
         ],
-        "measures": [{"name": m.name, "unit": unit_text(m.unit), "doc": m.doc} for m in view.measures],
+        "measures": [
+            {"name": m.name, "unit": unit_text(m.unit), "doc": m.doc} for m in view.measures
+        ],
         "svg": _picture(model),
         "recording": None if recording is None else told(recording),
     }
@@ -81,7 +95,11 @@ def _picture(model: Model) -> str:
 
 
 def page(data: dict[str, Any]) -> str:
-    """The whole page. ``data`` is what :func:`described` gives, with ``live`` where a server answers it, or ``table``."""
+    """The whole page. ``data`` is what :func:`described` gives, with ``live`` where a server
+    answers it, or ``table``.
+    """
     text = json.dumps(data, ensure_ascii=False, separators=(",", ":")).replace("<", "\\u003c")
     title = escape(f"{data['name']}: token game")
-    return _PAGE.substitute(title=title, policy=_POLICY, style=asset("game.css"), data=text, script=asset("game.js"))
+    return _PAGE.substitute(
+        title=title, policy=_POLICY, style=asset("game.css"), data=text, script=asset("game.js")
+    )

@@ -1,4 +1,6 @@
-"""Runs that a page follows instead of playing: recorded trajectories, and the ways to markings that show why a property fails."""
+"""Runs that a page follows instead of playing: recorded trajectories, and the ways to markings that
+show why a property fails.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,14 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
 
-from spn.core.errors import AnalysisError, DataError, ModelError, SpnError, closest_match, make_error
+from spn.core.errors import (
+    AnalysisError,
+    DataError,
+    ModelError,
+    SpnError,
+    closest_match,
+    make_error,
+)
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking, transition_index
@@ -25,7 +34,9 @@ MAX_STATES = 2_000_000  # looked at for a counterexample
 
 @dataclass(frozen=True, slots=True)
 class Recording:
-    """Frames in order, the first being the beginning; ``title`` says what is followed, ``ending`` what its end shows."""
+    """Frames in order, the first being the beginning; ``title`` says what is followed, ``ending``
+    what its end shows.
+    """
 
     title: str
     frames: list[Frame]
@@ -36,7 +47,11 @@ def played(view: View, seed: int, firings: int) -> Recording:
     """A run of the model as its clocks and chances have it."""
     game = Game(view, seed)
     frames = [game.now(), *game.go_on(0, None, firings)]
-    ending = "Nothing can fire any more." if frames[-1]["end"] else f"The recording ends here, after {firings:,} firings."
+    ending = (
+        "Nothing can fire any more."
+        if frames[-1]["end"]
+        else f"The recording ends here, after {firings:,} firings."
+    )
     return Recording(f"A run with seed {seed}.", frames, ending)
 
 
@@ -44,17 +59,30 @@ def trajectory(view: View, history: History, title: str = "A recorded trajectory
     """The first firings of a trajectory. DataError E0930 where the model cannot have run so."""
     steps = zip(history.times.tolist(), history.fired.tolist(), strict=True)
     frames = list(_followed(view, history.initial, islice(steps, MOST), timed=True))
-    for k, (frame, row) in enumerate(zip(frames[1:], history.markings.tolist(), strict=False), start=1):
+    for k, (frame, row) in enumerate(
+        zip(frames[1:], history.markings.tolist(), strict=False), start=1
+    ):
         if frame["marking"] != row:
-            raise _strange(view, f"firing {k:,}, of {history.transitions[history.fired[k - 1]]}, leads to another marking")
+            raise _strange(
+                view,
+                f"firing {k:,}, of {history.transitions[history.fired[k - 1]]}, leads to another "
+                "marking",
+            )
     many = len(history.times)
-    return Recording(title, frames, f"The first {MOST:,} of {many:,} firings are shown." if many > MOST else "The recording ends here.")
+    return Recording(
+        title,
+        frames,
+        f"The first {MOST:,} of {many:,} firings are shown."
+        if many > MOST
+        else "The recording ends here.",
+    )
 
 
 def counterexample(view: View, name: str) -> Recording:
-    """A way to a marking that shows why a property fails: one of the model's, or a claim that every model can be asked for
-    (:data:`CLAIMS`). ModelError E0931 where there is no such property, AnalysisError E0932 where it holds, is not decided, or fails without
-    a way to show it."""
+    """A way to a marking that shows why a property fails: one of the model's, or a claim that every
+    model can be asked for (:data:`CLAIMS`). ModelError E0931 where there is no such property,
+    AnalysisError E0932 where it holds, is not decided, or fails without a way to show it.
+    """
     model = view.model
     claims = tuple(Property(name=claim, claim=claim) for claim in CLAIMS)
     p = next((p for p in (*model.properties, *claims) if p.name == name), None)
@@ -67,22 +95,39 @@ def counterexample(view: View, name: str) -> Recording:
     if found.holds is not False or found.marking is None:
         verdict = {True: "holds", False: "fails", None: "is not decided"}[found.holds]
         message = f"property {name} {verdict}, so there is no counterexample to follow"
-        raise make_error(AnalysisError, "E0932", message, span=p.span, notes=[found.reason] if found.reason else [])
+        raise make_error(
+            AnalysisError,
+            "E0932",
+            message,
+            span=p.span,
+            notes=[found.reason] if found.reason else [],
+        )
     index = transition_index(model.net)
     steps = ((None, index[t]) for t in found.firings)
     frames = list(_followed(view, initial_marking(model.net), steps, timed=False))
     return Recording(f"A way to where {name} fails.", frames, f"Here it does: {found.reason}.")
 
 
-def _followed(view: View, first: Marking, steps: Iterable[tuple[float | None, int]], *, timed: bool) -> Iterator[Frame]:
-    """The frames of firings with their times, None where these are left out. Clocks and the use of links are not known."""
+def _followed(
+    view: View, first: Marking, steps: Iterable[tuple[float | None, int]], *, timed: bool
+) -> Iterator[Frame]:
+    """The frames of firings with their times, None where these are left out. Clocks and the use of
+    links are not known.
+    """
     r, meter, marking, now = view.rules, RewardAccumulator(view.rules, view.primitives), first, 0.0
     yield view.frame(marking, meter.totals(), now, now if timed else None)
     for time, t in steps:
         if t not in semantics.may_fire(r, marking):
-            raise _strange(view, f"{view.net.transitions[t].name} cannot fire in marking {semantics.marking_text(view.net, marking)}")
+            raise _strange(
+                view,
+                f"{view.net.transitions[t].name} cannot fire in marking "
+                f"{semantics.marking_text(view.net, marking)}",
+            )
         if time is not None and time > now:
-            running = {r.transitions[i].transition.name: semantics.running_clocks(r, i, marking) for i in r.timed}
+            running = {
+                r.transitions[i].transition.name: semantics.running_clocks(r, i, marking)
+                for i in r.timed
+            }
             meter.changed(marking, running, dict.fromkeys(r.links, math.nan), ())
             meter.pass_time(time - now)
             now = time
@@ -93,4 +138,6 @@ def _followed(view: View, first: Marking, steps: Iterable[tuple[float | None, in
 
 def _strange(view: View, what: str) -> SpnError:
     help = "give the model, and the parameters (-p), with which it was written"
-    return make_error(DataError, "E0930", f"the trajectory is none of {view.model.name}: {what}", help=help)
+    return make_error(
+        DataError, "E0930", f"the trajectory is none of {view.model.name}: {what}", help=help
+    )

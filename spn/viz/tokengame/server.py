@@ -1,4 +1,6 @@
-"""The server of a live game: on this machine only, at an address with a secret in it, so that no other page can play along."""
+"""The server of a live game: on this machine only, at an address with a secret in it, so that no
+other page can play along.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,9 @@ MAX_REQUEST = 10_000_000  # bytes
 
 
 class GameServer(ThreadingHTTPServer):
-    """Serves a page and answers its requests; ``address`` is where. It runs by ``serve_forever``."""
+    """Serves a page and answers its requests; ``address`` is where. It runs by
+    ``serve_forever``.
+    """
 
     daemon_threads = True
 
@@ -29,7 +33,9 @@ class GameServer(ThreadingHTTPServer):
         except (OSError, OverflowError) as error:
             what = getattr(error, "strerror", None) or error
             help = "leave out --port to get a free one"
-            raise make_error(AnalysisError, "E0933", f"cannot serve at port {port}: {what}", help=help) from None
+            raise make_error(
+                AnalysisError, "E0933", f"cannot serve at port {port}: {what}", help=help
+            ) from None
 
     @property
     def address(self) -> str:
@@ -58,12 +64,18 @@ class _Handler(BaseHTTPRequestHandler):
         except ValueError:
             request = None
         answer = self.server.games.answer(request if isinstance(request, dict) else {})
-        self._answer(HTTPStatus.OK, "application/json", json.dumps(answer, separators=(",", ":")).encode())
+        self._answer(
+            HTTPStatus.OK, "application/json", json.dumps(answer, separators=(",", ":")).encode()
+        )
 
     def _known(self, name: str) -> bool:
-        """Whether the address is right, and that of this server: a foreign name that leads here is none."""
+        """Whether the address is right, and that of this server: a foreign name that leads here is
+        none.
+        """
         host = (self.headers.get("Host") or "").rpartition(":")[0]
-        right = secrets.compare_digest(self.path.encode(), f"/{self.server.secret}/{name}".encode()) and host in (HOST, "localhost")
+        right = secrets.compare_digest(
+            self.path.encode(), f"/{self.server.secret}/{name}".encode()
+        ) and host in (HOST, "localhost")
         if not right:
             self.close_connection = True
             self._answer(HTTPStatus.NOT_FOUND)
@@ -71,7 +83,12 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _answer(self, status: HTTPStatus, kind: str = "text/plain", body: bytes = b"") -> None:
         self.send_response(status)
-        headers = {"Content-Type": kind, "Content-Length": str(len(body)), "Cache-Control": "no-store", "Referrer-Policy": "no-referrer"}
+        headers = {
+            "Content-Type": kind,
+            "Content-Length": str(len(body)),
+            "Cache-Control": "no-store",
+            "Referrer-Policy": "no-referrer",
+        }
         for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()

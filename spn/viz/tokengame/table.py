@@ -17,11 +17,13 @@ MAX_ENTRIES = 400_000  # markings times places
 
 
 def table(view: View, most: int = MOST) -> dict[str, Any] | None:
-    """``markings``, the initial one first; ``ends``, why nothing fires in some of them; and for each the firings possible in ``arcs``:
-    transition, marking reached, chance, tokens taken and brought. None where there are more markings than ``most``, or some mean nothing.
+    """``markings``, the initial one first; ``ends``, why nothing fires in some of them; and for
+    each the firings possible in ``arcs``: transition, marking reached, chance, tokens taken and
+    brought. None where there are more markings than ``most``, or some mean nothing.
 
-    Times are left out. The chances are those of the model where all its distributions are exponential; else each clock is as likely to end first
-    as any other."""
+    Times are left out. The chances are those of the model where all its distributions are
+    exponential; else each clock is as likely to end first as any other.
+    """
     try:
         graph = _graph(view, min(most, MAX_ENTRIES // max(1, len(view.net.places))))
         return _rows(view, graph)
@@ -40,8 +42,15 @@ def _graph(view: View, most: int) -> Graph:
 def _rows(view: View, graph: Graph) -> dict[str, Any]:
     markings: list[Marking] = [tuple(m) for m in graph.markings[:].tolist()]
     arcs: list[list[Any]] = [[] for _ in markings]
-    for s, to, t, weight in zip(*(x.tolist() for x in (graph.source, graph.target, graph.transition, graph.weight)), strict=True):
+    for s, to, t, weight in zip(
+        *(x.tolist() for x in (graph.source, graph.target, graph.transition, graph.weight)),
+        strict=True,
+    ):
         taken, brought = semantics.moved(view.rules, t, markings[s])
         arcs[s].append([t, to, float(f"{weight:.4g}"), list(taken.items()), list(brought.items())])
-    ends = {i: "dead" if semantics.is_dead(view.rules, markings[i]) else "stuck" for i, out in enumerate(arcs) if not out}
+    ends = {
+        i: "dead" if semantics.is_dead(view.rules, markings[i]) else "stuck"
+        for i, out in enumerate(arcs)
+        if not out
+    }
     return {"markings": markings, "arcs": arcs, "ends": ends}

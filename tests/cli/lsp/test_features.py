@@ -1,4 +1,6 @@
-"""What the language server answers, without a server: names, hovering, completion, renaming, outline, positions."""
+"""What the language server answers, without a server: names, hovering, completion, renaming,
+outline, positions.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,15 @@ from spn.cli.lsp.text import lines
 from spn.core.errors import ModelError, Severity
 from spn.core.source import Source
 from spn.lang.concrete_syntax import pieces
-from spn.lang.keywords import AFTER_ARCS, CLAIMS, CONTINUED, FUNCTIONS, MEASURES, REDUCTIONS, STATEMENTS
+from spn.lang.keywords import (
+    AFTER_ARCS,
+    CLAIMS,
+    CONTINUED,
+    FUNCTIONS,
+    MEASURES,
+    REDUCTIONS,
+    STATEMENTS,
+)
 
 ROOT = Path(__file__).resolve().parents[3]
 MODELS = sorted(ROOT.glob("models/**/*.spn"))
@@ -67,12 +77,18 @@ def uses(text: str, mark: str, skip: int = 0) -> list[str]:
     return [text[start:].split("\n", maxsplit=1)[0].strip().split("  ")[0][:14] for start in starts]
 
 
-# --- names ------------------------------------------------------------------------------------------------------------------------------
+# --- names ----------------------------------------------------------------------------------------
 
 
 def test_names_are_found_by_their_space() -> None:
     assert uses(TEXT, "rate : 1/s") == ["param rate : 1", "timed start : ", "expect r > rat"]
-    assert uses(TEXT, "busy, ") == ["place busy, `i", "timed start : ", "timed start : ", "timed done", "measure r = th"]
+    assert uses(TEXT, "busy, ") == [
+        "place busy, `i",
+        "timed start : ",
+        "timed start : ",
+        "timed done",
+        "measure r = th",
+    ]
     assert uses(TEXT, "slow : number") == ["component cell", "timed rate : i", "use cell c[i i"]
     assert uses(TEXT, "inner = 1") == ["place inner = ", "timed rate : i", "measure r = th"]
     assert uses(TEXT, "`in` cap") == ["place busy, `i", "timed done", "timed send"]
@@ -82,7 +98,9 @@ def test_names_are_found_by_their_space() -> None:
 
 @pytest.mark.parametrize("path", MODELS, ids=lambda p: p.name)
 def test_every_name_of_a_shipped_model_is_known(path: Path) -> None:
-    """Whatever is a name in the text is a symbol, a unit, a keyword, or a word that only distributions and functions know."""
+    """Whatever is a name in the text is a symbol, a unit, a keyword, or a word that only
+    distributions and functions know.
+    """
     text = path.read_text(encoding="utf-8")
     found = analyse(Source(str(path), text), path.parent)
     known = {o.span.start for o in found.names.occurrences}
@@ -122,7 +140,11 @@ def test_every_name_of_a_shipped_model_is_known(path: Path) -> None:
         "to",
     }
     free |= {"always", "total", "shape", "scale", "completion", "means", "weights"}
-    unknown = [p.text for p in pieces(text) if p.kind in ("word", "name") and p.start not in known and p.text not in free]
+    unknown = [
+        p.text
+        for p in pieces(text)
+        if p.kind in ("word", "name") and p.start not in known and p.text not in free
+    ]
     assert unknown == []
     assert not [d for d in found.diagnostics if d.severity is Severity.ERROR]
     assert found.model is not None
@@ -134,7 +156,15 @@ def test_a_broken_statement_leaves_the_others() -> None:
     text = TEXT.replace("timed done  : busy -> `in` ~ step", "timed done  : busy -> `in` step")
     found = analysis(text)
     assert [d.code for d in found.diagnostics] and found.model is None
-    assert {s.name for s in found.names.symbols()} >= {"n", "idle", "start", "send", "cell", "inner", "r"}
+    assert {s.name for s in found.names.symbols()} >= {
+        "n",
+        "idle",
+        "start",
+        "send",
+        "cell",
+        "inner",
+        "r",
+    }
     assert found.names.at(at(text, "idle -> busy")) is not None
 
 
@@ -144,7 +174,11 @@ def test_any_mutilated_text_is_analysed() -> None:
         text = TEXT
         for _ in range(rng.randint(1, 4)):
             a = rng.randrange(len(text))
-            text = text[:a] + rng.choice(["", "{", "}", "(", "~", "#", "`", '"', "/*", "in", "\n"]) + text[a + rng.randint(0, 12) :]
+            text = (
+                text[:a]
+                + rng.choice(["", "{", "}", "(", "~", "#", "`", '"', "/*", "in", "\n"])
+                + text[a + rng.randint(0, 12) :]
+            )
         found = analysis(text)
         place = rng.randrange(len(text) + 1)
         hover(found, place)
@@ -154,7 +188,8 @@ def test_any_mutilated_text_is_analysed() -> None:
 
 def test_imported_names_are_found_in_their_file(tmp_path: Path) -> None:
     (tmp_path / "lib.spn").write_text(
-        "/// Cells.\n\n/// A cell.\ncomponent cell(out : place) { place inner = 1 timed go : inner -> out ~ det(1 s) }\n"
+        "/// Cells.\n\n/// A cell.\ncomponent cell(out : place) { place inner = 1 timed go : "
+        "inner -> out ~ det(1 s) }\n"
     )
     text = 'import "lib.spn" as L\nplace a\nuse L.cell c(a)\nmeasure m = throughput(c.go)\n'
     path = tmp_path / "m.spn"
@@ -169,7 +204,7 @@ def test_imported_names_are_found_in_their_file(tmp_path: Path) -> None:
     assert labels(text, "go)", tmp_path) == ["inner", "go"]
 
 
-# --- hovering ---------------------------------------------------------------------------------------------------------------------------
+# --- hovering -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -177,8 +212,21 @@ def test_imported_names_are_found_in_their_file(tmp_path: Path) -> None:
     [
         ("n : count", 0, ["parameter **n**", "param n : count = 3 in 1..9", "value: 3"]),
         ("rate : 1/s", 0, ["value: 2/s"]),
-        ("idle = n", 0, ["place **idle**", "initially 3 tokens", "filled by send, c[1].rate", "emptied by start"]),
-        ("start :", 0, ["timed transition **start**", "Begins the work.", "servers: 1, memory: restart"]),
+        (
+            "idle = n",
+            0,
+            [
+                "place **idle**",
+                "initially 3 tokens",
+                "filled by send, c[1].rate",
+                "emptied by start",
+            ],
+        ),
+        (
+            "start :",
+            0,
+            ["timed transition **start**", "Begins the work.", "servers: 1, memory: restart"],
+        ),
         ("done  :", 0, ["distribution: erlang(2, mean=3), mean 3 s", "servers: inf"]),
         ("send  :", 0, ["over up", "mean 1e+06 bytes"]),
         ("up(", 0, ["capacity: 125000000 bytes/s"]),
@@ -201,7 +249,11 @@ def test_hovering(mark: str, skip: int, expected: list[str]) -> None:
 def test_invariants_of_a_place() -> None:
     text = "place a = 2, b\ntimed t : a -> b ~ det(1 s)\ntimed u : b -> a ~ det(1 s)\n"
     found = hover(analysis(text), at(text, "b"))
-    assert found is not None and "never more than 2 tokens" in found.markdown and "≤ 2" in found.markdown
+    assert (
+        found is not None
+        and "never more than 2 tokens" in found.markdown
+        and "≤ 2" in found.markdown
+    )
 
 
 def test_nothing_to_say() -> None:
@@ -218,7 +270,7 @@ def test_every_word_of_the_language_is_explained() -> None:
     assert "else" in CONTINUED
 
 
-# --- completion -------------------------------------------------------------------------------------------------------------------------
+# --- completion -----------------------------------------------------------------------------------
 
 
 def labels(text: str, mark: str = "|", base: Path = BASE) -> list[str]:
@@ -229,7 +281,10 @@ def labels(text: str, mark: str = "|", base: Path = BASE) -> list[str]:
     return [p.label for p in complete(analyse(Source(str(base / "m.spn"), text), base), offset)]
 
 
-HEAD = "param n : count = 3\ndist step = exp(mean = 1 s)\nlink up(capacity = 1 GB/s)\nplace idle = n, `in`\ntimed go : idle -> ~ step\n"
+HEAD = (
+    "param n : count = 3\ndist step = exp(mean = 1 s)\nlink up(capacity = 1 GB/s)\nplace idle = "
+    "n, `in`\ntimed go : idle -> ~ step\n"
+)
 
 
 @pytest.mark.parametrize(
@@ -276,14 +331,17 @@ def test_completion(typed: str, first: list[str], never: list[str]) -> None:
 
 
 def test_the_parts_of_an_instance() -> None:
-    text = HEAD + "component c(o : place) { place x timed y : x -> o ~ det(1 s) }\nuse c k[i in 1..n](idle)\nmeasure m = E(#k[1].|"
+    text = (
+        HEAD + "component c(o : place) { place x timed y : x -> o ~ det(1 s) }\nuse c k[i in "
+        "1..n](idle)\nmeasure m = E(#k[1].|"
+    )
     assert labels(text) == ["x", "y"]
     text = HEAD + "component c(o : place, f : number) { place x\ntimed y : x -> o ~ |"
     assert "f" not in labels(text) and "idle" not in labels(text)
     assert "o" in labels(HEAD + "component c(o : place) { place x\ntimed y : x -> |\n}")
 
 
-# --- renaming ---------------------------------------------------------------------------------------------------------------------------
+# --- renaming -------------------------------------------------------------------------------------
 
 
 def renamed(mark: str, name: str, skip: int = 0, text: str = TEXT) -> str:
@@ -295,7 +353,11 @@ def test_renaming_changes_every_use_and_nothing_else() -> None:
     assert found == TEXT.replace("idle", "resting")
     assert analysis(found).model is not None
     found = renamed("rate : 1/s", "mu")
-    assert found.count("mu") == 3 and "exp(rate = mu * #idle)" in found and "timed rate : inner" in found
+    assert (
+        found.count("mu") == 3
+        and "exp(rate = mu * #idle)" in found
+        and "timed rate : inner" in found
+    )
     assert renamed("`in` cap", "out") == TEXT.replace("`in`", "out")
     assert "place busy, `a b` capacity" in renamed("`in` cap", "a b")
     assert "use cell c[k in 1..n](idle, slow = k)" in renamed("i in 1..n](", "k")
@@ -319,7 +381,8 @@ def test_renaming_changes_every_use_and_nothing_else() -> None:
     ],
 )
 def test_renaming_refuses_clashes(mark: str, name: str, why: str) -> None:
-    if (mark, name) == ("rate : 1/s", "slow"):  # it would be hidden in the component only if it were used there
+    # it would be hidden in the component only if it were used there
+    if (mark, name) == ("rate : 1/s", "slow"):
         text = TEXT.replace("scale(step2, slow)", "scale(step2, slow * rate * s)")
     else:
         text = TEXT
@@ -333,12 +396,17 @@ def test_renaming_needs_a_text_that_parses() -> None:
         renamed("idle = n", "resting", text=text)
 
 
-# --- the rest ---------------------------------------------------------------------------------------------------------------------------
+# --- the rest -------------------------------------------------------------------------------------
 
 
 def test_outline() -> None:
     found = outline(analysis().names)
-    assert [(e.name, e.kind) for e in found[:4]] == [("n", "parameter"), ("rate", "parameter"), ("step", "distribution"), ("up", "link")]
+    assert [(e.name, e.kind) for e in found[:4]] == [
+        ("n", "parameter"),
+        ("rate", "parameter"),
+        ("step", "distribution"),
+        ("up", "link"),
+    ]
     (cell,) = [e for e in found if e.kind == "component"]
     assert [e.name for e in cell.inside] == ["inner", "step2", "rate"]
     for e in found:

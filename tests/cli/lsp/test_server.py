@@ -12,12 +12,17 @@ from typing import Any
 
 import pytest
 
-pytest.importorskip("pygls", reason="the language server's package is not installed: pip install 'spn[lsp]'")
+pytest.importorskip(
+    "pygls", reason="the language server's package is not installed: pip install 'spn[lsp]'"
+)
 from lsprotocol import types as lsp
 from pygls.exceptions import JsonRpcException
 from pygls.lsp.client import LanguageClient
 
-TEXT = "param n : count = 3\nplace 𝔞 = n, b\ntimed t : 𝔞 -> b ~ det(1 s)  servers 1\ntimed u : b -> 𝔞 ~ exp(mean = 1 s)  servers 1\n"
+TEXT = (
+    "param n : count = 3\nplace 𝔞 = n, b\ntimed t : 𝔞 -> b ~ det(1 s)  servers 1\ntimed u : b "
+    "-> 𝔞 ~ exp(mean = 1 s)  servers 1\n"
+)
 PATIENCE = 30.0
 
 
@@ -31,12 +36,16 @@ class Session:
 
     def open(self, text: str) -> None:
         self.version = 1
-        self.client.text_document_did_open(lsp.DidOpenTextDocumentParams(lsp.TextDocumentItem(self.uri, "spn", 1, text)))
+        self.client.text_document_did_open(
+            lsp.DidOpenTextDocumentParams(lsp.TextDocumentItem(self.uri, "spn", 1, text))
+        )
 
     def type(self, line: int, column: int, text: str, end: tuple[int, int] | None = None) -> None:
         self.version += 1
         start = lsp.Position(line, column)
-        change = lsp.TextDocumentContentChangePartial(range=lsp.Range(start, lsp.Position(*end) if end else start), text=text)
+        change = lsp.TextDocumentContentChangePartial(
+            range=lsp.Range(start, lsp.Position(*end) if end else start), text=text
+        )
         identifier = lsp.VersionedTextDocumentIdentifier(uri=self.uri, version=self.version)
         self.client.text_document_did_change(lsp.DidChangeTextDocumentParams(identifier, [change]))
 
@@ -69,7 +78,9 @@ async def session(folder: Path, text: str = TEXT) -> AsyncIterator[Session]:
         await client.stop()
 
 
-def talk(folder: Path, conversation: Callable[[Session], Awaitable[None]], text: str = TEXT) -> None:
+def talk(
+    folder: Path, conversation: Callable[[Session], Awaitable[None]], text: str = TEXT
+) -> None:
     async def run() -> None:
         async with session(folder, text) as one:
             await conversation(one)
@@ -82,7 +93,11 @@ def test_diagnostics_follow_the_typing(tmp_path: Path) -> None:
         assert await s.diagnostics() == []
         s.type(1, 12, " capacity q")
         (error,) = await s.diagnostics()
-        assert error.severity is lsp.DiagnosticSeverity.Error and error.code == "E0201" and error.source == "spn"
+        assert (
+            error.severity is lsp.DiagnosticSeverity.Error
+            and error.code == "E0201"
+            and error.source == "spn"
+        )
         assert error.range == lsp.Range(lsp.Position(1, 22), lsp.Position(1, 23))
         s.type(1, 22, "9", (1, 23))
         assert await s.diagnostics() == []
@@ -99,7 +114,9 @@ def test_diagnostics_follow_the_typing(tmp_path: Path) -> None:
 def test_warnings_carry_the_proposed_fix(tmp_path: Path) -> None:
     async def conversation(s: Session) -> None:
         (warning,) = await s.diagnostics()
-        assert warning.severity is lsp.DiagnosticSeverity.Warning and str(warning.code).startswith("W")
+        assert warning.severity is lsp.DiagnosticSeverity.Warning and str(warning.code).startswith(
+            "W"
+        )
 
     talk(tmp_path, conversation, TEXT + "param unused : count = 1\n")
 
@@ -111,19 +128,40 @@ def test_navigation_and_hovering(tmp_path: Path) -> None:
         assert isinstance(there, lsp.Location) and there.uri == s.uri
         assert there.range == lsp.Range(lsp.Position(1, 6), lsp.Position(1, 8))
         context = lsp.ReferenceContext(include_declaration=True)
-        found = await s.client.text_document_references_async(lsp.ReferenceParams(context, s.id, spot))
+        found = await s.client.text_document_references_async(
+            lsp.ReferenceParams(context, s.id, spot)
+        )
         assert [r.range.start.line for r in found or []] == [1, 2, 3]
         without = lsp.ReferenceContext(include_declaration=False)
-        found = await s.client.text_document_references_async(lsp.ReferenceParams(without, s.id, spot))
+        found = await s.client.text_document_references_async(
+            lsp.ReferenceParams(without, s.id, spot)
+        )
         assert [r.range.start.line for r in found or []] == [2, 3]
         shown = await s.client.text_document_hover_async(lsp.HoverParams(s.id, spot))
         assert shown is not None and isinstance(shown.contents, lsp.MarkupContent)
-        assert "initially 3 tokens" in shown.contents.value and shown.range is not None and shown.range.start == spot
-        marks = await s.client.text_document_document_highlight_async(lsp.DocumentHighlightParams(s.id, spot))
-        assert [m.kind for m in marks or []] == [lsp.DocumentHighlightKind.Write, *[lsp.DocumentHighlightKind.Read] * 2]
+        assert (
+            "initially 3 tokens" in shown.contents.value
+            and shown.range is not None
+            and shown.range.start == spot
+        )
+        marks = await s.client.text_document_document_highlight_async(
+            lsp.DocumentHighlightParams(s.id, spot)
+        )
+        assert [m.kind for m in marks or []] == [
+            lsp.DocumentHighlightKind.Write,
+            *[lsp.DocumentHighlightKind.Read] * 2,
+        ]
         nothing = lsp.Position(0, 0)
-        assert await s.client.text_document_definition_async(lsp.DefinitionParams(s.id, lsp.Position(99, 99))) is None
-        assert await s.client.text_document_definition_async(lsp.DefinitionParams(s.id, nothing)) is None
+        assert (
+            await s.client.text_document_definition_async(
+                lsp.DefinitionParams(s.id, lsp.Position(99, 99))
+            )
+            is None
+        )
+        assert (
+            await s.client.text_document_definition_async(lsp.DefinitionParams(s.id, nothing))
+            is None
+        )
 
     talk(tmp_path, conversation)
 
@@ -131,10 +169,15 @@ def test_navigation_and_hovering(tmp_path: Path) -> None:
 def test_completion_in_an_unfinished_text(tmp_path: Path) -> None:
     async def conversation(s: Session) -> None:
         s.type(4, 0, "timed v : b -> b ~ ")
-        found = await s.client.text_document_completion_async(lsp.CompletionParams(s.id, lsp.Position(4, 19)))
+        found = await s.client.text_document_completion_async(
+            lsp.CompletionParams(s.id, lsp.Position(4, 19))
+        )
         assert isinstance(found, lsp.CompletionList)
         by_label = {i.label: i for i in found.items}
-        assert by_label["erlang"].detail is not None and "erlang(k, mean=)" in by_label["erlang"].detail
+        assert (
+            by_label["erlang"].detail is not None
+            and "erlang(k, mean=)" in by_label["erlang"].detail
+        )
         assert by_label["erlang"].kind == lsp.CompletionItemKind.Function
 
     talk(tmp_path, conversation)
@@ -143,13 +186,21 @@ def test_completion_in_an_unfinished_text(tmp_path: Path) -> None:
 def test_renaming(tmp_path: Path) -> None:
     async def conversation(s: Session) -> None:
         spot = lsp.Position(2, 10)
-        ready = await s.client.text_document_prepare_rename_async(lsp.PrepareRenameParams(s.id, spot))
+        ready = await s.client.text_document_prepare_rename_async(
+            lsp.PrepareRenameParams(s.id, spot)
+        )
         assert isinstance(ready, lsp.PrepareRenamePlaceholder) and ready.placeholder == "𝔞"
-        edit = await s.client.text_document_rename_async(lsp.RenameParams(text_document=s.id, position=spot, new_name="queue 1"))
+        edit = await s.client.text_document_rename_async(
+            lsp.RenameParams(text_document=s.id, position=spot, new_name="queue 1")
+        )
         assert edit is not None and edit.changes is not None
-        assert [(e.range.start.line, e.new_text) for e in edit.changes[s.uri]] == [(k, "`queue 1`") for k in (1, 2, 3)]
+        assert [(e.range.start.line, e.new_text) for e in edit.changes[s.uri]] == [
+            (k, "`queue 1`") for k in (1, 2, 3)
+        ]
         with pytest.raises(JsonRpcException, match="already names something else"):
-            await s.client.text_document_rename_async(lsp.RenameParams(text_document=s.id, position=spot, new_name="b"))
+            await s.client.text_document_rename_async(
+                lsp.RenameParams(text_document=s.id, position=spot, new_name="b")
+            )
 
     talk(tmp_path, conversation)
 
@@ -157,10 +208,17 @@ def test_renaming(tmp_path: Path) -> None:
 def test_formatting_and_symbols(tmp_path: Path) -> None:
     async def conversation(s: Session) -> None:
         options = lsp.FormattingOptions(tab_size=2, insert_spaces=True)
-        (edit,) = await s.client.text_document_formatting_async(lsp.DocumentFormattingParams(s.id, options)) or []
+        (edit,) = (
+            await s.client.text_document_formatting_async(
+                lsp.DocumentFormattingParams(s.id, options)
+            )
+            or []
+        )
         assert edit.new_text == "place a = 1, b\ntimed t : a -> b ~ det(1 s)  servers 1\n"
         assert edit.range.start == lsp.Position(0, 0) and edit.range.end.line >= 2
-        found: Any = await s.client.text_document_document_symbol_async(lsp.DocumentSymbolParams(s.id))
+        found: Any = await s.client.text_document_document_symbol_async(
+            lsp.DocumentSymbolParams(s.id)
+        )
         assert [(x.name, x.kind) for x in found] == [
             ("a", lsp.SymbolKind.Field),
             ("b", lsp.SymbolKind.Field),
@@ -174,6 +232,15 @@ def test_formatting_and_symbols(tmp_path: Path) -> None:
 
 
 def test_without_the_package_the_command_says_what_to_install() -> None:
-    program = "import sys; sys.modules['pygls'] = None; from spn.cli.main import main; raise SystemExit(main(['lsp']))"
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 2 and "pip install 'spn[lsp]'" in done.stderr and "Traceback" not in done.stderr
+    program = (
+        "import sys; sys.modules['pygls'] = None; from spn.cli.main import main; raise "
+        "SystemExit(main(['lsp']))"
+    )
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
+    )
+    assert (
+        done.returncode == 2
+        and "pip install 'spn[lsp]'" in done.stderr
+        and "Traceback" not in done.stderr
+    )

@@ -1,4 +1,6 @@
-"""Enabling, firing and choice in compiled code are those of the definition, on random nets and markings."""
+"""Enabling, firing and choice in compiled code are those of the definition, on random nets and
+markings.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,9 @@ from tests.simulation.nets import PLACES, random_nets
 MARKINGS = st.tuples(*(st.integers(0, 7) for _ in PLACES))
 
 
-@settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck), derandomize=True)
+@settings(
+    max_examples=150, deadline=None, suppress_health_check=list(HealthCheck), derandomize=True
+)
 @given(random_nets(), MARKINGS)
 def test_degree_firing_and_choice(net: Net, marking: tuple[int, ...]) -> None:
     rules, compiled = semantics.rules(net), compile_net(net)
@@ -29,13 +33,21 @@ def test_degree_firing_and_choice(net: Net, marking: tuple[int, ...]) -> None:
         if degree > 0:
             assert fire_at(compiled.image, t, m, scratch) == 0
             assert tuple(m.tolist()) == semantics.fire(rules, t, marking)
-    assert _choices(compiled.image, marking, scratch, len(net.transitions)) == _chosen(rules, marking)
+    assert _choices(compiled.image, marking, scratch, len(net.transitions)) == _chosen(
+        rules, marking
+    )
 
 
-def _choices(image: np.ndarray, marking: tuple[int, ...], scratch: np.ndarray, room: int) -> list[tuple[int, float]] | None:
+def _choices(
+    image: np.ndarray, marking: tuple[int, ...], scratch: np.ndarray, room: int
+) -> list[tuple[int, float]] | None:
     out = np.zeros(2 * room, dtype=np.int64)
     n = choices_at(image, np.array(marking, dtype=np.int64), scratch, out)
-    return None if n < 0 else [(int(out[2 * i]), float(out.view(np.float64)[2 * i + 1])) for i in range(n)]
+    return (
+        None
+        if n < 0
+        else [(int(out[2 * i]), float(out.view(np.float64)[2 * i + 1])) for i in range(n)]
+    )
 
 
 def _chosen(rules: semantics.Rules, marking: tuple[int, ...]) -> list[tuple[int, float]] | None:
@@ -54,5 +66,7 @@ def test_dependencies_name_all_that_a_firing_changes(net: Net, marking: tuple[in
             continue
         after = semantics.fire(rules, t, marking)
         for other in range(len(net.transitions)):
-            if semantics.enabling_degree(rules, other, marking) != semantics.enabling_degree(rules, other, after):
+            if semantics.enabling_degree(rules, other, marking) != semantics.enabling_degree(
+                rules, other, after
+            ):
                 assert other in depends.timed[t] + depends.immediates[t]

@@ -39,7 +39,11 @@ ROOTS = frozenset({Function.SQRT, Function.LN, Function.EXP})
 def machine(node: Node, marking: dict[str, int]) -> float:
     compiled = compile_net(NET, [node])
     m = np.array([marking[p] for p in PLACES], dtype=np.int64)
-    return float(evaluate_at(compiled.image, compiled.expressions[0], m, np.zeros(compiled.scratch, dtype=np.int64)))
+    return float(
+        evaluate_at(
+            compiled.image, compiled.expressions[0], m, np.zeros(compiled.scratch, dtype=np.int64)
+        )
+    )
 
 
 def reference(node: Node, marking: dict[str, int]) -> float:
@@ -51,7 +55,11 @@ def reference(node: Node, marking: dict[str, int]) -> float:
 
 def numbers() -> st.SearchStrategy[Node]:
     decimals = st.integers(-40, 40).map(lambda i: Fraction(i, 10))
-    return st.one_of(st.integers(-5, 12).map(Fraction), decimals, st.sampled_from([Fraction(1, 3), Fraction(2, 7)])).map(Number)
+    return st.one_of(
+        st.integers(-5, 12).map(Fraction),
+        decimals,
+        st.sampled_from([Fraction(1, 3), Fraction(2, 7)]),
+    ).map(Number)
 
 
 def expressions(functions: tuple[Function, ...]) -> st.SearchStrategy[Node]:
@@ -60,7 +68,9 @@ def expressions(functions: tuple[Function, ...]) -> st.SearchStrategy[Node]:
     def extend(inner: st.SearchStrategy[Node]) -> st.SearchStrategy[Node]:
         operators = st.sampled_from([op for op in BinaryOp if op is not BinaryOp.POW])
         calls = st.sampled_from(functions).flatmap(
-            lambda f: st.lists(inner, min_size=1, max_size=3 if f in (Function.MIN, Function.MAX) else 1).map(lambda a: Call(f, tuple(a)))
+            lambda f: st.lists(
+                inner, min_size=1, max_size=3 if f in (Function.MIN, Function.MAX) else 1
+            ).map(lambda a: Call(f, tuple(a)))
         )
         return st.one_of(
             st.builds(Binary, operators, inner, inner),
@@ -70,7 +80,9 @@ def expressions(functions: tuple[Function, ...]) -> st.SearchStrategy[Node]:
             calls,
         )
 
-    return st.recursive(st.one_of(numbers(), st.sampled_from(PLACES).map(Tokens)), extend, max_leaves=8)
+    return st.recursive(
+        st.one_of(numbers(), st.sampled_from(PLACES).map(Tokens)), extend, max_leaves=8
+    )
 
 
 MARKINGS = st.fixed_dictionaries({p: st.integers(0, 9) for p in PLACES})
@@ -79,7 +91,9 @@ EXACT = tuple(f for f in Function if f not in ROOTS)
 
 @settings(max_examples=300, deadline=None)
 @given(expressions(EXACT), MARKINGS)
-def test_rational_expressions_give_the_rounded_exact_value(node: Node, marking: dict[str, int]) -> None:
+def test_rational_expressions_give_the_rounded_exact_value(
+    node: Node, marking: dict[str, int]
+) -> None:
     expected = reference(node, marking)
     assert machine(node, marking) == pytest.approx(expected, rel=1e-12, abs=1e-9, nan_ok=True)
 
@@ -87,10 +101,14 @@ def test_rational_expressions_give_the_rounded_exact_value(node: Node, marking: 
 @settings(max_examples=150, deadline=None)
 @given(expressions(EXACT), MARKINGS)
 def test_roots_logarithms_and_exponentials(node: Node, marking: dict[str, int]) -> None:
-    """Single applications to a rational argument between -50 and 50: nested ones could straddle a comparison by rounding."""
+    """Single applications to a rational argument between -50 and 50: nested ones could straddle a
+    comparison by rounding.
+    """
     for f in ROOTS:
         outer = Call(f, (call("max", call("min", node, 50), -50),))
-        assert machine(outer, marking) == pytest.approx(reference(outer, marking), rel=1e-12, nan_ok=True)
+        assert machine(outer, marking) == pytest.approx(
+            reference(outer, marking), rel=1e-12, nan_ok=True
+        )
 
 
 @pytest.mark.parametrize("a", range(12))

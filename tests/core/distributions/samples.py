@@ -57,11 +57,20 @@ DISCRETE: tuple[Distribution, ...] = (
 )
 
 MADE: tuple[Distribution, ...] = (
-    Scaled(distribution=Mixture(parts=((0.25, Exponential(rate=1)), (0.75, Erlang(k=2, rate=3)))), by=Fraction(1, 2)),
+    Scaled(
+        distribution=Mixture(parts=((0.25, Exponential(rate=1)), (0.75, Erlang(k=2, rate=3)))),
+        by=Fraction(1, 2),
+    ),
     Scaled(distribution=Weibull(shape=2, scale=1), by=Fraction(3)),
     Shifted(distribution=Gamma(shape=2, scale=1), by=Fraction(1, 3)),
     Mixture(parts=((0.9, Lognormal(mu=0, sigma=0.3)), (0.1, Uniform(low=5, high=6)))),
-    Shifted(distribution=Scaled(distribution=Mixture(parts=((0.25, Exponential(rate=1)), (0.75, Erlang(k=2, rate=3)))), by=Fraction(2)), by=Fraction(1)),
+    Shifted(
+        distribution=Scaled(
+            distribution=Mixture(parts=((0.25, Exponential(rate=1)), (0.75, Erlang(k=2, rate=3)))),
+            by=Fraction(2),
+        ),
+        by=Fraction(1),
+    ),
 )
 
 ALL = CONTINUOUS + DISCRETE + MADE

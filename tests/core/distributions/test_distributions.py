@@ -31,8 +31,16 @@ FALSE_ALARM = 1e-6  # of one test of draws; bound of Massart (1990), which holds
 
 
 def tail_moments(distribution: Distribution) -> tuple[float, float]:
-    """Mean and variance from the distribution function: E X = int (1 - F), E X^2 = int 2 x (1 - F), piece by piece between quantiles."""
-    cuts = [0.0, *(float(distribution.quantile(p)) for p in (0.01, 0.1, 0.25, 0.5, 0.75, 0.9, 0.99, 0.9999, 1 - 1e-7, 1 - 1e-10))]
+    """Mean and variance from the distribution function: E X = int (1 - F), E X^2 = int 2 x (1 - F),
+    piece by piece between quantiles.
+    """
+    cuts = [
+        0.0,
+        *(
+            float(distribution.quantile(p))
+            for p in (0.01, 0.1, 0.25, 0.5, 0.75, 0.9, 0.99, 0.9999, 1 - 1e-7, 1 - 1e-10)
+        ),
+    ]
 
     def integral(weight: float) -> float:
         def integrand(x: float) -> float:
@@ -48,13 +56,15 @@ def tail_moments(distribution: Distribution) -> tuple[float, float]:
 def test_moments_are_those_of_the_distribution_function(distribution: Distribution) -> None:
     mean, variance = tail_moments(distribution)
     assert distribution.mean() == pytest.approx(mean, rel=1e-5)
-    assert distribution.variance() == pytest.approx(variance, rel=2e-3)  # the tail beyond the last quantile is left out
+    # the tail beyond the last quantile is left out
+    assert distribution.variance() == pytest.approx(variance, rel=2e-3)
 
 
 @pytest.mark.parametrize("distribution", CONTINUOUS, ids=identify)
 def test_the_quantile_inverts_the_distribution_function(distribution: Distribution) -> None:
     p = np.array([1e-6, 0.01, 0.2, 0.5, 0.8, 0.99, 1 - 1e-6])
-    assert distribution.cdf(distribution.quantile(p)) == pytest.approx(p, rel=1e-9, abs=1e-10)  # quantiles just above 1 round by 2e-16
+    # quantiles just above 1 round by 2e-16
+    assert distribution.cdf(distribution.quantile(p)) == pytest.approx(p, rel=1e-9, abs=1e-10)
 
 
 @pytest.mark.parametrize("distribution", ALL, ids=identify)
@@ -78,13 +88,19 @@ def test_the_distribution_function_grows_from_0_to_1(distribution: Distribution)
 
 @pytest.mark.parametrize("distribution", ALL, ids=identify)
 def test_the_survival_function_is_the_rest_up_to_1(distribution: Distribution) -> None:
-    x = np.concatenate([[-1.0, 0.0], distribution.quantile(np.array([1e-6, 0.1, 0.5, 0.9, 1 - 1e-9])), [np.inf]])
+    x = np.concatenate(
+        [[-1.0, 0.0], distribution.quantile(np.array([1e-6, 0.1, 0.5, 0.9, 1 - 1e-9])), [np.inf]]
+    )
     assert distribution.survival(x) == pytest.approx(1 - distribution.cdf(x), abs=1e-11)
     assert float(distribution.survival(-1.0)) == 1.0
     assert np.shape(distribution.survival(1.0)) == ()
 
 
-@pytest.mark.parametrize("distribution", [distribution for distribution in CONTINUOUS if float(distribution.quantile(1.0)) == math.inf], ids=identify)
+@pytest.mark.parametrize(
+    "distribution",
+    [distribution for distribution in CONTINUOUS if float(distribution.quantile(1.0)) == math.inf],
+    ids=identify,
+)
 def test_the_survival_function_keeps_the_digits_of_the_far_tail(distribution: Distribution) -> None:
     """Where 1 - cdf is 0: it goes on falling, and its logarithm is as smooth as it is nearer by."""
     end = float(distribution.quantile(1 - 1e-12))
@@ -98,13 +114,18 @@ def test_the_survival_function_keeps_the_digits_of_the_far_tail(distribution: Di
 
 @pytest.mark.parametrize("distribution", ALL, ids=identify)
 def test_draws_follow_the_distribution(distribution: Distribution) -> None:
-    """Kolmogorov-Smirnov with a fixed seed; P(D > d) <= 2 exp(-2 n d^2) whatever the distribution."""
+    """Kolmogorov-Smirnov with a fixed seed; P(D > d) <= 2 exp(-2 n d^2) whatever the
+    distribution.
+    """
     n = 4000
     rng = np.random.default_rng(20)
     values, counts = np.unique([distribution.draw(rng) for _ in range(n)], return_counts=True)
     after = np.cumsum(counts) / n
     slack = 1e-12 * values  # a value that rounding puts just beside its jump
-    distance = max(np.max(after - distribution.cdf(values + slack)), np.max(distribution.cdf(values - slack) - (after - counts / n)))
+    distance = max(
+        np.max(after - distribution.cdf(values + slack)),
+        np.max(distribution.cdf(values - slack) - (after - counts / n)),
+    )
     assert distance < math.sqrt(math.log(2 / FALSE_ALARM) / (2 * n))
 
 
@@ -144,13 +165,20 @@ def test_the_phases_are_the_distribution(distribution: Distribution) -> None:
 
 
 def test_which_distributions_have_phases() -> None:
-    """Whole gamma shapes are Erlang distributions, and a Weibull distribution of shape 1 is exponential; the rest of these families have none."""
+    """Whole gamma shapes are Erlang distributions, and a Weibull distribution of shape 1 is
+    exponential; the rest of these families have none.
+    """
     assert len(PHASE_TYPE) == 7
     assert Gamma(shape=3, scale=0.5).phase_type() == Erlang(k=3, rate=2).phase_type()
     assert Gamma(shape=2.5, scale=1).phase_type() is None
     assert Weibull(shape=1, scale=2).phase_type() == Exponential(rate=0.5).phase_type()
     assert Weibull(shape=2, scale=2).phase_type() is None
-    assert Mixture(parts=((0.5, Exponential(rate=1)), (0.5, TruncatedNormal(mu=1, sigma=1)))).phase_type() is None
+    assert (
+        Mixture(
+            parts=((0.5, Exponential(rate=1)), (0.5, TruncatedNormal(mu=1, sigma=1)))
+        ).phase_type()
+        is None
+    )
 
 
 def test_a_scaled_phase_type_distribution_keeps_its_phases() -> None:
@@ -162,7 +190,9 @@ def test_a_scaled_phase_type_distribution_keeps_its_phases() -> None:
 
 def test_a_hypoexponential_distribution_of_equal_rates_is_erlang() -> None:
     x = np.array([0.1, 1.0, 5.0])
-    assert HypoExponential(rates=(2, 2, 2, 2)).cdf(x) == pytest.approx(Erlang(k=4, rate=2).cdf(x), abs=1e-13)
+    assert HypoExponential(rates=(2, 2, 2, 2)).cdf(x) == pytest.approx(
+        Erlang(k=4, rate=2).cdf(x), abs=1e-13
+    )
 
 
 def test_coxian_and_general_phases_agree() -> None:
@@ -179,7 +209,9 @@ def test_coxian_and_general_phases_agree() -> None:
     st.lists(st.floats(1e-3, 1e3), min_size=1, max_size=5),
     st.data(),
 )
-def test_a_coxian_distribution_has_the_mean_of_its_path(rates: list[float], data: st.DataObject) -> None:
+def test_a_coxian_distribution_has_the_mean_of_its_path(
+    rates: list[float], data: st.DataObject
+) -> None:
     """E X = sum over stages of P(reached) / rate."""
     n = len(rates)
     completion = data.draw(st.lists(st.floats(0, 1), min_size=n - 1, max_size=n - 1))
@@ -187,7 +219,9 @@ def test_a_coxian_distribution_has_the_mean_of_its_path(rates: list[float], data
     for i, rate in enumerate(rates):
         mean += reached / rate
         reached *= 1 - completion[i] if i < n - 1 else 0
-    assert Coxian(rates=tuple(rates), completion=tuple(completion)).mean() == pytest.approx(mean, rel=1e-9)
+    assert Coxian(rates=tuple(rates), completion=tuple(completion)).mean() == pytest.approx(
+        mean, rel=1e-9
+    )
 
 
 def test_infinite_moments_say_so() -> None:

@@ -1,4 +1,6 @@
-"""The table of families: parametrisations by name, right values, and refusals that say what is wrong."""
+"""The table of families: parametrisations by name, right values, and refusals that say what is
+wrong.
+"""
 
 from __future__ import annotations
 
@@ -68,12 +70,17 @@ RIGHT_MEANS = [
 
 
 @pytest.mark.parametrize(("name", "parameters", "mean"), RIGHT_MEANS)
-def test_every_parametrisation_has_the_right_mean(name: str, parameters: dict[str, Any], mean: float) -> None:
+def test_every_parametrisation_has_the_right_mean(
+    name: str, parameters: dict[str, Any], mean: float
+) -> None:
     assert build(name, **parameters).mean() == pytest.approx(mean, rel=1e-10)
 
 
 def test_every_form_of_every_family_is_tried_above() -> None:
-    tried = {(name, FAMILIES[name].form(tuple(parameters)).signature()) for name, parameters, _ in RIGHT_MEANS}
+    tried = {
+        (name, FAMILIES[name].form(tuple(parameters)).signature())
+        for name, parameters, _ in RIGHT_MEANS
+    }
     assert tried == {(f.name, form.signature()) for f in FAMILIES.values() for form in f.forms}
 
 
@@ -87,7 +94,10 @@ def test_mean_and_cv_come_out_as_they_went_in(name: str, cv: str) -> None:
 
 def test_lognormal_parameters_of_a_mean_and_cv() -> None:
     distribution: Any = build("lognormal", mean=F(10), cv=F("0.5"))
-    assert (distribution.mu, distribution.sigma) == (pytest.approx(2.19101331734), pytest.approx(0.472380727077))
+    assert (distribution.mu, distribution.sigma) == (
+        pytest.approx(2.19101331734),
+        pytest.approx(0.472380727077),
+    )
 
 
 def test_the_normal_cut_at_0_reports_what_results() -> None:
@@ -110,7 +120,11 @@ REFUSED = [
     ("exp", {"mean": F(-1)}, "mean must be positive"),
     ("exp", {"mean": math.inf}, "must be finite"),
     ("exp", {"rate": F(10) ** 400}, "must be finite"),
-    ("exp", {"rate": F(1), "mean": F(1)}, r"exp takes exp\(mean=\) or exp\(rate=\); given mean, rate"),
+    (
+        "exp",
+        {"rate": F(1), "mean": F(1)},
+        r"exp takes exp\(mean=\) or exp\(rate=\); given mean, rate",
+    ),
     ("exp", {}, "given nothing"),
     ("exp", {"rate": (F(1),)}, "one number, not a list"),
     ("det", {"value": F(-1)}, "must not be negative"),
@@ -126,16 +140,32 @@ REFUSED = [
     ("triangular", {"low": F(1), "mode": F(3), "high": F(2)}, "low <= mode <= high"),
     ("beta", {"alpha": F("0.001"), "beta": F(1), "high": F(1)}, "at least 0.02"),
     ("beta", {"alpha": F(1), "beta": F(1), "low": F(2), "high": F(1)}, "2 is not below 1"),
-    ("hyperexp", {"probs": (F("0.3"), F("0.6")), "rates": (F(1), F(2))}, "sum to 1, but sum to 0.9"),
+    (
+        "hyperexp",
+        {"probs": (F("0.3"), F("0.6")), "rates": (F(1), F(2))},
+        "sum to 1, but sum to 0.9",
+    ),
     ("hyperexp", {"probs": (F(1),), "rates": (F(1), F(2))}, "one length, not 1 and 2"),
     ("hyperexp", {"mean": F(1), "cv": F("0.5")}, "at least 1, not 0.5"),
     ("hypoexp", {"rates": ()}, "rates is empty"),
     ("hypoexp", {"rates": F(1)}, "rates is a list"),
     ("coxian", {"rates": (F(1), F(2)), "completion": (F("0.5"), F("0.5"))}, "the last one is 1"),
-    ("coxian", {"rates": (F(1), F(2)), "completion": (F("0.5"), F("0.5"), F(1))}, "one probability for each of the 2 rates"),
+    (
+        "coxian",
+        {"rates": (F(1), F(2)), "completion": (F("0.5"), F("0.5"), F(1))},
+        "one probability for each of the 2 rates",
+    ),
     ("ph", {"alpha": (F(1),), "T": ((F(1),),)}, "negative entry on the diagonal"),
-    ("ph", {"alpha": (F(1), F(0)), "T": ((F(-1), F(2)), (F(0), F(-1)))}, "sums to 1; it must not be above 0"),
-    ("ph", {"alpha": (F(1), F(0)), "T": ((F(-1), F(1)), (F(1), F(-1)))}, "never leads to completion"),
+    (
+        "ph",
+        {"alpha": (F(1), F(0)), "T": ((F(-1), F(2)), (F(0), F(-1)))},
+        "sums to 1; it must not be above 0",
+    ),
+    (
+        "ph",
+        {"alpha": (F(1), F(0)), "T": ((F(-1), F(1)), (F(1), F(-1)))},
+        "never leads to completion",
+    ),
     ("ph", {"alpha": (F(1), F(0)), "T": ((F(-1),),)}, "2 rows of 2"),
     ("ph", {"alpha": (F(1),), "T": (F(-1),)}, "list of rows"),
     ("empirical", {"values": ()}, "at least one value"),
@@ -162,11 +192,27 @@ def test_combinations_are_checked_too() -> None:
 
 
 def test_the_language_can_tell_units_and_shapes() -> None:
-    roles = {(f.name, p.name): p.role for f in FAMILIES.values() for form in f.forms for p in form.parameters}
+    roles = {
+        (f.name, p.name): p.role
+        for f in FAMILIES.values()
+        for form in f.forms
+        for p in form.parameters
+    }
     assert roles["lognormal", "mu"] is Role.LOG
-    assert roles["lognormal", "mean"] is roles["normal", "sd"] is roles["pareto", "scale"] is roles["empirical", "values"] is Role.WORK
+    assert (
+        roles["lognormal", "mean"]
+        is roles["normal", "sd"]
+        is roles["pareto", "scale"]
+        is roles["empirical", "values"]
+        is Role.WORK
+    )
     assert roles["erlang", "rate"] is roles["ph", "T"] is Role.RATE
-    assert roles["gamma", "cv"] is roles["weibull", "shape"] is roles["coxian", "completion"] is Role.NUMBER
+    assert (
+        roles["gamma", "cv"]
+        is roles["weibull", "shape"]
+        is roles["coxian", "completion"]
+        is Role.NUMBER
+    )
     matrix = FAMILIES["ph"].parameter("T")
     assert matrix is not None
     assert matrix.shape is Shape.MATRIX
@@ -175,12 +221,20 @@ def test_the_language_can_tell_units_and_shapes() -> None:
 
 
 def test_rate_and_mean_are_never_positional() -> None:
-    named = {p.name for f in FAMILIES.values() for form in f.forms for p in form.parameters if p.positional}
+    named = {
+        p.name
+        for f in FAMILIES.values()
+        for form in f.forms
+        for p in form.parameters
+        if p.positional
+    }
     assert named == {"value", "low", "high", "k", "alpha", "T", "values"}
 
 
 def read_back(text: str) -> Distribution:
-    """The distribution of a literal without units, which is a Python call in form: names to families, lists to tuples."""
+    """The distribution of a literal without units, which is a Python call in form: names to
+    families, lists to tuples.
+    """
     call = ast.parse(text, mode="eval").body
     assert isinstance(call, ast.Call)
     assert isinstance(call.func, ast.Name)
@@ -210,15 +264,38 @@ def test_a_literal_reads_back_as_the_distribution(distribution: Distribution) ->
 
 
 def test_descriptions_read_like_the_language() -> None:
-    assert build("lognormal", mean=F("0.18"), cv=F("0.08")).describe() == "lognormal(mean=0.18, cv=0.08)"
-    assert build("lognormal", mean=F("0.18"), cv=F("0.08")).literal("s").startswith("lognormal(mean=0.18")
+    assert (
+        build("lognormal", mean=F("0.18"), cv=F("0.08")).describe()
+        == "lognormal(mean=0.18, cv=0.08)"
+    )
+    assert (
+        build("lognormal", mean=F("0.18"), cv=F("0.08"))
+        .literal("s")
+        .startswith("lognormal(mean=0.18")
+    )
     assert Deterministic(value=F(1, 10)).literal("s") == "det(0.1 s)"
     assert Exponential(rate=1e6).literal("s") == "exp(rate=1000000/s)"
     assert Exponential(rate=1e-20).describe() == "exp(rate=1e-20)"
-    assert build("hyperexp", probs=(F("0.3"), F("0.7")), rates=(F(1), F(2))).literal("s") == "hyperexp(probs=[0.3, 0.7], rates=[1/s, 2/s])"
-    mixed = Mixture(parts=((0.9, Exponential(rate=1)), (0.1, Scaled(distribution=Shifted(distribution=Deterministic(value=F(2)), by=F(1)), by=F(3)))))
+    assert (
+        build("hyperexp", probs=(F("0.3"), F("0.7")), rates=(F(1), F(2))).literal("s")
+        == "hyperexp(probs=[0.3, 0.7], rates=[1/s, 2/s])"
+    )
+    mixed = Mixture(
+        parts=(
+            (0.9, Exponential(rate=1)),
+            (
+                0.1,
+                Scaled(
+                    distribution=Shifted(distribution=Deterministic(value=F(2)), by=F(1)), by=F(3)
+                ),
+            ),
+        )
+    )
     assert mixed.describe() == "mix(0.9: exp(rate=1), 0.1: scale(shift(det(2), 1), 3))"
-    assert Empirical(values=tuple(F(i) for i in range(1, 9))).describe() == "empirical(8 values from 1 to 8)"
+    assert (
+        Empirical(values=tuple(F(i) for i in range(1, 9))).describe()
+        == "empirical(8 values from 1 to 8)"
+    )
 
 
 @pytest.mark.parametrize("distribution", CONTINUOUS + DISCRETE, ids=identify)
@@ -238,13 +315,30 @@ def test_distributions_travel_to_other_processes(distribution: Distribution) -> 
 def test_the_ends_of_a_distribution(distribution: Distribution) -> None:
     low, high = distribution.quantile(np.array([0.0, 1.0]))
     assert 0 <= low <= distribution.mean() <= high
-    unbounded = distribution.family in ("exp", "erlang", "gamma", "hyperexp", "hypoexp", "coxian", "ph", "weibull", "lognormal", "pareto", "normal")
+    unbounded = distribution.family in (
+        "exp",
+        "erlang",
+        "gamma",
+        "hyperexp",
+        "hypoexp",
+        "coxian",
+        "ph",
+        "weibull",
+        "lognormal",
+        "pareto",
+        "normal",
+    )
     assert not unbounded or high == math.inf
     assert float(distribution.cdf(high)) == pytest.approx(1)
 
 
 def test_the_table_needs_no_heavy_library() -> None:
-    """scipy and numba cost a second to import; a distribution of the language must not ask for them."""
-    code = "import sys, spn.core.distributions.families, spn.traces.fitting, spn.traces; print([m for m in ('scipy', 'numba', 'matplotlib') if m in sys.modules])"
+    """scipy and numba cost a second to import; a distribution of the language must not ask for
+    them.
+    """
+    code = (
+        "import sys, spn.core.distributions.families, spn.traces.fitting, spn.traces; print([m "
+        "for m in ('scipy', 'numba', 'matplotlib') if m in sys.modules])"
+    )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"

@@ -1,4 +1,6 @@
-"""The mean of the largest of independent variables against closed forms and an integral by another method."""
+"""The mean of the largest of independent variables against closed forms and an integral by another
+method.
+"""
 
 from __future__ import annotations
 
@@ -44,8 +46,12 @@ DISTRIBUTIONS = [
 @pytest.mark.parametrize("n", [1, 2, 8, 64, 1000])
 def test_exponential_and_uniform(n):
     harmonic = math.fsum(1 / k for k in range(1, n + 1))
-    assert expected_maximum([(Exponential(rate=2.0), n)])[0] == pytest.approx(harmonic / 2, rel=1e-12)
-    assert expected_maximum([(Uniform(low=0.5, high=1.5), n)])[0] == pytest.approx(0.5 + n / (n + 1), rel=1e-12)
+    assert expected_maximum([(Exponential(rate=2.0), n)])[0] == pytest.approx(
+        harmonic / 2, rel=1e-12
+    )
+    assert expected_maximum([(Uniform(low=0.5, high=1.5), n)])[0] == pytest.approx(
+        0.5 + n / (n + 1), rel=1e-12
+    )
 
 
 @pytest.mark.parametrize("n", [2, 64])
@@ -60,11 +66,19 @@ def test_pareto(n):
 
 def test_weibull():
     n, shape = 5, 2.0
-    right = n * math.gamma(1 + 1 / shape) * math.fsum((-1) ** k * math.comb(n - 1, k) * (k + 1) ** (-1 - 1 / shape) for k in range(n))
-    assert expected_maximum([(Weibull(shape=shape, scale=1.0), n)])[0] == pytest.approx(right, rel=1e-12)
+    right = (
+        n
+        * math.gamma(1 + 1 / shape)
+        * math.fsum((-1) ** k * math.comb(n - 1, k) * (k + 1) ** (-1 - 1 / shape) for k in range(n))
+    )
+    assert expected_maximum([(Weibull(shape=shape, scale=1.0), n)])[0] == pytest.approx(
+        right, rel=1e-12
+    )
 
 
-@pytest.mark.parametrize("distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.family)
+@pytest.mark.parametrize(
+    "distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.family
+)
 def test_the_quantile_function_gives_the_same(distribution):
     """E[max] = integral of Q(u^(1/n)) over u, by the double exponential rule."""
     n = 16
@@ -89,7 +103,9 @@ def test_recorded_values():
     distribution = Empirical(values=tuple(values.tolist()))
     ranked = np.sort(values)
     steps = np.arange(501) / 500
-    assert expected_maximum([(distribution, 7)])[0] == pytest.approx(float(ranked @ np.diff(steps**7)), rel=1e-12)
+    assert expected_maximum([(distribution, 7)])[0] == pytest.approx(
+        float(ranked @ np.diff(steps**7)), rel=1e-12
+    )
 
 
 def test_no_mean():
@@ -109,9 +125,15 @@ def test_many_workers_see_far_into_the_tail(n: int) -> None:
     distribution = Exponential(rate=1.0)
     right = largest_of_exponentials(n)
     assert expected_maximum([(distribution, n)])[0] == pytest.approx(right, rel=1e-14)
-    assert expected_maximum([(Shifted(distribution=distribution, by=3), n)])[0] == pytest.approx(3 + right, rel=1e-14)
-    assert expected_maximum([(Scaled(distribution=distribution, by=4), n)])[0] == pytest.approx(4 * right, rel=1e-14)
-    assert expected_maximum([(PhaseTypeDistribution(alpha=(1.0,), generator=((-1.0,),)), n)])[0] == pytest.approx(right, rel=1e-12)
+    assert expected_maximum([(Shifted(distribution=distribution, by=3), n)])[0] == pytest.approx(
+        3 + right, rel=1e-14
+    )
+    assert expected_maximum([(Scaled(distribution=distribution, by=4), n)])[0] == pytest.approx(
+        4 * right, rel=1e-14
+    )
+    assert expected_maximum([(PhaseTypeDistribution(alpha=(1.0,), generator=((-1.0,),)), n)])[
+        0
+    ] == pytest.approx(right, rel=1e-12)
 
 
 @pytest.mark.parametrize(
@@ -130,7 +152,9 @@ def test_many_workers_see_far_into_the_tail(n: int) -> None:
     ids=lambda x: x.describe() if hasattr(x, "describe") else str(x)[:8],
 )
 def test_against_forty_digits(distribution, n: int, right: float) -> None:
-    """Integrals of 1 - (1 - S)^n with 40 digits, S by its closed form, by the double exponential rule of mpmath 1.3."""
+    """Integrals of 1 - (1 - S)^n with 40 digits, S by its closed form, by the double exponential
+    rule of mpmath 1.3.
+    """
     value, error = expected_maximum([(distribution, n)])
     assert abs(value - right) <= error + 1e-13 * right
     assert error < 1e-13 * right
@@ -139,7 +163,9 @@ def test_against_forty_digits(distribution, n: int, right: float) -> None:
 @pytest.mark.parametrize("alpha", [1.01, 1.1, 1.5, 2.0, 5.5])
 @pytest.mark.parametrize("n", [2, 64, 10**4, 10**6])
 def test_pareto_to_the_stated_error(alpha: float, n: int) -> None:
-    """n B(n, 1 - 1/a), by Stirling's series as n^(1/a) Gamma(1 - 1/a) where the logarithms of large factorials would cancel."""
+    """n B(n, 1 - 1/a), by Stirling's series as n^(1/a) Gamma(1 - 1/a) where the logarithms of large
+    factorials would cancel.
+    """
     value, error = expected_maximum([(Pareto(alpha=alpha, scale=1.0), n)])
     logarithm = math.lgamma(1 - 1 / alpha) + _log_ratio(n + 1, 1 / alpha)
     assert value == pytest.approx(math.exp(logarithm), rel=1e-12)
@@ -152,24 +178,34 @@ def _log_ratio(x: float, a: float) -> float:
     while x < 40:
         moved += math.log((x - a) / x)
         x += 1
-    series = sum(b / (k * (k - 1)) * (x ** (1 - k) - (x - a) ** (1 - k)) for k, b in ((2, 1 / 6), (4, -1 / 30), (6, 1 / 42), (8, -1 / 30)))
+    series = sum(
+        b / (k * (k - 1)) * (x ** (1 - k) - (x - a) ** (1 - k))
+        for k, b in ((2, 1 / 6), (4, -1 / 30), (6, 1 / 42), (8, -1 / 30))
+    )
     return moved + (x - a - 0.5) * -math.log1p(-a / x) + a * math.log(x) - a + series
 
 
 @pytest.mark.parametrize("n", [2, 64, 10**6])
 def test_a_rare_value_far_beyond_the_others(n: int) -> None:
-    """Most draws are exponential, one in 10^12 is 10^9: the tail of the one is not lost in the gap up to the other."""
+    """Most draws are exponential, one in 10^12 is 10^9: the tail of the one is not lost in the gap
+    up to the other.
+    """
     rare, far = 1e-12, 10.0**9
-    distribution = Mixture(parts=((rare, Deterministic(value=far)), (1 - rare, Exponential(rate=1.0))))
+    distribution = Mixture(
+        parts=((rare, Deterministic(value=far)), (1 - rare, Exponential(rate=1.0)))
+    )
     hit = -math.expm1(n * math.log1p(-rare))
-    assert expected_maximum([(distribution, n)])[0] == pytest.approx(hit * far + (1 - hit) * largest_of_exponentials(n), rel=1e-12)
+    assert expected_maximum([(distribution, n)])[0] == pytest.approx(
+        hit * far + (1 - hit) * largest_of_exponentials(n), rel=1e-12
+    )
 
 
 @pytest.mark.parametrize("n", [2, 64, 10**4, 10**6])
 def test_ties_and_rare_values_of_a_discrete_distribution(n: int) -> None:
     distribution = Empirical(values=(1, 1, 2, 7, 10**6), weights=(1.0, 1.0, 1.0, 1e-3, 1e-6))
     values = [float(v) for v, _ in distribution.atoms()]
-    above = np.append(np.cumsum([p for _, p in distribution.atoms()][::-1])[::-1][1:], 0.0)  # chances to exceed each value
+    # chances to exceed each value
+    above = np.append(np.cumsum([p for _, p in distribution.atoms()][::-1])[::-1][1:], 0.0)
     reached = -np.expm1(n * np.log1p(-above))  # that the largest does
     right = values[0] + math.fsum(r * d for r, d in zip(reached, np.diff(values), strict=False))
     assert expected_maximum([(distribution, n)])[0] == pytest.approx(right, rel=1e-13)
@@ -183,8 +219,17 @@ def test_no_variable() -> None:
 
 
 def test_the_least_of_two_has_a_mean_where_neither_has() -> None:
-    """Pareto distributions of indices a and b race as one of index a + b: its mean is (a + b) / (a + b - 1), infinite up to 1."""
+    """Pareto distributions of indices a and b race as one of index a + b: its mean is (a + b) / (a
+    + b - 1), infinite up to 1.
+    """
     for a, b in ((0.6, 0.6), (0.6, 0.5), (3.0, 0.5)):
-        value, error = Race(runners=tuple(Runner(distribution=Pareto(alpha=x, scale=1.0)) for x in (a, b))).mean()
+        value, error = Race(
+            runners=tuple(Runner(distribution=Pareto(alpha=x, scale=1.0)) for x in (a, b))
+        ).mean()
         assert abs(value - (a + b) / (a + b - 1)) <= error < 1e-12
-    assert Race(runners=tuple(Runner(distribution=Pareto(alpha=x, scale=1.0)) for x in (0.6, 0.3))).mean()[0] == math.inf
+    assert (
+        Race(
+            runners=tuple(Runner(distribution=Pareto(alpha=x, scale=1.0)) for x in (0.6, 0.3))
+        ).mean()[0]
+        == math.inf
+    )

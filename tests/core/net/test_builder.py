@@ -21,7 +21,11 @@ def test_a_constant_rate_is_the_distribution_and_a_marking_dependent_one_is_the_
     b.timed("constant", "q", rate=0.5)
     b.timed("dependent", "q", rate=0.5 * tokens("q"), speed=2)
     constant, dependent = b.build().transitions
-    assert isinstance(constant, Timed) and constant.distribution == Exponential(rate=0.5) and constant.speed == Number(Fraction(1))
+    assert (
+        isinstance(constant, Timed)
+        and constant.distribution == Exponential(rate=0.5)
+        and constant.speed == Number(Fraction(1))
+    )
     assert isinstance(dependent, Timed) and dependent.distribution == Exponential(rate=1.0)
     assert dependent.speed == Number(Fraction(1, 2)) * tokens("q") * 2
 
@@ -32,7 +36,11 @@ def test_decimals_are_exact_and_transfers_default_to_infinite_servers():
     b.link("nic", 1e9)
     b.timed("send", {"q": 2}, distribution=0.1, over="nic")
     (send,) = b.build().transitions
-    assert isinstance(send, Timed) and send.distribution == Deterministic(value=Fraction(1, 10)) and send.servers == "inf"
+    assert (
+        isinstance(send, Timed)
+        and send.distribution == Deterministic(value=Fraction(1, 10))
+        and send.servers == "inf"
+    )
     assert send.arcs == (Arc(kind=ArcKind.INPUT, place="q", multiplicity=Number(Fraction(2))),)
 
 
@@ -87,9 +95,22 @@ def test_the_builder_makes_the_very_nets_of_the_language():
     two_phase = distribution("erlang", 2, mean=Fraction(2, 100))
     guard = tokens("done") < 5
     b.timed(
-        "work", {"idle": 2}, "busy", two_phase, tests="off", inhibitors={"done": 3}, servers=2, memory="resume", when=guard, resets=["send"]
+        "work",
+        {"idle": 2},
+        "busy",
+        two_phase,
+        tests="off",
+        inhibitors={"done": 3},
+        servers=2,
+        memory="resume",
+        when=guard,
+        resets=["send"],
     )
-    b.timed("send", "busy", "done", 3000, over="up", share=tokens("off") + 1, cap=500_000, latency=0.001)
+    b.timed(
+        "send", "busy", "done", 3000, over="up", share=tokens("off") + 1, cap=500_000, latency=0.001
+    )
     b.timed("toggle", (), "off", rate=(tokens("off") + 0.5) / 1)
-    b.immediate("back", "done", {"idle": 2}, flushes=["busy"], weight=tokens("done") + 1, priority=2)
+    b.immediate(
+        "back", "done", {"idle": 2}, flushes=["busy"], weight=tokens("done") + 1, priority=2
+    )
     assert b.build() == model.net

@@ -1,4 +1,6 @@
-"""Wrong arguments to the builder and to measures made in Python: errors that name the thing and what is due, at the call that is wrong."""
+"""Wrong arguments to the builder and to measures made in Python: errors that name the thing and
+what is due, at the call that is wrong.
+"""
 
 from __future__ import annotations
 
@@ -29,19 +31,47 @@ WRONG: list[tuple[str, Build, str]] = [
     ("backquote", lambda b: b.link("a`b", 1), "without a backquote"),
     ("link capacity", lambda b: b.link("k", "1"), "capacity of link k is '1'"),
     ("rate inf", lambda b: b.timed("t", "a", "b", rate=math.inf), "rate\\) of t is inf"),
-    ("distribution text", lambda b: b.timed("t", "a", "b", distribution="exp(1)"), "distribution of t is 'exp\\(1\\)'"),
-    ("distribution negative", lambda b: b.timed("t", "a", "b", distribution=-1), "distribution of t is -1"),
-    ("distribution nan", lambda b: b.timed("t", "a", "b", distribution=math.nan), "distribution of t is nan"),
-    ("servers text", lambda b: b.timed("t", "a", "b", rate=1, servers="many"), "t has 'many' servers"),
-    ("servers fraction", lambda b: b.timed("t", "a", "b", rate=1, servers=1.5), "t has 1.5 servers"),
+    (
+        "distribution text",
+        lambda b: b.timed("t", "a", "b", distribution="exp(1)"),
+        "distribution of t is 'exp\\(1\\)'",
+    ),
+    (
+        "distribution negative",
+        lambda b: b.timed("t", "a", "b", distribution=-1),
+        "distribution of t is -1",
+    ),
+    (
+        "distribution nan",
+        lambda b: b.timed("t", "a", "b", distribution=math.nan),
+        "distribution of t is nan",
+    ),
+    (
+        "servers text",
+        lambda b: b.timed("t", "a", "b", rate=1, servers="many"),
+        "t has 'many' servers",
+    ),
+    (
+        "servers fraction",
+        lambda b: b.timed("t", "a", "b", rate=1, servers=1.5),
+        "t has 1.5 servers",
+    ),
     ("memory", lambda b: b.timed("t", "a", "b", rate=1, memory="foo"), "restart, resume, repeat"),
     ("links", lambda b: b.timed("t", "a", "b", distribution=1, over=3), "links of t"),
-    ("latency", lambda b: b.timed("t", "a", "b", distribution=1, over="l", latency="1 s"), "latency of t is '1 s'"),
+    (
+        "latency",
+        lambda b: b.timed("t", "a", "b", distribution=1, over="l", latency="1 s"),
+        "latency of t is '1 s'",
+    ),
     ("cap", lambda b: b.timed("t", "a", "b", distribution=1, over="l", cap="x"), "cap of t is 'x'"),
     ("arcs", lambda b: b.timed("t", 3, "b", rate=1), "input arcs: 3"),
     ("arcs list", lambda b: b.timed("t", ["a", 3], "b", rate=1), "input arcs"),
     ("priority", lambda b: b.immediate("t", "a", "b", priority="1"), "priority of t is '1'"),
-    ("priority fraction", lambda b: b.immediate("t", "a", "b", priority=1.5), "priority of t is 1.5"),
+    (
+        "priority fraction",
+        lambda b: b.immediate("t", "a", "b", priority=1.5),
+        "priority of t is 1.5",
+    ),
     ("resets", lambda b: b.immediate("t", "a", "b", resets=3), "resets of t"),
 ]
 

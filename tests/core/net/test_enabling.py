@@ -44,8 +44,12 @@ def test_the_expressions_of_enabling_are_those_of_the_semantics() -> None:
                         degree = semantics.enabling_degree(r, i, m)
                         assert (evaluate(enabling_condition(t, net), marking) != 0) == (degree > 0)
                         distance = deficit(fold(enabling_condition(t, net)))
-                        assert distance is not None and (evaluate(distance, marking) == 0) == (degree > 0)
+                        assert distance is not None and (evaluate(distance, marking) == 0) == (
+                            degree > 0
+                        )
                         if isinstance(t, Timed):
-                            assert evaluate(clock_count_expression(t, net), marking) == semantics.running_clocks(r, i, m)
+                            assert evaluate(
+                                clock_count_expression(t, net), marking
+                            ) == semantics.running_clocks(r, i, m)
                             seen += degree > 0
     assert seen > 100

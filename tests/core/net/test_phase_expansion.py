@@ -1,4 +1,6 @@
-"""Phase-type expansion against closed forms, and against chains written by hand over the phases of every clock."""
+"""Phase-type expansion against closed forms, and against chains written by hand over the phases of
+every clock.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,13 @@ from fractions import Fraction as F
 
 import pytest
 
-from spn.core.distributions.families import Coxian, Erlang, Exponential, HyperExponential, HypoExponential
+from spn.core.distributions.families import (
+    Coxian,
+    Erlang,
+    Exponential,
+    HyperExponential,
+    HypoExponential,
+)
 from spn.core.expr.nodes import equal, tokens
 from spn.core.measure import Utilisation
 from spn.core.net import semantics
@@ -30,7 +38,7 @@ def mean(pi: dict[Hashable, F], reward: Callable[..., F | int]) -> float:
     return float(sum(p * reward(*s) for s, p in pi.items()))
 
 
-# --- single servers ---------------------------------------------------------------------------------------------------------
+# --- single servers -------------------------------------------------------------------------------
 
 
 def queue(distribution, size: int, servers=1) -> NetBuilder:
@@ -56,7 +64,13 @@ def test_m_erlang_1_k():
 
     pi = stationary((0, 0), lambda s: moves(*s))
     result = exact(
-        model(queue(Erlang(k=k, rate=2.0), size), full=P(equal(tokens("q"), size)), mean=E("q"), x=X("serve"), u=Utilisation("serve"))
+        model(
+            queue(Erlang(k=k, rate=2.0), size),
+            full=P(equal(tokens("q"), size)),
+            mean=E("q"),
+            x=X("serve"),
+            u=Utilisation("serve"),
+        )
     )
     assert result["full"] == pytest.approx(mean(pi, lambda n, s: n == size), rel=1e-12)
     assert result["mean"] == pytest.approx(mean(pi, lambda n, s: n), rel=1e-12)
@@ -74,7 +88,11 @@ def test_m_h2_1_k():
         if n < size:
             yield from [(F(1), (n + 1, phase))] if n else [(p, (1, i)) for p, i in begin]
         if n:
-            yield from [(rates[phase - 1], (0, 0))] if n == 1 else [(rates[phase - 1] * p, (n - 1, i)) for p, i in begin]
+            yield from (
+                [(rates[phase - 1], (0, 0))]
+                if n == 1
+                else [(rates[phase - 1] * p, (n - 1, i)) for p, i in begin]
+            )
 
     pi = stationary((0, 0), lambda s: moves(*s))
     distribution = HyperExponential(probs=(0.25, 0.75), rates=(0.5, 3.0))
@@ -88,7 +106,10 @@ def test_a_distribution_of_many_stages_is_near_the_constant():
     net = queue(Erlang(k=400, rate=400.0), 5).build()
     expanded = expand(net).net
     assert (len(expanded.places), len(expanded.transitions)) == (3, 4)
-    x = [exact(model(queue(Erlang(k=k, rate=float(k)), 5), x=X("serve")))["x"] for k in (100, 200, 400)]
+    x = [
+        exact(model(queue(Erlang(k=k, rate=float(k)), 5), x=X("serve")))["x"]
+        for k in (100, 200, 400)
+    ]
     assert (x[1] - x[0]) / (x[2] - x[1]) == pytest.approx(2, rel=0.02)
 
 
@@ -114,7 +135,7 @@ def test_a_constant_scale_multiplies_the_work():
     assert faster["x"] == pytest.approx(exact(model(b, x=X("serve")))["x"], rel=1e-13)
 
 
-# --- several servers --------------------------------------------------------------------------------------------------------
+# --- several servers ------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("servers", [1, 2, "inf"])
@@ -135,7 +156,9 @@ def test_machines_repaired_in_stages_by_several_servers(servers):
     b.place("down")
     b.timed("fail", "up", "down", rate=fail, servers="inf")
     b.timed("repair", "down", "up", distribution=Erlang(k=2, rate=3.0), servers=servers)
-    asked = {"up": E("up"), "x": X("repair")} | ({"u": Utilisation("repair")} if servers != "inf" else {})
+    asked = {"up": E("up"), "x": X("repair")} | (
+        {"u": Utilisation("repair")} if servers != "inf" else {}
+    )
     result = exact(model(b, **asked))
     assert result["up"] == pytest.approx(mean(pi, lambda a, c, w: machines - a - c - w), rel=1e-12)
     assert result["x"] == pytest.approx(mean(pi, lambda a, c, w: rate * c), rel=1e-12)
@@ -144,13 +167,15 @@ def test_machines_repaired_in_stages_by_several_servers(servers):
     assert result.details["states"] == len(pi)
 
 
-# --- memory -----------------------------------------------------------------------------------------------------------------
+# --- memory ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("memory", "right"), [("restart", F(25, 16)), ("resume", F(5, 4))])
 def test_mean_completion_of_an_interrupted_job(memory, right):
-    """Work W of two stages of rate 2, stopped at rate 1 for a repair of mean 1/4. Resumed: E W (1 + 1/4). Restarted with new work:
-    (1 / E exp(-W) - 1) (1 + 1/4), Nicola, Kulkarni and Trivedi, IEEE Trans. Softw. Eng. 13 (1987) 363."""
+    """Work W of two stages of rate 2, stopped at rate 1 for a repair of mean 1/4. Resumed: E W (1 +
+    1/4). Restarted with new work: (1 / E exp(-W) - 1) (1 + 1/4), Nicola, Kulkarni and Trivedi, IEEE
+    Trans. Softw. Eng. 13 (1987) 363.
+    """
     b = NetBuilder()
     b.place("job", 1)
     b.place("up", 1)
@@ -166,7 +191,14 @@ def thieves(memory: str, servers) -> NetBuilder:
     b = NetBuilder()
     b.place("q", 3)
     b.place("away")
-    b.timed("work", "q", "q", distribution=Coxian(rates=(2.0, 1.0), completion=(0.25, 1.0)), servers=servers, memory=memory)
+    b.timed(
+        "work",
+        "q",
+        "q",
+        distribution=Coxian(rates=(2.0, 1.0), completion=(0.25, 1.0)),
+        servers=servers,
+        memory=memory,
+    )
     b.timed("steal", "q", "away", rate=2)
     b.timed("back", "away", "q", rate=1)
     return b
@@ -175,8 +207,9 @@ def thieves(memory: str, servers) -> NetBuilder:
 @pytest.mark.parametrize("servers", [1, 2, "inf"])
 @pytest.mark.parametrize("memory", ["restart", "resume"])
 def test_which_clock_stops_is_chosen_uniformly_and_suspended_ones_go_on_first(memory, servers):
-    """State: clocks running in phase 1 and 2, suspended in 1 and 2, tokens left. Stage 1 has rate 2 and ends the work with 1/4; stage 2
-    has rate 1."""
+    """State: clocks running in phase 1 and 2, suspended in 1 and 2, tokens left. Stage 1 has rate 2
+    and ends the work with 1/4; stage 2 has rate 1.
+    """
     most = 3 if servers == "inf" else servers
     State = tuple[int, int, int, int, int]
 
@@ -184,10 +217,16 @@ def test_which_clock_stops_is_chosen_uniformly_and_suspended_ones_go_on_first(me
         n = min(most, q)
         if a + b > n:
             keep = memory == "resume"
-            for share, s in ((F(a, a + b), (a - 1, b, p + keep, r, q)), (F(b, a + b), (a, b - 1, p, r + keep, q))):
+            for share, s in (
+                (F(a, a + b), (a - 1, b, p + keep, r, q)),
+                (F(b, a + b), (a, b - 1, p, r + keep, q)),
+            ):
                 yield from ((share * w, t) for w, t in settle(*s)) if share else ()
         elif a + b < n and p + r:
-            for share, s in ((F(p, p + r), (a + 1, b, p - 1, r, q)), (F(r, p + r), (a, b + 1, p, r - 1, q))):
+            for share, s in (
+                (F(p, p + r), (a + 1, b, p - 1, r, q)),
+                (F(r, p + r), (a, b + 1, p, r - 1, q)),
+            ):
                 yield from ((share * w, t) for w, t in settle(*s)) if share else ()
         elif a + b < n:
             yield from settle(a + 1, b, p, r, q)
@@ -218,7 +257,9 @@ def test_which_clock_stops_is_chosen_uniformly_and_suspended_ones_go_on_first(me
 @pytest.mark.parametrize("resets", [True, False])
 @pytest.mark.parametrize("memory", ["restart", "resume"])
 def test_aborted_in_one_instant_only_where_reset(memory, resets):
-    """Cut at rate 1/2, at once restored: without a reset the work (mean 1) goes on undisturbed, with one it begins anew."""
+    """Cut at rate 1/2, at once restored: without a reset the work (mean 1) goes on undisturbed,
+    with one it begins anew.
+    """
     b = NetBuilder()
     for place, k in (("a", 1), ("b", 0), ("c", 1)):
         b.place(place, k)
@@ -231,18 +272,26 @@ def test_aborted_in_one_instant_only_where_reset(memory, resets):
 
 
 def test_a_reset_ends_suspended_clocks_too():
-    """Work of two stages (rate 2) is stopped at rate 1 and let go on at rate 1; letting go resets, so that resume works like restart."""
+    """Work of two stages (rate 2) is stopped at rate 1 and let go on at rate 1; letting go resets,
+    so that resume works like restart.
+    """
 
     def net(memory: str, resets: list[str]) -> NetBuilder:
         b = NetBuilder()
         for place, k in (("job", 1), ("up", 1), ("down", 0)):
             b.place(place, k)
-        b.timed("work", "job", "job", distribution=Erlang(k=2, rate=2.0), tests=["up"], memory=memory)
+        b.timed(
+            "work", "job", "job", distribution=Erlang(k=2, rate=2.0), tests=["up"], memory=memory
+        )
         b.timed("stop", "up", "down", rate=1)
         b.timed("go", "down", "up", rate=1, resets=resets)
         return b
 
-    x = {(m, bool(r)): exact(model(net(m, r), x=X("work")))["x"] for m in ("restart", "resume") for r in ([], ["work"])}
+    x = {
+        (m, bool(r)): exact(model(net(m, r), x=X("work")))["x"]
+        for m in ("restart", "resume")
+        for r in ([], ["work"])
+    }
     assert x["resume", True] == pytest.approx(x["restart", False], rel=1e-13)
     assert x["restart", True] == pytest.approx(x["restart", False], rel=1e-13)
     assert x["resume", False] > x["restart", False] * 1.1
@@ -252,7 +301,9 @@ def test_a_transition_may_reset_itself():
     b = NetBuilder()
     b.place("q", 3)
     b.place("done")
-    b.timed("first", "q", "done", distribution=Erlang(k=2, rate=2.0), servers="inf", resets=["first"])
+    b.timed(
+        "first", "q", "done", distribution=Erlang(k=2, rate=2.0), servers="inf", resets=["first"]
+    )
     b.immediate("again", {"done": 1}, "q")
     # the least of three two-stage clocks, each time from the start: state = clocks in stage 2
     pi = stationary(0, lambda s: [(F(2) * (3 - s), s + 1), (F(2) * s, 0)])
@@ -260,7 +311,7 @@ def test_a_transition_may_reset_itself():
     assert exact(model(b, x=X("first")))["x"] == pytest.approx(right, rel=1e-12)
 
 
-# --- links ------------------------------------------------------------------------------------------------------------------
+# --- links ----------------------------------------------------------------------------------------
 
 SIZES = {
     "erlang": Erlang(k=3, rate=3 / 50),
@@ -283,8 +334,9 @@ def test_processor_sharing_depends_on_the_mean_size_only(distribution):
 
 
 def test_the_ways_out_of_a_phase_together_are_one_transfer():
-    """A transfer of a Coxian size and one of an exponential size, always both on the link, with shares 1 and 2 and a cap of 20 of 100
-    on the first: it gets 20, whichever ways its phases have."""
+    """A transfer of a Coxian size and one of an exponential size, always both on the link, with
+    shares 1 and 2 and a cap of 20 of 100 on the first: it gets 20, whichever ways its phases have.
+    """
     b = NetBuilder()
     b.link("nic", 100)
     b.place("a", 1)
@@ -292,14 +344,18 @@ def test_the_ways_out_of_a_phase_together_are_one_transfer():
     b.timed("slow", "a", "a", distribution=SIZES["coxian"], over="nic", cap=20)
     b.timed("fast", "b", "b", distribution=Exponential(rate=1 / 50), over="nic", share=2)
     result = exact(model(b, slow=X("slow"), fast=X("fast"), u=Utilisation("nic")))
-    assert (result["slow"], result["fast"], result["u"]) == pytest.approx((20 / 50, 80 / 50, 1), rel=1e-13)
+    assert (result["slow"], result["fast"], result["u"]) == pytest.approx(
+        (20 / 50, 80 / 50, 1), rel=1e-13
+    )
 
 
-# --- the pieces -------------------------------------------------------------------------------------------------------------
+# --- the pieces -----------------------------------------------------------------------------------
 
 
 def odd() -> NetBuilder:
-    """One transition with arcs of every kind, constant and marking-dependent, a guard and a capacity."""
+    """One transition with arcs of every kind, constant and marking-dependent, a guard and a
+    capacity.
+    """
     b = NetBuilder()
     for place, k in (("a", 4), ("b", 2), ("c", 1)):
         b.place(place, k)
@@ -332,7 +388,10 @@ def test_names_that_are_taken_are_left_alone():
         b.place("serve in phase 1", 7)
         net = expand(b.build()).net
         assert len({p.name for p in net.places}) == len(net.places)
-        assert [p.initial for p in net.places if p.name in ("serve phase", "serve in phase 1")] == [7, 7]
+        assert [p.initial for p in net.places if p.name in ("serve phase", "serve in phase 1")] == [
+            7,
+            7,
+        ]
 
 
 def test_the_skeleton_reaches_the_same_markings():
@@ -343,7 +402,9 @@ def test_the_skeleton_reaches_the_same_markings():
 
 
 def test_immediates_of_the_model_come_before_all_adjustments():
-    """The clock sees only what is enabled before and after: a job that leaves and comes back by immediates keeps its work."""
+    """The clock sees only what is enabled before and after: a job that leaves and comes back by
+    immediates keeps its work.
+    """
     b = NetBuilder()
     for place, k in (("job", 1), ("tick", 1), ("x", 0), ("y", 0)):
         b.place(place, k)

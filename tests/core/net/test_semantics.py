@@ -7,7 +7,18 @@ import pytest
 from spn.core.distributions.families import Deterministic, Exponential
 from spn.core.errors import SemanticsError
 from spn.core.expr.nodes import Number, Operand, as_node, conditional, tokens
-from spn.core.net.model import Arc, ArcKind, Immediate, Link, Net, Place, Timed, Transfer, Transition, initial_marking
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Immediate,
+    Link,
+    Net,
+    Place,
+    Timed,
+    Transfer,
+    Transition,
+    initial_marking,
+)
 from spn.core.net.semantics import (
     clock_rates,
     enabled_immediates,
@@ -29,10 +40,15 @@ def arc(kind: str, place: str, k: Operand = 1) -> Arc:
 
 
 def net(
-    places: dict[str, int], *transitions: Transition, links: dict[str, int] | None = None, capacities: dict[str, int] | None = None
+    places: dict[str, int],
+    *transitions: Transition,
+    links: dict[str, int] | None = None,
+    capacities: dict[str, int] | None = None,
 ) -> Net:
     return Net(
-        places=tuple(Place(name=p, initial=k, capacity=(capacities or {}).get(p)) for p, k in places.items()),
+        places=tuple(
+            Place(name=p, initial=k, capacity=(capacities or {}).get(p)) for p, k in places.items()
+        ),
         links=tuple(Link(name=n, capacity=as_exact(c)) for n, c in (links or {}).items()),
         transitions=transitions,
     )
@@ -44,8 +60,19 @@ def as_exact(value: float):
     return node.value
 
 
-def degree(places: dict[str, int], *arcs: Arc, guard: Operand | None = None, capacities: dict[str, int] | None = None) -> int:
-    t = Timed(name="t", distribution=RATE, arcs=arcs, guard=None if guard is None else as_node(guard), servers="inf")
+def degree(
+    places: dict[str, int],
+    *arcs: Arc,
+    guard: Operand | None = None,
+    capacities: dict[str, int] | None = None,
+) -> int:
+    t = Timed(
+        name="t",
+        distribution=RATE,
+        arcs=arcs,
+        guard=None if guard is None else as_node(guard),
+        servers="inf",
+    )
     n = net(places, t, capacities=capacities)
     return enabling_degree(rules(n), 0, initial_marking(n))
 
@@ -55,26 +82,47 @@ def degree(places: dict[str, int], *arcs: Arc, guard: Operand | None = None, cap
     [
         (2, {"a": 5}, [arc("input", "a", 2)], None, None),
         (1, {"a": 5, "b": 1}, [arc("input", "a", 2), arc("input", "b")], None, None),
-        (1, {"a": 5}, [arc("input", "a", 2), arc("input", "a", 2)], None, None),  # several inputs add: 4 each
+        # several inputs add: 4 each
+        (1, {"a": 5}, [arc("input", "a", 2), arc("input", "a", 2)], None, None),
         (0, {"a": 3}, [arc("input", "a", 2), arc("input", "a", 2)], None, None),
         (1, {"a": 0}, [], None, None),  # no input: degree 1
         (1, {"a": 0}, [arc("output", "a")], None, None),
-        (3, {"a": 3, "b": 2}, [arc("input", "a"), arc("test", "b", 2)], None, None),  # a test switches, it does not limit
+        # a test switches, it does not limit
+        (3, {"a": 3, "b": 2}, [arc("input", "a"), arc("test", "b", 2)], None, None),
         (0, {"a": 3, "b": 1}, [arc("input", "a"), arc("test", "b", 2)], None, None),
-        (0, {"a": 3, "b": 2}, [arc("input", "a"), arc("test", "b", 1), arc("test", "b", 3)], None, None),  # largest test
+        # largest test
+        (
+            0,
+            {"a": 3, "b": 2},
+            [arc("input", "a"), arc("test", "b", 1), arc("test", "b", 3)],
+            None,
+            None,
+        ),
         (3, {"a": 3, "b": 1}, [arc("input", "a"), arc("inhibitor", "b", 2)], None, None),
         (0, {"a": 3, "b": 2}, [arc("input", "a"), arc("inhibitor", "b", 2)], None, None),
-        (0, {"a": 3, "b": 2}, [arc("input", "a"), arc("inhibitor", "b", 5), arc("inhibitor", "b", 2)], None, None),  # smallest inhibitor
+        # smallest inhibitor
+        (
+            0,
+            {"a": 3, "b": 2},
+            [arc("input", "a"), arc("inhibitor", "b", 5), arc("inhibitor", "b", 2)],
+            None,
+            None,
+        ),
         (0, {"a": 3}, [arc("input", "a")], tokens("a") > 3, None),
         (3, {"a": 3}, [arc("input", "a")], tokens("a") > 2, None),
-        (1, {"a": 1, "b": 0}, [arc("input", "a"), arc("input", "b", tokens("b"))], None, None),  # multiplicity 0: no arc
-        (1, {"a": 4}, [arc("input", "a", tokens("a"))], None, None),  # reads the marking before the firing
-        (4, {"a": 4, "c": 9}, [arc("input", "a"), arc("flush", "c")], None, None),  # a flush neither needs nor limits
+        # multiplicity 0: no arc
+        (1, {"a": 1, "b": 0}, [arc("input", "a"), arc("input", "b", tokens("b"))], None, None),
+        # reads the marking before the firing
+        (1, {"a": 4}, [arc("input", "a", tokens("a"))], None, None),
+        # a flush neither needs nor limits
+        (4, {"a": 4, "c": 9}, [arc("input", "a"), arc("flush", "c")], None, None),
         (0, {"a": 1, "b": 2}, [arc("input", "a"), arc("output", "b")], None, {"b": 2}),
         (1, {"a": 1, "b": 1}, [arc("input", "a"), arc("output", "b")], None, {"b": 2}),
-        (2, {"b": 2}, [arc("input", "b"), arc("output", "b")], None, {"b": 2}),  # what is left counts, removals first
+        # what is left counts, removals first
+        (2, {"b": 2}, [arc("input", "b"), arc("output", "b")], None, {"b": 2}),
         (1, {"b": 2}, [arc("flush", "b"), arc("output", "b", 2)], None, {"b": 2}),
-        (1, {"a": 1, "b": 0}, [arc("input", "a"), arc("inhibitor", "b", tokens("b"))], None, None),  # inhibitor of 0: absent
+        # inhibitor of 0: absent
+        (1, {"a": 1, "b": 0}, [arc("input", "a"), arc("inhibitor", "b", tokens("b"))], None, None),
     ],
 )
 def test_enabling_degree(expected, places, arcs, guard, capacities):
@@ -85,7 +133,13 @@ def test_firing_reads_the_marking_before_and_removes_before_it_adds():
     t = Timed(
         name="t",
         distribution=RATE,
-        arcs=(arc("input", "a", 2), arc("flush", "b"), arc("output", "b", tokens("b")), arc("output", "a"), arc("test", "c")),
+        arcs=(
+            arc("input", "a", 2),
+            arc("flush", "b"),
+            arc("output", "b", tokens("b")),
+            arc("output", "a"),
+            arc("test", "c"),
+        ),
     )
     n = net({"a": 5, "b": 7, "c": 1}, t)
     assert fire(rules(n), 0, initial_marking(n)) == (4, 7, 1)
@@ -128,13 +182,18 @@ def test_servers_cap_the_running_clocks():
     ("expression", "message"),
     [
         (tokens("a") - 2, r"speed \(or rate\) of t is -1 in marking a=1"),
-        (1 / (tokens("a") - 1), r"speed \(or rate\) of t is undefined \(division by zero\) in marking a=1"),
+        (
+            1 / (tokens("a") - 1),
+            r"speed \(or rate\) of t is undefined \(division by zero\) in marking a=1",
+        ),
         (as_node(float("inf")), r"speed \(or rate\) of t is inf in marking a=1"),
         (as_node(float("nan")), r"speed \(or rate\) of t is nan in marking a=1"),
     ],
 )
 def test_a_speed_that_means_nothing_names_transition_and_marking(expression, message):
-    n = net({"a": 1}, Timed(name="t", distribution=RATE, arcs=(arc("input", "a"),), speed=expression))
+    n = net(
+        {"a": 1}, Timed(name="t", distribution=RATE, arcs=(arc("input", "a"),), speed=expression)
+    )
     with pytest.raises(SemanticsError, match=message):
         speed(rules(n), 0, (1,))
 
@@ -142,21 +201,35 @@ def test_a_speed_that_means_nothing_names_transition_and_marking(expression, mes
 @pytest.mark.parametrize("k", [tokens("a") - 5, as_node(0.5), 1 / (tokens("a") - 2)])
 def test_a_multiplicity_that_means_nothing_names_the_arc(k):
     n = net({"a": 2}, Timed(name="t", distribution=RATE, arcs=(arc("input", "a", k),)))
-    with pytest.raises(SemanticsError, match=r"multiplicity of the input arc between a and transition of t"):
+    with pytest.raises(
+        SemanticsError, match=r"multiplicity of the input arc between a and transition of t"
+    ):
         enabling_degree(rules(n), 0, (2,))
 
 
 def test_an_undefined_expression_behind_a_false_guard_is_not_read():
-    t = Timed(name="t", distribution=RATE, arcs=(arc("input", "a", 1 / tokens("a")),), guard=tokens("a") > 0)
+    t = Timed(
+        name="t",
+        distribution=RATE,
+        arcs=(arc("input", "a", 1 / tokens("a")),),
+        guard=tokens("a") > 0,
+    )
     n = net({"a": 0}, t)
     assert enabling_degree(rules(n), 0, (0,)) == 0
     assert is_dead(rules(n), (0,))
 
 
-def transfer(name: str, *links: str, share: Operand = 1, cap: float | None = None, speed: Operand = 1) -> Timed:
+def transfer(
+    name: str, *links: str, share: Operand = 1, cap: float | None = None, speed: Operand = 1
+) -> Timed:
     path = Transfer(links=links, share=as_node(share), cap=None if cap is None else as_exact(cap))
     return Timed(
-        name=name, distribution=Deterministic(value=as_exact(1)), arcs=(arc("input", "a"),), servers="inf", transfer=path, speed=as_node(speed)
+        name=name,
+        distribution=Deterministic(value=as_exact(1)),
+        arcs=(arc("input", "a"),),
+        servers="inf",
+        transfer=path,
+        speed=as_node(speed),
     )
 
 
@@ -165,17 +238,31 @@ def transfer(name: str, *links: str, share: Operand = 1, cap: float | None = Non
     [
         ({0: 2.5}, {"x": 10}, [(4, transfer("t", "x"))]),
         ({0: 2.0, 1: 6.0}, {"x": 10}, [(2, transfer("t", "x")), (1, transfer("u", "x", share=3))]),
-        ({0: 3.0, 1: 7.0}, {"x": 10}, [(1, transfer("t", "x", cap=3)), (1, transfer("u", "x"))]),  # the capped one's rest goes on
+        # the capped one's rest goes on
+        ({0: 3.0, 1: 7.0}, {"x": 10}, [(1, transfer("t", "x", cap=3)), (1, transfer("u", "x"))]),
         ({0: 3.0}, {"x": 10}, [(1, transfer("t", "x", cap=3))]),
         # two links, the classic line: one long flow over both, one short on each
-        ({0: 2.5, 1: 2.5, 2: 7.5}, {"x": 5, "y": 10}, [(1, transfer("t", "x", "y")), (1, transfer("u", "x")), (1, transfer("v", "y"))]),
+        (
+            {0: 2.5, 1: 2.5, 2: 7.5},
+            {"x": 5, "y": 10},
+            [(1, transfer("t", "x", "y")), (1, transfer("u", "x")), (1, transfer("v", "y"))],
+        ),
         # weights over a network: x gives 2 per share, u is stopped there, v takes what y has left
         (
             {0: 4.0, 1: 2.0, 2: 16.0},
             {"x": 6, "y": 20},
-            [(1, transfer("t", "x", "y", share=2)), (1, transfer("u", "x")), (1, transfer("v", "y", share=3))],
+            [
+                (1, transfer("t", "x", "y", share=2)),
+                (1, transfer("u", "x")),
+                (1, transfer("v", "y", share=3)),
+            ],
         ),
-        ({0: 0.0, 1: 10.0}, {"x": 10}, [(1, transfer("t", "x", share=tokens("b"))), (1, transfer("u", "x"))]),  # a share of 0
+        # a share of 0
+        (
+            {0: 0.0, 1: 10.0},
+            {"x": 10},
+            [(1, transfer("t", "x", share=tokens("b"))), (1, transfer("u", "x"))],
+        ),
     ],
 )
 def test_links_give_weighted_max_min_fair_rates(expected, links, transfers):
@@ -185,11 +272,19 @@ def test_links_give_weighted_max_min_fair_rates(expected, links, transfers):
 
 
 def test_a_frozen_transfer_takes_no_share_and_speed_multiplies_the_rate():
-    n = net({"a": 1, "b": 0}, transfer("t", "x", speed=tokens("b")), transfer("u", "x", speed=2), links={"x": 10})
+    n = net(
+        {"a": 1, "b": 0},
+        transfer("t", "x", speed=tokens("b")),
+        transfer("u", "x", speed=2),
+        links={"x": 10},
+    )
     assert clock_rates(rules(n), (1, 0)) == pytest.approx({0: 0.0, 1: 20.0})
     assert clock_rates(rules(n), (1, 1)) == pytest.approx({0: 5.0, 1: 10.0})
 
 
 def test_a_conditional_evaluates_only_the_branch_taken():
-    n = net({"a": 0}, Timed(name="t", distribution=RATE, speed=conditional(tokens("a") > 0, 1 / tokens("a"), 3)))
+    n = net(
+        {"a": 0},
+        Timed(name="t", distribution=RATE, speed=conditional(tokens("a") > 0, 1 / tokens("a"), 3)),
+    )
     assert speed(rules(n), 0, (0,)) == 3

@@ -22,7 +22,9 @@ CHUNK = 7  # the kernel is stopped and resumed, which must not matter
 
 
 def story(engine: Trajectory | CompiledTrajectory, chunk: int, horizon: float) -> list[object]:
-    """Everything observable along a run: markings and times, then totals, and the state of the stream; or the error."""
+    """Everything observable along a run: markings and times, then totals, and the state of the
+    stream; or the error.
+    """
     told: list[object] = []
     try:
         for _ in range(FIRINGS // chunk):
@@ -39,11 +41,18 @@ def story(engine: Trajectory | CompiledTrajectory, chunk: int, horizon: float) -
     return told
 
 
-def pair(net: Net, seed: int, measured: Sequence[Primitive] = ()) -> tuple[CompiledTrajectory, Trajectory]:
-    """Both engines on a net; measured is what :func:`tests.simulation.nets.primitives_of` says where nothing else is given."""
+def pair(
+    net: Net, seed: int, measured: Sequence[Primitive] = ()
+) -> tuple[CompiledTrajectory, Trajectory]:
+    """Both engines on a net; measured is what :func:`tests.simulation.nets.primitives_of` says
+    where nothing else is given.
+    """
     primitives = tuple(measured) or primitives_of(net)
     compiled = prepare(net, primitives)
-    fast, slow = (make(compiled, primitives, np.random.default_rng(seed)) for make in (CompiledTrajectory, Trajectory))
+    fast, slow = (
+        make(compiled, primitives, np.random.default_rng(seed))
+        for make in (CompiledTrajectory, Trajectory)
+    )
     assert isinstance(fast, CompiledTrajectory) and isinstance(slow, Trajectory)
     return fast, slow
 

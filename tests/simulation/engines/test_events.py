@@ -1,4 +1,6 @@
-"""The event queue on large nets: crowds at one place, gates, attained work that begins anew, and streams of single transitions."""
+"""The event queue on large nets: crowds at one place, gates, attained work that begins anew, and
+streams of single transitions.
+"""
 
 from __future__ import annotations
 
@@ -21,18 +23,34 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
 from tests.simulation.engines.test_agreement import CHUNK, compare, pair, same, story
-from tests.simulation.nets import checks, det, distributions, exp, gives, inhibits, random_nets, takes
+from tests.simulation.nets import (
+    checks,
+    det,
+    distributions,
+    exp,
+    gives,
+    inhibits,
+    random_nets,
+    takes,
+)
 
 WORKERS = 20  # more than make a crowd
 EVERY = {"deadline": None, "suppress_health_check": list(HealthCheck), "derandomize": True}
 
-MEASURED = (TimeAverage(tokens("lock")), TimeAverage(tokens("b3") * 2), FiringRate("begin1"), FiringRate("end0", value=tokens("other")))
+MEASURED = (
+    TimeAverage(tokens("lock")),
+    TimeAverage(tokens("b3") * 2),
+    FiringRate("begin1"),
+    FiringRate("end0", value=tokens("other")),
+)
 
 locks = st.sampled_from(["lock", "lock", "other", "both", "test", "inhibitor"])
 
 
 def wants(lock: str) -> tuple[Arc, ...]:
-    """What it takes to begin: a token of a place that all share, or of two, or that they are in some state."""
+    """What it takes to begin: a token of a place that all share, or of two, or that they are in
+    some state.
+    """
     match lock:
         case "both":
             return takes("lock"), takes("other")
@@ -49,25 +67,50 @@ def returns(wanted: tuple[Arc, ...]) -> tuple[Arc, ...]:
 
 @st.composite
 def crowded_nets(draw: st.DrawFn) -> Net:
-    """Workers that wait for places which all of them share: by immediates of all sorts, or racing for them with clocks."""
+    """Workers that wait for places which all of them share: by immediates of all sorts, or racing
+    for them with clocks.
+    """
     kinds = draw(st.lists(st.tuples(locks, st.booleans()), min_size=1, max_size=3))
     racing = draw(st.sampled_from([0, 0, 1, 2]))
     even = draw(st.booleans())
-    places = [Place(name="lock", initial=draw(st.sampled_from([1, 2]))), Place(name="other", initial=draw(st.sampled_from([0, 1, 3])))]
+    places = [
+        Place(name="lock", initial=draw(st.sampled_from([1, 2]))),
+        Place(name="other", initial=draw(st.sampled_from([0, 1, 3]))),
+    ]
     transitions: list[Transition] = []
     for w in range(WORKERS):
         lock, unlock = kinds[w % len(kinds)]
         wanted = wants(lock)
         places += [Place(name=f"{p}{w}", initial=int(p == "a")) for p in "abc"]
-        transitions.append(Timed(name=f"think{w}", distribution=draw(distributions), arcs=(takes(f"a{w}"), gives(f"b{w}"))))
+        transitions.append(
+            Timed(
+                name=f"think{w}",
+                distribution=draw(distributions),
+                arcs=(takes(f"a{w}"), gives(f"b{w}")),
+            )
+        )
         begins = (takes(f"b{w}"), *wanted, gives(f"c{w}"))
         if racing and w % 3 < racing:
-            transitions.append(Timed(name=f"begin{w}", distribution=draw(distributions), arcs=begins))
+            transitions.append(
+                Timed(name=f"begin{w}", distribution=draw(distributions), arcs=begins)
+            )
         else:
-            transitions.append(Immediate(name=f"begin{w}", arcs=begins, weight=ONE if even or w % 4 else tokens("other") + 1))
+            transitions.append(
+                Immediate(
+                    name=f"begin{w}",
+                    arcs=begins,
+                    weight=ONE if even or w % 4 else tokens("other") + 1,
+                )
+            )
         back = returns(wanted) if unlock or lock != "other" else ()
-        transitions.append(Timed(name=f"end{w}", distribution=exp(3.0), arcs=(takes(f"c{w}"), gives(f"a{w}"), *back)))
-    transitions.append(Timed(name="toggle", distribution=det("0.7"), arcs=(gives("other"), inhibits("other", 3))))
+        transitions.append(
+            Timed(
+                name=f"end{w}", distribution=exp(3.0), arcs=(takes(f"c{w}"), gives(f"a{w}"), *back)
+            )
+        )
+    transitions.append(
+        Timed(name="toggle", distribution=det("0.7"), arcs=(gives("other"), inhibits("other", 3)))
+    )
     transitions.append(Timed(name="drain", distribution=exp(1.0), arcs=(takes("other"),)))
     return Net(places=tuple(places), transitions=tuple(transitions))
 
@@ -80,34 +123,51 @@ def test_crowds(net: Net, seed: int) -> None:
 
 def lock_net(*kinds: str) -> Net:
     begins = [
-        Immediate(name=f"begin{w}", arcs=(takes(f"b{w}"), *wants(kinds[w % len(kinds)]), gives(f"c{w}")))
+        Immediate(
+            name=f"begin{w}", arcs=(takes(f"b{w}"), *wants(kinds[w % len(kinds)]), gives(f"c{w}"))
+        )
         for w in range(len(kinds) * WORKERS)
     ]
     ends = [
-        Timed(name=f"end{w}", distribution=exp(1.0), arcs=(takes(f"c{w}"), gives(f"b{w}"), *returns(wants(kinds[w % len(kinds)]))))
+        Timed(
+            name=f"end{w}",
+            distribution=exp(1.0),
+            arcs=(takes(f"c{w}"), gives(f"b{w}"), *returns(wants(kinds[w % len(kinds)]))),
+        )
         for w in range(len(begins))
     ]
     places = [Place(name="lock", initial=1), Place(name="other", initial=1)]
-    places += [Place(name=f"{p}{w}", initial=int(p == "b")) for w in range(len(begins)) for p in "bc"]
+    places += [
+        Place(name=f"{p}{w}", initial=int(p == "b")) for w in range(len(begins)) for p in "bc"
+    ]
     return Net(places=tuple(places), transitions=(*begins, *ends))
 
 
 @pytest.mark.parametrize(
-    ("kinds", "gated"), [(("lock",), [1]), (("lock", "other"), [1, 1]), (("both",), [0, 0]), (("lock", "both"), [0, 0])]
+    ("kinds", "gated"),
+    [
+        (("lock",), [1]),
+        (("lock", "other"), [1, 1]),
+        (("both",), [0, 0]),
+        (("lock", "both"), [0, 0]),
+    ],
 )
 def test_gates(kinds: tuple[str, ...], gated: list[int]) -> None:
     """A gate is for those that one place alone holds up, all alike."""
     net = lock_net(*kinds)
     compiled = compile_net(net)
     found = [
-        int(compiled.image[int(compiled.image[at.H_CROWD]) + k * at.W_SIZE + at.W_GATED]) for k in range(len(compiled.dependencies.crowds))
+        int(compiled.image[int(compiled.image[at.H_CROWD]) + k * at.W_SIZE + at.W_GATED])
+        for k in range(len(compiled.dependencies.crowds))
     ]
     assert found == gated
     compare(net, 3, math.inf, (TimeAverage(tokens("lock")), FiringRate("begin0")))
 
 
 def test_a_lock_taken_by_one_of_many_at_random() -> None:
-    """Of 20 that wait each gets the lock equally often: chi-squared over 40,000 turns. False alarms: 1e-6."""
+    """Of 20 that wait each gets the lock equally often: chi-squared over 40,000 turns. False
+    alarms: 1e-6.
+    """
     from scipy import stats
 
     net = lock_net("lock")
@@ -122,7 +182,10 @@ def test_a_lock_taken_by_one_of_many_at_random() -> None:
 def test_streams_of_single_transitions(net: Net, seed: int) -> None:
     fast, slow = pair(net, seed)
     count = len(net.transitions)
-    works, choices = ([seeded(np.random.SeedSequence(seed, spawn_key=(k, t))) for t in range(count)] for k in range(2))
+    works, choices = (
+        [seeded(np.random.SeedSequence(seed, spawn_key=(k, t))) for t in range(count)]
+        for k in range(2)
+    )
     fast.separate(works, choices)
     slow.work_streams.update({t: Random(words) for t, words in enumerate(works)})
     slow.choice_streams.update({t: Random(words) for t, words in enumerate(choices)})
@@ -134,8 +197,13 @@ def test_a_stream_of_its_own_keeps_works_when_others_change() -> None:
     done = []
     for rate in (1.0, 50.0):
         distributions_of = {"t": exp(1.0), "u": exp(rate)}
-        transitions = tuple(Timed(name=n, distribution=distribution, arcs=(takes(n), gives(n))) for n, distribution in distributions_of.items())
-        net = Net(places=(Place(name="t", initial=1), Place(name="u", initial=1)), transitions=transitions)
+        transitions = tuple(
+            Timed(name=n, distribution=distribution, arcs=(takes(n), gives(n)))
+            for n, distribution in distributions_of.items()
+        )
+        net = Net(
+            places=(Place(name="t", initial=1), Place(name="u", initial=1)), transitions=transitions
+        )
         primitives = (FiringRate("t"),)
         engine = CompiledTrajectory(prepare(net, primitives), primitives, np.random.default_rng(1))
         engine.separate(((1, 2, 3, 4), (5, 6, 7, 8)), ((9, 1, 1, 1), (9, 1, 1, 2)))
@@ -145,7 +213,10 @@ def test_a_stream_of_its_own_keeps_works_when_others_change() -> None:
 
 
 def test_the_reference_runs_on_the_librarys_stream_too() -> None:
-    net = Net(places=(Place(name="p", initial=1),), transitions=(Timed(name="t", distribution=exp(1.0), arcs=(takes("p"), gives("p"))),))
+    net = Net(
+        places=(Place(name="p", initial=1),),
+        transitions=(Timed(name="t", distribution=exp(1.0), arcs=(takes("p"), gives("p"))),),
+    )
     compiled = prepare(net, ())
     rng, same_rng, untouched = (np.random.default_rng(1) for _ in range(3))
     engine = Trajectory(compiled, (), rng, library=True)
@@ -160,7 +231,11 @@ def test_thousands_of_millions_of_tokens(load: int) -> None:
     """Single servers on 10^9 tokens: the kernel follows the reference, and no token is lost."""
     start = 10**9
     places = (Place(name="a", initial=start), Place(name="b"))
-    forth = Timed(name="forth", distribution=Lognormal(mu=0.0, sigma=0.5), arcs=(takes("a", load * 10**8), gives("b", load * 10**8)))
+    forth = Timed(
+        name="forth",
+        distribution=Lognormal(mu=0.0, sigma=0.5),
+        arcs=(takes("a", load * 10**8), gives("b", load * 10**8)),
+    )
     back = Timed(name="back", distribution=det("0.3"), arcs=(takes("b", 10**8), gives("a", 10**8)))
     net = Net(places=places, transitions=(forth, back))
     compare(net, 5, math.inf, (TimeAverage(tokens("a")), RunningClocks("back")))

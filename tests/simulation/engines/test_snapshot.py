@@ -38,7 +38,9 @@ def by_plan(engine: type[DirectTrajectory] | type[CompiledDirect]) -> Make:
 
 def through_text(s: Snapshot) -> Snapshot:
     """As it comes back from a file without pickled parts."""
-    arrays = {name: np.frombuffer(a.tobytes(), dtype=a.dtype).copy() for name, a in s.arrays.items()}
+    arrays = {
+        name: np.frombuffer(a.tobytes(), dtype=a.dtype).copy() for name, a in s.arrays.items()
+    }
     return Snapshot(s.engine, s.firings, arrays, json.loads(json.dumps(s.rest)))
 
 
@@ -52,7 +54,14 @@ def story(engine: Engine, horizon: float) -> list[object]:
     try:
         for _ in range(6):
             ending = engine.run(CHUNK, horizon)
-            told += [ending, engine.firings, engine.marking, engine.time, engine.totals().tolist(), engine.rates().tolist()]
+            told += [
+                ending,
+                engine.firings,
+                engine.marking,
+                engine.time,
+                engine.totals().tolist(),
+                engine.rates().tolist(),
+            ]
             told.append(engine.rng.bit_generator.state)
             told.append(getattr(engine, "words", None))
     except SpnError as error:
@@ -78,7 +87,9 @@ def check(make: Make, net: Net, seed: int, before: int, horizon: float) -> None:
     assert story(original, horizon) == expected
 
 
-SETTINGS = settings(max_examples=40, deadline=None, suppress_health_check=list(HealthCheck), derandomize=True)
+SETTINGS = settings(
+    max_examples=40, deadline=None, suppress_health_check=list(HealthCheck), derandomize=True
+)
 HORIZONS = st.sampled_from([math.inf, 3.0, 10.0])
 
 
@@ -89,14 +100,23 @@ def test_clocks(make: Make, net: Net, seed: int, before: int, horizon: float) ->
     check(make, net, seed, before, horizon)
 
 
-@pytest.mark.parametrize("make", [by_plan(DirectTrajectory), by_plan(CompiledDirect)], ids=["python", "kernel"])
+@pytest.mark.parametrize(
+    "make", [by_plan(DirectTrajectory), by_plan(CompiledDirect)], ids=["python", "kernel"]
+)
 @SETTINGS
-@given(net=random_nets().map(exponential_twin), seed=st.integers(0, 2**32), before=st.integers(0, 60), horizon=HORIZONS)
+@given(
+    net=random_nets().map(exponential_twin),
+    seed=st.integers(0, 2**32),
+    before=st.integers(0, 60),
+    horizon=HORIZONS,
+)
 def test_direct_method(make: Make, net: Net, seed: int, before: int, horizon: float) -> None:
     check(make, net, seed, before, horizon)
 
 
-def by_library(compiled: CompiledNet, primitives: tuple[Primitive, ...], rng: np.random.Generator) -> Trajectory:
+def by_library(
+    compiled: CompiledNet, primitives: tuple[Primitive, ...], rng: np.random.Generator
+) -> Trajectory:
     return Trajectory(compiled, primitives, rng, library=True)
 
 
@@ -106,7 +126,12 @@ def test_clocks_with_numpys_generator(net: Net, seed: int, before: int, horizon:
     check(by_library, net, seed, before, horizon)
 
 
-ALL: list[Make] = [Trajectory, CompiledTrajectory, by_plan(DirectTrajectory), by_plan(CompiledDirect)]
+ALL: list[Make] = [
+    Trajectory,
+    CompiledTrajectory,
+    by_plan(DirectTrajectory),
+    by_plan(CompiledDirect),
+]
 
 
 @pytest.mark.parametrize("make", ALL, ids=["clocks", "clocks-kernel", "direct", "direct-kernel"])
@@ -123,7 +148,11 @@ def test_other_random_numbers_from_one_point(make: Make) -> None:
     def on(seed: int) -> list[float]:
         copy.restore(taken)
         copy.reseed(np.random.default_rng(seed))
-        assert (copy.time, copy.firings, copy.marking) == (original.time, original.firings, original.marking)
+        assert (copy.time, copy.firings, copy.marking) == (
+            original.time,
+            original.firings,
+            original.marking,
+        )
         copy.run(50, math.inf)
         return [copy.time, *copy.totals()]
 
@@ -134,6 +163,8 @@ def test_other_random_numbers_from_one_point(make: Make) -> None:
 def test_a_snapshot_of_another_kind_is_refused() -> None:
     net = queue(0.9, 10)
     compiled = prepare(net, ())
-    kernel, plain = (make(compiled, (), np.random.default_rng(1)) for make in (CompiledTrajectory, Trajectory))
+    kernel, plain = (
+        make(compiled, (), np.random.default_rng(1)) for make in (CompiledTrajectory, Trajectory)
+    )
     with pytest.raises(ValueError, match="CompiledTrajectory cannot be restored into a Trajectory"):
         plain.restore(kernel.snapshot())

@@ -43,7 +43,9 @@ def test_shared_link_with_constant_think_time() -> None:
 def test_parameter_server_with_measured_durations() -> None:
     """An independent simulation gave 10.506 +- 0.03/s. False-alarm probability below 1e-4."""
     params = {"workers": 8, "step": "empirical([170 ms, 180 ms, 200 ms])", "apply": "det(12 ms)"}
-    result = spn.simulate(spn.load("sgd/async_ps.spn", params=params), seed=1, precision=0.005, precise_for=["steps"])
+    result = spn.simulate(
+        spn.load("sgd/async_ps.spn", params=params), seed=1, precision=0.005, precise_for=["steps"]
+    )
     assert result.converged
     assert result["steps"] == pytest.approx(10.506, rel=0.015)
 
@@ -60,8 +62,12 @@ TIED_WORK = {
 @ENGINES
 @pytest.mark.parametrize("work", TIED_WORK)
 @pytest.mark.parametrize(("priority", "loser"), [(1, "work"), (3, "timeout")])
-def test_priority_decides_ties_after_continuous_delays(engine: str, work: str, priority: int, loser: str) -> None:
-    """Each job takes exactly as long as its timeout, including a pause that starts at a random time."""
+def test_priority_decides_ties_after_continuous_delays(
+    engine: str, work: str, priority: int, loser: str
+) -> None:
+    """Each job takes exactly as long as its timeout, including a pause that starts at a random
+    time.
+    """
     model = spn.parse(f"""
         place done = 1, job, armed, paused
         timed start : done -> job, armed ~ exp(mean = 1000 s) resets work
@@ -78,7 +84,9 @@ def test_priority_decides_ties_after_continuous_delays(engine: str, work: str, p
 @pytest.mark.parametrize("distribution", ["uniform(1 s, 2 s)", "exp(mean = 1 s)"])
 @pytest.mark.parametrize("multiplicity", ["1000000000000000", "(1000000000000000 + min(#a, 1))"])
 def test_token_overflow_is_an_error(engine: str, distribution: str, multiplicity: str) -> None:
-    model = spn.parse(f"place a = 1  timed t : -> {multiplicity}*a ~ {distribution}  measure x = P(#a > 0)")
+    model = spn.parse(
+        f"place a = 1  timed t : -> {multiplicity}*a ~ {distribution}  measure x = P(#a > 0)"
+    )
     with pytest.raises(AnalysisError, match=r"E0703.*place a"):
         spn.simulate(model, seed=1, engine=engine)
 
@@ -86,25 +94,66 @@ def test_token_overflow_is_an_error(engine: str, distribution: str, multiplicity
 def random_net(rng: random.Random) -> oracle.Net:
     """Return a ring of places with competing shortcuts, shared links and mixed distributions."""
     size = rng.randint(2, 4)
-    arcs = [(p, (p + 1) % size) for p in range(size)] + [rng.sample(range(size), 2) for _ in range(rng.randint(0, 2))]
+    arcs = [(p, (p + 1) % size) for p in range(size)] + [
+        rng.sample(range(size), 2) for _ in range(rng.randint(0, 2))
+    ]
     transitions = []
     for i, (source, target) in enumerate(arcs):
-        family = rng.choice(["det", "det", "empirical", "uniform", "exp"] if i else ["uniform", "exp"])
-        values = sorted(rng.sample([0.1, 0.17, 0.2, 0.3, 0.5, 1.0], {"empirical": 3, "uniform": 2}.get(family, 1)))
+        family = rng.choice(
+            ["det", "det", "empirical", "uniform", "exp"] if i else ["uniform", "exp"]
+        )
+        values = sorted(
+            rng.sample(
+                [0.1, 0.17, 0.2, 0.3, 0.5, 1.0], {"empirical": 3, "uniform": 2}.get(family, 1)
+            )
+        )
         servers, link = rng.choice([1, 2, 99, 99]), rng.choice([None, None, 0, 0, 1])
-        transitions.append(oracle.Transition(source, target, family, tuple(values), servers, link, rng.random() < 0.3, rng.randint(1, 2)))
-    return oracle.Net(tuple(rng.randint(1, 3) for _ in range(size)), (rng.choice([1, 2, 8]), 1.5), tuple(transitions))
+        transitions.append(
+            oracle.Transition(
+                source,
+                target,
+                family,
+                tuple(values),
+                servers,
+                link,
+                rng.random() < 0.3,
+                rng.randint(1, 2),
+            )
+        )
+    return oracle.Net(
+        tuple(rng.randint(1, 3) for _ in range(size)),
+        (rng.choice([1, 2, 8]), 1.5),
+        tuple(transitions),
+    )
 
 
 def model_text(net: oracle.Net) -> str:
-    lines = ["units none", *(f"link l{i}(capacity = {capacity})" for i, capacity in enumerate(net.capacities))]
+    lines = [
+        "units none",
+        *(f"link l{i}(capacity = {capacity})" for i, capacity in enumerate(net.capacities)),
+    ]
     for i, t in enumerate(net.transitions):
-        arguments = {"exp": "mean = {}", "empirical": "[{}]"}.get(t.family, "{}").format(", ".join(map(str, t.values)))
+        arguments = {"exp": "mean = {}", "empirical": "[{}]"}.get(t.family, "{}").format(
+            ", ".join(map(str, t.values))
+        )
         link = "" if t.link is None else f"over l{t.link}"
-        attributes = f"servers {t.servers} priority {t.priority} memory {'resume' if t.resume else 'restart'}"
-        lines.append(f"timed t{i} : p{t.source} -> p{t.target} ~ {t.family}({arguments}) {link} {attributes}")
+        attributes = (
+            f"servers {t.servers} priority {t.priority} memory "
+            f"{'resume' if t.resume else 'restart'}"
+        )
+        lines.append(
+            f"timed t{i} : p{t.source} -> p{t.target} ~ {t.family}({arguments}) {link} {attributes}"
+        )
         lines.append(f"measure x{i} = throughput(t{i})")
-    return "\n".join([*lines, *(f"place p{i} = {tokens}  measure n{i} = E(#p{i})" for i, tokens in enumerate(net.tokens))])
+    return "\n".join(
+        [
+            *lines,
+            *(
+                f"place p{i} = {tokens}  measure n{i} = E(#p{i})"
+                for i, tokens in enumerate(net.tokens)
+            ),
+        ]
+    )
 
 
 def assert_agrees_with_oracle(seed: int, horizon: float) -> None:
@@ -112,12 +161,21 @@ def assert_agrees_with_oracle(seed: int, horizon: float) -> None:
     rng = random.Random(seed)
     net = random_net(rng)
     samples = np.array([oracle.simulate(net, horizon, rng) for _ in range(16)])
-    result = spn.simulate(spn.parse(model_text(net)), seed=seed, horizon=horizon, replications=128, engine="compiled")
+    result = spn.simulate(
+        spn.parse(model_text(net)), seed=seed, horizon=horizon, replications=128, engine="compiled"
+    )
     for (name, estimate), column in zip(result.measures.items(), samples.T, strict=True):
-        # If the simulators agree they have the same variance, which the larger sample estimates better.
-        error = np.nan_to_num(estimate.half_width, posinf=0) / stats.t.ppf(0.975, 63) * np.sqrt(1 + 128 / 16)
+        # If the simulators agree they have the same variance, which the larger sample estimates
+        # better.
+        error = (
+            np.nan_to_num(estimate.half_width, posinf=0)
+            / stats.t.ppf(0.975, 63)
+            * np.sqrt(1 + 128 / 16)
+        )
         tolerance = stats.t.isf(5e-7, 63) * error + 1 / horizon
-        assert estimate.value == pytest.approx(column.mean(), abs=tolerance), f"{name} in\n{model_text(net)}"
+        assert estimate.value == pytest.approx(column.mean(), abs=tolerance), (
+            f"{name} in\n{model_text(net)}"
+        )
 
 
 @pytest.mark.parametrize("seed", range(8))

@@ -21,13 +21,23 @@ STALL = """
     timed recover : stalled -> a ~ det(n / 10)
     measure x = throughput(work)
 """
-LARGE = "place q  timed arrive : -> q ~ exp(rate = 0.1)  timed serve : q -> ~ exp(rate = 1)  "  # infinitely many markings
+# infinitely many markings
+LARGE = "place q  timed arrive : -> q ~ exp(rate = 0.1)  timed serve : q -> ~ exp(rate = 1)  "
 
-# Net with a slow time scale n, its long-run value by the renewal-reward theorem, and the cause to name.
+# Net with a slow time scale n, its long-run value by the renewal-reward theorem, and the cause to
+# name.
 SLOW_NETS = {
-    "slow periods": (MODES + "timed fall : fast -> slow ~ exp(mean = n)  timed rise : slow -> fast ~ exp(mean = n / 9)", 0.925, "fall"),
+    "slow periods": (
+        MODES
+        + "timed fall : fast -> slow ~ exp(mean = n)  timed rise : slow -> fast ~ exp(mean = n "
+        "/ 9)",
+        0.925,
+        "fall",
+    ),
     "marking-dependent rate": (
-        MODES + "timed fall : fast -> slow ~ exp(rate = #fast / n)  timed rise : slow -> fast ~ det(n / 9)",
+        MODES
+        + "timed fall : fast -> slow ~ exp(rate = #fast / n)  timed rise : slow -> fast ~ det(n "
+        "/ 9)",
         0.925,
         "fall",
     ),
@@ -43,7 +53,8 @@ SLOW_NETS = {
     ),
     "unlikely branch": (STALL, 1 / 1.1, "hang"),
     "mixture": (
-        "timed step : -> ~ mix(1 - 1 / n: uniform(0.9, 1.1), 1 / n: det(n / 10 + 1))  measure x = throughput(step)",
+        "timed step : -> ~ mix(1 - 1 / n: uniform(0.9, 1.1), 1 / n: det(n / 10 + 1))  measure x "
+        "= throughput(step)",
         1 / 1.1,
         "step",
     ),
@@ -56,7 +67,8 @@ SLOW_NETS = {
     ),
     "late absorption": (
         LARGE
-        + "place up = 1  timed work : ?up -> ~ uniform(0.9, 1.1)  timed fail : up -> ~ exp(mean = n)  measure x = 1 + throughput(work)",
+        + "place up = 1  timed work : ?up -> ~ uniform(0.9, 1.1)  timed fail : up -> ~ exp(mean "
+        "= n)  measure x = 1 + throughput(work)",
         1.0,
         "fail",
     ),
@@ -108,7 +120,10 @@ def test_net_without_steady_state_does_not_converge(arrival_rate: float) -> None
 
 @pytest.mark.parametrize(("shape", "moment"), [(0.9, "mean"), (1.5, "variance")])
 def test_infinite_moments_are_reported(shape: float, moment: str) -> None:
-    result = spn.simulate(parse(f"timed t : -> ~ pareto(alpha = {shape}, scale = 1)  measure x = throughput(t)"), seed=1)
+    result = spn.simulate(
+        parse(f"timed t : -> ~ pareto(alpha = {shape}, scale = 1)  measure x = throughput(t)"),
+        seed=1,
+    )
     assert not result.converged
     assert any(f"infinite {moment}" in note for note in result.notes)
 
@@ -124,7 +139,10 @@ def test_infinite_moments_are_reported(shape: float, moment: str) -> None:
     ],
 )
 def test_harmless_slow_transitions_do_not_prolong_a_run(addition: str) -> None:
-    cycle = "place a = 1, b, never, made  timed t : a -> b ~ uniform(0.9, 1.1)  timed u : b -> a, made ~ det(1)"
+    cycle = (
+        "place a = 1, b, never, made  timed t : a -> b ~ uniform(0.9, 1.1)  timed u : b -> a, "
+        "made ~ det(1)"
+    )
     result = spn.simulate(parse(f"{cycle}  {addition}  measure x = throughput(t)"), seed=1)
     assert_covers(result, 0.5)
     assert result.details["firings"] < 1e5
@@ -132,7 +150,9 @@ def test_harmless_slow_transitions_do_not_prolong_a_run(addition: str) -> None:
 
 def test_irreversible_choice_in_a_large_net_is_weighted() -> None:
     choice = "place s = 1  immediate good : s -> weight 19  immediate bad : s -> slow"
-    assert_covers(spn.simulate(parse(LARGE + MODES + choice), seed=1, precision=0.03), 0.95 + 0.05 / 4)
+    assert_covers(
+        spn.simulate(parse(LARGE + MODES + choice), seed=1, precision=0.03), 0.95 + 0.05 / 4
+    )
 
 
 @pytest.mark.parametrize(
@@ -149,9 +169,13 @@ def test_first_passage_samples_rare_delays(path: str) -> None:
 
 
 def test_stale_synchronous_workers_use_up_their_credit() -> None:
-    """The slower worker sets the pace, 3.852 steps/s, for any large bound (measured after a warm-up of 2,000 s)."""
+    """The slower worker sets the pace, 3.852 steps/s, for any large bound (measured after a warm-up
+    of 2,000 s).
+    """
     params = {"workers": 2, "bound": 100, "slowest": 1.2}
-    result = spn.simulate(spn.load("sgd/stale_sync.spn", params=params), seed=1, precise_for=["steps"])
+    result = spn.simulate(
+        spn.load("sgd/stale_sync.spn", params=params), seed=1, precise_for=["steps"]
+    )
     assert result.converged
     assert result["steps"] == pytest.approx(3.852, rel=0.01)
 
@@ -165,13 +189,22 @@ def test_small_probability_has_a_default_absolute_tolerance() -> None:
 
 def test_short_replications_are_independent() -> None:
     """Replications that share their set-up still have the binomial standard error."""
-    result = spn.simulate(parse("place a = 1, b  timed t : a -> b ~ uniform(0, 10)  measure x = P(#b > 0) at 1"), seed=1, precision=0.05)
+    result = spn.simulate(
+        parse("place a = 1, b  timed t : a -> b ~ uniform(0, 10)  measure x = P(#b > 0) at 1"),
+        seed=1,
+        precision=0.05,
+    )
     assert_covers(result, 0.1)
-    assert result.measures["x"].half_width == pytest.approx(2 * math.sqrt(0.09 / result.details["replications"]), rel=0.4)
+    assert result.measures["x"].half_width == pytest.approx(
+        2 * math.sqrt(0.09 / result.details["replications"]), rel=0.4
+    )
 
 
 def test_delay_below_the_time_resolution_is_reported() -> None:
-    model = parse("place a = 1, b  timed t : a -> b ~ det(1e-18)  timed u : b -> a ~ det(1)  measure x = E(#a)")
+    model = parse(
+        "place a = 1, b  timed t : a -> b ~ det(1e-18)  timed u : b -> a ~ det(1)  measure x = "
+        "E(#a)"
+    )
     assert not spn.simulate(model, seed=1).converged
 
 
@@ -187,7 +220,9 @@ def test_counter_has_a_finite_average_over_a_horizon() -> None:
     assert_covers(spn.solve(model, seed=1, horizon=10.0, precision=0.1), 5.0)
 
 
-CYCLE = "place a = 1, b, c  timed u : b -> a ~ det(1)  measure x = throughput(u)  timed t : a -> b ~ "
+CYCLE = (
+    "place a = 1, b, c  timed u : b -> a ~ det(1)  measure x = throughput(u)  timed t : a -> b ~ "
+)
 
 
 @pytest.mark.parametrize(
@@ -207,16 +242,26 @@ def test_rare_event_with_a_lasting_effect_prevents_convergence(text: str) -> Non
 
 @pytest.mark.parametrize("rare", ["det(18)", "exp(mean = 1e8)"])
 def test_rare_event_with_a_short_detour_is_ignored(rare: str) -> None:
-    model = parse(f"{CYCLE} exp(mean = 1)  timed rare : a -> c ~ {rare}  timed recover : c -> a ~ det(60)")
+    model = parse(
+        f"{CYCLE} exp(mean = 1)  timed rare : a -> c ~ {rare}  timed recover : c -> a ~ det(60)"
+    )
     assert_covers(spn.simulate(model, seed=1, max_firings=3e5), 0.5)
 
 
 def test_heavy_tail_cut_off_by_a_timeout_converges() -> None:
     """E[min(X, 100)] = 3 - 2 / sqrt(100) for this Pareto distribution."""
-    assert_covers(spn.simulate(parse(CYCLE + "pareto(alpha = 1.5, scale = 1)  timed cut : a -> b ~ det(100)"), seed=1), 1 / 3.8)
+    assert_covers(
+        spn.simulate(
+            parse(CYCLE + "pareto(alpha = 1.5, scale = 1)  timed cut : a -> b ~ det(100)"), seed=1
+        ),
+        1 / 3.8,
+    )
 
 
 def test_improbable_deadlock_has_a_witness() -> None:
-    model = parse("place a = 1  timed t : a -> a ~ uniform(1, 2) resets u  timed u : a -> ~ det(1.999999)  property alive : deadlock_free")
+    model = parse(
+        "place a = 1  timed t : a -> a ~ uniform(1, 2) resets u  timed u : a -> ~ det(1.999999) "
+        " property alive : deadlock_free"
+    )
     verdict = spn.solve(model).properties["alive"]
     assert (verdict.holds, verdict.firings[-1]) == (False, "u")

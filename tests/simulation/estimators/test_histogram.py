@@ -27,7 +27,9 @@ timed serve : q -> ~ exp(rate = 1) servers 1
 
 
 def test_a_binomial_pool() -> None:
-    """Three independent machines, each up 2/3 of the time; and of the failures, those that leave k up: in proportion to k P(k)."""
+    """Three independent machines, each up 2/3 of the time; and of the failures, those that leave k
+    up: in proportion to k P(k).
+    """
     model = spn.parse(POOL)
     right = [math.comb(3, k) * 2**k / 27 for k in range(4)]
     for of, weights in (("#up", right), ("#up | fail", [k * p / 2 for k, p in enumerate(right)])):
@@ -35,7 +37,8 @@ def test_a_binomial_pool() -> None:
         assert found.converged and math.fsum(b.share for b in found.bins) == pytest.approx(1)
         for b in found.bins:
             assert b.single and b.low == b.high
-            assert abs(b.share - weights[int(b.low)]) < 2 * b.half_width <= 0.01  # false alarms below 1e-4 a bin
+            # false alarms below 1e-4 a bin
+            assert abs(b.share - weights[int(b.low)]) < 2 * b.half_width <= 0.01
         assert [b.low for b in found.bins] == ([0, 1, 2, 3] if of == "#up" else [1, 2, 3])
 
 
@@ -46,7 +49,11 @@ def test_an_unbounded_queue_in_bins() -> None:
     for b, right in zip(found.bins, (3 / 4, 1 / 4 - 1 / 32, 1 / 32), strict=True):
         assert abs(b.share - right) < 2 * b.half_width
     wide = spn.histogram(spn.parse(QUEUE), "#q", seed=2, bins=3, precision=0.01)
-    assert math.fsum(b.share for b in wide.bins) == pytest.approx(1) and math.isinf(wide.bins[-1].high) and wide.bins[0].low == 0
+    assert (
+        math.fsum(b.share for b in wide.bins) == pytest.approx(1)
+        and math.isinf(wide.bins[-1].high)
+        and wide.bins[0].low == 0
+    )
 
 
 def test_trees_and_a_horizon() -> None:
@@ -56,7 +63,10 @@ def test_trees_and_a_horizon() -> None:
     net.timed("t", inputs={"a": 2}, distribution=spn.distribution("det", 3.0))
     model = spn.Model(name="fall", net=net.build())
     found = spn.histogram(model, spn.tokens("a") * 0.5, horizon=10.0, seed=1)
-    assert [(b.low, b.share, b.half_width) for b in found.bins] == [(0, pytest.approx(0.7), 0), (1, pytest.approx(0.3), 0)]
+    assert [(b.low, b.share, b.half_width) for b in found.bins] == [
+        (0, pytest.approx(0.7), 0),
+        (1, pytest.approx(0.3), 0),
+    ]
     with pytest.raises(SpnError) as e:
         spn.histogram(model, "#a")
     assert e.value.diagnostics[0].code == "E0705"
@@ -64,7 +74,13 @@ def test_trees_and_a_horizon() -> None:
 
 @pytest.mark.parametrize(
     ("of", "code"),
-    [("#qq", "E0201"), ("#q +", "E0101"), ("#q) measure z = E(#q", "E0101"), ("#q) + E(#q", "E0705"), ("#q | nix", "E0201")],
+    [
+        ("#qq", "E0201"),
+        ("#q +", "E0101"),
+        ("#q) measure z = E(#q", "E0101"),
+        ("#q) + E(#q", "E0705"),
+        ("#q | nix", "E0201"),
+    ],
 )
 def test_what_is_no_expression(of: str, code: str) -> None:
     with pytest.raises(SpnError) as e:

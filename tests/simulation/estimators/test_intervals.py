@@ -7,7 +7,15 @@ import math
 import numpy as np
 import pytest
 
-from spn.simulation.estimators.intervals import averages, disagreement, halves, interval, regroup, student, warm_up
+from spn.simulation.estimators.intervals import (
+    averages,
+    disagreement,
+    halves,
+    interval,
+    regroup,
+    student,
+    warm_up,
+)
 
 
 def test_student_quantiles() -> None:
@@ -28,7 +36,9 @@ def test_jackknife_of_a_mean_is_the_textbook_interval() -> None:
 
 
 def test_ratio_interval_covers_at_its_level() -> None:
-    """300 ratios of correlated pairs at 90 %: between 83 % and 97 % cover (4 standard errors; false alarm 6e-5)."""
+    """300 ratios of correlated pairs at 90 %: between 83 % and 97 % cover (4 standard errors; false
+    alarm 6e-5).
+    """
     rng = np.random.default_rng(2)
     hits = 0
     for _ in range(300):
@@ -52,8 +62,10 @@ def test_constant_rows_have_no_width_and_nan_stays_nan() -> None:
 
 
 def test_an_interval_for_what_is_skewed_covers_where_the_textbook_one_does_not() -> None:
-    """2,000 means of 40 values of a lognormal distribution with sigma = 1, at 95 %: Student's interval holds the mean in about 89 %, the longer side
-    of the one for skewed distributions in 92 % at least (a false alarm has a probability below 1e-4 where the true coverage is 94 %)."""
+    """2,000 means of 40 values of a lognormal distribution with sigma = 1, at 95 %: Student's
+    interval holds the mean in about 89 %, the longer side of the one for skewed distributions in 92
+    % at least (a false alarm has a probability below 1e-4 where the true coverage is 94 %).
+    """
     rng = np.random.default_rng(5)
     plain = skewed = 0
     for x in rng.lognormal(0, 1, size=(2000, 40)):
@@ -69,7 +81,9 @@ def test_correlation_is_seen_within_streams() -> None:
     noise = rng.normal(size=4000)
     smooth = np.convolve(noise, np.ones(20) / 20, mode="same")
     for x, low, high in ((noise, -0.1, 0.1), (smooth, 0.8, 1.0)):
-        found = interval(np.column_stack([np.ones(400), 10 + x[:400]]), lambda a: float(a[0]), 0.95, streams=4)
+        found = interval(
+            np.column_stack([np.ones(400), 10 + x[:400]]), lambda a: float(a[0]), 0.95, streams=4
+        )
         assert low <= found.correlation <= high
 
 
@@ -91,9 +105,13 @@ def test_warm_up_cuts_a_transient_and_nothing_else() -> None:
 
 
 def test_halves_that_differ_are_seen() -> None:
-    """32 rows a half: level rows differ by less than 4 standard errors, a drift of two standard deviations by more."""
+    """32 rows a half: level rows differ by less than 4 standard errors, a drift of two standard
+    deviations by more.
+    """
     rng = np.random.default_rng(6)
-    runs = [np.column_stack([np.ones(16), rng.normal(10, 1, 16), np.full(16, 3.0)]) for _ in range(4)]
+    runs = [
+        np.column_stack([np.ones(16), rng.normal(10, 1, 16), np.full(16, 3.0)]) for _ in range(4)
+    ]
     assert halves(runs) < 4
     drift = np.array([0.0, 2.0, 0.0]) * np.linspace(-1, 1, 16)[:, None]
     assert halves([run + drift for run in runs]) > 4
@@ -101,8 +119,10 @@ def test_halves_that_differ_are_seen() -> None:
 
 
 def test_correlated_rows_count_for_less() -> None:
-    """An autoregression with coefficient 0.6, 64 rows, 500 times: the allowance covers the mean in 83 % at least at a nominal 95 %, where
-    the textbook interval covers it in less than 75 %: far better, and not all."""
+    """An autoregression with coefficient 0.6, 64 rows, 500 times: the allowance covers the mean in
+    83 % at least at a nominal 95 %, where the textbook interval covers it in less than 75 %: far
+    better, and not all.
+    """
     rng = np.random.default_rng(7)
     plain = wide = 0
     for _ in range(500):

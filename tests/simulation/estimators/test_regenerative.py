@@ -1,4 +1,6 @@
-"""Where runs regenerate: proved step by step, against the clocks of the reference; and estimates by cycles against exact values."""
+"""Where runs regenerate: proved step by step, against the clocks of the reference; and estimates by
+cycles against exact values.
+"""
 
 from __future__ import annotations
 
@@ -20,26 +22,87 @@ from spn.simulation.estimators.regenerative import Entries
 from tests.simulation.nets import random_nets
 
 RESUMING = "place a = 1, b timed t : a -> b ~ det(1) memory resume timed v : b -> a ~ exp(rate = 1)"
-TWO_WAYS = "place a = 1, b place c = 1 timed t : a -> b ~ det(1) timed v : a -> b ~ exp(rate = 1) timed w : b -> a ~ exp(rate = 1)"
+TWO_WAYS = (
+    "place a = 1, b place c = 1 timed t : a -> b ~ det(1) timed v : a -> b ~ exp(rate = 1) "
+    "timed w : b -> a ~ exp(rate = 1)"
+)
 
 STEPS = [  # net, marking before, marking after, is nothing but the marking left?
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1)", (3, 0), (2, 1), True),
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1)", (2, 1), (1, 2), False),  # served on
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1)", (1, 2), (2, 1), True),  # a new service
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1) servers 2", (1, 2), (2, 1), False),  # another goes on
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1) servers 2", (2, 1), (1, 2), False),
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1)", (2, 1), (1, 2), True),
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1) scaled 1 + #q", (2, 1), (1, 2), False),
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1) scaled 2", (2, 1), (1, 2), True),
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1) memory repeat", (2, 1), (1, 2), False),
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1)",
+        (3, 0),
+        (2, 1),
+        True,
+    ),
+    # served on
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1)",
+        (2, 1),
+        (1, 2),
+        False,
+    ),
+    # a new service
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1)",
+        (1, 2),
+        (2, 1),
+        True,
+    ),
+    # another goes on
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1) servers 2",
+        (1, 2),
+        (2, 1),
+        False,
+    ),
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ det(1) servers 2",
+        (2, 1),
+        (1, 2),
+        False,
+    ),
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1)",
+        (2, 1),
+        (1, 2),
+        True,
+    ),
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1) "
+        "scaled 1 + #q",
+        (2, 1),
+        (1, 2),
+        False,
+    ),
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1) "
+        "scaled 2",
+        (2, 1),
+        (1, 2),
+        True,
+    ),
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) timed out : q -> f ~ exp(rate = 1) "
+        "memory repeat",
+        (2, 1),
+        (1, 2),
+        False,
+    ),
     (RESUMING, (1, 0), (0, 1), True),  # t itself fired: its single clock is gone
-    (RESUMING, (0, 1), (1, 0), False),  # v fired, and t may have been suspended, for what a marking tells
+    # v fired, and t may have been suspended, for what a marking tells
+    (RESUMING, (0, 1), (1, 0), False),
     (RESUMING.replace("exp(rate = 1)", "exp(rate = 1) resets t"), (0, 1), (1, 0), True),
-    ("place f = 3, q timed arr : f -> q ~ exp(rate = 1) resets out timed out : q -> f ~ det(1)", (2, 1), (1, 2), True),
+    (
+        "place f = 3, q timed arr : f -> q ~ exp(rate = 1) resets out timed out : q -> f ~ det(1)",
+        (2, 1),
+        (1, 2),
+        True,
+    ),
     (TWO_WAYS, (1, 0, 1), (0, 1, 1), True),  # whichever fired, no clock of t runs on
     (TWO_WAYS + " timed x : c -> c ~ uniform(0, 1)", (1, 0, 1), (0, 1, 1), False),
     (TWO_WAYS + " timed x : c, a -> c, b ~ uniform(0, 1)", (1, 0, 1), (0, 1, 1), True),
-    (TWO_WAYS + " timed x : c -> c ~ uniform(0, 1)", (1, 0, 1), (1, 0, 1), False),  # x fired, but t goes on
+    # x fired, but t goes on
+    (TWO_WAYS + " timed x : c -> c ~ uniform(0, 1)", (1, 0, 1), (1, 0, 1), False),
 ]
 
 
@@ -49,8 +112,9 @@ def test_steps(text: str, before: tuple[int, ...], after: tuple[int, ...], clean
 
 
 def check_regenerations(net: Net, seed: int, firings: int) -> int:
-    """Follow the reference: at each step that is called a regeneration point no clock but memoryless ones was there before, and none is
-    suspended. How many there were."""
+    """Follow the reference: at each step that is called a regeneration point no clock but
+    memoryless ones was there before, and none is suspended. How many there were.
+    """
     compiled = prepare(net, ())
     engine, entries = Trajectory(compiled, (), np.random.default_rng(seed)), Entries(net)
     found = 0
@@ -76,7 +140,9 @@ def test_no_age_is_carried_over(net: Net, seed: int) -> None:
 
 
 def test_regenerations_are_found() -> None:
-    text = "units none place f = 3, q timed arr : f -> q ~ exp(rate = 0.8) timed out : q -> f ~ det(1)"
+    text = (
+        "units none place f = 3, q timed arr : f -> q ~ exp(rate = 0.8) timed out : q -> f ~ det(1)"
+    )
     assert check_regenerations(spn.parse(text).net, 1, 500) > 200
 
 
@@ -86,7 +152,9 @@ MD1K = """units none place free = 10, q
 
 
 def test_cycles_against_the_exact_values() -> None:
-    """M/D/1/10: the embedded chain's 2.25558 and the flow 0.797089; 99.99 % intervals, so a false alarm has a probability of 2e-4."""
+    """M/D/1/10: the embedded chain's 2.25558 and the flow 0.797089; 99.99 % intervals, so a false
+    alarm has a probability of 2e-4.
+    """
     result = simulate(spn.parse(MD1K), seed=3, precision=0.06, confidence=0.9999)
     assert "regenerative cycles" in result.reason and result.converged
     for name, right in (("n", 2.25558023687956), ("wait", 2.25558023687956 / 0.797088615087796)):
@@ -97,7 +165,9 @@ def test_cycles_against_the_exact_values() -> None:
 
 def test_both_engines_and_any_number_of_threads_agree() -> None:
     results = [
-        simulate(spn.parse(MD1K), seed=5, precision=0.2, precise_for=["n"], engine=engine, n_jobs=workers).measures
+        simulate(
+            spn.parse(MD1K), seed=5, precision=0.2, precise_for=["n"], engine=engine, n_jobs=workers
+        ).measures
         for engine, workers in (("python", 1), ("compiled", 1), ("compiled", 2))
     ]
     assert results[0] == results[1] == results[2]
@@ -118,7 +188,11 @@ def test_without_regeneration_points_batches_are_taken() -> None:
 
 @pytest.mark.parametrize(
     "options",
-    [{"estimator": "cycles"}, {"estimator": "batches", "horizon": 5.0}, {"estimator": "regenerative", "warmup": 1.0}],
+    [
+        {"estimator": "cycles"},
+        {"estimator": "batches", "horizon": 5.0},
+        {"estimator": "regenerative", "warmup": 1.0},
+    ],
 )
 def test_options_that_do_not_go_together(options: dict[str, object]) -> None:
     with pytest.raises(AnalysisError, match="E0705"):
@@ -127,4 +201,7 @@ def test_options_that_do_not_go_together(options: dict[str, object]) -> None:
 
 def test_a_given_estimator_is_used() -> None:
     assert "batches" in simulate(spn.parse(MD1K), seed=1, precision=0.2, estimator="batches").reason
-    assert "cycles" in simulate(spn.parse(MD1K), seed=1, precision=0.2, estimator="regenerative").reason
+    assert (
+        "cycles"
+        in simulate(spn.parse(MD1K), seed=1, precision=0.2, estimator="regenerative").reason
+    )

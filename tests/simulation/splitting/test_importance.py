@@ -65,7 +65,9 @@ def test_a_number_is_no_condition() -> None:
         ("P(#b >= 4) at 3", {"a": 5, "b": 1, "c": 0}, -3),
     ],
 )
-def test_an_importance_is_minus_the_distance_of_what_is_asked(measure: str, marking: dict[str, int], expected: int) -> None:
+def test_an_importance_is_minus_the_distance_of_what_is_asked(
+    measure: str, marking: dict[str, int], expected: int
+) -> None:
     model = spn.parse(NET + f"measure m = {measure}")
     found = derived(model.measures[0], model.net)
     assert evaluate(found.node, marking) == expected and "derived from m" in found.how

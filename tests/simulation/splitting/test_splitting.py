@@ -1,6 +1,8 @@
 """Rare events by splitting: closed forms and the exact solver, at fixed seeds.
 
-Estimates are compared at 4.5 times the standard error (half-width / 1.96): false alarm about 1e-5 each, where the interval is right."""
+Estimates are compared at 4.5 times the standard error (half-width / 1.96): false alarm about 1e-5
+each, where the interval is right.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +48,9 @@ def near(result: spn.Result, name: str, exact: float) -> bool:
 @pytest.mark.parametrize(("k", "seed"), [(12, 1), (30, 2)])
 def test_overflow_of_a_queue(k: int, seed: int) -> None:
     """M/M/1/K with load 1/2: P(q = K) = rho^K (1 - rho) / (1 - rho^(K+1)), 4.7e-10 for K = 30."""
-    model = spn.parse(QUEUE + "measure full = P(#q >= k)\nmeasure again = throughput(arrive)", params={"k": k})
+    model = spn.parse(
+        QUEUE + "measure full = P(#q >= k)\nmeasure again = throughput(arrive)", params={"k": k}
+    )
     exact = 0.5**k * 0.5 / (1 - 0.5 ** (k + 1))
     result = splitting(model, "#q", seed=seed, precision=0.15, max_seconds=120)
     assert result.converged and near(result, "full", exact)
@@ -63,7 +67,10 @@ def test_a_repairable_system_against_the_exact_solver() -> None:
 
 
 def test_first_passages_and_values_at_a_time_against_the_exact_solver() -> None:
-    text = "measure fails = P(time until #upa == 0 <= 300)\nmeasure out = P(#upa <= 1) over 0..200\nmeasure at = P(#upa <= 1) at 5"
+    text = (
+        "measure fails = P(time until #upa == 0 <= 300)\nmeasure out = P(#upa <= 1) over "
+        "0..200\nmeasure at = P(#upa <= 1) at 5"
+    )
     model = spn.parse(MACHINES + text)
     exact = spn.solve(model, method="ctmc")
     result = splitting(model, seed=4, precision=0.3, max_seconds=120)
@@ -72,8 +79,10 @@ def test_first_passages_and_values_at_a_time_against_the_exact_solver() -> None:
 
 
 def test_a_queue_with_constant_service() -> None:
-    """M/D/1/K, where copies go on with the rest of their clocks. Embedded chain of M/G/1/K: pi_j of the unlimited chain for j < K, and
-    P(full) = 1 - 1 / (pi_0 + rho) with the pi normalised over j < K (Takagi, Queueing Analysis 2, 1993, section 5.1)."""
+    """M/D/1/K, where copies go on with the rest of their clocks. Embedded chain of M/G/1/K: pi_j of
+    the unlimited chain for j < K, and P(full) = 1 - 1 / (pi_0 + rho) with the pi normalised over j
+    < K (Takagi, Queueing Analysis 2, 1993, section 5.1).
+    """
     model = spn.parse("""
 units none
 place q capacity 4
@@ -89,12 +98,16 @@ def full_md1k(rho: float, k: int) -> float:
     a = [math.exp(-rho) * rho**j / math.factorial(j) for j in range(k + 1)]
     pi = [1.0]
     for j in range(k - 1):
-        pi.append((pi[j] - pi[0] * a[j] - sum(pi[i] * a[j - i + 1] for i in range(1, j + 1))) / a[0])
+        pi.append(
+            (pi[j] - pi[0] * a[j] - sum(pi[i] * a[j - i + 1] for i in range(1, j + 1))) / a[0]
+        )
     return 1 - 1 / (pi[0] / sum(pi) + rho)
 
 
 def test_kernel_and_plain_python_agree_draw_for_draw() -> None:
-    model = spn.parse(QUEUE + "measure full = P(#q >= k)\nmeasure lost = throughput(arrive)", params={"k": 9})
+    model = spn.parse(
+        QUEUE + "measure full = P(#q >= k)\nmeasure lost = throughput(arrive)", params={"k": 9}
+    )
     wanted = (TimeAverage(model.measures[0].body.value),)  # type: ignore[union-attr]
     levels = Levels(thresholds=(2.0, 4.0, 5.0, 7.0), factors=(3, 4, 1, 5))
     found = []
@@ -108,7 +121,9 @@ def test_kernel_and_plain_python_agree_draw_for_draw() -> None:
         found.append((run, simulator.tally))
     (a, s), (b, t) = found
     assert (a.time, a.firings, a.marking) == (b.time, b.firings, b.marking)
-    assert np.allclose(a.totals(), b.totals(), rtol=1e-12) and np.allclose(s.sums, t.sums, rtol=1e-12)
+    assert np.allclose(a.totals(), b.totals(), rtol=1e-12) and np.allclose(
+        s.sums, t.sums, rtol=1e-12
+    )
     assert (s.hits.tolist(), s.roots.tolist(), s.count, s.made, s.original) == (
         t.hits.tolist(),
         t.roots.tolist(),
@@ -120,7 +135,9 @@ def test_kernel_and_plain_python_agree_draw_for_draw() -> None:
 
 
 def test_wherever_it_is_split_the_mean_is_the_same() -> None:
-    """Unbiased with thresholds that are crossed several at a time, at bulk arrivals, with factors that fit nothing."""
+    """Unbiased with thresholds that are crossed several at a time, at bulk arrivals, with factors
+    that fit nothing.
+    """
     model = spn.parse("""
 units none
 place q capacity 12
@@ -130,7 +147,9 @@ measure high = P(#q >= 9)
 measure serves = throughput(serve)
 """)
     exact = spn.solve(model, method="ctmc")
-    result = splitting(model, "#q", levels=[1, 2, 3, 5, 6, 7, 8.5], seed=6, precision=0.03, max_seconds=60)
+    result = splitting(
+        model, "#q", levels=[1, 2, 3, 5, 6, 7, 8.5], seed=6, precision=0.03, max_seconds=60
+    )
     assert near(result, "high", exact["high"]) and near(result, "serves", exact["serves"])
 
 
@@ -140,16 +159,28 @@ def test_the_mean_time_of_a_token_is_by_littles_law() -> None:
     assert near(splitting(model, "#q", seed=7, precision=0.05, max_seconds=60), "stay", 4 / 3)
 
 
-def test_the_pilot_may_set_as_many_thresholds_as_there_may_be(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each has a factor, though none was found to lead on to what is asked for; the estimate is unbiased still. Closed form: see above."""
+def test_the_pilot_may_set_as_many_thresholds_as_there_may_be(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Each has a factor, though none was found to lead on to what is asked for; the estimate is
+    unbiased still. Closed form: see above.
+    """
     monkeypatch.setattr("spn.simulation.splitting.pilot.MAX_LEVELS", 2)
-    result = splitting(spn.parse(QUEUE + "measure full = P(#q >= k)", params={"k": 12}), "#q", seed=1, precision=0.15, max_seconds=120)
+    result = splitting(
+        spn.parse(QUEUE + "measure full = P(#q >= k)", params={"k": 12}),
+        "#q",
+        seed=1,
+        precision=0.15,
+        max_seconds=120,
+    )
     assert len(result.details["levels"]) == 2 and near(result, "full", 0.5**13 / (1 - 0.5**13))
     assert any("2 thresholds, the most there may be" in n for n in result.notes)
 
 
 def test_an_importance_that_leads_elsewhere_is_told() -> None:
-    """Two queues, of which the wrong one is followed: nothing or little is met, and the result says that it is not to be trusted."""
+    """Two queues, of which the wrong one is followed: nothing or little is met, and the result says
+    that it is not to be trusted.
+    """
     model = spn.parse("""
 units none
 place q capacity 20
@@ -181,14 +212,18 @@ measure full = P(#q >= 20)
         ("P(#q == k)", {"engine": "fast"}, "E0705"),
     ],
 )
-def test_what_splitting_is_not_for_is_refused(measure: str, options: dict[str, object], code: str) -> None:
+def test_what_splitting_is_not_for_is_refused(
+    measure: str, options: dict[str, object], code: str
+) -> None:
     with pytest.raises(spn.SpnError) as refused:
         splitting(spn.parse(QUEUE + f"measure x = {measure}"), **options)  # type: ignore[arg-type]
     assert refused.value.diagnostics[0].code == code
 
 
 def test_a_net_that_comes_to_rest_has_no_long_run_to_split() -> None:
-    model = spn.parse("units none\nplace a = 3\nplace b\ntimed t : a -> b ~ exp(rate = 1)\nmeasure x = P(#b == 3)")
+    model = spn.parse(
+        "units none\nplace a = 3\nplace b\ntimed t : a -> b ~ exp(rate = 1)\nmeasure x = P(#b == 3)"
+    )
     with pytest.raises(AnalysisError) as refused:
         splitting(model, seed=1)
     assert refused.value.diagnostics[0].code == "E0732"

@@ -1,4 +1,6 @@
-"""Values at times, first passages and quantiles: closed forms, the exact method against simulation, and what is refused."""
+"""Values at times, first passages and quantiles: closed forms, the exact method against simulation,
+and what is refused.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,10 @@ timed t2 : b -> c ~ exp(rate = 2)
 timed t3 : c -> end ~ exp(rate = 5)
 """
 POISSON = "units none place count timed ev : !6*count -> count ~ exp(rate = 2)"
-TMR = "units none place up = 3, failed timed fail : up, !2*failed -> failed ~ exp(rate = 0.001) servers inf"
+TMR = (
+    "units none place up = 3, failed timed fail : up, !2*failed -> failed ~ exp(rate = 0.001) "
+    "servers inf"
+)
 
 RIGHT = [
     (AVAILABILITY, "P(#up == 1) at 0.1", 0.998051110263188),
@@ -73,7 +78,9 @@ def test_right_values(net: str, question: str, value: float) -> None:
 
 
 def test_an_initial_vanishing_marking() -> None:
-    """Weights 1 : 3 into a and b: the distribution at 0, and a passage that is 0 with probability 3/4."""
+    """Weights 1 : 3 into a and b: the distribution at 0, and a passage that is 0 with probability
+    3/4.
+    """
     net = """
     units none place start = 1, a, b
     immediate left : start -> a weight 1  immediate right : start -> b weight 3
@@ -88,8 +95,13 @@ def test_an_initial_vanishing_marking() -> None:
 
 
 def test_a_passage_of_an_unbounded_net_is_exact() -> None:
-    """An empty queue (arrivals 1, service 2) reaches 3: means 1, 1 + 3, 1 + 3 + 7, by the recursion h(k) = (1 + 2 h(k - 1)) / 1."""
-    net = "units none place q timed arrive : -> q ~ exp(rate = 1) timed serve : q -> ~ exp(rate = 2) servers 1"
+    """An empty queue (arrivals 1, service 2) reaches 3: means 1, 1 + 3, 1 + 3 + 7, by the recursion
+    h(k) = (1 + 2 h(k - 1)) / 1.
+    """
+    net = (
+        "units none place q timed arrive : -> q ~ exp(rate = 1) timed serve : q -> ~ exp(rate = "
+        "2) servers 1"
+    )
     result = solve(parse(f"{net} measure x = E(time until #q == 3)"))
     assert result.method == "ctmc"
     assert result["x"] == pytest.approx(1 + 3 + 7, rel=1e-12)
@@ -98,18 +110,27 @@ def test_a_passage_of_an_unbounded_net_is_exact() -> None:
 def test_phases_are_seen_through() -> None:
     """Erlang(3) of mean 3: P(T <= 2) = 1 - e^-2 (1 + 2 + 2)."""
     net = "units none place a = 1, b timed t : a -> b ~ erlang(3, mean = 3)"
-    result = solve(parse(f"{net} measure x = P(time until #b == 1 <= 2)  measure y = P(#b == 1) at 2  measure z = E(time until #b == 1)"))
+    result = solve(
+        parse(
+            f"{net} measure x = P(time until #b == 1 <= 2)  measure y = P(#b == 1) at 2  measure "
+            "z = E(time until #b == 1)"
+        )
+    )
     assert result["x"] == pytest.approx(1 - math.exp(-2) * 5, rel=1e-12)
     assert result["y"] == pytest.approx(result["x"], rel=1e-12)
     assert result["z"] == pytest.approx(3, rel=1e-12)
 
 
 def test_long_run_and_times_in_one_result() -> None:
-    result = solve(parse(f"{AVAILABILITY} measure a = P(#up == 1) measure b = P(#up == 1) at 1 measure c = a / b"))
+    result = solve(
+        parse(
+            f"{AVAILABILITY} measure a = P(#up == 1) measure b = P(#up == 1) at 1 measure c = a / b"
+        )
+    )
     assert result["c"] == pytest.approx(25 / 26 / 0.9844046364603921)
 
 
-# --- simulation -----------------------------------------------------------------------------------------------------------------------
+# --- simulation -----------------------------------------------------------------------------------
 
 
 MIXED = """
@@ -147,26 +168,47 @@ def test_all_sorts_in_one_result() -> None:
 
 def test_constants_at_times() -> None:
     """det(2) races exp(0.5): what happens at a time has happened then."""
-    net = "units none place a = 1, b, c timed d : a -> b ~ det(2) timed e : a -> c ~ exp(rate = 0.5)"
-    asked = "measure x = P(#a == 1) at 1.999 measure y = P(#b == 1) at 2 measure z = P(time until #b == 1 <= 2) measure w = P(#a == 0) at 2"
+    net = (
+        "units none place a = 1, b, c timed d : a -> b ~ det(2) timed e : a -> c ~ exp(rate = 0.5)"
+    )
+    asked = (
+        "measure x = P(#a == 1) at 1.999 measure y = P(#b == 1) at 2 measure z = P(time until "
+        "#b == 1 <= 2) measure w = P(#a == 0) at 2"
+    )
     result = simulate(parse(f"{net} {asked}"), seed=3, replications=2000)
     assert result["x"] == pytest.approx(0.3680634268846233, abs=0.045)
     assert result["y"] == pytest.approx(math.exp(-1), abs=0.045)
     assert result["z"] == pytest.approx(result["y"], abs=0.06)
-    assert result["w"] == 1 and result.measures["w"].half_width == pytest.approx(1 - 0.05 ** (1 / 2000))  # none of 2000 was otherwise
+    # none of 2000 was otherwise
+    assert result["w"] == 1 and result.measures["w"].half_width == pytest.approx(
+        1 - 0.05 ** (1 / 2000)
+    )
 
 
 def test_what_draws_nothing_is_exact() -> None:
     net = "units none place a = 1, b, c timed d : a -> b ~ det(2) timed e : b -> c ~ det(1)"
-    asked = "measure x = P(#b == 1) at 2 measure y = P(time until #c == 1 <= 2) measure z = E(time until #c == 1) measure w = P(#c == 1)"
+    asked = (
+        "measure x = P(#b == 1) at 2 measure y = P(time until #c == 1 <= 2) measure z = E(time "
+        "until #c == 1) measure w = P(#c == 1)"
+    )
     result = simulate(parse(f"{net} {asked}"), seed=3)
-    assert [(v.value, v.half_width) for v in result.measures.values()] == [(1, 0), (0, 0), (3, 0), (1, 0)]
+    assert [(v.value, v.half_width) for v in result.measures.values()] == [
+        (1, 0),
+        (0, 0),
+        (3, 0),
+        (1, 0),
+    ]
 
 
 def test_a_chance_that_was_never_seen_is_not_taken_for_none() -> None:
-    """The condition is met within 10 s but for e^-40; a firing in the first 1e-9 s was not seen, yet is possible."""
+    """The condition is met within 10 s but for e^-40; a firing in the first 1e-9 s was not seen,
+    yet is possible.
+    """
     net = "units none place a = 1, b timed t : a -> b ~ exp(rate = 4)"
-    asked = "measure x = P(time until #b == 1 <= 10) measure y = throughput(t) total over 0..1e-9 measure z = E(#b) total over 0..1e-9"
+    asked = (
+        "measure x = P(time until #b == 1 <= 10) measure y = throughput(t) total over 0..1e-9 "
+        "measure z = E(#b) total over 0..1e-9"
+    )
     result = simulate(parse(f"{net} {asked}"), seed=3, replications=1000)
     n = 1 - 0.05 ** (1 / 1000)
     assert [v.value for v in result.measures.values()] == [1, 0, 0]
@@ -176,8 +218,15 @@ def test_a_chance_that_was_never_seen_is_not_taken_for_none() -> None:
 
 
 def test_a_condition_that_may_never_be_met_has_an_infinite_mean() -> None:
-    net = "units none place a = 1, b, c timed d : a -> b ~ det(2) timed e : a -> c ~ uniform(1, 4) timed on : c -> c ~ det(1)"
-    result = simulate(parse(f"{net} measure x = E(time until #b == 1) measure y = P(time until #b == 1 <= 3)"), seed=3, replications=400)
+    net = (
+        "units none place a = 1, b, c timed d : a -> b ~ det(2) timed e : a -> c ~ uniform(1, "
+        "4) timed on : c -> c ~ det(1)"
+    )
+    result = simulate(
+        parse(f"{net} measure x = E(time until #b == 1) measure y = P(time until #b == 1 <= 3)"),
+        seed=3,
+        replications=400,
+    )
     assert result["x"] == math.inf
     assert result["y"] == pytest.approx(2 / 3, abs=0.1)
     assert any("could never be met" in note for note in result.notes)
@@ -192,7 +241,7 @@ def test_auto_is_exact_with_one_general_clock_and_simulates_with_two() -> None:
         assert result["x"] == pytest.approx(2, rel=0.05 if method == "simulate" else 1e-9)
 
 
-# --- refusals -------------------------------------------------------------------------------------------------------------------------
+# --- refusals -------------------------------------------------------------------------------------
 
 
 def refused(model: Model, method: str) -> list[tuple[str, str]]:
@@ -202,8 +251,14 @@ def refused(model: Model, method: str) -> list[tuple[str, str]]:
 
 
 EXPONENTIAL = "units none place a = 1, b timed t : a -> b ~ exp(rate = 1) immediate u : b -> "
-EXPONENTIAL += "place c = 3, d timed lots : c -> d ~ exp(rate = 1) timed one : d -> c ~ exp(rate = 1) servers inf "
-EXPONENTIAL += "place e = 1, f, g immediate now : e -> f timed later : f -> g ~ exp(rate = 1) timed back : g -> e ~ exp(rate = 1) "
+EXPONENTIAL += (
+    "place c = 3, d timed lots : c -> d ~ exp(rate = 1) timed one : d -> c ~ exp(rate = 1) "
+    "servers inf "
+)
+EXPONENTIAL += (
+    "place e = 1, f, g immediate now : e -> f timed later : f -> g ~ exp(rate = 1) timed back : "
+    "g -> e ~ exp(rate = 1) "
+)
 
 
 @pytest.mark.parametrize(
@@ -219,13 +274,21 @@ EXPONENTIAL += "place e = 1, f, g immediate now : e -> f timed later : f -> g ~ 
         ("throughput(t) at 1", "simulate", "E0625"),
     ],
 )
-def test_what_a_method_cannot_answer_points_at_the_question(question: str, method: str, code: str) -> None:
+def test_what_a_method_cannot_answer_points_at_the_question(
+    question: str, method: str, code: str
+) -> None:
     assert (code, question) in refused(parse(f"{EXPONENTIAL} measure x = {question}"), method)
 
 
 def test_what_neither_method_answers_says_why_of_both() -> None:
-    net = "units none place a = 1, b place c = 1, d timed t : a -> b ~ uniform(0, 1) timed u : c -> d ~ uniform(0, 1)"
-    found = refused(parse(f"{net} measure x = 1 / quantile(0.5, time until #b > 0) + E(time until #b > 0)"), "auto")
+    net = (
+        "units none place a = 1, b place c = 1, d timed t : a -> b ~ uniform(0, 1) timed u : c "
+        "-> d ~ uniform(0, 1)"
+    )
+    found = refused(
+        parse(f"{net} measure x = 1 / quantile(0.5, time until #b > 0) + E(time until #b > 0)"),
+        "auto",
+    )
     assert [code for code, _ in found] == ["E0623", "E0610", "E0610"]
 
 
@@ -235,7 +298,7 @@ def test_sorts_do_not_mix_in_an_estimate() -> None:
     )
 
 
-# --- sweeps ---------------------------------------------------------------------------------------------------------------------------
+# --- sweeps ---------------------------------------------------------------------------------------
 
 SWEPT = """
 param n : count = 2 in 1..9  param m : count = 1
@@ -251,7 +314,9 @@ sweep n in 1..3, m in [0, n]
 def test_every_point_is_solved() -> None:
     (table,) = sweep(parse(SWEPT))
     assert table.complete and table.names == ("n", "m")
-    found = [(float(r.parameters["n"]), float(r.parameters["m"]), r.result["x"]) for r in table.rows]
+    found = [
+        (float(r.parameters["n"]), float(r.parameters["m"]), r.result["x"]) for r in table.rows
+    ]
     assert found == [(n, m, pytest.approx((n + m) / 2)) for n in (1, 2, 3) for m in (0, n)]
     assert all(r.result.properties["all"].holds for r in table.rows)
     assert [row["parameters"] for row in table.to_dict()["rows"]][1] == {"n": 1.0, "m": 1.0}
@@ -272,16 +337,29 @@ def test_a_net_built_by_hand_cannot_be_swept() -> None:
 
 def test_times_beyond_all_numbers() -> None:
     """Rates and times whose product is no number any more: the chain has long come to rest."""
-    net = "place a = 1, b timed t : a -> b ~ exp(rate = 3e10/s) timed u : b -> a ~ exp(rate = 1e10/s)"
-    result = solve(parse(f"{net} measure x = P(#b == 1) at 1e299 s measure y = E(#b) total over 0 s..1e299 s"), method="ctmc")
-    assert result["x"] == pytest.approx(0.75, rel=1e-12) and result["y"] == pytest.approx(7.5e298, rel=1e-12)
+    net = (
+        "place a = 1, b timed t : a -> b ~ exp(rate = 3e10/s) timed u : b -> a ~ exp(rate = 1e10/s)"
+    )
+    result = solve(
+        parse(f"{net} measure x = P(#b == 1) at 1e299 s measure y = E(#b) total over 0 s..1e299 s"),
+        method="ctmc",
+    )
+    assert result["x"] == pytest.approx(0.75, rel=1e-12) and result["y"] == pytest.approx(
+        7.5e298, rel=1e-12
+    )
 
 
 @pytest.mark.parametrize("time", [1.0, 1e3, 1e7])
 def test_a_long_time_by_doubled_steps(time: float) -> None:
     """Two states with rates 3 and 1: P(b at t) = 3/4 (1 - e^(-4t)), and its integral."""
-    net = "units none place a = 1, b timed t : a -> b ~ exp(rate = 3) timed u : b -> a ~ exp(rate = 1)"
-    result = solve(parse(f"{net} measure x = P(#b == 1) at {time} measure y = E(#b) total over 0..{time}"), method="ctmc")
+    net = (
+        "units none place a = 1, b timed t : a -> b ~ exp(rate = 3) timed u : b -> a ~ exp(rate "
+        "= 1)"
+    )
+    result = solve(
+        parse(f"{net} measure x = P(#b == 1) at {time} measure y = E(#b) total over 0..{time}"),
+        method="ctmc",
+    )
     assert result["x"] == pytest.approx(-0.75 * math.expm1(-4 * time), rel=1e-12)
     assert result["y"] == pytest.approx(0.75 * (time + math.expm1(-4 * time) / 4), rel=1e-12)
 
@@ -289,13 +367,21 @@ def test_a_long_time_by_doubled_steps(time: float) -> None:
 def test_replicas_in_the_condition_of_a_first_passage() -> None:
     """Two machines that fail at rate 1: the first to fail, and both."""
     net = "place a[i in 1..2] = 1 timed t[i in 1..2] : a[i] -> ~ exp(rate = 1/s)"
-    asked = "measure f = P(time until any(#a[i] == 0 for i in 1..2) <= 1 s) measure g = P(time until all(#a[i] == 0 for i in 1..2) <= 1 s)"
+    asked = (
+        "measure f = P(time until any(#a[i] == 0 for i in 1..2) <= 1 s) measure g = P(time "
+        "until all(#a[i] == 0 for i in 1..2) <= 1 s)"
+    )
     result = solve(parse(f"{net} {asked}"), method="ctmc")
-    assert result["f"] == pytest.approx(-math.expm1(-2)) and result["g"] == pytest.approx(math.expm1(-1) ** 2)
+    assert result["f"] == pytest.approx(-math.expm1(-2)) and result["g"] == pytest.approx(
+        math.expm1(-1) ** 2
+    )
 
 
 def test_an_error_in_a_sweep_says_at_which_point() -> None:
-    net = "place a = 1, b timed t : a -> b ~ exp(rate = 1/s / abs(n - 2)) timed u : b -> a ~ exp(rate = 1/s)"
+    net = (
+        "place a = 1, b timed t : a -> b ~ exp(rate = 1/s / abs(n - 2)) timed u : b -> a ~ "
+        "exp(rate = 1/s)"
+    )
     text = f"param n : count = 1 {net} sweep n in 0..3"
     with pytest.raises(SpnError) as e:
         sweep(parse(f"{text} measure x = throughput(u)"))
@@ -303,6 +389,9 @@ def test_an_error_in_a_sweep_says_at_which_point() -> None:
 
 
 def test_what_is_said_of_single_points_is_shown_under_the_table() -> None:
-    text = "param n : count = 1 place a = n, b timed t : a -> b ~ exp(rate = 1/s) timed u : b -> a ~ exp(rate = 1/s) sweep n in 0..2"
+    text = (
+        "param n : count = 1 place a = n, b timed t : a -> b ~ exp(rate = 1/s) timed u : b -> a "
+        "~ exp(rate = 1/s) sweep n in 0..2"
+    )
     (table,) = sweep(parse(f"{text} measure so = sojourn(a)"))
     assert "at n = 0: so: undefined, a division by 0 or the like" in repr(table)

@@ -20,8 +20,10 @@ QUEUE = """units none place free = 5, q
 
 
 def mm1k(t: float, load: float = 0.8, room: int = 5) -> float:
-    """P(T <= t) in an M/M/1/K queue with mean service 1: an accepted token finds n with probability proportional to load^n and leaves after
-    n + 1 services (Gross and Harris, Fundamentals of Queueing Theory, section 2.4)."""
+    """P(T <= t) in an M/M/1/K queue with mean service 1: an accepted token finds n with probability
+    proportional to load^n and leaves after n + 1 services (Gross and Harris, Fundamentals of
+    Queueing Theory, section 2.4).
+    """
     weights = [load**n for n in range(room)]
     stages = [1 - sum(exp(-t) * t**j / factorial(j) for j in range(n + 1)) for n in range(room)]
     return sum(w * s for w, s in zip(weights, stages, strict=True)) / sum(weights)
@@ -40,8 +42,10 @@ def test_a_queue_exactly() -> None:
 
 
 def test_phases_and_immediates_on_the_way() -> None:
-    """One token: an exponential stage, an immediate, and an Erlang stage of two phases; begun anew each time, whatever the rest of the
-    cycle. The time is the sum: P(T <= t) by the hypoexponential distribution with rates 1, 4, 4."""
+    """One token: an exponential stage, an immediate, and an Erlang stage of two phases; begun anew
+    each time, whatever the rest of the cycle. The time is the sum: P(T <= t) by the hypoexponential
+    distribution with rates 1, 4, 4.
+    """
     text = """units none place a = 1, b, c, d
         timed go : a -> b ~ erlang(2, mean = 3)  timed one : b -> c ~ exp(rate = 1)  immediate pass : c -> d
         timed two : d -> a ~ erlang(2, rate = 4)
@@ -54,9 +58,11 @@ def test_phases_and_immediates_on_the_way() -> None:
 
 
 def test_a_cyclic_network() -> None:
-    """Two tokens, two single servers with rates 1 and 2, each token in turn: what an arrival at the second finds is distributed as in the
-    network with one token less (Sevcik and Mitrani, JACM 28, 1981): there alone with probability 1/3, else empty. So the time is
-    exponential of rate 2 with probability 2/3, Erlang of two phases with 1/3."""
+    """Two tokens, two single servers with rates 1 and 2, each token in turn: what an arrival at the
+    second finds is distributed as in the network with one token less (Sevcik and Mitrani, JACM 28,
+    1981): there alone with probability 1/3, else empty. So the time is exponential of rate 2 with
+    probability 2/3, Erlang of two phases with 1/3.
+    """
     text = """units none place a = 2, b timed first : a -> b ~ exp(rate = 1) timed second : b -> a ~ exp(rate = 2)
         measure x = P(time from first to second <= 1)"""
     right = 2 / 3 * (1 - exp(-2)) + 1 / 3 * (1 - exp(-2) * 3)
@@ -65,7 +71,12 @@ def test_a_cyclic_network() -> None:
 
 def test_a_queue_by_simulation() -> None:
     """Each of the four within 99.99 % intervals: a false alarm has a probability below 4e-4."""
-    result = simulate(spn.parse(QUEUE.format(distribution="exp(rate = 1)")), seed=2, precision=0.1, confidence=0.9999)
+    result = simulate(
+        spn.parse(QUEUE.format(distribution="exp(rate = 1)")),
+        seed=2,
+        precision=0.1,
+        confidence=0.9999,
+    )
     rights = {"mean": MEAN, "within": mm1k(3), "beyond": 1 - mm1k(3), "high": 5.475337155}
     for name, right in rights.items():
         v = result.measures[name]
@@ -74,7 +85,9 @@ def test_a_queue_by_simulation() -> None:
 
 
 def test_general_distributions_by_simulation() -> None:
-    """A token alone between two uniform stages: the sum is triangular, P(T <= 0.5) = 1/8, and its 0.9 quantile 2 - sqrt(0.2)."""
+    """A token alone between two uniform stages: the sum is triangular, P(T <= 0.5) = 1/8, and its
+    0.9 quantile 2 - sqrt(0.2).
+    """
     text = """units none place a = 1, b, c
         timed go : a -> b ~ exp(rate = 1)  timed one : b -> c ~ uniform(0, 1)  timed two : c -> a ~ uniform(0, 1)
         measure x = P(time from go to two <= 0.5)  measure z = quantile(0.9, time from go to two)"""
@@ -95,7 +108,9 @@ def test_a_constant_time_is_known() -> None:
 def test_engines_agree() -> None:
     model = spn.parse(QUEUE.format(distribution="uniform(0, 2)"))
     options = {"seed": 6, "precision": 0.3}
-    slow, fast = (simulate(model, engine=engine, **options).measures for engine in ("python", "compiled"))  # type: ignore[arg-type]
+    slow, fast = (
+        simulate(model, engine=engine, **options).measures for engine in ("python", "compiled")
+    )  # type: ignore[arg-type]
     assert slow == fast
 
 
@@ -107,14 +122,20 @@ def test_where_runs_come_to_rest_there_are_no_times() -> None:
 
 
 def test_the_text_of_a_share() -> None:
-    (measure,) = spn.parse(QUEUE.format(distribution="exp(rate = 1)").split("measure")[0] + "measure x = P(time from arrive to serve <= 3)").measures
+    (measure,) = spn.parse(
+        QUEUE.format(distribution="exp(rate = 1)").split("measure")[0]
+        + "measure x = P(time from arrive to serve <= 3)"
+    ).measures
     assert measure.body == Delay("arrive", "serve", None, 3)
 
 
 @pytest.mark.parametrize(
-    ("distribution", "arrival", "method", "code"), [("det(1)", "exp(rate = 0.8)", "mrp", "E0662"), ("det(1)", "det(2)", "schedule", "E0672")]
+    ("distribution", "arrival", "method", "code"),
+    [("det(1)", "exp(rate = 0.8)", "mrp", "E0662"), ("det(1)", "det(2)", "schedule", "E0672")],
 )
-def test_methods_that_tell_the_mean_alone(distribution: str, arrival: str, method: str, code: str) -> None:
+def test_methods_that_tell_the_mean_alone(
+    distribution: str, arrival: str, method: str, code: str
+) -> None:
     """Shares and quantiles are refused with their lines, and simulated by auto."""
     model = spn.parse(QUEUE.format(distribution=distribution).replace("exp(rate = 0.8)", arrival))
     with pytest.raises(spn.AnalysisError) as refused:

@@ -52,11 +52,19 @@ def test_against_all_cycles(graph: tuple[int, list[Edge]]) -> None:
         assert all(a.head == b.tail for a, b in zip(found, [*found[1:], found[0]], strict=True))
         return
     best = maximum_cycle_ratio(n, edges)
-    assert best.ratio == max(Fraction(sum(e.weight for e in c), sum(e.tokens for e in c)) for c in cycles)
+    assert best.ratio == max(
+        Fraction(sum(e.weight for e in c), sum(e.tokens for e in c)) for c in cycles
+    )
     assert sum(e.weight for e in best.edges) == best.ratio * sum(e.tokens for e in best.edges)
-    assert all(a.head == b.tail for a, b in zip(best.edges, [*best.edges[1:], best.edges[0]], strict=True))
+    assert all(
+        a.head == b.tail for a, b in zip(best.edges, [*best.edges[1:], best.edges[0]], strict=True)
+    )
 
 
 def test_a_ring_of_a_thousand() -> None:
-    edges = [Edge(v, (v + 1) % 1000, Fraction(v % 7, 3), v % 2) for v in range(1000)] + [Edge(v, v, Fraction(1), 1) for v in range(1000)]
-    assert maximum_cycle_ratio(1000, edges).ratio == pytest.approx(sum(v % 7 for v in range(1000)) / 3 / 500)
+    edges = [Edge(v, (v + 1) % 1000, Fraction(v % 7, 3), v % 2) for v in range(1000)] + [
+        Edge(v, v, Fraction(1), 1) for v in range(1000)
+    ]
+    assert maximum_cycle_ratio(1000, edges).ratio == pytest.approx(
+        sum(v % 7 for v in range(1000)) / 3 / 500
+    )

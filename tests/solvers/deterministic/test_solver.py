@@ -1,4 +1,6 @@
-"""Nets of constant delays against closed forms, in fractions; the two exact methods against each other and against the simulator."""
+"""Nets of constant delays against closed forms, in fractions; the two exact methods against each
+other and against the simulator.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +55,9 @@ def test_two_clocks_repeat_together() -> None:
 
 
 def test_a_line_of_two_machines() -> None:
-    """Machines of 3 s and 2 s with room for one part between them: the slower is never blocked; the faster waits a third of the time."""
+    """Machines of 3 s and 2 s with room for one part between them: the slower is never blocked; the
+    faster waits a third of the time.
+    """
     b = NetBuilder()
     for name, tokens_ in (("free", 2), ("between", 0), ("done", 0), ("raw", 1)):
         b.place(name, tokens_)
@@ -62,13 +66,18 @@ def test_a_line_of_two_machines() -> None:
     m = model(b, x=X("second"), u=Utilisation("second"), wip=E("between"), wait=Sojourn("between"))
     found = exact(m)
     assert found == {"x": F(1, 3), "u": F(2, 3), "wip": F(2, 3), "wait": 2}
-    assert exact(model(b, x=X("second"), u=Utilisation("second")), "max-plus") == {"x": F(1, 3), "u": F(2, 3)}
+    assert exact(model(b, x=X("second"), u=Utilisation("second")), "max-plus") == {
+        "x": F(1, 3),
+        "u": F(2, 3),
+    }
     assert solve(m).method == "schedule"
     assert solve(model(b, x=X("second"))).method == "max-plus"
 
 
 def test_round_robin_of_three_users() -> None:
-    """A server that takes 1, 2 and 4 s for three users in turn: 1/7 rounds a second, and each is served for its part."""
+    """A server that takes 1, 2 and 4 s for three users in turn: 1/7 rounds a second, and each is
+    served for its part.
+    """
     b = NetBuilder()
     for k in range(3):
         b.place(f"turn{k}", int(k == 0))
@@ -78,7 +87,9 @@ def test_round_robin_of_three_users() -> None:
 
 
 def test_a_ring_all_reduce() -> None:
-    """Each of n workers sends to the next one and goes on when it has received: 2 (n - 1) steps of the slowest link a round."""
+    """Each of n workers sends to the next one and goes on when it has received: 2 (n - 1) steps of
+    the slowest link a round.
+    """
     n, steps = 4, 6
     delays = [F(2), F(3), F(5), F(4)]
     b = NetBuilder()
@@ -104,7 +115,9 @@ def test_a_tie_is_decided_by_weight_or_by_priority() -> None:
 
 
 def test_chance_from_immediates_and_from_delays() -> None:
-    """A part takes 1 or 4 s with equal chance, and is done again with chance 1/3: 3/2 passes of 5/2 s a part."""
+    """A part takes 1 or 4 s with equal chance, and is done again with chance 1/3: 3/2 passes of 5/2
+    s a part.
+    """
     b = NetBuilder()
     b.place("raw", 1)
     b.place("seen")
@@ -118,7 +131,9 @@ def test_chance_from_immediates_and_from_delays() -> None:
 
 @pytest.mark.parametrize("work", [10, state_graph.MAX_WORK])
 def test_many_forks(monkeypatch, work: int) -> None:
-    """A random walk on a circle of 101 places, one step a second: it is everywhere for the same time. Beyond a limit in doubles."""
+    """A random walk on a circle of 101 places, one step a second: it is everywhere for the same
+    time. Beyond a limit in doubles.
+    """
     monkeypatch.setattr(state_graph, "MAX_WORK", work)
     n = 101
     b = NetBuilder()
@@ -137,8 +152,10 @@ def test_many_forks(monkeypatch, work: int) -> None:
 
 @pytest.mark.parametrize(("memory", "rate"), [("restart", 0), ("resume", F(1, 8)), ("repeat", 0)])
 def test_memory(memory: str, rate: Fraction) -> None:
-    """5 s of work, stopped for 1 s after every 2 s: resumed it takes 2 + 1 + 2 + 1 + 1 and then 1 s of the spell is left, and so on: on
-    average 5 s of work in 7.5 s; restarted or repeated it never ends."""
+    """5 s of work, stopped for 1 s after every 2 s: resumed it takes 2 + 1 + 2 + 1 + 1 and then 1 s
+    of the spell is left, and so on: on average 5 s of work in 7.5 s; restarted or repeated it never
+    ends.
+    """
     b = NetBuilder()
     for name, n in (("job", 1), ("up", 1), ("down", 0)):
         b.place(name, n)
@@ -150,7 +167,9 @@ def test_memory(memory: str, rate: Fraction) -> None:
 
 
 def test_transfers_share_a_link_and_meet() -> None:
-    """Two workers compute for 1 and 2 s and send 6 bytes over one link of 2 bytes/s, with a latency of 1/2 s; against the simulator."""
+    """Two workers compute for 1 and 2 s and send 6 bytes over one link of 2 bytes/s, with a latency
+    of 1/2 s; against the simulator.
+    """
     b = NetBuilder()
     b.link("net", 2)
     for k, d in ((1, F(1)), (2, F(2))):
@@ -173,7 +192,13 @@ def test_where_it_ends() -> None:
     b.timed("t", "a", "b", distribution=2)
     b.immediate("left", "b", "c", weight=1)
     b.immediate("right", "b", "a", weight=3)
-    m = model(b, c=E("c"), x=X("t"), first=Passage(tokens("c") > 0), soon=Passage(tokens("c") > 0, within=F(5)))
+    m = model(
+        b,
+        c=E("c"),
+        x=X("t"),
+        first=Passage(tokens("c") > 0),
+        soon=Passage(tokens("c") > 0, within=F(5)),
+    )
     result = solve(m, method="schedule")
     assert (result["c"], result["x"]) == (1, 0)
     assert result["soon"] == 1 - (3 / 4) ** 2
@@ -283,12 +308,16 @@ def test_a_deadlocked_ring() -> None:
 
 @settings(max_examples=25, deadline=None)
 @given(
-    st.lists(st.fractions(min_value=F(1, 4), max_value=5, max_denominator=4), min_size=2, max_size=5),
+    st.lists(
+        st.fractions(min_value=F(1, 4), max_value=5, max_denominator=4), min_size=2, max_size=5
+    ),
     st.sets(st.integers(0, 4), min_size=1),
     st.integers(1, 2),
     st.integers(0, 3),
 )
-def test_both_methods_agree_on_event_graphs(delays: list[Fraction], filled: set[int], servers: int, extra: int) -> None:
+def test_both_methods_agree_on_event_graphs(
+    delays: list[Fraction], filled: set[int], servers: int, extra: int
+) -> None:
     b = ring(delays, {k % len(delays) for k in filled}, servers)
     last = len(delays) - 1
     b.place("also", 1 + extra)
@@ -302,7 +331,9 @@ def test_both_methods_agree_on_event_graphs(delays: list[Fraction], filled: set[
 
 @pytest.mark.skipif(not SHARED.is_dir(), reason="the shared cases are not beside this checkout")
 def test_published_event_graphs() -> None:
-    """The delay of a transition stands on its outgoing arcs there: a token is available so long after the firing."""
+    """The delay of a transition stands on its outgoing arcs there: a token is available so long
+    after the firing.
+    """
     folder = SHARED / "teg-howard2"
     expected = json.loads((folder / "expected.json").read_text())["expected"]
     (net,) = json.loads((folder / "Howard2.json").read_text())["nets"]
@@ -313,16 +344,30 @@ def test_published_event_graphs() -> None:
     for t in net["transitions"]:
         name = f"T{t['id']}"
         out = [a["to"] for a in net["arcs"] if a["from"] == name]
-        b.immediate(name, [a["from"] for a in net["arcs"] if a["to"] == name], [f"on its way to {p}" for p in out])
+        b.immediate(
+            name,
+            [a["from"] for a in net["arcs"] if a["to"] == name],
+            [f"on its way to {p}" for p in out],
+        )
     for a in net["arcs"]:
         if "duration" in a:
-            b.timed(f"arc to {a['to']}", f"on its way to {a['to']}", a["to"], distribution=a["duration"], servers="inf")
+            b.timed(
+                f"arc to {a['to']}",
+                f"on its way to {a['to']}",
+                a["to"],
+                distribution=a["duration"],
+                servers="inf",
+            )
     m = model(b, x=X("T0"))
     assert 1 / exact(m, "max-plus")["x"] == 1 / exact(m)["x"] == F(expected["cycle_time_exact"])
 
 
 @pytest.mark.parametrize(
-    "distribution", [Deterministic(value=F(3)), Mixture(parts=((0.5, Deterministic(value=F(1))), (0.5, Deterministic(value=F(5)))))]
+    "distribution",
+    [
+        Deterministic(value=F(3)),
+        Mixture(parts=((0.5, Deterministic(value=F(1))), (0.5, Deterministic(value=F(5))))),
+    ],
 )
 def test_auto_prefers_what_is_exact(distribution) -> None:
     b = NetBuilder()

@@ -15,7 +15,9 @@ from spn.solvers.fork_join import solver as forkjoin
 
 
 def only(model, *names):
-    return replace(model, measures=tuple(m for m in model.measures if m.name in names), properties=())
+    return replace(
+        model, measures=tuple(m for m in model.measures if m.name in names), properties=()
+    )
 
 
 # workers, Gbit/s, spread: steps, relative half-width (99 %); 5 s of simulation each with seed 1
@@ -36,7 +38,10 @@ SYNCHRONOUS = {
 @pytest.mark.parametrize(("workers", "gigabits", "spread"), SYNCHRONOUS)
 def test_the_synchronous_parameter_server(workers, gigabits, spread):
     params = {"workers": workers, "bandwidth": f"{gigabits} Gbit/s", "spread": spread}
-    result = solve(only(load("models/sgd/sync_ps.spn", params=params), "steps", "training", "round"), method="fork-join")
+    result = solve(
+        only(load("models/sgd/sync_ps.spn", params=params), "steps", "training", "round"),
+        method="fork-join",
+    )
     steps, half_width = SYNCHRONOUS[workers, gigabits, spread]
     assert result["steps"] == pytest.approx(steps, rel=2 * half_width)
     assert result["training"] == pytest.approx(0.18 / result["round"], rel=1e-6)
@@ -48,7 +53,10 @@ def test_the_synchronous_parameter_server(workers, gigabits, spread):
 )
 def test_a_straggler(workers, slow, steps, half_width):
     params = {"workers": workers, "slowest": slow, "bandwidth": "100 Gbit/s"}
-    result = solve(only(load("models/sgd/sync_ps_straggler.spn", params=params), "steps", "training", "round"), method="fork-join")
+    result = solve(
+        only(load("models/sgd/sync_ps_straggler.spn", params=params), "steps", "training", "round"),
+        method="fork-join",
+    )
     assert result["steps"] == pytest.approx(steps, rel=2 * half_width)
 
 
@@ -74,7 +82,12 @@ measure used = {}
         ("exp(mean = 1)", "exp(mean = 0.3)", "exp(mean = 0.2)", "utilisation(y)"),
         ("exp(mean = 1)", "exp(mean = 0.5) servers 2", "exp(mean = 0.2)", "utilisation(y)"),
         ("exp(mean = 0.5)", "erlang(k = 3, rate = 9)", "exp(mean = 0.01)", "utilisation(y)"),
-        ("exp(mean = 1)", "exp(mean = 0.3) over wire cap 0.6", "exp(mean = 0.2)", "utilisation(wire)"),
+        (
+            "exp(mean = 1)",
+            "exp(mean = 0.3) over wire cap 0.6",
+            "exp(mean = 0.2)",
+            "utilisation(wire)",
+        ),
     ],
 )
 def test_random_work_at_a_station_is_left_to_the_markov_chain(first, station, last, used):
@@ -87,7 +100,9 @@ def test_random_work_at_a_station_is_left_to_the_markov_chain(first, station, la
 def test_only_the_sum_of_tokens_at_station_and_barrier_is_known(station):
     """Two tokens: E max(A, B) + w + E(w - |A - B|)^+ + 0.5, where |A - B| is exponential."""
     model = parse(ROUND.format("exp(mean = 1)", station, "det(0.5)", "E(#b + #d)"), params={"n": 2})
-    assert [d.span for d in forkjoin.may(model)] == [m.span for m in only(model, "held", "late").measures]
+    assert [d.span for d in forkjoin.may(model)] == [
+        m.span for m in only(model, "held", "late").measures
+    ]
     result = solve(only(model, "rounds", "used"), method="fork-join")
     length = 1.5 + 0.3 + (0.3 + math.expm1(-0.3)) + 0.5
     assert result["rounds"] == pytest.approx(1 / length, rel=1e-9)
@@ -96,7 +111,9 @@ def test_only_the_sum_of_tokens_at_station_and_barrier_is_known(station):
 
 def test_a_server_in_order_with_constant_times_is_exact():
     """The barrier at 99.99 %: false alarms 1 in 10,000."""
-    text = ROUND.format("lognormal(mean = 1, cv = 0.3)", "det(0.3) servers 3", "det(0.5)", "utilisation(y)")
+    text = ROUND.format(
+        "lognormal(mean = 1, cv = 0.3)", "det(0.3) servers 3", "det(0.5)", "utilisation(y)"
+    )
     model = parse(text, params={"n": 20})
     ours = solve(only(model, "rounds"), method="fork-join")
     drawn = simulate(model, seed=5, precision=0.01, confidence=0.9999, max_seconds=20)
@@ -107,22 +124,30 @@ def test_a_server_in_order_with_constant_times_is_exact():
     ("text", "code", "said"),
     [
         (
-            "link w(capacity = 1)\nplace a = 2, b, c = 2, d\ntimed x : a -> b ~ det(1) over w share 2\ntimed y : c -> d ~ det(1) over w\n"
+            "link w(capacity = 1)\nplace a = 2, b, c = 2, d\ntimed x : a -> b ~ det(1) over w "
+            "share 2\ntimed y : c -> d ~ det(1) over w\n"
             "immediate m : 2*b, 2*d -> 2*a, 2*c",
             "E0656",
             "different shares",
         ),
         (
-            "link w(capacity = 1)\nlink v(capacity = 1)\nplace a = 2, b\ntimed x : a -> b ~ det(1) over w, v\nimmediate m : 2*b -> 2*a",
+            "link w(capacity = 1)\nlink v(capacity = 1)\nplace a = 2, b\ntimed x : a -> b ~ "
+            "det(1) over w, v\nimmediate m : 2*b -> 2*a",
             "E0656",
             "2 links",
         ),
         (
-            "link w(capacity = 1)\nplace a = 3, b\ntimed x : a -> b ~ det(1) over w servers 2\nimmediate m : 3*b -> 3*a",
+            "link w(capacity = 1)\nplace a = 3, b\ntimed x : a -> b ~ det(1) over w servers 2\n"
+            "immediate m : 3*b -> 3*a",
             "E0656",
             "2 servers",
         ),
-        ("place a = 2, b\ntimed x : a -> b ~ det(1) when #b < 1\ntimed y : b -> a ~ exp(rate = 1)", "E0656", "condition"),
+        (
+            "place a = 2, b\ntimed x : a -> b ~ det(1) when #b < 1\ntimed y : b -> a ~ exp(rate "
+            "= 1)",
+            "E0656",
+            "condition",
+        ),
     ],
 )
 def test_what_is_refused(text, code, said):

@@ -1,4 +1,6 @@
-"""Means of the largest of sums against distributions whose sums are known, and against quadratures."""
+"""Means of the largest of sums against distributions whose sums are known, and against
+quadratures.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +10,17 @@ from fractions import Fraction
 import pytest
 
 from spn.core.distributions.erlang import Erlang
-from spn.core.distributions.families import Deterministic, Empirical, Exponential, Gamma, Lognormal, Pareto, Triangular, Uniform, Weibull
+from spn.core.distributions.families import (
+    Deterministic,
+    Empirical,
+    Exponential,
+    Gamma,
+    Lognormal,
+    Pareto,
+    Triangular,
+    Uniform,
+    Weibull,
+)
 from spn.core.distributions.order_statistics import expected_maximum
 from spn.solvers.fork_join.lattice import Largest, Sum, mean_of_largest_time
 
@@ -43,10 +55,13 @@ def test_sums_that_are_known(time, distribution, n, within):
 
 
 def test_joins_inside_of_joins():
-    """The largest of E + max(E, E, E) and another E: by the joint distribution, P(E + M <= t) = 1 - 4 e^-t ... integrated in closed form below."""
+    """The largest of E + max(E, E, E) and another E: by the joint distribution, P(E + M <= t) = 1 -
+    4 e^-t ... integrated in closed form below.
+    """
     inner = Sum(parts=(Largest(parts=((ONE, 3),)), ONE))
     value, error = mean_of_largest_time([(inner, 1), (ONE, 1)])
-    # E[max(X, Y)] = E[X] + E[Y] - E[min(X, Y)], and P(Y > t) = e^-t makes E[min] = 1 - E[e^-X]; E[e^-M] = 3 B(2, 3), E[e^-E] = 1/2
+    # E[max(X, Y)] = E[X] + E[Y] - E[min(X, Y)], and P(Y > t) = e^-t makes E[min] = 1 - E[e^-X];
+    # E[e^-M] = 3 B(2, 3), E[e^-E] = 1/2
     right = harmonic(3) + 1 + 1 - (1 - (3 * math.gamma(2) * math.gamma(3) / math.gamma(5)) / 2)
     assert abs(value - right) <= error <= 1e-9
 
@@ -62,11 +77,22 @@ def test_constants_and_discrete_distributions_are_exact():
 
 def test_a_constant_off_the_grid():
     value, error = mean_of_largest_time(
-        [(Sum(parts=(ONE, ONE), shift=Fraction(1, 7)), 3), (Deterministic(value=Fraction(12345, 10007)), 1)]
+        [
+            (Sum(parts=(ONE, ONE), shift=Fraction(1, 7)), 3),
+            (Deterministic(value=Fraction(12345, 10007)), 1),
+        ]
     )
-    right, _ = expected_maximum([(Erlang(k=2, rate=1.0), 3), (Deterministic(value=Fraction(12345, 10007) - Fraction(1, 7)), 1)])
+    right, _ = expected_maximum(
+        [
+            (Erlang(k=2, rate=1.0), 3),
+            (Deterministic(value=Fraction(12345, 10007) - Fraction(1, 7)), 1),
+        ]
+    )
     assert abs(value - right - 1 / 7) <= error <= 1e-6
 
 
 def test_an_infinite_mean():
-    assert mean_of_largest_time([(Sum(parts=(ONE, Pareto(alpha=1.0, scale=1.0))), 2)]) == (math.inf, 0.0)
+    assert mean_of_largest_time([(Sum(parts=(ONE, Pareto(alpha=1.0, scale=1.0))), 2)]) == (
+        math.inf,
+        0.0,
+    )

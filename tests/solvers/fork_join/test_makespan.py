@@ -25,7 +25,9 @@ def mean_from(cdf, high):
 def emptied(kinds, work, servers=1):
     n = sum(k for _, k in kinds)
     crowd = Crowd(
-        distributions=tuple(distribution.cdf for distribution, _ in kinds), counts=tuple(k for _, k in kinds), needs=needs(n, lambda j: -(-j // servers) * work)
+        distributions=tuple(distribution.cdf for distribution, _ in kinds),
+        counts=tuple(k for _, k in kinds),
+        needs=needs(n, lambda j: -(-j // servers) * work),
     )
     return crowd, n
 
@@ -37,28 +39,41 @@ def test_one_token_is_its_time_and_its_work():
 
 @pytest.mark.parametrize("n", [2, 5, 40])
 def test_uniform_times(n):
-    """P(U_(k) <= a + (k - 1) w for all k) = a (a + n w)^(n - 1) (Pitman and Stanley 2002, Discrete Comput. Geom. 27, 603)."""
+    """P(U_(k) <= a + (k - 1) w for all k) = a (a + n w)^(n - 1) (Pitman and Stanley 2002, Discrete
+    Comput. Geom. 27, 603).
+    """
     w = 0.7 / n
     crowd, _ = emptied([(FLAT, n)], w)
     for t in (0.75, 0.9, 1.0, 1 + w):
-        assert crowd.through(np.array([t]))[0] == pytest.approx((t - n * w) * t ** (n - 1), rel=1e-9)
+        assert crowd.through(np.array([t]))[0] == pytest.approx(
+            (t - n * w) * t ** (n - 1), rel=1e-9
+        )
 
 
 def test_all_at_once_or_far_apart():
     slow, _ = emptied([(FLAT, 6)], 100.0)
-    assert mean_from(slow.through, 700.0) == pytest.approx(600 + 1 / 7, rel=1e-6)  # from the first on always busy
+    # from the first on always busy
+    assert mean_from(slow.through, 700.0) == pytest.approx(600 + 1 / 7, rel=1e-6)
     quick, _ = emptied([(FLAT, 6)], 0.0)
     assert mean_from(quick.through, 2.0) == pytest.approx(6 / 7, rel=1e-6)  # the last one
 
 
-@pytest.mark.parametrize(("many", "few", "servers"), [(6, 0, 1), (6, 0, 2), (20, 1, 1), (20, 3, 4), (150, 0, 1)])
+@pytest.mark.parametrize(
+    ("many", "few", "servers"), [(6, 0, 1), (6, 0, 2), (20, 1, 1), (20, 3, 4), (150, 0, 1)]
+)
 def test_runs_agree(many, few, servers):
     """At 99.99 %: false alarms 1 in 2,000 at most."""
     distribution, late = Lognormal(mu=0.0, sigma=0.2), Lognormal(mu=0.4, sigma=0.1)
     work = 0.8 / many * servers
-    crowd, n = emptied([(distribution, many), (late, few)] if few else [(distribution, many)], work, servers)
+    crowd, n = emptied(
+        [(distribution, many), (late, few)] if few else [(distribution, many)], work, servers
+    )
     rng = np.random.default_rng(7)
-    times = np.exp(np.concatenate([rng.normal(0.0, 0.2, (40_000, many)), rng.normal(0.4, 0.1, (40_000, few))], axis=1))
+    times = np.exp(
+        np.concatenate(
+            [rng.normal(0.0, 0.2, (40_000, many)), rng.normal(0.4, 0.1, (40_000, few))], axis=1
+        )
+    )
     times.sort(axis=1)
     free = np.zeros((40_000, servers))
     for k in range(n):
@@ -79,19 +94,38 @@ def test_how_much_later_by_meeting_others(n, w):
 
 
 def _through_after(n, w):
-    """The mean time until n tokens that come in [0, 1] are through, each with work w: U_(k) <= t - (n - k + 1) w for all k has the chance
-    n! det(b_i^(j - i + 1) / (j - i + 1)!) (Steck 1971, Ann. Math. Stat. 42, 1)."""
+    """The mean time until n tokens that come in [0, 1] are through, each with work w: U_(k) <= t -
+    (n - k + 1) w for all k has the chance n! det(b_i^(j - i + 1) / (j - i + 1)!) (Steck 1971, Ann.
+    Math. Stat. 42, 1).
+    """
 
     def by(t):
         b = [min(1.0, max(0.0, t - (n - k) * w)) for k in range(n)]
-        rows = [[x ** (j - i + 1) / math.factorial(j - i + 1) if j - i + 1 >= 0 else 0.0 for j in range(n)] for i, x in enumerate(b)]
+        rows = [
+            [
+                x ** (j - i + 1) / math.factorial(j - i + 1) if j - i + 1 >= 0 else 0.0
+                for j in range(n)
+            ]
+            for i, x in enumerate(b)
+        ]
         return math.factorial(n) * float(np.linalg.det(np.array(rows)))
 
-    corners = sorted({n * w, 1 + n * w, *(x for k in range(n) for x in ((n - k) * w, 1 + (n - k) * w) if x > n * w)})
-    return n * w + sum(quad(lambda t: 1 - by(t), a, b, epsabs=1e-13)[0] for a, b in pairwise(corners))
+    corners = sorted(
+        {
+            n * w,
+            1 + n * w,
+            *(x for k in range(n) for x in ((n - k) * w, 1 + (n - k) * w) if x > n * w),
+        }
+    )
+    return n * w + sum(
+        quad(lambda t: 1 - by(t), a, b, epsabs=1e-13)[0] for a, b in pairwise(corners)
+    )
 
 
-@pytest.mark.parametrize(("distribution", "meeting"), [(Exponential(rate=1.0), 0.1 - 1 + math.exp(-0.1)), (FLAT, 0.01 - 0.001 / 3)])
+@pytest.mark.parametrize(
+    ("distribution", "meeting"),
+    [(Exponential(rate=1.0), 0.1 - 1 + math.exp(-0.1)), (FLAT, 0.01 - 0.001 / 3)],
+)
 def test_two_tokens_wait_for_what_their_times_differ_less_than_the_work(distribution, meeting):
     """E(w - |A - B|)^+ later than the last one alone."""
     crowd, _ = emptied([(distribution, 2)], 0.1)

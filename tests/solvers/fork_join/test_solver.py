@@ -40,7 +40,9 @@ def test_a_chain_gives_the_same():
     text = text[0] + text[1].removeprefix(" servers inf")
     ours, chain = (solve(parse(text), method=m) for m in ("fork-join", "ctmc"))
     assert ours.residual < 1e-12
-    assert {k: v.value for k, v in ours.measures.items()} == pytest.approx({k: v.value for k, v in chain.measures.items()}, rel=1e-10)
+    assert {k: v.value for k, v in ours.measures.items()} == pytest.approx(
+        {k: v.value for k, v in chain.measures.items()}, rel=1e-10
+    )
 
 
 def test_a_constant_and_a_random_time():
@@ -53,7 +55,9 @@ def test_a_constant_and_a_random_time():
     assert result["used"] == pytest.approx(0.7 / cycle, rel=1e-12)
     assert result["at"] == pytest.approx(5, rel=1e-14)
     assert result["stay"] == pytest.approx(longest - 2.5 + 0.7, rel=1e-12)
-    assert result["held"] == pytest.approx((5 * 2 + 2 * 5 * (longest - 2.5 + 0.7)) / cycle, rel=1e-12)
+    assert result["held"] == pytest.approx(
+        (5 * 2 + 2 * 5 * (longest - 2.5 + 0.7)) / cycle, rel=1e-12
+    )
 
 
 @pytest.mark.parametrize(("n", "right"), [(2, 6 / 7), (4, 10 / 13), (8, 18 / 25)])
@@ -83,17 +87,55 @@ measure early  = E(#v)
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("timed go : a -> b ~ det(1) servers inf\nimmediate meet : 2*b -> 2*a", "does not take all tokens at once"),
-        ("timed go : a -> b ~ lognormal(mean = 1, cv = 1)\nimmediate meet : 3*b -> 3*a", "1 servers for 3 tokens"),
-        ("timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 3*c", "come to rest in c"),
-        ("timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 3*a when #a == 0", "has a condition"),
-        ("timed go : a -> b ~ det(1) servers inf\ntimed no : a -> c ~ det(2) servers inf\nimmediate meet : 3*b -> 3*a", "compete"),
-        ("timed go : a -> b ~ det(1) servers inf\ntimed no : b -> c ~ det(2)\nimmediate meet : 3*b -> 3*a", "compete"),
-        ("timed go : a -> b ~ det(1) servers inf\nimmediate back : b -> a", "never wait for others"),
-        ("timed go : a -> b ~ pareto(alpha = 1, scale = 1) servers inf\nimmediate meet : 3*b -> 3*a", "mean of go is inf"),
-        ("link w(capacity = 1)\ntimed go : a -> b ~ exp(mean = 1) over w\nimmediate meet : 3*b -> 3*a", "go shares link w with others"),
-        ("timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 3*a\ntimed new : -> c ~ det(1)", "new takes no token"),
-        ("timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 4*a", "does not take all tokens at once"),
+        (
+            "timed go : a -> b ~ det(1) servers inf\nimmediate meet : 2*b -> 2*a",
+            "does not take all tokens at once",
+        ),
+        (
+            "timed go : a -> b ~ lognormal(mean = 1, cv = 1)\nimmediate meet : 3*b -> 3*a",
+            "1 servers for 3 tokens",
+        ),
+        (
+            "timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 3*c",
+            "come to rest in c",
+        ),
+        (
+            "timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 3*a when #a == 0",
+            "has a condition",
+        ),
+        (
+            "timed go : a -> b ~ det(1) servers inf\ntimed no : a -> c ~ det(2) servers inf\n"
+            "immediate meet : 3*b -> 3*a",
+            "compete",
+        ),
+        (
+            "timed go : a -> b ~ det(1) servers inf\ntimed no : b -> c ~ det(2)\nimmediate meet "
+            ": 3*b -> 3*a",
+            "compete",
+        ),
+        (
+            "timed go : a -> b ~ det(1) servers inf\nimmediate back : b -> a",
+            "never wait for others",
+        ),
+        (
+            "timed go : a -> b ~ pareto(alpha = 1, scale = 1) servers inf\nimmediate meet : 3*b "
+            "-> 3*a",
+            "mean of go is inf",
+        ),
+        (
+            "link w(capacity = 1)\ntimed go : a -> b ~ exp(mean = 1) over w\nimmediate meet : "
+            "3*b -> 3*a",
+            "go shares link w with others",
+        ),
+        (
+            "timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 3*a\ntimed new : "
+            "-> c ~ det(1)",
+            "new takes no token",
+        ),
+        (
+            "timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 4*a",
+            "does not take all tokens at once",
+        ),
     ],
 )
 def test_other_nets_are_refused(line, said):
@@ -109,13 +151,18 @@ def test_questions_that_do_not_follow_are_refused():
 
 
 def test_a_cycle_without_time_is_an_error():
-    text = "units none\nplace a = 2, b\nimmediate x : a -> b\nimmediate y : 2*b -> 2*a\nmeasure m = throughput(x)\n"
+    text = (
+        "units none\nplace a = 2, b\nimmediate x : a -> b\nimmediate y : 2*b -> 2*a\nmeasure m "
+        "= throughput(x)\n"
+    )
     with pytest.raises(AnalysisError, match="takes no time"):
         solve(parse(text), method="fork-join")
 
 
 def test_what_interrupts_a_gate_is_no_round():
-    """Work of a job and a machine that may fail meanwhile: E[T] = (e^(f w) - 1) (1 / f + 1 / r) (V. F. Nicola, 1986)."""
+    """Work of a job and a machine that may fail meanwhile: E[T] = (e^(f w) - 1) (1 / f + 1 / r) (V.
+    F. Nicola, 1986).
+    """
     text = """units none
 place job = 1
 place up = 1
@@ -139,11 +186,16 @@ def written(rng: random.Random) -> str:
         branches = [(f"{k}_{b}", rng.randint(1, 2)) for b in range(rng.randint(1, 3))]
         for name, tokens in branches:
             lines += [f"place p{name}{'' if k else f' = {tokens}'}", f"place q{name}"]
-            lines.append(f"timed t{name} : p{name} -> q{name} ~ exp(mean = {rng.choice([0.5, 1, 2])}) servers inf")
+            lines.append(
+                f"timed t{name} : p{name} -> q{name} ~ exp(mean = {rng.choice([0.5, 1, 2])}) "
+                "servers inf"
+            )
         starts.append(", ".join(f"{n}*p{name}" for name, n in branches))
         ends.append(", ".join(f"{n}*q{name}" for name, n in branches))
     for k, end in enumerate(ends):
-        kind, distribution = rng.choice([("immediate", ""), ("timed", f" ~ exp(mean = {rng.choice([0.3, 1])})")])
+        kind, distribution = rng.choice(
+            [("immediate", ""), ("timed", f" ~ exp(mean = {rng.choice([0.3, 1])})")]
+        )
         lines.append(f"{kind} g{k} : {end} -> {starts[(k + 1) % len(starts)]}{distribution}")
     asked = ("throughput(g0)", "E(2*#p0_0 + #q0_0)", "sojourn(q0_0)", "E(#q0_0 | g0)")
     return "\n".join([*lines, *(f"measure m{k} = {text}" for k, text in enumerate(asked))]) + "\n"
@@ -153,11 +205,15 @@ def written(rng: random.Random) -> str:
 def test_random_rounds_against_their_chains(seed):
     model = parse(written(random.Random(seed)))
     ours, chain = (solve(model, method=m) for m in ("fork-join", "ctmc"))
-    assert {k: v.value for k, v in ours.measures.items()} == pytest.approx({k: v.value for k, v in chain.measures.items()}, rel=1e-9)
+    assert {k: v.value for k, v in ours.measures.items()} == pytest.approx(
+        {k: v.value for k, v in chain.measures.items()}, rel=1e-9
+    )
 
 
 def nested(rng: random.Random, lines: list[str], name: str, depth: int) -> tuple[str, str]:
-    """Work between two places: a time, work after work, or work beside work between a fork and a join."""
+    """Work between two places: a time, work after work, or work beside work between a fork and a
+    join.
+    """
     lines.append(f"place a{name}\nplace z{name}")
     kind = rng.choice(["time", "after", "beside"]) if depth else "time"
     if kind == "time":
@@ -168,7 +224,12 @@ def nested(rng: random.Random, lines: list[str], name: str, depth: int) -> tuple
         chain = [f"a{name}", parts[0][0], parts[0][1], parts[1][0], parts[1][1], f"z{name}"]
         lines += [f"immediate n{name}_{k} : {chain[k]} -> {chain[k + 1]}" for k in (0, 2, 4)]
         return f"a{name}", f"z{name}"
-    join = rng.choice([f"immediate j{name} : {{}} -> z{name}", f"timed j{name} : {{}} -> z{name} ~ exp(mean = 0.4)"])
+    join = rng.choice(
+        [
+            f"immediate j{name} : {{}} -> z{name}",
+            f"timed j{name} : {{}} -> z{name} ~ exp(mean = 0.4)",
+        ]
+    )
     lines.append(f"immediate f{name} : a{name} -> {parts[0][0]}, {parts[1][0]}")
     lines.append(join.format(f"{parts[0][1]}, {parts[1][1]}"))
     return f"a{name}", f"z{name}"
@@ -179,9 +240,16 @@ def test_nested_joins_against_their_chains(seed):
     rng = random.Random(seed)
     lines: list[str] = ["units none"]
     (a, b), (c, d) = (nested(rng, lines, f"_{k}", 2) for k in range(2))
-    lines += ["place start = 1", f"immediate go : start -> {a}, {c}", f"timed meet : {b}, {d} -> start ~ exp(mean = 0.3)"]
+    lines += [
+        "place start = 1",
+        f"immediate go : start -> {a}, {c}",
+        f"timed meet : {b}, {d} -> start ~ exp(mean = 0.3)",
+    ]
     places = [line.split()[1] for line in "\n".join(lines).splitlines() if line.startswith("place")]
-    lines += [f"measure m{p} = E(#{p})" for p in places] + ["measure x = throughput(meet)", "measure u = utilisation(meet)"]
+    lines += [f"measure m{p} = E(#{p})" for p in places] + [
+        "measure x = throughput(meet)",
+        "measure u = utilisation(meet)",
+    ]
     model = parse("\n".join(lines) + "\n")
     assert not forkjoin.may(model)
     ours, chain = (solve(model, method=m) for m in ("fork-join", "ctmc"))
@@ -193,10 +261,17 @@ def test_nested_joins_against_their_chains(seed):
 
 def test_two_random_times_before_a_barrier():
     """Two exponential times are an Erlang distribution of two stages."""
-    text = "units none\nparam n : count = 60\nplace a = n, b, c\ntimed x : a -> b ~ {} servers inf\n{}"
+    text = (
+        "units none\nparam n : count = 60\nplace a = n, b, c\ntimed x : a -> b ~ {} servers inf\n{}"
+    )
     text += "immediate meet : n*c -> n*a\nmeasure rounds = throughput(meet)\nmeasure late = E(#c)\n"
-    two = solve(parse(text.format("exp(mean = 1)", "timed y : b -> c ~ exp(mean = 1) servers inf\n")), method="fork-join")
-    one = solve(parse(text.format("erlang(k = 2, rate = 1)", "immediate y : b -> c\n")), method="fork-join")
+    two = solve(
+        parse(text.format("exp(mean = 1)", "timed y : b -> c ~ exp(mean = 1) servers inf\n")),
+        method="fork-join",
+    )
+    one = solve(
+        parse(text.format("erlang(k = 2, rate = 1)", "immediate y : b -> c\n")), method="fork-join"
+    )
     assert (two.details["solver"], one.details["solver"]) == ("grid", "quadrature")
     assert two.residual < 1e-8
     for name in ("rounds", "late"):
@@ -204,7 +279,9 @@ def test_two_random_times_before_a_barrier():
 
 
 def test_ring_all_reduce_is_exact():
-    """The link carries one transfer at a time, of all workers; the longest of 4 sums of two times is a quadrature of its own."""
+    """The link carries one transfer at a time, of all workers; the longest of 4 sums of two times
+    is a quadrature of its own.
+    """
     result = solve(load("models/sgd/ring.spn"))
     exchange = 1.5 * 97.5 * 2**20 / 1.25e9
     assert result.method == "fork-join"

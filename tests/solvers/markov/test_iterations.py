@@ -1,4 +1,6 @@
-"""Iterations: what they promise of the error, chains on which the naive ones fail, and the choice with its reason."""
+"""Iterations: what they promise of the error, chains on which the naive ones fail, and the choice
+with its reason.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ def cycle(n: int, seed: int = 5) -> tuple[Rates, np.ndarray]:
     return compressed(n, np.arange(n), (np.arange(n) + 1) % n, rate), 1 / rate / np.sum(1 / rate)
 
 
-# --- the transposed jump chain ------------------------------------------------------------------------------------------------
+# --- the transposed jump chain --------------------------------------------------------------------
 
 
 def test_the_transposed_jump_chain() -> None:
@@ -40,7 +42,9 @@ def test_the_transposed_jump_chain() -> None:
     found = np.zeros_like(right)
     found[np.repeat(np.arange(j.n), np.diff(j.starts)), j.sources] = j.values
     np.testing.assert_allclose(found, right, rtol=1e-15)
-    assert all(np.all(np.diff(j.sources[a:b]) > 0) for a, b in zip(j.starts, j.starts[1:], strict=False))
+    assert all(
+        np.all(np.diff(j.sources[a:b]) > 0) for a, b in zip(j.starts, j.starts[1:], strict=False)
+    )
     np.testing.assert_allclose(j.exits, dense.sum(axis=1))
 
 
@@ -56,13 +60,19 @@ def test_shadow_vectors_are_signs() -> None:
     assert abs(int(drawn.sum())) < 300
 
 
-# --- errors ---------------------------------------------------------------------------------------------------------------------
+# --- errors ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("method", [lambda r: by_idr(jumps_of(r), 1e-10), lambda r: by_sweeps(jumps_of(r), 1e-10)], ids=["IDR", "SOR"])
+@pytest.mark.parametrize(
+    "method",
+    [lambda r: by_idr(jumps_of(r), 1e-10), lambda r: by_sweeps(jumps_of(r), 1e-10)],
+    ids=["IDR", "SOR"],
+)
 @pytest.mark.parametrize("tokens", [8, 25])
 def test_the_error_stated_is_of_the_size_of_the_true_one(method, tokens: int) -> None:
-    """A ring of stations, whose forward and backward sweeps converge at different speeds or go round in circles."""
+    """A ring of stations, whose forward and backward sweeps converge at different speeds or go
+    round in circles.
+    """
     rates, states = ring(tokens, SPEEDS)
     found = method(rates)
     true = np.abs(found.pi - product_form(states, SPEEDS)).sum()
@@ -76,7 +86,9 @@ def test_what_is_called_converged_is_right_on_any_chain(n: int, seed: int, decad
     rng = np.random.default_rng(seed)
     rows = np.r_[np.arange(n), rng.integers(0, n, n)]
     columns = np.r_[(np.arange(n) + 1) % n, rng.integers(0, n, n)]
-    rates = compressed(n, rows, columns, 10.0 ** rng.uniform(0, decades, 2 * n) if n > 1 else np.ones(2 * n))
+    rates = compressed(
+        n, rows, columns, 10.0 ** rng.uniform(0, decades, 2 * n) if n > 1 else np.ones(2 * n)
+    )
     right = gth(rates)
     for solver in ("idr", "sor", "power", "lu"):
         found = stationary(rates, solver=solver)
@@ -104,7 +116,7 @@ def test_the_damped_power_method_on_a_periodic_chain() -> None:
     np.testing.assert_allclose(found.pi, right, rtol=1e-9)
 
 
-# --- the choice -----------------------------------------------------------------------------------------------------------------
+# --- the choice -----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("solver", FEW)
@@ -124,14 +136,18 @@ def test_the_reason_is_stated() -> None:
     assert "27,405 states: too many to eliminate" in found.reason
     assert np.abs(found.pi - product_form(states, SPEEDS)).sum() < 1e-10
     stiff, _ = failing_workers(210, 1e-9, 1e-7)
-    assert stationary(stiff).reason == "22,366 states in 211 groups between which it seldom moves: 2 rounds"
+    assert (
+        stationary(stiff).reason
+        == "22,366 states in 211 groups between which it seldom moves: 2 rounds"
+    )
 
 
 def test_short_memory_takes_sweeps_then_the_power_method(monkeypatch: pytest.MonkeyPatch) -> None:
     rates, states = ring(22, SPEEDS)
     assert rates.n > chosen.__globals__["QUICK"]
     right = product_form(states, SPEEDS)
-    between = 12.0 * len(rates.values) + 40.0 * rates.n  # room for the transposed chain, not for the vectors of IDR
+    # room for the transposed chain, not for the vectors of IDR
+    between = 12.0 * len(rates.values) + 40.0 * rates.n
     monkeypatch.setitem(chosen.__globals__, "_elimination", lambda *_: ("", 1e99))
     for memory, method in ((between / 0.8, "SOR"), (1e5, "damped power")):
         monkeypatch.setitem(chosen.__globals__, "available_memory", lambda memory=memory: memory)
@@ -149,7 +165,9 @@ def test_when_one_method_falls_short_the_next_is_tried() -> None:
     assert np.abs(found.pi - gth(rates)).sum() < 1e-13
 
 
-@pytest.mark.parametrize(("bad", "what"), [(np.inf, "inf"), (np.nan, "nan"), (0.0, "is 0"), (-1.0, "is -1")])
+@pytest.mark.parametrize(
+    ("bad", "what"), [(np.inf, "inf"), (np.nan, "nan"), (0.0, "is 0"), (-1.0, "is -1")]
+)
 def test_rates_that_are_no_rates(bad: float, what: str) -> None:
     rates, _ = cycle(5)
     values = rates.values.copy()
@@ -165,19 +183,31 @@ def test_rates_beyond_double_precision_together() -> None:
     np.testing.assert_allclose(found.pi, [1.0, 1e-300], rtol=1e-14)
 
 
-# --- reducible chains -----------------------------------------------------------------------------------------------------------
+# --- reducible chains -----------------------------------------------------------------------------
 
 
 def test_a_large_walk_between_two_ends() -> None:
-    """Gambler's ruin in a plane: the second coordinate moves for itself; 40,401 states, 402 of them absorbing in two sets of classes."""
+    """Gambler's ruin in a plane: the second coordinate moves for itself; 40,401 states, 402 of them
+    absorbing in two sets of classes.
+    """
     n, width = 200, 201
     x, y = (a.ravel() for a in np.meshgrid(np.arange(n + 1), np.arange(width), indexing="ij"))
     inside = (x > 0) & (x < n)
     at = np.arange(len(x))
-    moves = ((inside, 1.0, width), (inside, 1.02, -width), (inside & (y < width - 1), 0.7, 1), (inside & (y > 0), 0.4, -1))
+    moves = (
+        (inside, 1.0, width),
+        (inside, 1.02, -width),
+        (inside & (y < width - 1), 0.7, 1),
+        (inside & (y > 0), 0.4, -1),
+    )
     rows = np.concatenate([at[can] for can, _, _ in moves])
     columns = np.concatenate([at[can] + step for can, _, step in moves])
-    rates = compressed(len(x), rows, columns, np.concatenate([np.full(int(can.sum()), rate) for can, rate, _ in moves]))
+    rates = compressed(
+        len(x),
+        rows,
+        columns,
+        np.concatenate([np.full(int(can.sum()), rate) for can, rate, _ in moves]),
+    )
     initial = np.zeros(len(x))
     initial[150 * width + 100] = 1
     found = long_run(rates, initial)
@@ -196,14 +226,21 @@ def test_the_residual_is_that_of_the_vector() -> None:
 
 
 def test_a_deep_chain_is_cut_rather_than_iterated() -> None:
-    """A strip of 40 by 800 states with a drift: 32,000 states, the product of two birth-death chains."""
+    """A strip of 40 by 800 states with a drift: 32,000 states, the product of two birth-death
+    chains.
+    """
     n, m, load = 800, 40, 0.98
     x, y = (a.ravel() for a in np.meshgrid(np.arange(n), np.arange(m), indexing="ij"))
     at = np.arange(n * m)
     moves = ((x < n - 1, load, m), (x > 0, 1.0, -m), (y < m - 1, 0.7, 1), (y > 0, 0.4, -1))
     rows = np.concatenate([at[can] for can, _, _ in moves])
     columns = np.concatenate([at[can] + step for can, _, step in moves])
-    rates = compressed(n * m, rows, columns, np.concatenate([np.full(int(can.sum()), rate) for can, rate, _ in moves]))
+    rates = compressed(
+        n * m,
+        rows,
+        columns,
+        np.concatenate([np.full(int(can.sum()), rate) for can, rate, _ in moves]),
+    )
     found = stationary(rates)
     right = load**x * (0.7 / 0.4) ** (y - m)
     np.testing.assert_allclose(found.pi, right / right.sum(), rtol=1e-10)
@@ -211,17 +248,32 @@ def test_a_deep_chain_is_cut_rather_than_iterated() -> None:
 
 
 def test_a_chain_that_only_looks_deep_is_iterated() -> None:
-    """A clock of 30 phases whose every turn brings a customer, and a queue apart from both: 27,000 states. Along the rates the last
-    customer is 900 firings away, against them 30: no few states cut the chain."""
+    """A clock of 30 phases whose every turn brings a customer, and a queue apart from both: 27,000
+    states. Along the rates the last customer is 900 firings away, against them 30: no few states
+    cut the chain.
+    """
     phases, room, load = 30, 30, 0.8
-    p, y, z = (a.ravel() for a in np.meshgrid(np.arange(phases), np.arange(room), np.arange(room), indexing="ij"))
+    p, y, z = (
+        a.ravel()
+        for a in np.meshgrid(np.arange(phases), np.arange(room), np.arange(room), indexing="ij")
+    )
     at = np.arange(len(p))
     last = p == phases - 1
     turned = np.where(last, at - (phases - 1) * room**2 + room * (y < room - 1), at + room**2)
-    moves = ((p >= 0, phases * load, turned - at), (y > 0, 1.0, -room), (z < room - 1, load, 1), (z > 0, 1.0, -1))
+    moves = (
+        (p >= 0, phases * load, turned - at),
+        (y > 0, 1.0, -room),
+        (z < room - 1, load, 1),
+        (z > 0, 1.0, -1),
+    )
     rows = np.concatenate([at[can] for can, _, _ in moves])
     columns = np.concatenate([(at + step)[can] for can, _, step in moves])
-    rates = compressed(len(p), rows, columns, np.concatenate([np.full(int(can.sum()), rate) for can, rate, _ in moves]))
+    rates = compressed(
+        len(p),
+        rows,
+        columns,
+        np.concatenate([np.full(int(can.sum()), rate) for can, rate, _ in moves]),
+    )
     jumps = jumps_of(rates)
     assert depth(jumps) > 800 and breadth(jumps) < 100
     found = stationary(rates)
@@ -229,4 +281,6 @@ def test_a_chain_that_only_looks_deep_is_iterated() -> None:
     queue = load ** np.arange(room)
     pi = found.pi.reshape(phases, room, room)
     np.testing.assert_allclose(pi.sum(axis=(1, 2)), 1 / phases, rtol=1e-9)
-    np.testing.assert_allclose(pi, pi.sum(axis=2)[:, :, None] * queue / queue.sum(), rtol=1e-7, atol=1e-13)
+    np.testing.assert_allclose(
+        pi, pi.sum(axis=2)[:, :, None] * queue / queue.sum(), rtol=1e-7, atol=1e-13
+    )

@@ -1,4 +1,6 @@
-"""Ordinary lumping: closed forms, a brute-force refinement, and the quotients that symmetry gives."""
+"""Ordinary lumping: closed forms, a brute-force refinement, and the quotients that symmetry
+gives.
+"""
 
 from __future__ import annotations
 
@@ -26,27 +28,43 @@ FILES = sorted([*ROOT.glob("models/**/*.spn"), *ROOT.glob("tests/cases/nets/*.sp
 
 def chain(n, arcs):
     rows, columns, values = zip(*arcs, strict=True) if arcs else ((), (), ())
-    return compressed(n, np.array(rows, dtype=np.int64), np.array(columns, dtype=np.int64), np.array(values, dtype=np.float64))
+    return compressed(
+        n,
+        np.array(rows, dtype=np.int64),
+        np.array(columns, dtype=np.int64),
+        np.array(values, dtype=np.float64),
+    )
 
 
 def coarsest(n: int, arcs: list[tuple[int, int, Fraction]], reward: list[int]) -> list[set[int]]:
-    """By the definition: split any two states of a block whose rates into some other block differ."""
+    """By the definition: split any two states of a block whose rates into some other block
+    differ.
+    """
     blocks = [{i for i in range(n) if reward[i] == r} for r in sorted(set(reward))]
     while True:
         for b in blocks:
             into = {
-                i: [sum((v for s, t, v in arcs if s == i and t in other), Fraction(0)) for other in blocks if other is not b] for i in b
+                i: [
+                    sum((v for s, t, v in arcs if s == i and t in other), Fraction(0))
+                    for other in blocks
+                    if other is not b
+                ]
+                for i in b
             }
             kinds = {tuple(x) for x in into.values()}
             if len(kinds) > 1:
-                blocks = [x for x in blocks if x is not b] + [{i for i in b if tuple(into[i]) == k} for k in kinds]
+                blocks = [x for x in blocks if x is not b] + [
+                    {i for i in b if tuple(into[i]) == k} for k in kinds
+                ]
                 break
         else:
             return blocks
 
 
 def test_independent_components_are_counted():
-    """Three components that fail at rate 1 and are mended at rate 2: 8 states, 4 blocks, and rates k times one component's."""
+    """Three components that fail at rate 1 and are mended at rate 2: 8 states, 4 blocks, and rates
+    k times one component's.
+    """
     arcs = [(s, s ^ (1 << k), 2.0 if s >> k & 1 else 1.0) for s in range(8) for k in range(3)]
     down = np.array([bin(s).count("1") for s in range(8)], dtype=np.float64)
     found = lump(chain(8, arcs), [down])
@@ -82,12 +100,20 @@ def test_the_empty_chain():
 def test_as_by_definition(seed: int):
     rng = np.random.default_rng(seed)
     n = int(rng.integers(1, 9))
-    arcs = {(int(i), int(j)): Fraction(int(v), 7) for i, j, v in rng.integers(0, n, (3 * n, 3)) if i != j and v > 0}
+    arcs = {
+        (int(i), int(j)): Fraction(int(v), 7)
+        for i, j, v in rng.integers(0, n, (3 * n, 3))
+        if i != j and v > 0
+    }
     reward = rng.integers(0, 2, n).tolist()
     listed = [(i, j, v) for (i, j), v in arcs.items()]
-    found = lump(chain(n, [(i, j, float(v)) for i, j, v in listed]), [np.array(reward, dtype=np.float64)])
+    found = lump(
+        chain(n, [(i, j, float(v)) for i, j, v in listed]), [np.array(reward, dtype=np.float64)]
+    )
     right = coarsest(n, listed, reward)
-    assert {frozenset(np.flatnonzero(found.block == b).tolist()) for b in range(found.n)} == {frozenset(b) for b in right}
+    assert {frozenset(np.flatnonzero(found.block == b).tolist()) for b in range(found.n)} == {
+        frozenset(b) for b in right
+    }
     assert all(a < b for a, b in pairwise(found.first.tolist()))
 
 
@@ -106,7 +132,12 @@ def test_lumped_chains_have_the_same_values(path: Path):
         pytest.skip("no Markov chain")
     if any(p.name == "workers" for p in model.parameters):
         model = load(path, params={"workers": 4})
-    wanted = [p for m in model.measures for p in primitives(m.body, model.net) if not isinstance(p, Special)]
+    wanted = [
+        p
+        for m in model.measures
+        for p in primitives(m.body, model.net)
+        if not isinstance(p, Special)
+    ]
     found = state_space(model.net, tuple(dict.fromkeys(wanted)), Limits(states=100_000))
     rewards = list({id(r): r for r in found.rewards.values()}.values())
     small = lump(found.space.rates, rewards)
@@ -139,7 +170,11 @@ measure c    = P(any(#w[i].c > 0 for i in 1..n))
     ("distribution", "more"),
     [
         ("exp(rate = 1)", ""),
-        ("exp(rate = 1)", "timed ring[i in 1..n] : w[i].b, w[i mod n + 1].a -> w[i].a, w[i mod n + 1].b ~ exp(rate = 1)"),
+        (
+            "exp(rate = 1)",
+            "timed ring[i in 1..n] : w[i].b, w[i mod n + 1].a -> w[i].a, w[i mod n + 1].b ~ "
+            "exp(rate = 1)",
+        ),
         ("erlang(2, rate = 1)", ""),
         ("exp(rate = 1)", "timed odd : w[1].b -> w[1].a ~ exp(rate = 1)"),
     ],

@@ -1,4 +1,6 @@
-"""Derivatives of stationary rewards against closed forms and differences of whole solutions; weights of differences."""
+"""Derivatives of stationary rewards against closed forms and differences of whole solutions;
+weights of differences.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,9 @@ from spn.statespace.space import Rates, compressed
 
 def birth_death(n: int, birth: float, death: float) -> Rates:
     up = np.arange(n - 1)
-    return compressed(n, np.r_[up, up + 1], np.r_[up + 1, up], np.r_[np.full(n - 1, birth), np.full(n - 1, death)])
+    return compressed(
+        n, np.r_[up, up + 1], np.r_[up + 1, up], np.r_[np.full(n - 1, birth), np.full(n - 1, death)]
+    )
 
 
 def test_weights_of_differences_are_exact_for_polynomials() -> None:
@@ -25,7 +29,9 @@ def test_weights_of_differences_are_exact_for_polynomials() -> None:
     assert weights((-2, -1, 1, 2)) == (F(1, 12), F(-2, 3), F(2, 3), F(-1, 12))
     for nodes in ((0, 1, 2, 3), (-4, -3, -2, -1, 1, 2, 3, 4), (0, -1, -2, -3, -4, -5)):
         for power in range(len(nodes)):
-            assert sum(w * F(j) ** power for w, j in zip(weights(nodes), nodes, strict=True)) == (power == 1)
+            assert sum(w * F(j) ** power for w, j in zip(weights(nodes), nodes, strict=True)) == (
+                power == 1
+            )
 
 
 @pytest.mark.parametrize("direct", [DIRECT, 0])
@@ -56,7 +62,10 @@ def test_random_chains_against_differences_of_solutions(n: int, seed: int) -> No
     pi = stationary(rates).pi
     found = slope(rates, pi, Adjoints(rates, pi, 1e-12).solve(gains).values, change)
     h = 1e-3
-    at = [stationary(replace(rates, values=rates.values + j * h * change)).pi @ gains for j in (-2, -1, 1, 2)]
+    at = [
+        stationary(replace(rates, values=rates.values + j * h * change)).pi @ gains
+        for j in (-2, -1, 1, 2)
+    ]
     assert found == pytest.approx((at[0] - 8 * at[1] + 8 * at[2] - at[3]) / (12 * h), abs=1e-9)
 
 

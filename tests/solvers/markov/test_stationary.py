@@ -1,4 +1,6 @@
-"""Stationary vectors by every method, against closed forms and exact rational elimination; and the honesty of the residual."""
+"""Stationary vectors by every method, against closed forms and exact rational elimination; and the
+honesty of the residual.
+"""
 
 from __future__ import annotations
 
@@ -76,8 +78,10 @@ def tandem(jobs: int, stations: int, rates: tuple[float, ...]) -> tuple[Rates, n
 
 
 def failing_workers(workers: int, fail: float, repair: float) -> tuple[Rates, np.ndarray]:
-    """Workers that fail rarely and are repaired slowly beside a fast queue: state (failed, queued). Given with the right distribution of
-    the number of failed, which is that of a birth-death chain of its own because failures do not depend on the queue."""
+    """Workers that fail rarely and are repaired slowly beside a fast queue: state (failed, queued).
+    Given with the right distribution of the number of failed, which is that of a birth-death chain
+    of its own because failures do not depend on the queue.
+    """
     states = [(f, q) for f in range(workers + 1) for q in range(workers - f + 1)]
     index = {s: i for i, s in enumerate(states)}
     arcs = []
@@ -102,14 +106,16 @@ def marginal(workers: int, pi: np.ndarray) -> np.ndarray:
     return np.add.reduceat(pi, ends[:-1])
 
 
-# --- every method on chains with known answers --------------------------------------------------------------------------------
+# --- every method on chains with known answers ----------------------------------------------------
 
 
 @st.composite
 def irreducible(draw: st.DrawFn) -> tuple[int, list[tuple[int, int, int]]]:
     n = draw(st.integers(2, 7))
     rate = st.sampled_from([1, 2, 7, 10**6, 10**12])
-    extra = draw(st.lists(st.tuples(st.integers(0, n - 1), st.integers(0, n - 1), rate), max_size=10))
+    extra = draw(
+        st.lists(st.tuples(st.integers(0, n - 1), st.integers(0, n - 1), rate), max_size=10)
+    )
     return n, [(i, (i + 1) % n, draw(rate)) for i in range(n)] + [e for e in extra if e[0] != e[1]]
 
 
@@ -150,7 +156,7 @@ def test_probabilities_beyond_the_range_of_doubles():
         np.testing.assert_allclose(METHODS[method](rates), right, rtol=1e-12, atol=1e-300)
 
 
-# --- the choice ---------------------------------------------------------------------------------------------------------------
+# --- the choice -----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("n", [DENSE, QUICK, SPARSE + 5000])
@@ -195,12 +201,16 @@ def test_aggregation_finds_the_weights_of_the_groups():
     np.testing.assert_allclose(marginal(workers, pi), right, rtol=1e-7, atol=1e-12)
 
 
-# --- honesty ------------------------------------------------------------------------------------------------------------------
+# --- honesty --------------------------------------------------------------------------------------
 
 
 def test_the_residual_sees_wrong_weights_of_the_groups_of_a_stiff_chain():
-    """Two fast pairs joined at rate 1e-12: with weights 0.6 and 0.4 in place of 0.5 the global residual is 1e-13, the stated one is not."""
-    rates = triplets(4, (0, 1, 1.0), (1, 0, 1.0), (2, 3, 1.0), (3, 2, 1.0), (1, 2, 1e-12), (2, 1, 1e-12))
+    """Two fast pairs joined at rate 1e-12: with weights 0.6 and 0.4 in place of 0.5 the global
+    residual is 1e-13, the stated one is not.
+    """
+    rates = triplets(
+        4, (0, 1, 1.0), (1, 0, 1.0), (2, 3, 1.0), (3, 2, 1.0), (1, 2, 1e-12), (2, 1, 1e-12)
+    )
     wrong = np.array([0.3, 0.3, 0.2, 0.2])
     assert imbalance(rates, wrong) < 1e-12
     assert aggregate_imbalance(rates, wrong) == pytest.approx(1 / 3)
@@ -222,11 +232,13 @@ def test_what_does_not_converge_says_so():
     assert not found.converged and found.residual > 1e-30
 
 
-# --- long run -----------------------------------------------------------------------------------------------------------------
+# --- long run -------------------------------------------------------------------------------------
 
 
 def test_absorption_and_classes():
-    """Gambler's ruin from 2 of 5, p = 1/3: ruin with probability (2^5 - 2^2) / (2^5 - 1); a transient state leads into a pair as well."""
+    """Gambler's ruin from 2 of 5, p = 1/3: ruin with probability (2^5 - 2^2) / (2^5 - 1); a
+    transient state leads into a pair as well.
+    """
     arcs = [(k, k + 1, 1.0) for k in range(1, 5)] + [(k, k - 1, 2.0) for k in range(1, 5)]
     rates = triplets(8, *arcs, (6, 2, 3.0), (6, 7, 1.0), (7, 5, 1e-9))
     initial = np.eye(8)[2]
@@ -250,13 +262,17 @@ def test_an_initial_distribution_inside_two_classes():
 
 
 def test_a_single_state():
-    found = long_run(compressed(1, np.zeros(0, dtype=int), np.zeros(0, dtype=int), np.zeros(0)), np.ones(1))
+    found = long_run(
+        compressed(1, np.zeros(0, dtype=int), np.zeros(0, dtype=int), np.zeros(0)), np.ones(1)
+    )
     assert (found.pi.tolist(), found.residual, found.converged) == ([1.0], 0.0, True)
 
 
 @pytest.mark.parametrize(("fail", "repair"), [(1e-9, 1e-9), (1e-7, 1e-5)])
 def test_workers_that_compute_send_and_fail(fail, repair):
-    """Against dense elimination without subtraction on a twin small enough for it; rates up to 1e10 apart."""
+    """Against dense elimination without subtraction on a twin small enough for it; rates up to 1e10
+    apart.
+    """
     space = explore(workers(11, fail, repair))
     right = gth(space.rates)
     for solver in ("aggregation", "sparse-gth"):

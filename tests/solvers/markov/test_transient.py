@@ -1,4 +1,6 @@
-"""Transient distributions and first passage against closed forms and against matrix exponentials."""
+"""Transient distributions and first passage against closed forms and against matrix
+exponentials.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,9 @@ def test_two_states(time: float) -> None:
     """Failures at 0.02, repairs at 0.5: A(t) = 25/26 + e^(-0.52 t) / 26."""
     found = course(chain(2, [(0, 1, 0.02), (1, 0, 0.5)]), start(2), [time])
     assert found.at[0, 0] == pytest.approx(25 / 26 + math.exp(-0.52 * time) / 26, rel=1e-12)
-    assert found.spent[0, 0] == pytest.approx(25 / 26 * time + -math.expm1(-0.52 * time) / 26 / 0.52, rel=1e-11)
+    assert found.spent[0, 0] == pytest.approx(
+        25 / 26 * time + -math.expm1(-0.52 * time) / 26 / 0.52, rel=1e-11
+    )
     assert found.residual < 1e-12
 
 
@@ -55,7 +59,9 @@ def test_small_probabilities_are_exact_to_the_last_digits() -> None:
 
 
 def test_a_fast_chain_over_a_long_time_is_squared() -> None:
-    """Rates 1e6 apart: 1e10 steps. The slow state decays as it does when the fast pair is in balance."""
+    """Rates 1e6 apart: 1e10 steps. The slow state decays as it does when the fast pair is in
+    balance.
+    """
     rates = chain(3, [(0, 1, 1e6), (1, 0, 1e6), (1, 2, 1e-3)])
     p = course(rates, start(3), [1000.0]).at[0]
     assert p[2] == pytest.approx(-math.expm1(-0.5), rel=1e-8)
@@ -82,18 +88,26 @@ def test_large_chains_by_sparse_products() -> None:
     n = 400
     rates = chain(n, [(k, k + 1, 2.0) for k in range(n - 1)])
     p = course(rates, start(n), [50.0]).at[0]
-    assert p[100] == pytest.approx(math.exp(-100 + 100 * math.log(100) - math.lgamma(101)), rel=1e-10)
+    assert p[100] == pytest.approx(
+        math.exp(-100 + 100 * math.log(100) - math.lgamma(101)), rel=1e-10
+    )
 
 
-# --- first passage --------------------------------------------------------------------------------------------------------------------
+# --- first passage --------------------------------------------------------------------------------
 
 
 def test_stages_in_a_row() -> None:
-    """Exponential stages at rates 1, 2, 5: mean 1.7, and the distribution function of the hypoexponential distribution."""
+    """Exponential stages at rates 1, 2, 5: mean 1.7, and the distribution function of the
+    hypoexponential distribution.
+    """
     rates = chain(4, [(0, 1, 1.0), (1, 2, 2.0), (2, 3, 5.0)])
     time = Passage(rates, start(4), np.arange(4) == 3)
     assert (time.chance, time.mean()) == (1, pytest.approx(1.7, rel=1e-14))
-    for t, p in ((0.2, 0.009059953835870467), (1.0, 0.3047372112992344), (10.0, 0.9998865036108499)):
+    for t, p in (
+        (0.2, 0.009059953835870467),
+        (1.0, 0.3047372112992344),
+        (10.0, 0.9998865036108499),
+    ):
         assert time.within(t) == pytest.approx(p, rel=1e-12)
         assert time.quantile(p) == pytest.approx(t, rel=1e-9)
 
@@ -129,17 +143,23 @@ def test_a_rare_target() -> None:
 
 
 def test_nothing_moves() -> None:
-    still = Walk(compressed(2, np.array([], dtype=np.int64), np.array([], dtype=np.int64), np.array([])))
+    still = Walk(
+        compressed(2, np.array([], dtype=np.int64), np.array([], dtype=np.int64), np.array([]))
+    )
     p, spent = still.go(start(2), 3.0)
     assert p.tolist() == [1, 0] and spent.tolist() == [3, 0]
 
 
-# --- stiff chains ---------------------------------------------------------------------------------------------------------------------
+# --- stiff chains ---------------------------------------------------------------------------------
 
 
-def machines_and_queue(machines: int, room: int, fail: float, repair: float, arrive: float, serve: float) -> Rates:
+def machines_and_queue(
+    machines: int, room: int, fail: float, repair: float, arrive: float, serve: float
+) -> Rates:
     """Independent machines beside a queue that knows nothing of them: state (failed, queued)."""
-    f, q = (a.ravel() for a in np.meshgrid(np.arange(machines + 1), np.arange(room + 1), indexing="ij"))
+    f, q = (
+        a.ravel() for a in np.meshgrid(np.arange(machines + 1), np.arange(room + 1), indexing="ij")
+    )
     width = room + 1
     moves = (
         (f < machines, (machines - f) * fail, width),
@@ -160,7 +180,9 @@ def test_a_large_stiff_chain_over_a_long_time(time: float) -> None:
     rates = machines_and_queue(machines, 30, fail, repair, 800.0, 1000.0)
     found = course(rates, start(rates.n), [time])
     down = fail / (fail + repair) * -math.expm1(-(fail + repair) * time)
-    binomial = [math.comb(machines, k) * down**k * (1 - down) ** (machines - k) for k in range(machines + 1)]
+    binomial = [
+        math.comb(machines, k) * down**k * (1 - down) ** (machines - k) for k in range(machines + 1)
+    ]
     assert "rational Krylov" in found.method
     assert np.abs(found.at[0].reshape(machines + 1, -1).sum(axis=1) - binomial).sum() < 1e-10
     spent = fail / (fail + repair) * (time + math.expm1(-(fail + repair) * time) / (fail + repair))
@@ -171,9 +193,15 @@ def test_a_large_stiff_chain_over_a_long_time(time: float) -> None:
 
 @settings(max_examples=25, deadline=None, derandomize=True)
 @given(st.integers(3, 12), st.integers(0, 10**6), st.floats(0.1, 30), st.integers(0, 8))
-def test_rational_spaces_against_the_matrix_exponential(n: int, seed: int, time: float, decades: int) -> None:
+def test_rational_spaces_against_the_matrix_exponential(
+    n: int, seed: int, time: float, decades: int
+) -> None:
     rng = np.random.default_rng(seed)
-    q = rng.exponential(size=(n, n)) * (rng.random((n, n)) < 0.5) * 10.0 ** rng.integers(0, decades + 1, (n, n))
+    q = (
+        rng.exponential(size=(n, n))
+        * (rng.random((n, n)) < 0.5)
+        * 10.0 ** rng.integers(0, decades + 1, (n, n))
+    )
     q[np.arange(n), (np.arange(n) + 1) % n] += 0.1
     np.fill_diagonal(q, 0)
     rows, columns = np.nonzero(q)
@@ -189,7 +217,9 @@ def test_rational_spaces_against_the_matrix_exponential(n: int, seed: int, time:
 
 
 def test_uniformisation_over_a_million_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    """q t = 1e6 without a steady state on the way: a Poisson count, in a chain with one fast state that is hardly reached."""
+    """q t = 1e6 without a steady state on the way: a Poisson count, in a chain with one fast state
+    that is hardly reached.
+    """
     n = 210
     rates = chain(n, [(k, k + 1, 0.1) for k in range(n - 1)] + [(n - 1, 0, 1e3)])
     monkeypatch.setattr("spn.solvers.markov.transient.SQUARED", 0)
@@ -199,13 +229,21 @@ def test_uniformisation_over_a_million_steps(monkeypatch: pytest.MonkeyPatch) ->
     assert math.fsum(after.tolist()) == pytest.approx(1, abs=1e-12)
     assert math.fsum(spent.tolist()) == pytest.approx(1000, rel=1e-12)
     for k in (60, 100, 140):
-        assert after[k] == pytest.approx(math.exp(-100 + k * math.log(100) - math.lgamma(k + 1)), rel=1e-9)
+        assert after[k] == pytest.approx(
+            math.exp(-100 + k * math.log(100) - math.lgamma(k + 1)), rel=1e-9
+        )
 
 
 def test_the_steady_state_is_noticed() -> None:
-    """Of 2e7 steps a few thousand are made; the distribution and the time spent are those of the steady state all the same."""
+    """Of 2e7 steps a few thousand are made; the distribution and the time spent are those of the
+    steady state all the same.
+    """
     n = 300
-    rates = chain(n, [(k, (k + 1) % n, 1.0) for k in range(n)] + [(k, (k * 7 + 3) % n, 2.0) for k in range(n) if (k * 7 + 3) % n != k])
+    rates = chain(
+        n,
+        [(k, (k + 1) % n, 1.0) for k in range(n)]
+        + [(k, (k * 7 + 3) % n, 2.0) for k in range(n) if (k * 7 + 3) % n != k],
+    )
     after, spent = Walk(rates).go(start(n), 1e5)
     right = stationary(rates).pi
     np.testing.assert_allclose(after, right, atol=1e-13)

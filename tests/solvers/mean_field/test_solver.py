@@ -1,4 +1,6 @@
-"""Mean field against closed forms, and against exact solutions whose distance must shrink as the theory says."""
+"""Mean field against closed forms, and against exact solutions whose distance must shrink as the
+theory says.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +60,7 @@ def codes(text: str) -> list[str]:
     return [d.code for d in found.value.diagnostics]
 
 
-# --- right values -----------------------------------------------------------------------------------------------------------------
+# --- right values ---------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("n", [1, 100, 10**6])
@@ -73,7 +75,9 @@ def test_independent_sources_are_binomial(n: int):
 
 
 def test_errors_shrink_as_they_must():
-    """Per head, the fluid limit is off by c/N and the refined value by c/N^2 (Gast and Van Houdt 2017)."""
+    """Per head, the fluid limit is off by c/N and the refined value by c/N^2 (Gast and Van Houdt
+    2017).
+    """
     plain, refined = [], []
     for n in (25, 50, 100, 200):
         exact = solve(parse(INFECTION, params={"n": n}), method="ctmc")
@@ -97,7 +101,10 @@ def test_products_and_rates_are_refined_too():
     r = fluid(INFECTION, compare=1000, n=n)
     for name in ("ill", "rate", "both"):
         assert r[name] == pytest.approx(exact[name], rel=1e-4)
-        assert f"exact {exact[name]:.6g}"[:10] in r.measures[name].note and "fluid limit" in r.measures[name].note
+        assert (
+            f"exact {exact[name]:.6g}"[:10] in r.measures[name].note
+            and "fluid limit" in r.measures[name].note
+        )
     assert r["ill"] < _infected(n)
 
 
@@ -105,7 +112,8 @@ def test_a_million_heads():
     n = 10**6
     r = fluid(INFECTION, n=n)
     shift = fluid(INFECTION, n=1000)["ill"] - _infected(1000)
-    assert r["ill"] - _infected(n) == pytest.approx(shift, rel=1e-4)  # the correction in heads does not depend on n
+    # the correction in heads does not depend on n
+    assert r["ill"] - _infected(n) == pytest.approx(shift, rel=1e-4)
     assert r.residual < 1e-12 and r.converged
 
 
@@ -148,7 +156,9 @@ measure first   = E(#w[1].idle + sum(#w[i].idle for i in 2..n))
 
 @pytest.mark.parametrize("distribution", ["exp(rate = 2)", "erlang(2, rate = 4)"])
 def test_replicas_that_share_a_link(distribution: str):
-    """Counts of replicas, phases and all; the link is full all the time but for a vanishing part."""
+    """Counts of replicas, phases and all; the link is full all the time but for a vanishing
+    part.
+    """
     text = WORKERS.replace("DISTRIBUTION", distribution)
     r = fluid(text)
     exact = solve(parse(text), method="ctmc")
@@ -159,7 +169,7 @@ def test_replicas_that_share_a_link(distribution: str):
     assert any("interchangeable replicas" in note for note in r.notes)
 
 
-# --- where it goes ----------------------------------------------------------------------------------------------------------------
+# --- where it goes --------------------------------------------------------------------------------
 
 BISTABLE = """units none
 param n : count = 200
@@ -193,7 +203,9 @@ measure back = throughput(auto)/n
 
 
 def test_a_limit_cycle():
-    """The mean of x along the cycle is 1, since the sum of x and y comes back to where it was; what turns comes back."""
+    """The mean of x along the cycle is 1, since the sum of x and y comes back to where it was; what
+    turns comes back.
+    """
     r = fluid(BRUSSELATOR)
     assert r.converged and any("limit cycle" in note for note in r.notes)
     assert r["mx"] == pytest.approx(1, rel=1e-3) and r["back"] == pytest.approx(3, rel=1e-3)
@@ -206,7 +218,7 @@ def test_the_same_at_rest():
     assert not any("limit cycle" in note for note in r.notes)
 
 
-# --- refusals ---------------------------------------------------------------------------------------------------------------------
+# --- refusals -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -222,13 +234,19 @@ def test_the_same_at_rest():
     ],
 )
 def test_no_fluid_limit(statement: str):
-    net = "units none place a = 100, b place c capacity 3 timed back : b -> a ~ exp(rate = 1) servers inf"
+    net = (
+        "units none place a = 100, b place c capacity 3 timed back : b -> a ~ exp(rate = 1) "
+        "servers inf"
+    )
     assert codes(f"{net} {statement} measure x = E(#a)") == ["E0650"]
 
 
 def test_replicas_that_take_what_all_share():
     text = "units none place pool = 5 place a[i in 1..9] = 1, b[i in 1..9]"
-    text += " timed take[i in 1..9] : pool, a[i] -> b[i] ~ exp(rate = 1) timed give[i in 1..9] : b[i] -> pool, a[i] ~ exp(rate = 1)"
+    text += (
+        " timed take[i in 1..9] : pool, a[i] -> b[i] ~ exp(rate = 1) timed give[i in 1..9] : "
+        "b[i] -> pool, a[i] ~ exp(rate = 1)"
+    )
     assert codes(f"{text} measure x = E(#pool)") == ["E0650"]
 
 
@@ -246,18 +264,23 @@ def test_probabilities_have_none():
 
 
 def test_a_blow_up():
-    text = "units none place x = 10 timed grow : x -> 2*x ~ exp(rate = #x) servers inf measure m = E(#x)"
+    text = (
+        "units none place x = 10 timed grow : x -> 2*x ~ exp(rate = #x) servers inf measure m = "
+        "E(#x)"
+    )
     assert codes(text) == ["E0652"]
 
 
 def test_options():
     with pytest.raises(AnalysisError, match="compare is -1"):
         fluid(ENGSET, compare=-1)
-    with pytest.raises(AnalysisError, match="tolerance is no option of method meanfield, but of ctmc"):
+    with pytest.raises(
+        AnalysisError, match="tolerance is no option of method meanfield, but of ctmc"
+    ):
         solve(parse(ENGSET), method="meanfield", tolerance=1e-3)
 
 
-# --- derivatives ------------------------------------------------------------------------------------------------------------------
+# --- derivatives ----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -265,8 +288,10 @@ def test_options():
     [
         tokens("a") * tokens("b") / (1 + tokens("a")),
         (tokens("a") + 2) ** 3 - tokens("b") ** tokens("a"),
-        call(Function.SQRT, tokens("a") * 3) + call(Function.LN, tokens("b")) * call(Function.EXP, -tokens("a")),
-        call(Function.MIN, tokens("a"), 2 * tokens("b"), 7) * call(Function.MAX, tokens("a"), tokens("b")),
+        call(Function.SQRT, tokens("a") * 3)
+        + call(Function.LN, tokens("b")) * call(Function.EXP, -tokens("a")),
+        call(Function.MIN, tokens("a"), 2 * tokens("b"), 7)
+        * call(Function.MAX, tokens("a"), tokens("b")),
         conditional(tokens("a") > 1, tokens("b") ** 2, tokens("a")),
         call(Function.ABS, tokens("a") - tokens("b")) ** 2,
     ],
@@ -279,16 +304,31 @@ def test_derivatives_by_differences(node):
 
     jet = Point(index, x).jet(node)
     assert jet.value == pytest.approx(f(0, 0))
-    assert jet.slope == pytest.approx([(f(h, 0) - f(-h, 0)) / (2 * h), (f(0, h) - f(0, -h)) / (2 * h)], rel=1e-6, abs=1e-6)
+    assert jet.slope == pytest.approx(
+        [(f(h, 0) - f(-h, 0)) / (2 * h), (f(0, h) - f(0, -h)) / (2 * h)], rel=1e-6, abs=1e-6
+    )
     bend = [
-        [(f(h, 0) - 2 * f(0, 0) + f(-h, 0)) / h**2, (f(h, h) - f(h, -h) - f(-h, h) + f(-h, -h)) / (4 * h**2)],
-        [(f(h, h) - f(h, -h) - f(-h, h) + f(-h, -h)) / (4 * h**2), (f(0, h) - 2 * f(0, 0) + f(0, -h)) / h**2],
+        [
+            (f(h, 0) - 2 * f(0, 0) + f(-h, 0)) / h**2,
+            (f(h, h) - f(h, -h) - f(-h, h) + f(-h, -h)) / (4 * h**2),
+        ],
+        [
+            (f(h, h) - f(h, -h) - f(-h, h) + f(-h, -h)) / (4 * h**2),
+            (f(0, h) - 2 * f(0, 0) + f(0, -h)) / h**2,
+        ],
     ]
     assert jet.bend == pytest.approx(np.array(bend), rel=1e-4, abs=1e-5)
 
 
 @pytest.mark.parametrize(
-    "node", [tokens("a") // 2, tokens("a") % 2, tokens("a") > 1, call(Function.FLOOR, tokens("a")), 1 / (tokens("a") - 1)]
+    "node",
+    [
+        tokens("a") // 2,
+        tokens("a") % 2,
+        tokens("a") > 1,
+        call(Function.FLOOR, tokens("a")),
+        1 / (tokens("a") - 1),
+    ],
 )
 def test_no_derivatives(node):
     with pytest.raises(NotSmooth):
@@ -297,33 +337,51 @@ def test_no_derivatives(node):
 
 def test_a_queue_of_few_has_no_fluid_limit() -> None:
     """M/M/1 at load 1/2: the flow would rest at 1/2 job where the mean is 1."""
-    text = "units none place q timed arrive : -> q ~ exp(rate = 0.5) timed serve : q -> ~ exp(rate = 1) measure l = E(#q)"
+    text = (
+        "units none place q timed arrive : -> q ~ exp(rate = 0.5) timed serve : q -> ~ exp(rate "
+        "= 1) measure l = E(#q)"
+    )
     with pytest.raises(AnalysisError, match="fluctuations decide") as e:
         solve(parse(text), method="meanfield")
     assert [d.code for d in e.value.diagnostics] == ["E0650"]
 
 
 def test_of_delays_and_shared_links_only_the_means_count() -> None:
-    """A closed network of them has product form: 300 workers are within what populations of this size owe to the limit."""
+    """A closed network of them has product form: 300 workers are within what populations of this
+    size owe to the limit.
+    """
     at = {"workers": 300, "bandwidth": "400 Gbit/s", "update": "1 ms"}
     model = load("models/sgd/async_ps.spn", params=at)
     exact, found = solve(model, method="product-form"), solve(model, method="meanfield")
     assert found["steps"] == pytest.approx(exact["steps"], rel=0.01)
-    assert "of the distributions of pull, push, train only the means count in the long run" in found.notes
-    same = load("models/sgd/async_ps.spn", params={**at, "step": "exp(mean = 180 ms)", "message": "exp(mean = 97.5 MiB)"})
+    assert (
+        "of the distributions of pull, push, train only the means count in the long run"
+        in found.notes
+    )
+    same = load(
+        "models/sgd/async_ps.spn",
+        params={**at, "step": "exp(mean = 180 ms)", "message": "exp(mean = 97.5 MiB)"},
+    )
     assert solve(same, method="meanfield")["steps"] == pytest.approx(found["steps"], rel=1e-12)
 
 
 def test_a_million_workers() -> None:
     """The server applies a gradient every 12 ms at most, the link one every 82 ms."""
-    found = solve(load("models/sgd/async_ps.spn", params={"workers": 1_000_000}), method="meanfield")
+    found = solve(
+        load("models/sgd/async_ps.spn", params={"workers": 1_000_000}), method="meanfield"
+    )
     assert found["steps"] == pytest.approx(1.25e9 / (97.5 * 2**20), rel=1e-6)
 
 
 def test_where_the_distribution_counts_it_is_refused() -> None:
     """A server that takes one at a time, and a value at a time: there more than the mean counts."""
-    text = "place a = 100, b timed t : a -> b ~ det(1 s) servers {} timed u : b -> a ~ exp(mean = 1 s) measure m = {}"
-    assert solve(parse(text.format("inf", "throughput(u)")), method="meanfield")["m"] == pytest.approx(1.0, rel=1e-9)
+    text = (
+        "place a = 100, b timed t : a -> b ~ det(1 s) servers {} timed u : b -> a ~ exp(mean = "
+        "1 s) measure m = {}"
+    )
+    assert solve(parse(text.format("inf", "throughput(u)")), method="meanfield")[
+        "m"
+    ] == pytest.approx(1.0, rel=1e-9)
     for servers, measure in (("1", "throughput(u)"), ("inf", "E(#a) at 3 s")):
         with pytest.raises(AnalysisError, match="not phase-type"):
             solve(parse(text.format(servers, measure)), method="meanfield")

@@ -38,12 +38,19 @@ DISTRIBUTIONS = [
     TruncatedNormal(mu=1.0, sigma=0.5),
     Empirical(values=(0.1, 0.7, 3.0), weights=(1, 2, 1)),
     Shifted(distribution=Gamma(shape=2.5, scale=0.3), by=0.5),
-    Mixture(parts=((0.3, Deterministic(value=0.5)), (0.7, Scaled(distribution=Uniform(low=0.0, high=1.0), by=2)))),
+    Mixture(
+        parts=(
+            (0.3, Deterministic(value=0.5)),
+            (0.7, Scaled(distribution=Uniform(low=0.0, high=1.0), by=2)),
+        )
+    ),
 ]
 
 
 @pytest.mark.parametrize("q", [1e-4, 0.3, 7.0, 400.0])
-@pytest.mark.parametrize("distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.describe())
+@pytest.mark.parametrize(
+    "distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.describe()
+)
 def test_the_counts_are_a_distribution_of_the_right_mean_and_variance(distribution, q) -> None:
     c = counts(distribution, q)
     k = np.arange(len(c.exactly))
@@ -51,7 +58,9 @@ def test_the_counts_are_a_distribution_of_the_right_mean_and_variance(distributi
     assert math.fsum(c.beyond) + c.later == pytest.approx(q * distribution.mean(), rel=1e-12)
     assert c.rest < 1e-5 and c.later <= 1e-4 * q * distribution.mean()
     mean, square = q * distribution.mean(), float(c.exactly @ (k * k))
-    assert square == pytest.approx(mean + q * q * distribution.variance() + mean * mean, rel=1e-8 if c.rest == 0 else 0.01)
+    assert square == pytest.approx(
+        mean + q * q * distribution.variance() + mean * mean, rel=1e-8 if c.rest == 0 else 0.01
+    )
 
 
 @pytest.mark.parametrize("q", [0.02, 1.0, 90.0])
@@ -60,7 +69,9 @@ def test_within_a_gamma_time_jumps_are_negative_binomial(shape: float, q: float)
     found = counts(Gamma(shape=shape, scale=0.7), q).exactly
     p = 0.7 * q / (1 + 0.7 * q)
     k = np.arange(len(found))
-    log = np.array([math.lgamma(shape + i) - math.lgamma(i + 1) - math.lgamma(shape) for i in k.tolist()])
+    log = np.array(
+        [math.lgamma(shape + i) - math.lgamma(i + 1) - math.lgamma(shape) for i in k.tolist()]
+    )
     assert found == pytest.approx(np.exp(log + shape * math.log1p(-p) + k * math.log(p)), abs=3e-13)
 
 
@@ -77,11 +88,15 @@ def test_within_a_uniform_time(q: float) -> None:
 
     found = counts(Uniform(low=0.5, high=2.5), q).exactly
     k = np.arange(len(found))
-    assert found == pytest.approx((gammainc(k + 1, 2.5 * q) - gammainc(k + 1, 0.5 * q)) / (2 * q), abs=1e-14)
+    assert found == pytest.approx(
+        (gammainc(k + 1, 2.5 * q) - gammainc(k + 1, 0.5 * q)) / (2 * q), abs=1e-14
+    )
 
 
 def test_a_heavy_tail_is_cut_off_and_said() -> None:
     c = counts(Pareto(alpha=1.2, scale=1.0), 50.0)
     assert 0 < c.rest < 1e-3
     assert c.later > 0
-    assert math.fsum(c.beyond) + c.later == pytest.approx(50 * Pareto(alpha=1.2, scale=1.0).mean(), rel=1e-9)
+    assert math.fsum(c.beyond) + c.later == pytest.approx(
+        50 * Pareto(alpha=1.2, scale=1.0).mean(), rel=1e-9
+    )

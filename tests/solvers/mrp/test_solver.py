@@ -1,4 +1,6 @@
-"""One general clock at a time: closed forms, textbook embedded chains, a phase-type twin on random nets, and the simulator."""
+"""One general clock at a time: closed forms, textbook embedded chains, a phase-type twin on random
+nets, and the simulator.
+"""
 
 from __future__ import annotations
 
@@ -68,16 +70,22 @@ def exact(net: NetBuilder, **measures) -> Result:
     return result
 
 
-# --- queues -------------------------------------------------------------------------------------------------------------------------
+# --- queues ---------------------------------------------------------------------------------------
 
 
 DISTRIBUTIONS = [
     pytest.param(DET, None, 1.0, 1.0, id="det"),
     pytest.param(Uniform(low=0.2, high=1.8), lambda x: 1 / 1.6, 0.2, 1.8, id="uniform"),
-    pytest.param(Weibull(shape=2.0, scale=1.0), lambda x: 2 * x * math.exp(-x * x), 0.0, 8.0, id="weibull"),
+    pytest.param(
+        Weibull(shape=2.0, scale=1.0), lambda x: 2 * x * math.exp(-x * x), 0.0, 8.0, id="weibull"
+    ),
     pytest.param(
         Lognormal(mu=-0.2, sigma=0.5),
-        lambda x: math.exp(-0.5 * ((math.log(x) + 0.2) / 0.5) ** 2) / (x * 0.5 * math.sqrt(2 * math.pi)) if x > 0 else 0.0,
+        lambda x: (
+            math.exp(-0.5 * ((math.log(x) + 0.2) / 0.5) ** 2) / (x * 0.5 * math.sqrt(2 * math.pi))
+            if x > 0
+            else 0.0
+        ),
         0.0,
         40.0,
         id="lognormal",
@@ -94,9 +102,13 @@ DISTRIBUTIONS = [
 
 @pytest.mark.parametrize(("distribution", "density", "low", "high"), DISTRIBUTIONS)
 @pytest.mark.parametrize("size", [1, 4, 10])
-def test_a_single_server_queue_by_its_chain_at_departures(distribution, density, low, high, size) -> None:
+def test_a_single_server_queue_by_its_chain_at_departures(
+    distribution, density, low, high, size
+) -> None:
     right = mg1k(0.8, distribution.mean(), arrivals(0.8, density, 1.0, low, high, size), size)
-    result = exact(queue(size, distribution), served=X("serve"), busy=Utilisation("serve"), **shares("q", size))
+    result = exact(
+        queue(size, distribution), served=X("serve"), busy=Utilisation("serve"), **shares("q", size)
+    )
     for k, p in enumerate(right):
         assert result[f"p{k}"] == pytest.approx(p, rel=1e-9, abs=1e-12)
     assert result["served"] == pytest.approx(0.8 * (1 - right[-1]), rel=1e-10)
@@ -106,7 +118,9 @@ def test_a_single_server_queue_by_its_chain_at_departures(distribution, density,
 def test_the_published_queue() -> None:
     """M/D/1/3 at load 0.8 to nine digits, as published for DSPN solvers."""
     result = exact(queue(3, DET), **shares("q", 3))
-    assert [result[f"p{k}"] for k in range(4)] == pytest.approx([0.282639192, 0.346385898, 0.267675921, 0.103298990], abs=5e-10)
+    assert [result[f"p{k}"] for k in range(4)] == pytest.approx(
+        [0.282639192, 0.346385898, 0.267675921, 0.103298990], abs=5e-10
+    )
 
 
 @pytest.mark.parametrize("size", [1, 3, 6])
@@ -125,7 +139,7 @@ def test_constant_times_between_arrivals(size: int) -> None:
     assert result["served"] == pytest.approx(result["entered"], rel=1e-12)
 
 
-# --- semi-Markov ----------------------------------------------------------------------------------------------------------------------
+# --- semi-Markov ----------------------------------------------------------------------------------
 
 
 EVERY = [
@@ -152,21 +166,34 @@ def test_a_cycle_of_every_distribution_turns_at_the_sum_of_the_means() -> None:
     result = exact(b, x=X("t0"), **{f"e{k}": E(f"s{k}") for k in range(len(EVERY))})
     total = math.fsum(distribution.mean() for distribution in EVERY)
     assert result["x"] == pytest.approx(1 / total, rel=1e-12)
-    assert [result[f"e{k}"] for k in range(len(EVERY))] == pytest.approx([distribution.mean() / total for distribution in EVERY], rel=1e-12)
+    assert [result[f"e{k}"] for k in range(len(EVERY))] == pytest.approx(
+        [distribution.mean() / total for distribution in EVERY], rel=1e-12
+    )
 
 
 @pytest.mark.parametrize("distribution", EVERY, ids=lambda distribution: distribution.describe())
-def test_a_race_against_an_exponential_clock_gives_the_laplace_transform(distribution: Distribution) -> None:
-    """P(distribution first) = E[exp(-X)], by an independent rule: the mean of exp(-x) over the quantiles, or over the atoms."""
+def test_a_race_against_an_exponential_clock_gives_the_laplace_transform(
+    distribution: Distribution,
+) -> None:
+    """P(distribution first) = E[exp(-X)], by an independent rule: the mean of exp(-x) over the
+    quantiles, or over the atoms.
+    """
     from scipy.integrate import quad
 
     if distribution.atoms() is not None:
         right = math.fsum(p * math.exp(-float(v)) for v, p in distribution.atoms())
     else:
-        edges = [0.0, *(float(distribution.quantile(p)) for p in (0.0, 0.2, 0.5, 0.8, 0.99, 0.999999)), 60.0]
+        edges = [
+            0.0,
+            *(float(distribution.quantile(p)) for p in (0.0, 0.2, 0.5, 0.8, 0.99, 0.999999)),
+            60.0,
+        ]
         inner = [1.0, 2.0, 3.0, 0.3]  # where a distribution above jumps or bends
         parts = sorted({*(e for e in edges if e <= 60), *inner})
-        right = math.fsum(quad(lambda x: math.exp(-x) * float(distribution.cdf(x)), a, b, epsabs=1e-13)[0] for a, b in pairwise(parts))
+        right = math.fsum(
+            quad(lambda x: math.exp(-x) * float(distribution.cdf(x)), a, b, epsabs=1e-13)[0]
+            for a, b in pairwise(parts)
+        )
     b = NetBuilder("race")
     b.place("a", 1)
     b.place("won")
@@ -191,8 +218,14 @@ def test_reducible_nets_give_every_class_with_its_probability() -> None:
     b.timed("work_c", "c", "d", distribution=DET)
     b.timed("rest_c", "d", "c", rate=3)
     result = exact(b, a=E("a"), c=E("c"))
-    assert (result["a"], result["c"]) == (pytest.approx(0.125, rel=1e-14), pytest.approx(0.5625, rel=1e-14))
-    assert [(c.probability, c.kind) for c in result.classes] == [(pytest.approx(0.25), "recurrent"), (pytest.approx(0.75), "recurrent")]
+    assert (result["a"], result["c"]) == (
+        pytest.approx(0.125, rel=1e-14),
+        pytest.approx(0.5625, rel=1e-14),
+    )
+    assert [(c.probability, c.kind) for c in result.classes] == [
+        (pytest.approx(0.25), "recurrent"),
+        (pytest.approx(0.75), "recurrent"),
+    ]
     assert result.classes[0].measures["a"] == pytest.approx(0.5)
 
 
@@ -203,15 +236,20 @@ def test_an_absorbing_marking_is_named() -> None:
     b.timed("late", "a", "b", distribution=Deterministic(value=2))
     b.timed("soon", "a", "c", rate=0.5)
     result = exact(b, b=E("b"), c=E("c"))
-    assert (result["b"], result["c"]) == (pytest.approx(math.exp(-1)), pytest.approx(1 - math.exp(-1)))
+    assert (result["b"], result["c"]) == (
+        pytest.approx(math.exp(-1)),
+        pytest.approx(1 - math.exp(-1)),
+    )
     assert [c.kind for c in result.classes] == ["dead", "dead"]
     assert any("no transition is enabled" in note for note in result.notes)
 
 
-# --- preemption ---------------------------------------------------------------------------------------------------------------------
+# --- preemption -----------------------------------------------------------------------------------
 
 
-def interrupted(distribution: Distribution, memory: str, failing: float = 0.4, mending: float = 1.5) -> NetBuilder:
+def interrupted(
+    distribution: Distribution, memory: str, failing: float = 0.4, mending: float = 1.5
+) -> NetBuilder:
     b = NetBuilder("interrupted")
     b.place("up", 1)
     b.place("down")
@@ -235,7 +273,9 @@ def test_work_that_is_begun_again_after_every_failure(distribution: Distribution
     assert exact(b, x=X("work"))["x"] == pytest.approx(1 / mean, rel=1e-12)
 
 
-@pytest.mark.parametrize("distribution", [DET, Lognormal(mu=0.2, sigma=0.6)], ids=["det", "lognormal"])
+@pytest.mark.parametrize(
+    "distribution", [DET, Lognormal(mu=0.2, sigma=0.6)], ids=["det", "lognormal"]
+)
 def test_work_that_is_resumed_loses_only_the_time_down(distribution: Distribution) -> None:
     b = NetBuilder("resume")
     for p, k in (("job", 1), ("up", 1), ("down", 0)):
@@ -249,7 +289,9 @@ def test_work_that_is_resumed_loses_only_the_time_down(distribution: Distributio
 
 
 def test_a_clock_whose_speed_the_surroundings_change() -> None:
-    """The time to do work d at speed v(state) of a chain Q on the states: integral over (0, d) of p exp(V^-1 Q x) V^-1 1."""
+    """The time to do work d at speed v(state) of a chain Q on the states: integral over (0, d) of p
+    exp(V^-1 Q x) V^-1 1.
+    """
     from scipy.integrate import quad
     from scipy.linalg import expm
 
@@ -269,7 +311,9 @@ def test_a_clock_whose_speed_the_surroundings_change() -> None:
 
 
 def test_one_transfer_at_the_rate_its_link_leaves_it() -> None:
-    """A constant size beside an exponential one on one link: alone at 4, together at 2 bytes/s each."""
+    """A constant size beside an exponential one on one link: alone at 4, together at 2 bytes/s
+    each.
+    """
     net = """
         units none
         link l(capacity = 4)
@@ -287,7 +331,7 @@ def test_one_transfer_at_the_rate_its_link_leaves_it() -> None:
     assert result["x"] == pytest.approx((4 * alone + 2 * (1 - alone)) / 2, rel=1e-12)
 
 
-# --- against a phase-type twin ----------------------------------------------------------------------------------------------------------
+# --- against a phase-type twin --------------------------------------------------------------------
 
 
 NEARLY = 1e-10  # added to the shape, so that Erlang's distribution is one of no phases
@@ -295,7 +339,9 @@ TWINS = 24
 
 
 def random_net(seed: int, distribution: Distribution) -> NetBuilder:
-    """A few tokens on a ring, and one clock that everything may stop, reset, slow down or freeze."""
+    """A few tokens on a ring, and one clock that everything may stop, reset, slow down or
+    freeze.
+    """
     rng = random.Random(seed)
     b = NetBuilder(f"random{seed}")
     size = rng.randint(3, 4)
@@ -306,10 +352,25 @@ def random_net(seed: int, distribution: Distribution) -> NetBuilder:
     b.place("passing")
     for k in range(size):
         resets = ["work"] if rng.random() < 0.3 else []
-        b.timed(f"t{k}", f"p{k}", f"p{(k + 1) % size}", rate=rng.choice([0.3, 1.0, 2.5]), servers=rng.choice([1, 2, "inf"]), resets=resets)
+        b.timed(
+            f"t{k}",
+            f"p{k}",
+            f"p{(k + 1) % size}",
+            rate=rng.choice([0.3, 1.0, 2.5]),
+            servers=rng.choice([1, 2, "inf"]),
+            resets=resets,
+        )
     kept = rng.choice([["on"], ["on", "p0"], ["p0"], ["p1"]])
     speed = rng.choice([1, 1 + tokens("p1"), tokens("p2"), tokens("on") + tokens("p1")])
-    b.timed("work", kept, [*kept[:-1], "passing"], distribution=distribution, memory=rng.choice(["restart", "resume"]), speed=speed, servers=1)
+    b.timed(
+        "work",
+        kept,
+        [*kept[:-1], "passing"],
+        distribution=distribution,
+        memory=rng.choice(["restart", "resume"]),
+        speed=speed,
+        servers=1,
+    )
     back = kept[-1]
     b.immediate("this", "passing", back, weight=2)
     b.immediate("that", "passing", back, weight=1, resets=["work"] if rng.random() < 0.3 else [])
@@ -320,7 +381,14 @@ def random_net(seed: int, distribution: Distribution) -> NetBuilder:
 
 @pytest.mark.parametrize("seed", range(TWINS))
 def test_random_nets_have_the_values_of_their_phase_type_twins(seed: int) -> None:
-    asked = {"work": X("work"), "that": X("that"), "on": E("on"), "p0": E("p0"), "p2": E("p2"), "seen": X("t0")}
+    asked = {
+        "work": X("work"),
+        "that": X("that"),
+        "on": E("on"),
+        "p0": E("p0"),
+        "p2": E("p2"),
+        "seen": X("t0"),
+    }
     general = mrp.compute(model(random_net(seed, Gamma(shape=2 + NEARLY, scale=0.5)), **asked))
     twin = solve(model(random_net(seed, Erlang(k=2, rate=2.0)), **asked), method="ctmc")
     assert general.converged
@@ -336,27 +404,35 @@ def test_the_embedded_chain_is_the_same_written_down_and_applied(seed: int) -> N
     one, other = regeneration(r, written=True), regeneration(r, written=False)
     assert one.converged and other.converged
     assert np.abs(one.pi - other.pi).sum() < 1e-9
-    assert [k.probability for k in one.classes] == pytest.approx([k.probability for k in other.classes], abs=1e-9)
+    assert [k.probability for k in one.classes] == pytest.approx(
+        [k.probability for k in other.classes], abs=1e-9
+    )
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_random_nets_lie_in_the_intervals_of_the_simulator(seed: int) -> None:
-    """5 values each at 4 standard errors: a false alarm has a probability of about 1e-3 in all; the seeds are fixed."""
+    """5 values each at 4 standard errors: a false alarm has a probability of about 1e-3 in all; the
+    seeds are fixed.
+    """
     asked = {"work": X("work"), "on": E("on"), "p0": E("p0"), "p2": E("p2"), "seen": X("t0")}
     m = model(random_net(seed, Uniform(low=0.2, high=1.4)), **asked)
     right = mrp.compute(m)
-    found = solve(m, method="simulate", seed=5, precision=0.02, confidence=0.99993666, max_firings=200_000)
+    found = solve(
+        m, method="simulate", seed=5, precision=0.02, confidence=0.99993666, max_firings=200_000
+    )
     for name in asked:
         value = found.measures[name]
         assert abs(value.value - right[name]) <= value.half_width + 1e-12, name
 
 
-# --- rates far apart ---------------------------------------------------------------------------------------------------------------------
+# --- rates far apart ------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("distribution", EVERY, ids=lambda distribution: distribution.describe())
 def test_fast_surroundings_leave_the_race_as_it_is(distribution: Distribution) -> None:
-    """A place that changes 1e7 times a second beside a race against an exponential clock, and halves the rate of that."""
+    """A place that changes 1e7 times a second beside a race against an exponential clock, and
+    halves the rate of that.
+    """
     found = []
     for fast in (False, True):
         b = NetBuilder("race")
@@ -368,7 +444,8 @@ def test_fast_surroundings_leave_the_race_as_it_is(distribution: Distribution) -
         b.timed("there", "x", "y", rate=1e7 if fast else 1e-30)
         b.timed("here", "y", "x", rate=1e7 if fast else 1e-30)
         found.append(exact(b, won=X("distribution"), a=E("a")))
-    assert found[1]["won"] == pytest.approx(found[0]["won"], rel=1e-6)  # the limit of ever faster changes
+    # the limit of ever faster changes
+    assert found[1]["won"] == pytest.approx(found[0]["won"], rel=1e-6)
     assert found[1]["a"] == pytest.approx(found[0]["a"], rel=1e-6)
 
 
@@ -385,17 +462,28 @@ def test_a_large_chain_that_is_too_stiff_is_refused() -> None:
     assert e.value.diagnostics[0].code == "E0664"
 
 
-# --- other questions, and refusals ------------------------------------------------------------------------------------------------------
+# --- other questions, and refusals ----------------------------------------------------------------
 
 
 def test_first_passages_have_means() -> None:
-    """Until the work is done once, with failures: as the time between two ends of work that is resumed, or begun again."""
+    """Until the work is done once, with failures: as the time between two ends of work that is
+    resumed, or begun again.
+    """
     condition = Binary(BinaryOp.EQ, tokens("done"), as_node(1))
-    for memory, right in (("resume", 2 * (1 + 0.4 / 1.5)), ("restart", (math.exp(0.8) - 1) * (1 / 0.4 + 1 / 1.5))):
+    for memory, right in (
+        ("resume", 2 * (1 + 0.4 / 1.5)),
+        ("restart", (math.exp(0.8) - 1) * (1 / 0.4 + 1 / 1.5)),
+    ):
         b = NetBuilder("once")
         for p in ("up", "down", "done", "job"):
             b.place(p, int(p in ("up", "job")))
-        b.timed("work", ("job", "up"), ("done", "up"), distribution=Deterministic(value=2), memory=memory)
+        b.timed(
+            "work",
+            ("job", "up"),
+            ("done", "up"),
+            distribution=Deterministic(value=2),
+            memory=memory,
+        )
         b.timed("fail", "up", "down", rate=0.4)
         b.timed("mend", "down", "up", rate=1.5)
         result = mrp.compute(model(b, mean=Passage(condition)))
@@ -414,7 +502,9 @@ def test_a_first_passage_that_may_never_happen() -> None:
 
 
 def test_quantiles_over_time_and_over_firings() -> None:
-    result = exact(queue(4, DET), busy=Quantile(0.9, tokens("q")), seen=Quantile(0.5, tokens("q"), "serve"))
+    result = exact(
+        queue(4, DET), busy=Quantile(0.9, tokens("q")), seen=Quantile(0.5, tokens("q"), "serve")
+    )
     right = mg1k(0.8, 1.0, arrivals(0.8, None, 1.0, 0, 0, 4), 4)
     assert result["busy"] == next(k for k in range(5) if math.fsum(right[: k + 1]) >= 0.9)
     assert result["seen"] == 2
@@ -435,7 +525,10 @@ def test_what_is_refused(net: NetBuilder, code: str) -> None:
 
 
 def test_two_clocks_are_named_with_a_marking_and_their_line() -> None:
-    text = "units none\nplace a = 1, b = 1\ntimed s : a -> a ~ det(1)\ntimed t : b -> b ~ lognormal(mean = 1, cv = 1)\nmeasure x = E(#a)"
+    text = (
+        "units none\nplace a = 1, b = 1\ntimed s : a -> a ~ det(1)\ntimed t : b -> b ~ "
+        "lognormal(mean = 1, cv = 1)\nmeasure x = E(#a)"
+    )
     with pytest.raises(AnalysisError) as e:
         solve(parse(text), method="mrp")
     (d,) = e.value.diagnostics
@@ -465,12 +558,20 @@ def test_a_heavy_tail_that_is_cut_off_is_said_unless_it_does_not_matter() -> Non
 
 
 def test_it_is_chosen_and_says_why() -> None:
-    m = Model(name="q", net=queue(3, DET).build(), measures=(Measure(name="x", body=X("serve")),), unitless=True)
+    m = Model(
+        name="q",
+        net=queue(3, DET).build(),
+        measures=(Measure(name="x", body=X("serve")),),
+        unitless=True,
+    )
     result = solve(m)
-    assert (result.method, result.reason) == ("mrp", "one general clock at a time (serve): the chain embedded where it starts")
+    assert (result.method, result.reason) == (
+        "mrp",
+        "one general clock at a time (serve): the chain embedded where it starts",
+    )
 
 
-# --- over time ------------------------------------------------------------------------------------------------------------------------
+# --- over time ------------------------------------------------------------------------------------
 
 
 def test_a_race_over_time_jumps_when_the_constant_is_over() -> None:
@@ -490,15 +591,28 @@ def test_a_race_over_time_jumps_when_the_constant_is_over() -> None:
         measure late = E(time until #b + #c == 1)
     """
     result = solve(parse(net), method="mrp")
-    right = {"a1": math.exp(-0.5), "a2": math.exp(-0.9995), "b1": 0, "b2": math.exp(-1), "c5": 1 - math.exp(-1), "late5": math.exp(-1)}
-    right |= {"soon1": 1 - math.exp(-0.5), "spent": 2 * (1 - math.exp(-1)) / 3, "late": 2 * (1 - math.exp(-1))}
+    right = {
+        "a1": math.exp(-0.5),
+        "a2": math.exp(-0.9995),
+        "b1": 0,
+        "b2": math.exp(-1),
+        "c5": 1 - math.exp(-1),
+        "late5": math.exp(-1),
+    }
+    right |= {
+        "soon1": 1 - math.exp(-0.5),
+        "spent": 2 * (1 - math.exp(-1)) / 3,
+        "late": 2 * (1 - math.exp(-1)),
+    }
     for name, value in right.items():
         assert result[name] == pytest.approx(value, abs=1e-12), name
     assert result.converged
 
 
 def test_constant_times_between_arrivals_are_counted_over_time() -> None:
-    """Arrivals at 0.75, 1.5, …; each served in an exponential time, all at once: 1 - exp(-x) of those of age x have gone."""
+    """Arrivals at 0.75, 1.5, …; each served in an exponential time, all at once: 1 - exp(-x) of
+    those of age x have gone.
+    """
     net = """
         units none
         place here, q
@@ -518,7 +632,9 @@ def test_constant_times_between_arrivals_are_counted_over_time() -> None:
 
 
 def test_a_renewal_process_of_two_constants_over_time() -> None:
-    """A clock of 1 or 2, an exponential rest: the density of its starts solves a renewal equation, here by small steps of its own."""
+    """A clock of 1 or 2, an exponential rest: the density of its starts solves a renewal equation,
+    here by small steps of its own.
+    """
     net = """
         units none
         place a = 1, b
@@ -530,7 +646,9 @@ def test_a_renewal_process_of_two_constants_over_time() -> None:
     result = solve(parse(net), method="mrp")
 
     def renewal(steps: int) -> tuple[float, float]:
-        """P(#a == 1) at 2 and 4.3, by the flow r(t) of starts: r = 0.8 p_b, p_b' = sum of p r(t - x) - 0.8 p_b, in Heun's steps."""
+        """P(#a == 1) at 2 and 4.3, by the flow r(t) of starts: r = 0.8 p_b, p_b' = sum of p r(t -
+        x) - 0.8 p_b, in Heun's steps.
+        """
         h = 1 / steps
         pb, r = 0.0, [0.0]
         found = []
@@ -538,7 +656,10 @@ def test_a_renewal_process_of_two_constants_over_time() -> None:
             pb += (0.25 if k == steps else 0.0) + (0.75 if k == 2 * steps else 0.0)
             if k == 2 * steps:
                 found.append(1 - pb)
-            ends = [sum(w * r[j - x * steps] for w, x in ((0.25, 1), (0.75, 2)) if j > x * steps) for j in (k, k + 1)]
+            ends = [
+                sum(w * r[j - x * steps] for w, x in ((0.25, 1), (0.75, 2)) if j > x * steps)
+                for j in (k, k + 1)
+            ]
             ends[0] = sum(w * r[k - x * steps] for w, x in ((0.25, 1), (0.75, 2)) if k >= x * steps)
             r[k] = 0.8 * pb
             first = ends[0] - 0.8 * pb
@@ -562,12 +683,17 @@ def test_a_queue_over_time_settles_to_its_long_run_and_agrees_with_the_simulator
         timed serve : q -> ~ det(1)
     """
     early = "measure l = E(#q) at 3.3 measure a = E(#q) over 0..6"
-    late = "measure l = E(#q) measure m = E(#q) at 300 measure x = throughput(serve) measure y = throughput(serve) at 300"
+    late = (
+        "measure l = E(#q) measure m = E(#q) at 300 measure x = throughput(serve) measure y = "
+        "throughput(serve) at 300"
+    )
     settled = solve(parse(net + late))
     assert settled["l"] == pytest.approx(settled["m"], rel=1e-10)
     assert settled["x"] == pytest.approx(settled["y"], rel=1e-10)
     exact_ones = solve(parse(net + early))
-    found = solve(parse(net + early), method="simulate", seed=3, replications=4_000, confidence=0.99993666)
+    found = solve(
+        parse(net + early), method="simulate", seed=3, replications=4_000, confidence=0.99993666
+    )
     assert exact_ones.method == "mrp"
     for name in ("l", "a"):
         assert abs(found[name] - exact_ones[name]) <= found.measures[name].half_width
@@ -619,21 +745,35 @@ def test_a_constant_work_stopped_and_resumed_is_done_by_a_time() -> None:
 
     def done(t: float) -> float:
         stops = range(1, 60)
-        return math.exp(-0.7) * (1 + sum(0.7**k / math.factorial(k) * float(gammainc(k, 1.3 * (t - 1))) for k in stops))
+        return math.exp(-0.7) * (
+            1 + sum(0.7**k / math.factorial(k) * float(gammainc(k, 1.3 * (t - 1))) for k in stops)
+        )
 
     found = solve(parse(net), method="mrp")
     assert found.converged
     assert found["before"] == pytest.approx(0, abs=1e-12)
-    assert [found[m] for m in ("first", "later", "within")] == pytest.approx([done(1), done(2.5), done(2.5)], abs=1e-8)
+    assert [found[m] for m in ("first", "later", "within")] == pytest.approx(
+        [done(1), done(2.5), done(2.5)], abs=1e-8
+    )
     assert found["mean"] == pytest.approx(quad(done, 1, 3)[0] / 3, abs=1e-8)
     assert found["flow"] == pytest.approx((done(2.501) - done(2.499)) / 0.002, abs=1e-5)
 
 
 @pytest.mark.parametrize(
-    "options", ["speed 1 + 2*#b", "speed 1.5 - #b", "memory resume when #b == 0", "memory resume speed 2 when #b == 0"]
+    "options",
+    [
+        "speed 1 + 2*#b",
+        "speed 1.5 - #b",
+        "memory resume when #b == 0",
+        "memory resume speed 2 when #b == 0",
+    ],
 )
-def test_clocks_that_change_speed_or_are_suspended_follow_the_chain_of_their_phases(options: str) -> None:
-    """A gamma distribution whose shape is next to an integer is next to an Erlang distribution, which the chain takes."""
+def test_clocks_that_change_speed_or_are_suspended_follow_the_chain_of_their_phases(
+    options: str,
+) -> None:
+    """A gamma distribution whose shape is next to an integer is next to an Erlang distribution,
+    which the chain takes.
+    """
     text = """
         units none
         place a = 2, c, b
@@ -646,7 +786,9 @@ def test_clocks_that_change_speed_or_are_suspended_follow_the_chain_of_their_pha
         measure z = E(#c) over 0..3
         measure n = throughput(work) over 0..3
     """
-    found = solve(parse(text.format("gamma(shape = 3.000000001, scale = 0.4)", options)), method="mrp")
+    found = solve(
+        parse(text.format("gamma(shape = 3.000000001, scale = 0.4)", options)), method="mrp"
+    )
     right = solve(parse(text.format("erlang(3, mean = 1.2)", options)), method="ctmc")
     assert found.converged
     for name, v in found.measures.items():
@@ -654,7 +796,7 @@ def test_clocks_that_change_speed_or_are_suspended_follow_the_chain_of_their_pha
         assert abs(v.value - right[name]) <= v.half_width + 1e-9, name
 
 
-# --- values at a time where the distribution is continuous ---------------------------------------------------------------------------------
+# --- values at a time where the distribution is continuous ----------------------------------------
 
 DISTRIBUTIONS_IN_TIME = [
     Uniform(low=0.3, high=1.7),
@@ -667,9 +809,13 @@ DISTRIBUTIONS_IN_TIME = [
 ]
 
 
-@pytest.mark.parametrize("distribution", DISTRIBUTIONS_IN_TIME, ids=lambda distribution: distribution.describe())
+@pytest.mark.parametrize(
+    "distribution", DISTRIBUTIONS_IN_TIME, ids=lambda distribution: distribution.describe()
+)
 def test_a_race_over_time_is_won_with_the_truncated_transform(distribution: Distribution) -> None:
-    """P(distribution first, by t) = E[exp(-X); X <= t] = exp(-t) F(t) + integral of exp(-x) F(x) up to t."""
+    """P(distribution first, by t) = E[exp(-X); X <= t] = exp(-t) F(t) + integral of exp(-x) F(x) up
+    to t.
+    """
     t, b = 1.3, NetBuilder("race")
     b.place("a", 1)
     b.place("b")
@@ -677,7 +823,13 @@ def test_a_race_over_time_is_won_with_the_truncated_transform(distribution: Dist
     b.timed("work", "a", "b", distribution=distribution)
     b.timed("stop", "a", "c", rate=1.0)
     end = Fraction(13, 10)
-    found = mrp.compute(model(b, a=Horizon(measure=E("a"), start=None, end=end), b=Horizon(measure=E("b"), start=None, end=end)))
+    found = mrp.compute(
+        model(
+            b,
+            a=Horizon(measure=E("a"), start=None, end=end),
+            b=Horizon(measure=E("b"), start=None, end=end),
+        )
+    )
     cuts = np.unique(np.append(np.clip(breakpoints([distribution]), 0.0, t), t))
     area, _ = integrate(lambda x: (np.exp(-x) * distribution.cdf(x))[None, :], cuts)
     below = float(distribution.cdf(t))
@@ -699,7 +851,9 @@ def test_a_queue_over_time_has_the_values_of_its_phases(t: str) -> None:
         measure x = throughput(serve) at {t}
         measure first = P(time until #q == 3 <= {t})
     """
-    general = solve(parse(text.format(distribution="gamma(shape = 3.000000000001, scale = 0.3)", t=t)))
+    general = solve(
+        parse(text.format(distribution="gamma(shape = 3.000000000001, scale = 0.3)", t=t))
+    )
     phases = solve(parse(text.format(distribution="erlang(3, mean = 0.9)", t=t)))
     assert (general.method, phases.method) == ("mrp", "ctmc")
     for name, value in general.measures.items():
@@ -708,10 +862,16 @@ def test_a_queue_over_time_has_the_values_of_its_phases(t: str) -> None:
 
 
 def test_a_renewal_process_of_uniform_times_over_time() -> None:
-    """The number of uniform(0, 1) times in t has mean e^t - 1 up to t = 1, and e^t - 1 - (t - 1) e^(t - 1) up to 2."""
+    """The number of uniform(0, 1) times in t has mean e^t - 1 up to t = 1, and e^t - 1 - (t - 1)
+    e^(t - 1) up to 2.
+    """
     net = "units none place a = 1 timed t : a -> a ~ uniform(0, 1)"
     found = solve(
-        parse(f"{net} measure early = throughput(t) total over 0..0.7 measure late = throughput(t) total over 0..1.9"), method="mrp"
+        parse(
+            f"{net} measure early = throughput(t) total over 0..0.7 measure late = throughput(t) "
+            "total over 0..1.9"
+        ),
+        method="mrp",
     )
     assert found["early"] == pytest.approx(math.exp(0.7) - 1, rel=1e-11)
     assert found["late"] == pytest.approx(math.exp(1.9) - 1 - 0.9 * math.exp(0.9), rel=1e-11)

@@ -25,7 +25,14 @@ from spn.core.distributions.families import (
     Uniform,
     Weibull,
 )
-from spn.solvers.phase_type.approximation import Unfit, converging, distance, third_moment, three_moments, two_moments
+from spn.solvers.phase_type.approximation import (
+    Unfit,
+    converging,
+    distance,
+    third_moment,
+    three_moments,
+    two_moments,
+)
 
 DISTRIBUTIONS = [
     Deterministic(value=Fraction(3, 2)),
@@ -41,16 +48,24 @@ DISTRIBUTIONS = [
 ]
 
 
-@pytest.mark.parametrize("distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.describe())
+@pytest.mark.parametrize(
+    "distribution", DISTRIBUTIONS, ids=lambda distribution: distribution.describe()
+)
 @pytest.mark.parametrize("k", [2, 8])
 def test_mixtures_of_erlangs_keep_the_mean(distribution, k: int) -> None:
     near = converging(distribution, k)
     assert near.mean() == pytest.approx(distribution.mean(), rel=1e-12)
 
 
-@pytest.mark.parametrize("distribution", [x for x in DISTRIBUTIONS if not isinstance(x, Pareto)], ids=lambda distribution: distribution.describe())
+@pytest.mark.parametrize(
+    "distribution",
+    [x for x in DISTRIBUTIONS if not isinstance(x, Pareto)],
+    ids=lambda distribution: distribution.describe(),
+)
 def test_mixtures_of_erlangs_come_nearer_as_one_over_k(distribution) -> None:
-    """The area between the distribution functions shrinks at least as 1/sqrt(k) (jumps), the variance as 1/k: a stage has 1/k of it."""
+    """The area between the distribution functions shrinks at least as 1/sqrt(k) (jumps), the
+    variance as 1/k: a stage has 1/k of it.
+    """
     areas = [distance(distribution, converging(distribution, k)).area for k in (4, 16)]
     assert areas[1] < 0.6 * areas[0]
     if isinstance(distribution, Weibull) and distribution.shape < 1:
@@ -105,11 +120,15 @@ def test_two_moments(mean: float, cv: float) -> None:
 def test_three_moments(distribution, third: float) -> None:
     assert third_moment(distribution) == pytest.approx(third, rel=1e-6)
     near = three_moments(distribution)
-    assert (near.mean(), near.variance()) == pytest.approx((distribution.mean(), distribution.variance()), rel=1e-9)
+    assert (near.mean(), near.variance()) == pytest.approx(
+        (distribution.mean(), distribution.variance()), rel=1e-9
+    )
     chain = near.phase_type()
     assert chain is not None
     back = np.linalg.inv(-np.array(chain.generator))
-    assert 6 * np.array(chain.alpha) @ back @ back @ back @ np.ones(len(back)) == pytest.approx(third, rel=1e-6)
+    assert 6 * np.array(chain.alpha) @ back @ back @ back @ np.ones(len(back)) == pytest.approx(
+        third, rel=1e-6
+    )
 
 
 def moments(distribution: Acyclic) -> tuple[float, float, float]:
@@ -117,30 +136,45 @@ def moments(distribution: Acyclic) -> tuple[float, float, float]:
     assert chain is not None
     back, ones = np.linalg.inv(-np.array(chain.generator)), np.ones(len(chain.alpha))
     first = np.array(chain.alpha) @ back
-    return float(first @ ones), float(2 * first @ back @ ones), float(6 * first @ back @ back @ ones)
+    return (
+        float(first @ ones),
+        float(2 * first @ back @ ones),
+        float(6 * first @ back @ back @ ones),
+    )
 
 
 def test_the_published_example_of_three_moments(monkeypatch: pytest.MonkeyPatch) -> None:
-    """10, 125 and 8400 take 6 phases, as the manual of BuTools shows them (A. Horváth and M. Telek)."""
+    """10, 125 and 8400 take 6 phases, as the manual of BuTools shows them (A. Horváth and M.
+    Telek).
+    """
 
     class Given(Exponential):
         def variance(self) -> float:
             return 25.0
 
-    monkeypatch.setattr("spn.solvers.phase_type.approximation.third_moment", lambda distribution: 8400.0)
+    monkeypatch.setattr(
+        "spn.solvers.phase_type.approximation.third_moment", lambda distribution: 8400.0
+    )
     near = three_moments(Given(rate=0.1))
     assert near.alpha == pytest.approx((1.3212e-05, 0.99999, 0, 0, 0, 0), rel=1e-4)
     assert near.rates == pytest.approx((0.0022936, *(0.50029,) * 5), rel=1e-4)
 
 
 @pytest.mark.parametrize("n", [1, 2, 3, 5, 9])
-def test_three_moments_never_take_more_phases_than_a_distribution_that_has_them(n: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_three_moments_never_take_more_phases_than_a_distribution_that_has_them(
+    n: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """That is what makes the form minimal: 40 random acyclic distributions of n phases."""
     rng = np.random.default_rng(n)
     for _ in range(40):
         alpha = rng.dirichlet(np.full(n, 0.5))
-        distribution = Acyclic(alpha=tuple(alpha.tolist()), rates=tuple(np.exp(rng.normal(0, 1.5, n)).tolist()))
-        monkeypatch.setattr("spn.solvers.phase_type.approximation.third_moment", lambda distribution: moments(distribution)[2])
+        distribution = Acyclic(
+            alpha=tuple(alpha.tolist()), rates=tuple(np.exp(rng.normal(0, 1.5, n)).tolist())
+        )
+        monkeypatch.setattr(
+            "spn.solvers.phase_type.approximation.third_moment",
+            lambda distribution: moments(distribution)[2],
+        )
         near = three_moments(distribution)
         assert len(near.rates) <= n
         assert moments(near) == pytest.approx(moments(distribution), rel=1e-7)
@@ -153,7 +187,11 @@ def test_three_moments_never_take_more_phases_than_a_distribution_that_has_them(
         (two_moments, Pareto(alpha=2.0, scale=1.0), "variance is infinite"),
         (three_moments, Pareto(alpha=3.0, scale=1.0), "third moment is infinite"),
         (three_moments, Deterministic(value=Fraction(1)), "constant"),
-        (lambda distribution: converging(distribution, 4), Pareto(alpha=1.0, scale=1.0), "mean is infinite"),
+        (
+            lambda distribution: converging(distribution, 4),
+            Pareto(alpha=1.0, scale=1.0),
+            "mean is infinite",
+        ),
         (lambda distribution: converging(distribution, 2000), Uniform(low=0.0, high=1.0), "phases"),
     ],
 )
@@ -163,7 +201,9 @@ def test_out_of_reach(make, distribution, why: str) -> None:
 
 
 def test_distances() -> None:
-    """uniform(0, 2) and uniform(0, 1): the largest difference is 1/2, and the means differ by 1/2, which is the area between them."""
+    """uniform(0, 2) and uniform(0, 1): the largest difference is 1/2, and the means differ by 1/2,
+    which is the area between them.
+    """
     found = distance(Uniform(low=0.0, high=2.0), Uniform(low=0.0, high=1.0))
     assert found.kolmogorov == pytest.approx(0.5, abs=2e-3)
     assert found.area == pytest.approx(0.5, rel=0.01)

@@ -1,4 +1,6 @@
-"""General distributions by phases against closed forms, the error that is stated, and the order of convergence measured."""
+"""General distributions by phases against closed forms, the error that is stated, and the order of
+convergence measured.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +10,15 @@ from fractions import Fraction as F
 import numpy as np
 import pytest
 
-from spn.core.distributions.families import Deterministic, Erlang, Gamma, Lognormal, Pareto, Uniform, Weibull
+from spn.core.distributions.families import (
+    Deterministic,
+    Erlang,
+    Gamma,
+    Lognormal,
+    Pareto,
+    Uniform,
+    Weibull,
+)
 from spn.core.errors import AnalysisError
 from spn.core.expr.nodes import equal, tokens
 from spn.core.measure import Horizon
@@ -49,10 +59,18 @@ def test_m_d_1_3() -> None:
 
 
 @pytest.mark.parametrize(
-    "distribution", [Uniform(low=0.5, high=1.5), Gamma(shape=6.25, scale=0.16), Weibull(shape=2.0, scale=1.0), Lognormal(mu=-0.08, sigma=0.4)]
+    "distribution",
+    [
+        Uniform(low=0.5, high=1.5),
+        Gamma(shape=6.25, scale=0.16),
+        Weibull(shape=2.0, scale=1.0),
+        Lognormal(mu=-0.08, sigma=0.4),
+    ],
 )
 def test_m_g_1_with_room_enough(distribution) -> None:
-    """Pollaczek and Khinchine: L = rho + lambda^2 E S^2 / (2 (1 - rho)). At load 0.3 the 21st customer is never met (1e-10)."""
+    """Pollaczek and Khinchine: L = rho + lambda^2 E S^2 / (2 (1 - rho)). At load 0.3 the 21st
+    customer is never met (1e-10).
+    """
     rate = 0.3
     rho, second = rate * distribution.mean(), distribution.variance() + distribution.mean() ** 2
     result = solve(queue(distribution, 20, rate), method="phase-type", accuracy=1e-5)
@@ -73,11 +91,15 @@ def test_a_semi_markov_cycle_depends_on_means_alone() -> None:
     for k, distribution in enumerate(distributions):
         b.timed(f"t{k}", f"s{k}", f"s{(k + 1) % len(distributions)}", distribution=distribution)
     result = solve(model(b, x=X("t0")), method="phase-type", order=2)
-    assert result["x"] == pytest.approx(1 / sum(distribution.mean() for distribution in distributions), rel=1e-9)
+    assert result["x"] == pytest.approx(
+        1 / sum(distribution.mean() for distribution in distributions), rel=1e-9
+    )
 
 
 def race(distribution) -> Model:
-    """A distribution against exp(rate = 1): its chance is its Laplace transform at 1; each round takes a mean of (1 - L) and then 1 s."""
+    """A distribution against exp(rate = 1): its chance is its Laplace transform at 1; each round
+    takes a mean of (1 - L) and then 1 s.
+    """
     b = NetBuilder()
     for name in ("s", "won", "lost"):
         b.place(name, int(name == "s"))
@@ -89,7 +111,13 @@ def race(distribution) -> Model:
 
 
 @pytest.mark.parametrize(
-    "distribution", [Deterministic(value=F(1)), Uniform(low=0.5, high=1.5), Weibull(shape=3, scale=1), Lognormal(mu=0, sigma=0.3)]
+    "distribution",
+    [
+        Deterministic(value=F(1)),
+        Uniform(low=0.5, high=1.5),
+        Weibull(shape=3, scale=1),
+        Lognormal(mu=0, sigma=0.3),
+    ],
 )
 def test_the_order_of_convergence_is_one_and_extrapolation_gains(distribution) -> None:
     u = (np.arange(400_000) + 0.5) / 400_000
@@ -100,11 +128,14 @@ def test_the_order_of_convergence_is_one_and_extrapolation_gains(distribution) -
     for k in range(2, len(course) - 1):
         assert math.log2(course[k] / course[k + 1]) == pytest.approx(1.0, abs=0.15)
     assert abs(result["a"] - right) < 1e-3 * course[-1] + 2e-8
-    assert abs(result["a"] - right) <= result.measures["a"].half_width + 1e-7  # that of the average above
+    # that of the average above
+    assert abs(result["a"] - right) <= result.measures["a"].half_width + 1e-7
 
 
 def test_two_clocks_at_once_state_an_error_that_holds() -> None:
-    """U(0, 2) against U(1, 4): b wins with chance 1/12. Corners that meet break the powers of 1/k, and the error says so."""
+    """U(0, 2) against U(1, 4): b wins with chance 1/12. Corners that meet break the powers of 1/k,
+    and the error says so.
+    """
     b = NetBuilder()
     for name in ("s", "x", "y"):
         b.place(name, int(name == "s"))
@@ -112,14 +143,25 @@ def test_two_clocks_at_once_state_an_error_that_holds() -> None:
     b.timed("b", "s", "y", distribution=Uniform(low=1, high=4))
     b.timed("rx", "x", "s", rate=1)
     b.timed("ry", "y", "s", rate=1)
-    result = solve(model(b, s=E("s"), a=X("a"), b=X("b")), method="phase-type", accuracy=1e-3, max_states=10_000)
-    for name, right in (("s", 0.49295774647887325), ("a", 0.4647887323943662), ("b", 0.04225352112676056)):
+    result = solve(
+        model(b, s=E("s"), a=X("a"), b=X("b")),
+        method="phase-type",
+        accuracy=1e-3,
+        max_states=10_000,
+    )
+    for name, right in (
+        ("s", 0.49295774647887325),
+        ("a", 0.4647887323943662),
+        ("b", 0.04225352112676056),
+    ):
         v = result.measures[name]
         assert abs(v.value - right) <= v.half_width <= 2e-3
 
 
 def test_a_barrier_of_constants_converges_as_one_over_the_root() -> None:
-    """Two constants of 1 s side by side: 1 round a second; Erlang distributions apart give a mean maximum of 1 + c / sqrt(k)."""
+    """Two constants of 1 s side by side: 1 round a second; Erlang distributions apart give a mean
+    maximum of 1 + c / sqrt(k).
+    """
     b = NetBuilder()
     for name in ("a", "b"):
         b.place(name, 1)
@@ -135,7 +177,9 @@ def test_a_barrier_of_constants_converges_as_one_over_the_root() -> None:
 
 @pytest.mark.parametrize(("phases", "n"), [("moments2", 3), ("moments3", 9)])
 def test_few_phases(phases: str, n: int) -> None:
-    """uniform(0, 2) in an M/G/1/8 queue: near the limit of the converging ones; nothing is said of the error."""
+    """uniform(0, 2) in an M/G/1/8 queue: near the limit of the converging ones; nothing is said of
+    the error.
+    """
     m = queue(Uniform(low=0, high=2), 8, 0.5)
     right = solve(m, method="phase-type")["mean"]
     result = solve(m, method="phase-type", phases=phases)
@@ -146,7 +190,9 @@ def test_few_phases(phases: str, n: int) -> None:
 
 
 def test_several_servers_and_resumed_work() -> None:
-    """M/G/2/2 is insensitive (Erlang's loss formula); a constant work that is interrupted and resumed takes its work plus the stops."""
+    """M/G/2/2 is insensitive (Erlang's loss formula); a constant work that is interrupted and
+    resumed takes its work plus the stops.
+    """
     b = NetBuilder()
     b.place("free", 2)
     b.place("q")
@@ -158,7 +204,12 @@ def test_several_servers_and_resumed_work() -> None:
     b.timed("work", "job", "job", tests="up", distribution=2, memory="resume")
     b.timed("fail", "up", "down", rate=1)
     b.timed("mend", "down", "up", rate=3)
-    result = solve(model(b, lost=P(equal(tokens("q"), 2))), method="phase-type", max_states=40_000, accuracy=1e-4)
+    result = solve(
+        model(b, lost=P(equal(tokens("q"), 2))),
+        method="phase-type",
+        max_states=40_000,
+        accuracy=1e-4,
+    )
     assert result["lost"] == pytest.approx(1 / 5, abs=1e-4)
     jobs = NetBuilder()
     for name, k in (("job", 1), ("up", 1), ("down", 0)):
@@ -166,16 +217,25 @@ def test_several_servers_and_resumed_work() -> None:
     jobs.timed("work", "job", "job", tests="up", distribution=2, memory="resume")
     jobs.timed("fail", "up", "down", rate=1)
     jobs.timed("mend", "down", "up", rate=3)
-    assert solve(model(jobs, x=X("work")), method="phase-type")["x"] == pytest.approx(3 / 4 / 2, rel=1e-9)
+    assert solve(model(jobs, x=X("work")), method="phase-type")["x"] == pytest.approx(
+        3 / 4 / 2, rel=1e-9
+    )
 
 
 def test_at_a_time() -> None:
-    """A constant of 1 s is over at 2 s, and not at 1/2 s; near the step itself the error says how little is known."""
+    """A constant of 1 s is over at 2 s, and not at 1/2 s; near the step itself the error says how
+    little is known.
+    """
     b = NetBuilder()
     b.place("a", 1)
     b.place("b")
     b.timed("t", "a", "b", distribution=1)
-    m = model(b, early=Horizon(E("b"), None, F(1, 2)), late=Horizon(E("b"), None, F(2)), near=Horizon(E("b"), None, F("1.02")))
+    m = model(
+        b,
+        early=Horizon(E("b"), None, F(1, 2)),
+        late=Horizon(E("b"), None, F(2)),
+        near=Horizon(E("b"), None, F("1.02")),
+    )
     result = solve(m, method="phase-type")
     assert result["early"] == pytest.approx(0, abs=1e-5)
     assert result["late"] == pytest.approx(1, abs=1e-5)
@@ -208,7 +268,7 @@ def test_refusals() -> None:
             solve(queue(Deterministic(value=F(1)), 3), method="phase-type", **options)
 
 
-# --- extrapolation ------------------------------------------------------------------------------------------------------------------
+# --- extrapolation --------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("power", [0.5, 1.0, 1.5, 2.0])
@@ -228,8 +288,10 @@ def test_the_limit_of_little() -> None:
 
 
 def test_few_values_state_an_error_that_holds() -> None:
-    """What is missing from throughputs and means of nets with a gamma distribution of shape 0.4 and a Weibull distribution of shape 0.7, against `mrp`:
-    2, 4, 8 (and 16) stages a mean, whose differences look more regular than they are."""
+    """What is missing from throughputs and means of nets with a gamma distribution of shape 0.4 and
+    a Weibull distribution of shape 0.7, against `mrp`: 2, 4, 8 (and 16) stages a mean, whose
+    differences look more regular than they are.
+    """
     for missing in (
         [2.8e-4, 1.58e-4, 7.18e-5, 2.68e-5],
         [3.1e-4, 1.34e-4, 4.11e-5],
@@ -242,29 +304,41 @@ def test_few_values_state_an_error_that_holds() -> None:
 
 
 def test_the_next_order_is_left_out_where_time_is_short() -> None:
-    result = phasetype.compute(queue(Deterministic(value=F(1)), 3), phasetype.Options(accuracy=1e-15, max_seconds=1e-9))
+    result = phasetype.compute(
+        queue(Deterministic(value=F(1)), 3), phasetype.Options(accuracy=1e-15, max_seconds=1e-9)
+    )
     assert result.details["orders"] == [2]
     assert not result.converged
-    assert any(n.startswith("order 4 was left out: the 2 that are needed would take about") for n in result.notes)
+    assert any(
+        n.startswith("order 4 was left out: the 2 that are needed would take about")
+        for n in result.notes
+    )
     with pytest.raises(AnalysisError, match="time limit was reached"):
         solve(queue(Deterministic(value=F(1)), 3), method="phase-type", max_seconds=0)
 
 
 def test_growth_is_sought_in_the_model_not_in_its_phases(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Once the markings of the model are found to be finitely many, so are those with phases; here structure tells nothing."""
+    """Once the markings of the model are found to be finitely many, so are those with phases; here
+    structure tells nothing.
+    """
     from spn.statespace import limits
 
     seen: list[int] = []
     monkeypatch.setattr(limits, "bounds", lambda net: Bounds(most={}, flows=(), complete=False))
     real = limits.find_growth
-    monkeypatch.setattr(limits, "find_growth", lambda rules, history: (seen.append(len(rules.net.places)), real(rules, history)))
+    monkeypatch.setattr(
+        limits,
+        "find_growth",
+        lambda rules, history: (seen.append(len(rules.net.places)), real(rules, history)),
+    )
     solve(queue(Deterministic(value=F(1)), 300), method="phase-type", order=4)
     assert set(seen) == {2}
 
 
 def test_a_cycle_of_discrete_and_continuous_delays_depends_only_on_their_means() -> None:
     text = (
-        "units none\nplace a = 1, b, c\ntimed x : a -> b ~ empirical([1, 2, 6])\ntimed y : b -> c ~ uniform(1, 3)\n"
+        "units none\nplace a = 1, b, c\ntimed x : a -> b ~ empirical([1, 2, 6])\ntimed y : b -> "
+        "c ~ uniform(1, 3)\n"
         "timed z : c -> a ~ det(2)\nmeasure m = throughput(z)\n"
     )
     assert solve(parse(text), method="phase-type")["m"] == pytest.approx(1 / 7, rel=1e-8)

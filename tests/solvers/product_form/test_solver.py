@@ -1,4 +1,6 @@
-"""Closed networks of product form against the chains that they are, closed forms, and mean value analysis written only for this."""
+"""Closed networks of product form against the chains that they are, closed forms, and mean value
+analysis written only for this.
+"""
 
 from __future__ import annotations
 
@@ -86,12 +88,16 @@ def codes(text: str) -> list[str]:
     return [d.message for d in productform.may(parse(text))]
 
 
-@pytest.mark.parametrize("text", [ROUND, ROUTED, SHARED, CAPPED], ids=["round", "routed", "shared", "capped"])
+@pytest.mark.parametrize(
+    "text", [ROUND, ROUTED, SHARED, CAPPED], ids=["round", "routed", "shared", "capped"]
+)
 def test_values_are_those_of_the_chain(text):
     model = parse(text)
     ours, chain = solve(model, method="product-form"), solve(model, method="ctmc")
     assert ours.residual < 1e-13
-    assert {n: v.value for n, v in ours.measures.items()} == pytest.approx({n: v.value for n, v in chain.measures.items()}, rel=1e-9)
+    assert {n: v.value for n, v in ours.measures.items()} == pytest.approx(
+        {n: v.value for n, v in chain.measures.items()}, rel=1e-9
+    )
 
 
 def mean_value_analysis(n: int, delay: float, queues: list[float]) -> float:
@@ -110,12 +116,16 @@ def test_asynchronous_parameter_server_by_mean_value_analysis():
     for n in (1, 4, 64, 1000):
         result = solve(load("models/sgd/async_ps.spn", params={"workers": n}))
         assert result.method == "product-form"
-        assert result["steps"] == pytest.approx(mean_value_analysis(n, 0.18, [wire, wire, 0.012]), rel=1e-12)
+        assert result["steps"] == pytest.approx(
+            mean_value_analysis(n, 0.18, [wire, wire, 0.012]), rel=1e-12
+        )
         assert result["staleness"] == pytest.approx(n - 1, abs=1e-9)
 
 
 def test_the_largest_population_of_the_shipped_model():
-    result = solve(load("models/sgd/async_ps.spn", params={"workers": 4096, "bandwidth": "400 Gbit/s"}))
+    result = solve(
+        load("models/sgd/async_ps.spn", params={"workers": 4096, "bandwidth": "400 Gbit/s"})
+    )
     assert result["steps"] == pytest.approx(1 / 0.012, rel=1e-9)  # the server is the bottleneck
 
 
@@ -134,7 +144,11 @@ measure held = E(#ask)
 """
     means = [
         exact(text.format(work, size)).measures
-        for work in ("exp(mean = 3)", "gamma(mean = 3, cv = 0.2)", "mix(0.5: exp(mean = 5), 0.5: det(1))")
+        for work in (
+            "exp(mean = 3)",
+            "gamma(mean = 3, cv = 0.2)",
+            "mix(0.5: exp(mean = 5), 0.5: det(1))",
+        )
         for size in ("exp(mean = 2)", "det(2)", "pareto(alpha = 3, scale = 4/3)", "uniform(1, 3)")
     ]
     assert all(m["rate"].value == pytest.approx(means[0]["rate"].value, rel=1e-12) for m in means)
@@ -163,8 +177,14 @@ measure one   = P(#idle[1] == 1)
 
 def test_tokens_outside_of_the_long_run_join_it():
     text = "units none\nplace start = 2, a = 1, b, never\ntimed go : start -> a ~ exp(rate = 1)\n"
-    text += "timed x : a -> b ~ exp(rate = 2)\ntimed y : b -> a ~ exp(rate = 3)\ntimed z : never -> a ~ exp(rate = 3)\n"
-    text += "measure held = E(#a)\nmeasure gone = E(#start) + E(#never) + throughput(go) + throughput(z)\n"
+    text += (
+        "timed x : a -> b ~ exp(rate = 2)\ntimed y : b -> a ~ exp(rate = 3)\ntimed z : never -> "
+        "a ~ exp(rate = 3)\n"
+    )
+    text += (
+        "measure held = E(#a)\nmeasure gone = E(#start) + E(#never) + throughput(go) + "
+        "throughput(z)\n"
+    )
     result = exact(text)
     assert result["held"] == pytest.approx(solve(parse(text), method="ctmc")["held"], rel=1e-12)
     assert result["gone"] == 0
@@ -172,7 +192,10 @@ def test_tokens_outside_of_the_long_run_join_it():
 
 def test_populations_whose_terms_leave_the_range_of_numbers():
     """Two single servers of rates 1 and 2: truncated geometric."""
-    text = "units none\nparam n : count = 3000\nplace a = n, b\ntimed x : a -> b ~ exp(rate = 1000)\ntimed y : b -> a ~ exp(rate = 2000)\n"
+    text = (
+        "units none\nparam n : count = 3000\nplace a = n, b\ntimed x : a -> b ~ exp(rate = "
+        "1000)\ntimed y : b -> a ~ exp(rate = 2000)\n"
+    )
     text += "measure held = E(#b)\nmeasure rate = throughput(x)\n"
     result = exact(text)
     assert result["held"] == pytest.approx(1.0, rel=1e-10)
@@ -207,15 +230,26 @@ def test_random_networks_against_their_chains(seed):
     rng = random.Random(seed)
     n = rng.randint(2, 4)
     places = [f"p{k}" for k in range(n)]
-    lines = ["units none", "link wire(capacity = 3)", *(f"place {p} = {rng.randint(0 if k else 1, 3)}" for k, p in enumerate(places))]
+    lines = [
+        "units none",
+        "link wire(capacity = 3)",
+        *(f"place {p} = {rng.randint(0 if k else 1, 3)}" for k, p in enumerate(places)),
+    ]
     for k, p in enumerate(places):
         onto = {places[(k + 1) % n], *rng.sample(places, rng.randint(0, n - 1))}
         lines.append(f"place v{k}")
         distribution = f"exp(mean = {rng.choice([0.3, 1, 2.5])})"
-        how = rng.choice(["servers inf", "servers 2", "", "over wire", "over wire", "over wire latency 0"])
+        how = rng.choice(
+            ["servers inf", "servers 2", "", "over wire", "over wire", "over wire latency 0"]
+        )
         lines.append(f"timed t{k} : {p} -> v{k} ~ {distribution} {how}")
-        lines += [f"immediate i{k}_{q} : v{k} -> {q} weight {rng.randint(1, 4)}" for q in sorted(onto)]
-    lines += [f"measure m{k} = E(#{p})\nmeasure c{k} = throughput(t{k})\nmeasure z{k} = P(#{p} == 0)" for k, p in enumerate(places)]
+        lines += [
+            f"immediate i{k}_{q} : v{k} -> {q} weight {rng.randint(1, 4)}" for q in sorted(onto)
+        ]
+    lines += [
+        f"measure m{k} = E(#{p})\nmeasure c{k} = throughput(t{k})\nmeasure z{k} = P(#{p} == 0)"
+        for k, p in enumerate(places)
+    ]
     lines += [f"measure g = E(#{places[0]} | t{n - 1})", "measure u = utilisation(wire)"]
     text = "\n".join(lines) + "\n"
     model = parse(text)
@@ -234,15 +268,23 @@ def test_random_networks_against_their_chains(seed):
         ("timed x : a -> b ~ exp(rate = 1 + #b)", "other places"),
         ("timed x : a -> b ~ det(1)", "1 servers for 3 tokens"),
         ("timed x : a -> b ~ det(1) servers 2", "2 servers for 3 tokens"),
-        ("timed x : a -> b ~ exp(rate = 1)\ntimed w : a -> b ~ det(1) servers inf", "race for the tokens"),
+        (
+            "timed x : a -> b ~ exp(rate = 1)\ntimed w : a -> b ~ det(1) servers inf",
+            "race for the tokens",
+        ),
         ("timed x : a -> b ~ exp(rate = 1)\nimmediate w : a -> b", "timed and immediate"),
-        ("timed x : a -> b ~ exp(rate = 1)\nplace c\ntimed w : b -> c ~ exp(rate = 1)", "come to rest in c"),
+        (
+            "timed x : a -> b ~ exp(rate = 1)\nplace c\ntimed w : b -> c ~ exp(rate = 1)",
+            "come to rest in c",
+        ),
         ("timed x : a -> b ~ pareto(alpha = 1, scale = 1) servers inf", "mean of x is inf"),
         ("timed x : a -> b ~ exp(rate = 3 - #a)", "speed of x is 0 with 3 tokens"),
     ],
 )
 def test_what_is_no_such_network_is_refused(line, said):
-    text = f"units none\nplace a = 3, b\n{line}\ntimed y : b -> a ~ exp(rate = 2)\nmeasure m = E(#a)\n"
+    text = (
+        f"units none\nplace a = 3, b\n{line}\ntimed y : b -> a ~ exp(rate = 2)\nmeasure m = E(#a)\n"
+    )
     found = productform.may(parse(text))
     assert found
     assert all(d.code == "E0655" for d in found)
@@ -253,9 +295,12 @@ def test_what_is_no_such_network_is_refused(line, said):
 
 
 def test_bounded_distributions_alone_are_refused():
-    """Two fixed times: the phase in which two tokens began stays for ever, and with it what they share."""
+    """Two fixed times: the phase in which two tokens began stays for ever, and with it what they
+    share.
+    """
     text = (
-        "units none\nlink w(capacity = 1)\nplace a = 2, b\ntimed x : a -> b ~ det(1) over w\ntimed y : b -> a ~ uniform(1, 2) servers inf\n"
+        "units none\nlink w(capacity = 1)\nplace a = 2, b\ntimed x : a -> b ~ det(1) over w\n"
+        "timed y : b -> a ~ uniform(1, 2) servers inf\n"
     )
     assert any("bounded or discrete" in m for m in codes(text + "measure m = E(#a)\n"))
 
@@ -277,12 +322,19 @@ def test_auto_takes_it_where_the_chain_is_large():
 
 
 def test_a_long_ring_of_equal_stations():
-    """All ways to spread n tokens over m stations are alike: each is busy n / (n + m - 1) of the time and holds n / m."""
+    """All ways to spread n tokens over m stations are alike: each is busy n / (n + m - 1) of the
+    time and holds n / m.
+    """
     m, n = 300, 7
     text = f"units none\nplace p[i in 1..{m}] = if(i == 1, {n}, 0)\n"
     text += f"timed t[i in 1..{m}] : p[i] -> p[if(i == {m}, 1, i + 1)] ~ exp(mean = 1) servers 1\n"
     asked = (1, m // 2, m)
-    model = parse(text + "".join(f"measure rate{i} = throughput(t[{i}])\nmeasure mean{i} = E(#p[{i}])\n" for i in asked))
+    model = parse(
+        text
+        + "".join(
+            f"measure rate{i} = throughput(t[{i}])\nmeasure mean{i} = E(#p[{i}])\n" for i in asked
+        )
+    )
     found = solve(model, method="product-form")
     for i in asked:
         assert found[f"rate{i}"] == pytest.approx(n / (n + m - 1), rel=1e-12)

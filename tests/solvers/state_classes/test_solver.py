@@ -1,4 +1,6 @@
-"""General clocks at once: closed forms, the chain of phases, one general clock at a time, and the simulator."""
+"""General clocks at once: closed forms, the chain of phases, one general clock at a time, and the
+simulator.
+"""
 
 from __future__ import annotations
 
@@ -56,13 +58,24 @@ def test_two_workers_that_know_nothing_of_each_other() -> None:
 
 
 def test_auto_takes_it_where_clocks_overlap() -> None:
-    result = solve(parse(CYCLES.format("uniform(0, 1)", "triangular(low = 0, mode = 1, high = 2)", "exp(rate = 1)", "exp(rate = 2)")))
+    result = solve(
+        parse(
+            CYCLES.format(
+                "uniform(0, 1)",
+                "triangular(low = 0, mode = 1, high = 2)",
+                "exp(rate = 1)",
+                "exp(rate = 2)",
+            )
+        )
+    )
     assert result.method == "state-classes"
     assert result["both"] == pytest.approx(0.5 / 1.5 * 1.0 / 1.5, rel=1e-11)
     assert "s, t" in result.reason
 
 
-@pytest.mark.parametrize(("n", "rounds"), [(2, 0.8571428571428571), (4, 0.7692307692307693), (8, 0.72)])
+@pytest.mark.parametrize(
+    ("n", "rounds"), [(2, 0.8571428571428571), (4, 0.7692307692307693), (8, 0.72)]
+)
 def test_workers_that_start_together_have_one_age(n: int, rounds: float) -> None:
     """The mean of the largest of n uniform(0.5, 1.5) is 0.5 + n / (n + 1)."""
     found = exact(BARRIER.format(n))
@@ -72,14 +85,18 @@ def test_workers_that_start_together_have_one_age(n: int, rounds: float) -> None
 
 @pytest.mark.parametrize("memory", ["resume", "restart"])
 def test_preempted_work_as_by_the_chain_of_phases(memory: str) -> None:
-    text = PRIORITY.format("erlang(2, mean = 1)", "hyperexp(probs = [0.4, 0.6], rates = [1, 3])", memory)
+    text = PRIORITY.format(
+        "erlang(2, mean = 1)", "hyperexp(probs = [0.4, 0.6], rates = [1, 3])", memory
+    )
     ours, chain = exact(text), solve(parse(text), method="ctmc")
     for name in ours.measures:
         assert ours[name] == pytest.approx(chain[name], rel=1e-10), name
 
 
 def test_preempted_work_as_by_one_general_clock_at_a_time() -> None:
-    """That of the interruptions is exponential: then the classes and the embedded chain answer the same net."""
+    """That of the interruptions is exponential: then the classes and the embedded chain answer the
+    same net.
+    """
     text = PRIORITY.format("exp(rate = 1)", "uniform(0.2, 1.4)", "resume")
     ours, other = exact(text), solve(parse(text), method="mrp")
     for name in ours.measures:
@@ -89,7 +106,8 @@ def test_preempted_work_as_by_one_general_clock_at_a_time() -> None:
 def test_a_producer_and_a_consumer_lie_in_the_intervals_of_the_simulator() -> None:
     """At 99.99 % for two figures each: a false alarm 1 in 2,500 at most."""
     for text in (
-        "units none place free = 3, full timed p : free -> full ~ uniform(0.5, 1.5) timed c : full -> free ~ det(0.9)"
+        "units none place free = 3, full timed p : free -> full ~ uniform(0.5, 1.5) timed c : "
+        "full -> free ~ det(0.9)"
         " measure x = throughput(p) measure l = E(#full)",
         PRIORITY.format("uniform(0, 2)", "det(1)", "resume"),
     ):
@@ -115,7 +133,9 @@ def test_servers_whose_clocks_are_stopped_at_random() -> None:
 
 
 def test_recurrent_classes_have_their_probabilities() -> None:
-    """Beside a clock of its own, weights 1:3 lead into det(1)/exp(1) or det(1)/exp(3): 0.125 and 0.5625 of the time in the constants."""
+    """Beside a clock of its own, weights 1:3 lead into det(1)/exp(1) or det(1)/exp(3): 0.125 and
+    0.5625 of the time in the constants.
+    """
     found = exact("""units none
         place start = 1, a, b, c, d, k = 1
         timed tick : k -> k ~ uniform(0, 1)
@@ -129,7 +149,9 @@ def test_recurrent_classes_have_their_probabilities() -> None:
         measure two = P(#b == 1)
         measure ticks = throughput(tick)
     """)
-    assert {n: v.value for n, v in found.measures.items()} == pytest.approx({"one": 0.125, "two": 0.5625, "ticks": 2.0}, rel=1e-11)
+    assert {n: v.value for n, v in found.measures.items()} == pytest.approx(
+        {"one": 0.125, "two": 0.5625, "ticks": 2.0}, rel=1e-11
+    )
     assert [c.probability for c in found.classes] == pytest.approx([0.25, 0.75])
 
 
@@ -149,11 +171,19 @@ def test_where_all_clocks_end() -> None:
     ("text", "says"),
     [
         (
-            "place a = 1, b = 1, c = 1 timed s : a -> a ~ uniform(0, 1) timed t : b -> b ~ uniform(0, 2) timed u : c -> c ~ uniform(0, 3)",
+            "place a = 1, b = 1, c = 1 timed s : a -> a ~ uniform(0, 1) timed t : b -> b ~ "
+            "uniform(0, 2) timed u : c -> c ~ uniform(0, 3)",
             "ages of their own, in marking a=1, b=1, c=1",
         ),
-        ("place a = 1, b = 1 timed s : a -> a ~ det(2) timed t : b -> b ~ det(3)", "s and t may expire at the very same time"),
-        ("place a = 2 timed s : a -> a ~ uniform(0, 1) speed #a + 1 timed t : a -> ~ exp(rate = 1)", "changes its speed"),
+        (
+            "place a = 1, b = 1 timed s : a -> a ~ det(2) timed t : b -> b ~ det(3)",
+            "s and t may expire at the very same time",
+        ),
+        (
+            "place a = 2 timed s : a -> a ~ uniform(0, 1) speed #a + 1 timed t : a -> ~ "
+            "exp(rate = 1)",
+            "changes its speed",
+        ),
     ],
 )
 def test_what_is_refused_names_transitions_and_their_lines(text: str, says: str) -> None:

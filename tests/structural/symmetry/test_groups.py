@@ -1,4 +1,6 @@
-"""What is interchangeable, what is not, and why: the breaks that must be found, each with its line."""
+"""What is interchangeable, what is not, and why: the breaks that must be found, each with its
+line.
+"""
 
 from __future__ import annotations
 
@@ -44,9 +46,21 @@ ODD = [
     (2, "(free, up, slow = if(i == 2, 3, 1))", "the distribution of w[2].go (line 9)"),
     (4, "(free, up, start = if(i == 4, 2, 1))", "the initial tokens of w[4].idle (line 7)"),
     (1, "(free, up, urgent = if(i == 1, 2, 1))", "the priority of w[1].take (line 11)"),
-    (1, "timed odd : w[1].busy -> w[1].idle ~ exp(rate = 1)", "the input arc between w[1].busy and odd (line 14)"),
-    (2, "timed odd : free -> free ~ exp(rate = 1) when #w[2].busy > 0", "the guard of odd (line 14)"),
-    (3, "timed odd : free -> free ~ exp(rate = 1 + #w[3].busy)", "the rate or speed of odd (line 14)"),
+    (
+        1,
+        "timed odd : w[1].busy -> w[1].idle ~ exp(rate = 1)",
+        "the input arc between w[1].busy and odd (line 14)",
+    ),
+    (
+        2,
+        "timed odd : free -> free ~ exp(rate = 1) when #w[2].busy > 0",
+        "the guard of odd (line 14)",
+    ),
+    (
+        3,
+        "timed odd : free -> free ~ exp(rate = 1 + #w[3].busy)",
+        "the rate or speed of odd (line 14)",
+    ),
     (3, "timed odd : free -> free ~ exp(rate = 1) resets w[3].go", "the resets of odd (line 14)"),
     (1, "measure one = throughput(w[1].go)", "measure one (line 14)"),
     (3, "measure one = E(#w[3].idle) at 2", "measure one (line 14)"),
@@ -59,18 +73,31 @@ ODD = [
 @pytest.mark.parametrize(("member", "change", "reason"), ODD)
 def test_one_that_is_different_is_left_out(member: int, change: str, reason: str):
     """Arguments in parentheses replace those of all workers, else a line is added."""
-    text = WORKERS.replace("(free, up)", change) if change.startswith("(") else WORKERS.replace("measure", f"{change}\nmeasure", 1)
+    text = (
+        WORKERS.replace("(free, up)", change)
+        if change.startswith("(")
+        else WORKERS.replace("measure", f"{change}\nmeasure", 1)
+    )
     kept = [k for k in (1, 2, 3, 4) if k != member]
-    assert found(text) == ([("w", labels(*kept), 0)], [f"w[{member}] breaks the symmetry of w: {reason}"])
+    assert found(text) == (
+        [("w", labels(*kept), 0)],
+        [f"w[{member}] breaks the symmetry of w: {reason}"],
+    )
 
 
 def test_another_link_breaks_it():
     text = WORKERS.replace(
-        "use worker w[i in 1..n](free, up)", "place o[i in 1..n] = 1\ntimed t[i in 1..n] : o[i] -> o[i] ~ exp(rate = 1) over up"
+        "use worker w[i in 1..n](free, up)",
+        "place o[i in 1..n] = 1\ntimed t[i in 1..n] : o[i] -> o[i] ~ exp(rate = 1) over up",
     )
-    text = text.replace("measure flow = sum(throughput(w[i].go) for i in 1..n)", "measure flow = E(#free)")
+    text = text.replace(
+        "measure flow = sum(throughput(w[i].go) for i in 1..n)", "measure flow = E(#free)"
+    )
     assert found(text)[0] == [("o", ["o[1]", "o[2]", "o[3]", "o[4]"], 0)]
-    odd = text.replace("timed t[i in 1..n]", "timed odd : o[3] -> o[3] ~ exp(rate = 1) over down\ntimed t[i in 1..n]")
+    odd = text.replace(
+        "timed t[i in 1..n]",
+        "timed odd : o[3] -> o[3] ~ exp(rate = 1) over down\ntimed t[i in 1..n]",
+    )
     assert found(odd)[0] == [("o", ["o[1]", "o[2]", "o[4]"], 0)]
 
 
@@ -103,7 +130,10 @@ measure x = sum(throughput(t[i]) for i in 1..n)
 def test_a_ring_turns():
     groups, why = found(RING.format(rate="1"))
     assert [(f, len(p), step) for f, p, step in groups] == [("a", 6, 1)]
-    assert why == ["the members of a are not interchangeable: the output arc between a[2] and u[1] leaves rotations by 1 only (line 6)"]
+    assert why == [
+        "the members of a are not interchangeable: the output arc between a[2] and u[1] leaves "
+        "rotations by 1 only (line 6)"
+    ]
 
 
 def test_a_ring_of_two_kinds_turns_by_two():
@@ -148,4 +178,6 @@ def test_conditions_that_protect_keep_their_order():
 
 
 def test_nothing_replicated():
-    assert found("units none place a = 1 timed t : a -> a ~ exp(rate = 1) measure x = throughput(t)") == ([], [])
+    assert found(
+        "units none place a = 1 timed t : a -> a ~ exp(rate = 1) measure x = throughput(t)"
+    ) == ([], [])

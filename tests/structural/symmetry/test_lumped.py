@@ -34,7 +34,9 @@ def assert_same(a: Result | str, b: Result | str) -> None:
     assert a.converged and b.converged
     for name, value in b.measures.items():
         assert same(a[name], value.value), (name, a[name], value.value)
-    assert sum(c.probability for c in a.classes) == pytest.approx(sum(c.probability for c in b.classes), abs=1e-12)
+    assert sum(c.probability for c in a.classes) == pytest.approx(
+        sum(c.probability for c in b.classes), abs=1e-12
+    )
 
 
 def same(x: float, y: float) -> bool:
@@ -48,7 +50,7 @@ def test_random_models(seed: int):
     assert_same(solved(source, "auto"), solved(source, "off"))
 
 
-# --- what is known otherwise ------------------------------------------------------------------------------------------------------
+# --- what is known otherwise ----------------------------------------------------------------------
 
 WORKERS = """units none
 param n : count = 4
@@ -70,7 +72,9 @@ measure pairs = E(sum(#w[i].sent for i in 1..n)^2)
 
 
 def test_independent_workers_are_multinomial():
-    """Each worker is in `fetched` for 1/2 of the time, in the others for 1/4, 1/8, 1/8: all follows from the multinomial distribution."""
+    """Each worker is in `fetched` for 1/2 of the time, in the others for 1/4, 1/8, 1/8: all follows
+    from the multinomial distribution.
+    """
     n = 30
     r = solve(parse(WORKERS, params={"n": n}), method="ctmc")
     assert r.details["states"] == math.comb(n + 3, 3) == 5456
@@ -80,11 +84,16 @@ def test_independent_workers_are_multinomial():
     assert r["most"] == pytest.approx(1 - (7 / 8) ** n, rel=1e-11)
     assert r["pairs"] == pytest.approx(n * 7 / 64 + (n / 8) ** 2, rel=1e-11)
     assert r.details["lumped"] == "for 10^18 unlumped"
-    assert r.notes == ("w: 30 interchangeable replicas of 4 local states are counted, 5,456 combinations at most instead of 4^30",)
+    assert r.notes == (
+        "w: 30 interchangeable replicas of 4 local states are counted, 5,456 combinations at "
+        "most instead of 4^30",
+    )
 
 
 def test_the_reduction_is_counted_exactly():
-    lumped, whole = (solve(parse(WORKERS, params={"n": 5}), method="ctmc", lump=x) for x in ("auto", "off"))
+    lumped, whole = (
+        solve(parse(WORKERS, params={"n": 5}), method="ctmc", lump=x) for x in ("auto", "off")
+    )
     assert (lumped.details["states"], whole.details["states"]) == (56, 1024)
     assert lumped.details["lumped"] == "for 1,024 unlumped"
     assert_same(lumped, whole)
@@ -136,16 +145,20 @@ measure any  = E(max(#r[k].w[i].busy for k in 1..racks, i in 1..n))
     ],
 )
 def test_replicas_inside_of_replicas(params: dict[str, int], more: str, states: int):
-    lumped, whole = (solve(parse(RACKS + more, params=params), method="ctmc", lump=x) for x in ("auto", "off"))
+    lumped, whole = (
+        solve(parse(RACKS + more, params=params), method="ctmc", lump=x) for x in ("auto", "off")
+    )
     assert lumped.details["states"] == states < whole.details["states"]
     assert_same(lumped, whole)
 
 
-# --- classes, passages, phases ----------------------------------------------------------------------------------------------------
+# --- classes, passages, phases --------------------------------------------------------------------
 
 
 def test_classes_are_those_of_all_permutations():
-    """Whoever takes the one token first keeps it: three dead markings, one class of the lumped chain, in the names of the model."""
+    """Whoever takes the one token first keeps it: three dead markings, one class of the lumped
+    chain, in the names of the model.
+    """
     text = """units none
 place token = 1
 place has[i in 1..3], had[i in 1..3] = 1
@@ -159,34 +172,53 @@ measure gone = E(time until #token == 0)
     assert_same(lumped, whole)
     assert len(whole.classes) == 3 and len(lumped.classes) == 1
     (c,) = lumped.classes
-    assert c.kind == "dead" and c.probability == 1 and c.marking == {"had[1]": 1, "had[2]": 1, "has[3]": 1}
-    assert c.measures == {"who": 1.0}  # the greatest of three means is not the same in each class as the mean of all
+    assert (
+        c.kind == "dead"
+        and c.probability == 1
+        and c.marking == {"had[1]": 1, "had[2]": 1, "has[3]": 1}
+    )
+    # the greatest of three means is not the same in each class as the mean of all
+    assert c.measures == {"who": 1.0}
     assert lumped["gone"] == pytest.approx(1 / 6)
     assert lumped["most"] == pytest.approx(1 / 3)
     assert "dead marking has[3]=1, had[1]=1, had[2]=1: no transition is enabled" in lumped.notes
 
 
 def test_phase_type_replicas():
-    text = WORKERS.replace("~ exp(rate = rate)", "~ hyperexp(1/3: exp(rate = rate), 2/3: exp(rate = 2*rate))")
-    text = text.replace("exp(rate = 4*rate)", "erlang(2, rate = 8*rate)  servers 1  memory resume", 1)
+    text = WORKERS.replace(
+        "~ exp(rate = rate)", "~ hyperexp(1/3: exp(rate = rate), 2/3: exp(rate = 2*rate))"
+    )
+    text = text.replace(
+        "exp(rate = 4*rate)", "erlang(2, rate = 8*rate)  servers 1  memory resume", 1
+    )
     try:
         parse(text)
     except SpnError:
-        text = WORKERS.replace("exp(rate = 4*rate)", "erlang(2, rate = 8*rate)  servers 1  memory resume", 1)
-    lumped, whole = (solve(parse(text, params={"n": 3}), method="ctmc", lump=x) for x in ("auto", "off"))
+        text = WORKERS.replace(
+            "exp(rate = 4*rate)", "erlang(2, rate = 8*rate)  servers 1  memory resume", 1
+        )
+    lumped, whole = (
+        solve(parse(text, params={"n": 3}), method="ctmc", lump=x) for x in ("auto", "off")
+    )
     assert lumped.details["states"] < whole.details["states"]
     assert_same(lumped, whole)
 
 
 def test_errors_speak_of_the_model():
     """An unbounded net and a negative rate are shown in the names of the model."""
-    text = "units none place a[i in 1..2] = 1, b[i in 1..2] timed t[i in 1..2] : a[i] -> a[i], b[i] ~ exp(rate = 1)"
+    text = (
+        "units none place a[i in 1..2] = 1, b[i in 1..2] timed t[i in 1..2] : a[i] -> a[i], "
+        "b[i] ~ exp(rate = 1)"
+    )
     text += " timed u[i in 1..2] : b[i] -> ~ exp(rate = 1)"
     for lump in ("auto", "off"):
         with pytest.raises(SpnError) as found:
             solve(parse(f"{text} measure x = E(#b[1] + #b[2])"), method="ctmc", lump=lump)
         assert found.value.diagnostics[0].code == "E0600" and "b[1]" in str(found.value)
-    text = "units none place a[i in 1..2] = 1, b[i in 1..2] timed t[i in 1..2] : a[i] -> b[i] ~ exp(rate = 1 - sum(2*#b[j] for j in 1..2))"
+    text = (
+        "units none place a[i in 1..2] = 1, b[i in 1..2] timed t[i in 1..2] : a[i] -> b[i] ~ "
+        "exp(rate = 1 - sum(2*#b[j] for j in 1..2))"
+    )
     for lump in ("auto", "off"):
         with pytest.raises(SpnError) as found:
             solve(parse(f"{text} measure x = E(#b[1] + #b[2])"), method="ctmc", lump=lump)
@@ -195,8 +227,14 @@ def test_errors_speak_of_the_model():
 
 
 def test_an_error_beyond_reach_is_still_told():
-    """With 30 workers the marking in which the rate is negative is far away in the net as written, and near in the lumped one."""
-    text = WORKERS.replace("measure busy", "timed odd : -> ~ exp(rate = 25 - sum(#w[i].sent for i in 1..n))\nmeasure busy", 1)
+    """With 30 workers the marking in which the rate is negative is far away in the net as written,
+    and near in the lumped one.
+    """
+    text = WORKERS.replace(
+        "measure busy",
+        "timed odd : -> ~ exp(rate = 25 - sum(#w[i].sent for i in 1..n))\nmeasure busy",
+        1,
+    )
     with pytest.raises(SpnError) as found:
         solve(parse(text, params={"n": 30}), method="ctmc")
     assert found.value.diagnostics[0].code == "E0501" and "rate) of odd is -1" in str(found.value)

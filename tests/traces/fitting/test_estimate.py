@@ -1,4 +1,6 @@
-"""Maximum-likelihood estimates against other implementations, the likelihood itself, and the distributions that the samples came from."""
+"""Maximum-likelihood estimates against other implementations, the likelihood itself, and the
+distributions that the samples came from.
+"""
 
 from __future__ import annotations
 
@@ -14,13 +16,30 @@ from hypothesis import strategies as st
 from scipy.integrate import quad
 
 from spn.core.distributions.base import Distribution, Floats
-from spn.core.distributions.families import Erlang, Exponential, Gamma, HyperExponential, Lognormal, Weibull
+from spn.core.distributions.families import (
+    Erlang,
+    Exponential,
+    Gamma,
+    HyperExponential,
+    Lognormal,
+    Weibull,
+)
 from spn.traces.fitting.density import log_density
 from spn.traces.fitting.errors import Unfit
-from spn.traces.fitting.estimate import ESTIMATORS, erlang, exponential, gamma, hyperexponential, lognormal, weibull
+from spn.traces.fitting.estimate import (
+    ESTIMATORS,
+    erlang,
+    exponential,
+    gamma,
+    hyperexponential,
+    lognormal,
+    weibull,
+)
 
 RNG = np.random.default_rng
-STEP_TIMES = np.array([102.1, 98.7, 105.4, 110.2, 99.9, 97.3, 120.8, 101.5, 103.3, 96.1, 133.0, 100.4])
+STEP_TIMES = np.array(
+    [102.1, 98.7, 105.4, 110.2, 99.9, 97.3, 120.8, 101.5, 103.3, 96.1, 133.0, 100.4]
+)
 
 SAMPLES: dict[str, Floats] = {
     "twelve step times": STEP_TIMES,
@@ -36,11 +55,20 @@ def test_gamma_weibull_and_lognormal_agree_with_scipy(name: str) -> None:
     x = SAMPLES[name]
     if name != "nearly constant":  # where scipy's own iteration stops early
         shape, _, scale = scipy.stats.gamma.fit(x, floc=0)
-        assert (gamma(x).shape, gamma(x).scale) == (pytest.approx(shape, rel=1e-5), pytest.approx(scale, rel=1e-5))
+        assert (gamma(x).shape, gamma(x).scale) == (
+            pytest.approx(shape, rel=1e-5),
+            pytest.approx(scale, rel=1e-5),
+        )
         shape, _, scale = scipy.stats.weibull_min.fit(x, floc=0)
-        assert (weibull(x).shape, weibull(x).scale) == (pytest.approx(shape, rel=1e-3), pytest.approx(scale, rel=1e-3))
+        assert (weibull(x).shape, weibull(x).scale) == (
+            pytest.approx(shape, rel=1e-3),
+            pytest.approx(scale, rel=1e-3),
+        )
     sigma, _, median = scipy.stats.lognorm.fit(x, floc=0)
-    assert (lognormal(x).sigma, math.exp(lognormal(x).mu)) == (pytest.approx(sigma, rel=1e-6), pytest.approx(median, rel=1e-6))
+    assert (lognormal(x).sigma, math.exp(lognormal(x).mu)) == (
+        pytest.approx(sigma, rel=1e-6),
+        pytest.approx(median, rel=1e-6),
+    )
 
 
 def perturbed(distribution: Distribution) -> list[Distribution]:
@@ -55,16 +83,26 @@ def perturbed(distribution: Distribution) -> list[Distribution]:
         case Exponential(rate=a):
             return [Exponential(rate=a * f) for (f,) in moves(1)]
         case HyperExponential(probs=(p, _), rates=(a, b)):
-            return [HyperExponential(probs=(p * f, 1 - p * f), rates=(a * g, b * h)) for f, g, h in moves(3) if p * f < 1]
+            return [
+                HyperExponential(probs=(p * f, 1 - p * f), rates=(a * g, b * h))
+                for f, g, h in moves(3)
+                if p * f < 1
+            ]
     raise AssertionError(distribution)
 
 
 def moves(n: int, by: float = 1e-4) -> list[tuple[float, ...]]:
-    return [tuple(factor if i == j else 1.0 for j in range(n)) for i in range(n) for factor in (1 + by, 1 - by)]
+    return [
+        tuple(factor if i == j else 1.0 for j in range(n))
+        for i in range(n)
+        for factor in (1 + by, 1 - by)
+    ]
 
 
 @pytest.mark.parametrize("name", SAMPLES)
-@pytest.mark.parametrize("estimate", [exponential, gamma, lognormal, weibull, hyperexponential], ids=lambda f: f.__name__)
+@pytest.mark.parametrize(
+    "estimate", [exponential, gamma, lognormal, weibull, hyperexponential], ids=lambda f: f.__name__
+)
 def test_no_neighbour_is_likelier(name: str, estimate: Callable[[Floats], Distribution]) -> None:
     x = SAMPLES[name]
     try:
@@ -74,8 +112,11 @@ def test_no_neighbour_is_likelier(name: str, estimate: Callable[[Floats], Distri
         assert x.std() <= x.mean()
         return
     best = float(log_density(distribution, x).sum())
-    slack = 1e-6 * len(x) if estimate is hyperexponential else 1e-9 * abs(best)  # EM comes near, the others meet the equation
-    assert all(float(log_density(other, x).sum()) <= best + slack for other in perturbed(distribution))
+    # EM comes near, the others meet the equation
+    slack = 1e-6 * len(x) if estimate is hyperexponential else 1e-9 * abs(best)
+    assert all(
+        float(log_density(other, x).sum()) <= best + slack for other in perturbed(distribution)
+    )
 
 
 def test_the_lognormal_has_no_free_location() -> None:
@@ -85,11 +126,15 @@ def test_the_lognormal_has_no_free_location() -> None:
     assert distribution.sigma == pytest.approx(0.0921812168108, abs=1e-12)
     assert distribution.mean() == pytest.approx(105.704620395, rel=1e-11)
     assert math.sqrt(distribution.variance()) == pytest.approx(9.76471678984, rel=1e-10)
-    assert float(log_density(distribution, STEP_TIMES).sum()) == pytest.approx(-44.2960746925, abs=1e-9)
+    assert float(log_density(distribution, STEP_TIMES).sum()) == pytest.approx(
+        -44.2960746925, abs=1e-9
+    )
 
 
 def test_symmetric_durations_give_a_distribution_without_negative_ones() -> None:
-    """Two hundred values at the quantiles of a normal of mean 47.55 and deviation 13.8, the positive ones."""
+    """Two hundred values at the quantiles of a normal of mean 47.55 and deviation 13.8, the
+    positive ones.
+    """
     x = scipy.stats.norm.ppf((np.arange(200) + 0.5) / 200, 47.55, 13.8)
     distribution = lognormal(x[x > 0])
     assert distribution.mu == pytest.approx(3.81272888997, abs=1e-10)
@@ -110,14 +155,24 @@ RECOVERED: list[tuple[Distribution, Callable[[Floats], Any], tuple[str, ...]]] =
 ]
 
 
-@pytest.mark.parametrize(("distribution", "estimate", "names"), RECOVERED, ids=lambda v: v.describe() if isinstance(v, Distribution) else "")
-def test_parameters_are_recovered(distribution: Distribution, estimate: Callable[[Floats], Any], names: tuple[str, ...]) -> None:
-    """Twenty thousand draws, fixed seed. Standard errors are near 1 % of a parameter (3 % for the small branch of a mixture); the bound
-    is 5 of them, a false alarm in less than 1e-5."""
+@pytest.mark.parametrize(
+    ("distribution", "estimate", "names"),
+    RECOVERED,
+    ids=lambda v: v.describe() if isinstance(v, Distribution) else "",
+)
+def test_parameters_are_recovered(
+    distribution: Distribution, estimate: Callable[[Floats], Any], names: tuple[str, ...]
+) -> None:
+    """Twenty thousand draws, fixed seed. Standard errors are near 1 % of a parameter (3 % for the
+    small branch of a mixture); the bound is 5 of them, a false alarm in less than 1e-5.
+    """
     rng = RNG(77)
     found = estimate(np.array([distribution.draw(rng) for _ in range(20_000)]))
     for name in names:
-        assert getattr(found, name) == pytest.approx(getattr(distribution, name), rel=0.15 if isinstance(distribution, HyperExponential) else 0.05)
+        assert getattr(found, name) == pytest.approx(
+            getattr(distribution, name),
+            rel=0.15 if isinstance(distribution, HyperExponential) else 0.05,
+        )
 
 
 @pytest.mark.parametrize(
@@ -135,7 +190,9 @@ def test_parameters_are_recovered(distribution: Distribution, estimate: Callable
 )
 def test_densities_integrate_to_the_distribution_function(distribution: Distribution) -> None:
     low, high = (float(distribution.quantile(p)) for p in (0.2, 0.8))
-    area = quad(lambda x: math.exp(float(log_density(distribution, np.array([x]))[0])), low, high)[0]
+    area = quad(lambda x: math.exp(float(log_density(distribution, np.array([x]))[0])), low, high)[
+        0
+    ]
     assert area == pytest.approx(0.6, abs=1e-8)
 
 

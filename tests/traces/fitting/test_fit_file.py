@@ -18,7 +18,9 @@ EXAMPLE = ROOT / "examples" / "training_trace.json.gz"
 
 
 def training(folder: Path, steps: int = 40) -> Path:
-    """Steps of a forward pass (gamma, mean 60 us), an exposed all-reduce (20 us) and an update (5 us)."""
+    """Steps of a forward pass (gamma, mean 60 us), an exposed all-reduce (20 us) and an update (5
+    us).
+    """
     rng, at, events = np.random.default_rng(1), 0.0, []
     for i in range(steps):
         compute = float(rng.gamma(50, 1.2))
@@ -62,7 +64,9 @@ def test_an_operation_comes_before_a_phase_of_its_name(tmp_path: Path) -> None:
 def test_names_that_the_file_does_not_hold(tmp_path: Path) -> None:
     path = training(tmp_path)
     with pytest.raises(
-        DataError, match=r"no operation 'aten::m'(.|\n)*did you mean aten::mm \(40\)\?(.|\n)*Optimizer\.step#SGD\.step \(40\)"
+        DataError,
+        match=r"no operation 'aten::m'(.|\n)*did you mean aten::mm \(40\)\?(.|\n"
+        r")*Optimizer\.step#SGD\.step \(40\)",
     ) as error:
         fit_file(path, "aten::m")
     assert error.value.diagnostics[0].code == "E0804"
@@ -70,7 +74,11 @@ def test_names_that_the_file_does_not_hold(tmp_path: Path) -> None:
     with pytest.raises(DataError, match="no step marks") as error:
         fit_file(bare, "compute")
     assert error.value.diagnostics[0].code == "E0805"
-    alone = write(tmp_path, [m for i in range(3) for m in (mark(i, 100 * i, 90), event("aten::mm", 100 * i, 50))], name="alone.json")
+    alone = write(
+        tmp_path,
+        [m for i in range(3) for m in (mark(i, 100 * i, 90), event("aten::mm", 100 * i, 50))],
+        name="alone.json",
+    )
     with pytest.raises(DataError, match=r"no step of .* holds any communication") as error:
         fit_file(alone, "communication")
     assert error.value.diagnostics[0].code == "E0804"
@@ -84,7 +92,11 @@ def test_an_empty_trace_is_an_error_here(tmp_path: Path) -> None:
 
 def test_csv_with_options(tmp_path: Path) -> None:
     path = tmp_path / "times.csv.gz"
-    path.write_bytes(gzip.compress(("op,wait,run\n" + "".join(f"f,{i},{2 + i % 2}\n" for i in range(1, 31))).encode()))
+    path.write_bytes(
+        gzip.compress(
+            ("op,wait,run\n" + "".join(f"f,{i},{2 + i % 2}\n" for i in range(1, 31))).encode()
+        )
+    )
     found = fit_file(path, "f", "empirical", column="run", unit="ms")
     assert found.distribution.mean() == pytest.approx(2.5e-3)
     with pytest.raises(DataError, match="holds the durations"):
@@ -100,14 +112,18 @@ def test_a_changed_file_is_read_again(tmp_path: Path) -> None:
 
 
 def test_the_shipped_trace() -> None:
-    """Two processes, 1,323,018 parameters of 4 bytes, an all-reduce in each step; the phases add up to less than the step."""
+    """Two processes, 1,323,018 parameters of 4 bytes, an all-reduce in each step; the phases add up
+    to less than the step.
+    """
     from spn.traces import read, steps
 
     trace = read(EXAMPLE)
     found = steps(trace)
     assert trace.problems == ()
     assert len(found) >= 40
-    assert set(found.bytes.tolist()) == {4 * ((256 + 1) * 1024 + (1024 + 1) * 1024 + (1024 + 1) * 10)}
+    assert set(found.bytes.tolist()) == {
+        4 * ((256 + 1) * 1024 + (1024 + 1) * 1024 + (1024 + 1) * 10)
+    }
     assert (found.compute + found.exposed + found.update <= found.step).all()
     assert found.compute.sum() > found.step.sum() / 2
     for name in ("compute", "update", "local", "step"):
@@ -119,14 +135,18 @@ def test_the_shipped_trace() -> None:
 
 @pytest.mark.skipif(not SHARED.is_dir(), reason="the shared traces are not here")
 def test_slept_compute_times_are_fitted_as_slept() -> None:
-    """own_cluster: lognormal, mean 0.3 s, cv 0.15; 105 durations: 5 standard errors are 7 % of the mean and 35 % of the cv.
-    tf1_ps: gamma of shape 16 (cv 0.25), means 0.01 and 0.02 s; 60 durations: 5 standard errors are 16 % and 46 %."""
+    """own_cluster: lognormal, mean 0.3 s, cv 0.15; 105 durations: 5 standard errors are 7 % of the
+    mean and 35 % of the cv. tf1_ps: gamma of shape 16 (cv 0.25), means 0.01 and 0.02 s; 60
+    durations: 5 standard errors are 16 % and 46 %.
+    """
     for mechanism in ("async-ps", "sync-ps", "allreduce", "ssp"):
         found = fit_file(SHARED / f"own_cluster/{mechanism}-n1.json", "compute", "lognormal")
         assert found.distribution.mean() == pytest.approx(0.3, rel=0.07)
         assert found.distribution.cv() == pytest.approx(0.15, rel=0.35)
     for layer in range(4):
         for operation, mean in ((f"fw{layer}", 0.01), (f"bw{layer}", 0.02)):
-            found = fit_file(SHARED / "tf1_ps/n1_200mbit_truth.csv", operation, "gamma", column="sampled_s")
+            found = fit_file(
+                SHARED / "tf1_ps/n1_200mbit_truth.csv", operation, "gamma", column="sampled_s"
+            )
             assert found.distribution.mean() == pytest.approx(mean, rel=0.16)
             assert found.distribution.cv() == pytest.approx(0.25, rel=0.46)

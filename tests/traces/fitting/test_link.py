@@ -41,13 +41,21 @@ def test_what_is_no_link_is_refused():
 
 def test_a_known_rate_tells_the_latency_of_one_size():
     found = fit_link([2e6] * 9, [0.0825] * 8 + [0.2], capacity=25e6)
-    assert found.latency == pytest.approx(0.0025) and found.given == "capacity" and found.outliers == 1
-    assert found.capacity_interval is None and found.latency_interval == pytest.approx((0.0025, 0.0025))
+    assert (
+        found.latency == pytest.approx(0.0025) and found.given == "capacity" and found.outliers == 1
+    )
+    assert found.capacity_interval is None and found.latency_interval == pytest.approx(
+        (0.0025, 0.0025)
+    )
 
 
 def test_a_known_latency_tells_the_rate_of_one_size():
     found = fit_link([2e6] * 9, [0.0825] * 9, latency=0.0025)
-    assert found.capacity == pytest.approx(25e6) and found.latency == 0.0025 and found.given == "latency"
+    assert (
+        found.capacity == pytest.approx(25e6)
+        and found.latency == 0.0025
+        and found.given == "latency"
+    )
 
 
 def test_a_rate_that_the_times_contradict_is_told():
@@ -65,11 +73,19 @@ def test_what_is_known_is_checked():
 
 
 def test_few_bytes_with_much_noise_do_not_move_the_capacity():
-    """Requests of 4 bytes, between one and two latencies, beside transfers of 8 MB: each size has a spread of its own."""
+    """Requests of 4 bytes, between one and two latencies, beside transfers of 8 MB: each size has a
+    spread of its own.
+    """
     generator = np.random.default_rng(1)
     sizes = np.tile([4.0, 8e6], 40)
-    seconds = np.where(sizes < 5, generator.uniform(0.0003, 0.0005, 80), 0.0004 + sizes / 25e6 * (1 + 0.001 * generator.normal(size=80)))
+    seconds = np.where(
+        sizes < 5,
+        generator.uniform(0.0003, 0.0005, 80),
+        0.0004 + sizes / 25e6 * (1 + 0.001 * generator.normal(size=80)),
+    )
     found = fit_link(sizes, seconds)
-    assert found.capacity == pytest.approx(25e6, rel=0.001) and found.latency == pytest.approx(0.0004, rel=0.1)
+    assert found.capacity == pytest.approx(25e6, rel=0.001) and found.latency == pytest.approx(
+        0.0004, rel=0.1
+    )
     low, high = found.latency_interval or (0, 0)
     assert low < 0.0004 < high < 0.0005

@@ -22,16 +22,24 @@ def test_estimate_is_the_average_over_all_subsets(k):
 
 def test_standard_error_for_pairs_of_uniforms():
     """The influence function is u^2 - u plus a constant, with variance 1/180."""
-    assert estimate_maximum(np.linspace(0, 1, 2000), 2)[1] == pytest.approx((180 * 2000) ** -0.5, rel=0.01)
+    assert estimate_maximum(np.linspace(0, 1, 2000), 2)[1] == pytest.approx(
+        (180 * 2000) ** -0.5, rel=0.01
+    )
 
 
 @pytest.mark.parametrize("family", AUTO)
 def test_rescaling_stays_in_the_family(family):
     rng = np.random.default_rng(1)
-    x = rng.lognormal(0, 1.5, 80) if family in ("hyperexp", "coxian") else 1 + rng.gamma(2, 0.4, 80) + 2 * (np.arange(80) < 15)
+    x = (
+        rng.lognormal(0, 1.5, 80)
+        if family in ("hyperexp", "coxian")
+        else 1 + rng.gamma(2, 0.4, 80) + 2 * (np.arange(80) < 15)
+    )
     distribution = ESTIMATED[family].estimate(x, "aicc")
     rescaled = match_mean(distribution, 1.1 * distribution.mean())
-    assert type(rescaled) is type(distribution) and rescaled.mean() == pytest.approx(1.1 * distribution.mean())
+    assert type(rescaled) is type(distribution) and rescaled.mean() == pytest.approx(
+        1.1 * distribution.mean()
+    )
 
 
 def test_a_rare_straggler_is_kept():
@@ -40,23 +48,39 @@ def test_a_rare_straggler_is_kept():
     assert distribution.mean() == pytest.approx(x.mean(), rel=1e-9)
     assert find_mismatch(distribution, x) is None
     assert find_mismatch(match_mean(spn.fit(x[:-1], "gamma", samples=0).distribution, x.mean()), x)
-    assert plan.distribution(x, "auto").startswith("empirical") and plan.distribution(x[:-1], "auto").startswith("gamma")
+    assert plan.distribution(x, "auto").startswith("empirical") and plan.distribution(
+        x[:-1], "auto"
+    ).startswith("gamma")
 
 
 def test_calibration_keeps_the_mean_and_warns_beyond_the_sample(tmp_path):
     calibration = spn.calibrate(TRACE)
-    distribution, x = calibration.distributions["step"].distribution, calibration.observed.distributions["step"].values
+    distribution, x = (
+        calibration.distributions["step"].distribution,
+        calibration.observed.distributions["step"].values,
+    )
     assert len(x) == 79 and distribution.mean() == pytest.approx(x.mean(), rel=1e-9)
     (tmp_path / "p.spn").write_text(parameters.written(calibration))
-    for step in (distribution, parameters.settings(tmp_path / "p.spn")["step"], f'fit("{TRACE.as_posix()}", name = "compute")'):
+    for step in (
+        distribution,
+        parameters.settings(tmp_path / "p.spn")["step"],
+        f'fit("{TRACE.as_posix()}", name = "compute")',
+    ):
         assert spn.load("sgd/ring.spn", step=step, workers=19).extrapolation is None
         model = spn.load("sgd/ring.spn", step=step, workers=21)
         assert "W0403" in [w.code for w in model.warnings]
     assert model.extrapolation.message in spn.solve(model).notes
-    assert "W0403" in "".join(spn.compare(["sgd/ring.spn"], ("workers", [2, 32]), parameters={"step": distribution}).notes)
+    assert "W0403" in "".join(
+        spn.compare(["sgd/ring.spn"], ("workers", [2, 32]), parameters={"step": distribution}).notes
+    )
 
 
 @pytest.mark.parametrize(("tokens", "codes"), [(2, []), (3, ["W0403"])])
 def test_concurrent_clocks_count_as_workers(tokens, codes):
     text = f"dist work = det(1 s)\nplace p = {tokens}\ntimed t : p -> p ~ work servers inf"
-    assert [w.code for w in spn.parse(text, work=spn.fit(np.arange(1.0, 9), "gamma", samples=0).distribution).warnings] == codes
+    assert [
+        w.code
+        for w in spn.parse(
+            text, work=spn.fit(np.arange(1.0, 9), "gamma", samples=0).distribution
+        ).warnings
+    ] == codes

@@ -24,15 +24,19 @@ DRAWN: dict[str, Floats] = {
     "gamma": RNG(2).gamma(2.5, 0.4, 20000),
     "lognormal": np.exp(RNG(3).normal(-1.7, 0.5, 2000)),
     "weibull": RNG(5).weibull(3.0, 5000) * 2,
-    "hyperexp": np.where(RNG(6).random(5000) < 0.1, RNG(7).exponential(5, 5000), RNG(8).exponential(0.5, 5000)),
+    "hyperexp": np.where(
+        RNG(6).random(5000) < 0.1, RNG(7).exponential(5, 5000), RNG(8).exponential(0.5, 5000)
+    ),
 }
 
 
 @pytest.mark.parametrize("criterion", ["aicc", "bic"])
 @pytest.mark.parametrize("family", DRAWN)
 def test_the_family_is_found(family: str, criterion: str) -> None:
-    """Fixed seeds; samples so large that another family's likelihood is lower by tens (for the exponential distribution a family with one more
-    parameter wins in a sixth of all samples by AICc: this seed is not one of them)."""
+    """Fixed seeds; samples so large that another family's likelihood is lower by tens (for the
+    exponential distribution a family with one more parameter wins in a sixth of all samples by
+    AICc: this seed is not one of them).
+    """
     found = fit(DRAWN[family], criterion=criterion)
     assert found.family == family
     assert found.p_value is not None
@@ -44,10 +48,14 @@ def test_the_family_is_found(family: str, criterion: str) -> None:
 
 
 def test_of_equals_the_one_that_solvers_can_take_is_chosen() -> None:
-    """A gamma distribution of whole shape is an Erlang distribution: the likelihoods nearly agree. One of many stages helps no solver."""
+    """A gamma distribution of whole shape is an Erlang distribution: the likelihoods nearly agree.
+    One of many stages helps no solver.
+    """
     found = fit(spn.distribution("erlang", 4, mean=0.4).quantile((np.arange(3000) + 0.5) / 3000))
     assert (found.family, found.parameters["k"]) == ("erlang", 4)
-    assert "exact solvers can take it (4 phases)" in found.reason or found.reason.startswith("lowest")
+    assert "exact solvers can take it (4 phases)" in found.reason or found.reason.startswith(
+        "lowest"
+    )
     assert found.aicc - min(a.aicc for a in found.alternatives) < 2
     many = fit(RNG(25).gamma(90, 0.1, 3000))
     assert many.family != "erlang" or many.aicc == min(a.aicc for a in many.alternatives)
@@ -57,11 +65,22 @@ def test_figures_are_those_of_the_sample() -> None:
     x = DRAWN["lognormal"]
     found = fit(x, "lognormal", samples=0)
     log = np.log(x)
-    likelihood = float((-log - np.log(log.std()) - 0.5 * np.log(2 * np.pi) - 0.5 * ((log - log.mean()) / log.std()) ** 2).sum())
+    likelihood = float(
+        (
+            -log
+            - np.log(log.std())
+            - 0.5 * np.log(2 * np.pi)
+            - 0.5 * ((log - log.mean()) / log.std()) ** 2
+        ).sum()
+    )
     assert found.log_likelihood == pytest.approx(likelihood, rel=1e-12)
     assert found.aicc == pytest.approx(4 - 2 * likelihood + 12 / (2000 - 3), rel=1e-12)
     assert found.bic == pytest.approx(2 * math.log(2000) - 2 * likelihood, rel=1e-12)
-    assert (found.n, found.mean, found.cv) == (2000, pytest.approx(x.mean()), pytest.approx(x.std() / x.mean()))
+    assert (found.n, found.mean, found.cv) == (
+        2000,
+        pytest.approx(x.mean()),
+        pytest.approx(x.std() / x.mean()),
+    )
     assert found.p_value is None
     assert found.parameters == {"mu": pytest.approx(log.mean()), "sigma": pytest.approx(log.std())}
 
@@ -70,14 +89,19 @@ def test_the_distance_is_kolmogorovs() -> None:
     import scipy.stats
 
     x, distribution = RNG(9).exponential(1.1, 200), Exponential(rate=1)
-    assert distance(distribution, x) == pytest.approx(scipy.stats.kstest(x, "expon").statistic, abs=1e-12)
+    assert distance(distribution, x) == pytest.approx(
+        scipy.stats.kstest(x, "expon").statistic, abs=1e-12
+    )
     tied = np.array([1.0, 1.0, 2.0])
-    assert distance(distribution, tied) == pytest.approx(max(1 - math.exp(-1), abs(1 - math.exp(-2) - 2 / 3), 2 / 3 - (1 - math.exp(-1))))
+    assert distance(distribution, tied) == pytest.approx(
+        max(1 - math.exp(-1), abs(1 - math.exp(-2) - 2 / 3), 2 / 3 - (1 - math.exp(-1)))
+    )
 
 
 def test_p_values_are_uniform_where_the_distribution_is_true() -> None:
-    """Sixty samples from an exponential distribution: each p-value is nearly uniform, so at most 13 below 0.1 (binomial: P(> 13) < 2e-3 at 0.1;
-    the seed is fixed) and at least 18 above one half."""
+    """Sixty samples from an exponential distribution: each p-value is nearly uniform, so at most 13
+    below 0.1 (binomial: P(> 13) < 2e-3 at 0.1; the seed is fixed) and at least 18 above one half.
+    """
     from spn.traces.fitting.estimate import exponential
 
     rng = RNG(10)
@@ -95,7 +119,9 @@ def test_p_values_are_uniform_where_the_distribution_is_true() -> None:
 
 
 def test_a_tabulated_p_value_would_be_far_too_kind() -> None:
-    """For an exponential distribution whose mean is estimated the distance is smaller than the tables think: p falls to a fraction of theirs."""
+    """For an exponential distribution whose mean is estimated the distance is smaller than the
+    tables think: p falls to a fraction of theirs.
+    """
     import scipy.stats
 
     from spn.traces.fitting.estimate import exponential
@@ -111,7 +137,9 @@ def test_a_tabulated_p_value_would_be_far_too_kind() -> None:
 
 
 def test_no_p_value_where_the_family_hardly_fits_its_own_samples() -> None:
-    """Four durations from a mixture of exponentials mostly vary less than an exponential does: there is nothing to compare with."""
+    """Four durations from a mixture of exponentials mostly vary less than an exponential does:
+    there is nothing to compare with.
+    """
     from spn.core.distributions.hyperexponential import balanced
     from spn.traces.fitting.estimate import hyperexponential
 
@@ -122,8 +150,13 @@ def test_no_p_value_where_the_family_hardly_fits_its_own_samples() -> None:
 
 
 def test_draws_at_once_follow_the_distribution() -> None:
-    for distribution in (Lognormal(mu=0, sigma=0.5), fit(DRAWN["hyperexp"], "hyperexp", samples=0).distribution):
-        assert distance(distribution, draws(distribution, 5000, RNG(13))) < math.sqrt(math.log(2 / 1e-6) / 10000)
+    for distribution in (
+        Lognormal(mu=0, sigma=0.5),
+        fit(DRAWN["hyperexp"], "hyperexp", samples=0).distribution,
+    ):
+        assert distance(distribution, draws(distribution, 5000, RNG(13))) < math.sqrt(
+            math.log(2 / 1e-6) / 10000
+        )
 
 
 def test_the_same_seed_gives_the_same_fit() -> None:
@@ -159,7 +192,9 @@ def test_the_empirical_distribution_asked_for_is_the_durations() -> None:
 
 
 def test_where_no_family_comes_near_the_durations_themselves_are_used() -> None:
-    """Two values, each of half: a distribution with a density comes no nearer than to a distance of a quarter."""
+    """Two values, each of half: a distribution with a density comes no nearer than to a distance of
+    a quarter.
+    """
     x = np.where(RNG(14).random(400) < 0.5, 5.0, 1.0)
     found = fit(x)
     assert found.family == "empirical"
@@ -179,10 +214,19 @@ def test_a_nearly_constant_sample_keeps_a_simple_distribution() -> None:
     ("durations", "text"),
     [
         (np.abs(np.cumsum(RNG(15).normal(0, 1, 200))) + 1, "consecutive durations are correlated"),
-        ([5.0, *RNG(16).gamma(100, 0.001, 100)], r"1 outliers, up to 5 s .* the first of all among them"),
-        ([0.0, 0.0, *RNG(17).gamma(100, 0.001, 60)], "2 of 62 durations are 0: a constant of 0 with probability 0.0323"),
+        (
+            [5.0, *RNG(16).gamma(100, 0.001, 100)],
+            r"1 outliers, up to 5 s .* the first of all among them",
+        ),
+        (
+            [0.0, 0.0, *RNG(17).gamma(100, 0.001, 60)],
+            "2 of 62 durations are 0: a constant of 0 with probability 0.0323",
+        ),
         (RNG(18).gamma(100, 0.001, 12), "only 12 durations"),
-        (np.concatenate([RNG(19).normal(m, 0.02, 300) for m in range(1, 9)]), "no family reproduces"),
+        (
+            np.concatenate([RNG(19).normal(m, 0.02, 300) for m in range(1, 9)]),
+            "no family reproduces",
+        ),
     ],
     ids=["correlated", "outlier", "zeros", "few", "poor"],
 )
@@ -221,7 +265,10 @@ def test_refusals(durations: Any, options: dict[str, Any], code: str, text: str)
 
 def test_reports() -> None:
     found: Fit = fit(RNG(22).lognormal(-1.7, 0.08, 400), source="compute in trace.json.gz")
-    assert found.describe().startswith(f"{found.distribution.spelling(Style(unit='s'))} from 400 durations of compute in trace.json.gz: mean 0.18")
+    assert found.describe().startswith(
+        f"{found.distribution.spelling(Style(unit='s'))} from 400 durations of compute in "
+        "trace.json.gz: mean 0.18"
+    )
     assert "by parametric bootstrap" in found.describe()
     assert found.literal().endswith(")")
     assert " s" in found.literal()
@@ -247,7 +294,9 @@ MOMENTS = [  # mean, squared cv, stages of the longer branch, p of the shorter, 
 
 
 @pytest.mark.parametrize(("mean", "square", "k", "p", "rate", "third"), MOMENTS)
-def test_two_erlangs_meet_a_mean_and_a_low_cv(mean: float, square: float, k: int, p: float, rate: float, third: float) -> None:
+def test_two_erlangs_meet_a_mean_and_a_low_cv(
+    mean: float, square: float, k: int, p: float, rate: float, third: float
+) -> None:
     distribution: Any = match_moments(mean, math.sqrt(square)).distribution
     parts = distribution.parts if p > 0 else ((1.0, distribution),)
     assert (parts[-1][1].k, parts[-1][1].rate) == (k, pytest.approx(rate, rel=1e-11))
@@ -259,10 +308,16 @@ def test_two_erlangs_meet_a_mean_and_a_low_cv(mean: float, square: float, k: int
 
 
 def test_other_moments() -> None:
-    assert match_moments(2, 0).distribution == Deterministic(value=match_moments(2, 0).distribution.value)  # type: ignore[attr-defined]
+    assert match_moments(2, 0).distribution == Deterministic(
+        value=match_moments(2, 0).distribution.value
+    )  # type: ignore[attr-defined]
     assert match_moments(2, 1).distribution == Exponential(rate=0.5)
     wide = match_moments(2, 3)
-    assert (wide.distribution.mean(), wide.distribution.cv(), wide.stages) == (pytest.approx(2), pytest.approx(3), 2)
+    assert (wide.distribution.mean(), wide.distribution.cv(), wide.stages) == (
+        pytest.approx(2),
+        pytest.approx(3),
+        2,
+    )
     many = match_moments(1, 0.01)
     assert many.stages == 10000
     assert "10000 stages" in many.warning
@@ -273,7 +328,9 @@ def test_other_moments() -> None:
 
 
 def test_ties_are_not_correlation() -> None:
-    """Independent durations of two values: the share of each does not look like dependence (bound 3.3 standard errors, 1e-3)."""
+    """Independent durations of two values: the share of each does not look like dependence (bound
+    3.3 standard errors, 1e-3).
+    """
     found = fit(np.where(RNG(23).random(1000) < 0.5, 1.0, 2.0), "lognormal")
     assert not any("correlated" in w for w in found.warnings)
 
@@ -286,7 +343,9 @@ def test_a_cv_of_one_over_a_root_is_a_single_erlang_distribution_whatever_the_ro
 
 
 def test_many_durations_tell_a_wrong_family() -> None:
-    """The samples of the bootstrap are smaller than the data: the distance counts as one of fifty thousand durations."""
+    """The samples of the bootstrap are smaller than the data: the distance counts as one of fifty
+    thousand durations.
+    """
     found = fit(RNG(26).gamma(20, 0.1, 50_000), "lognormal")
     assert found.ks < 0.03
     assert found.p_value is not None
@@ -294,30 +353,46 @@ def test_many_durations_tell_a_wrong_family() -> None:
 
 
 def test_a_distribution_without_a_variance_is_not_chosen():
-    """500 durations of a Pareto distribution with alpha 1.5: it comes first by AICc, and no mean of a queue would exist."""
+    """500 durations of a Pareto distribution with alpha 1.5: it comes first by AICc, and no mean of
+    a queue would exist.
+    """
     durations = 1e-3 * (1 + np.random.default_rng(3).pareto(1.5, 500))
     found = fit(durations, samples=0)
     assert found.alternatives[0].family == "pareto" and found.family != "pareto"
-    assert math.isfinite(found.distribution.cv()) and "pareto" in found.reason and "no variance" in found.reason
+    assert (
+        math.isfinite(found.distribution.cv())
+        and "pareto" in found.reason
+        and "no variance" in found.reason
+    )
     assert fit(durations, "pareto", samples=0).family == "pareto"
 
 
 def test_durations_that_hardly_vary_get_two_parameters():
     """Two clusters within 0.3 %: a mixture fits them, and the mean is all that matters."""
     generator = np.random.default_rng(4)
-    durations = np.concatenate([generator.normal(0.01, 1e-6, 150), generator.normal(0.01005, 1e-6, 50)])
+    durations = np.concatenate(
+        [generator.normal(0.01, 1e-6, 150), generator.normal(0.01005, 1e-6, 50)]
+    )
     found = fit(durations)
-    assert found.alternatives[0].parameters > 2 >= next(a.parameters for a in found.alternatives if a.family == found.family)
+    assert (
+        found.alternatives[0].parameters
+        > 2
+        >= next(a.parameters for a in found.alternatives if a.family == found.family)
+    )
     assert found.distribution.mean() == pytest.approx(durations.mean(), rel=1e-5)
 
 
 @pytest.mark.parametrize("mean", [1, 5])
 def test_a_coarse_clock_hides_no_distribution(mean: float):
-    """Exponential durations of some microseconds, told in whole ones and rounded up: half a microsecond longer on average. Their ties make
-    the likelihood of densities grow without limit, and so did floors and mixtures that closed in on them."""
+    """Exponential durations of some microseconds, told in whole ones and rounded up: half a
+    microsecond longer on average. Their ties make the likelihood of densities grow without limit,
+    and so did floors and mixtures that closed in on them.
+    """
     durations = np.ceil(np.random.default_rng(0).exponential(mean, 2000)) * 1e-6
     found = fit(durations, samples=0)
     assert found.distribution.mean() == pytest.approx(durations.mean(), rel=0.01)
     assert found.distribution.cv() == pytest.approx(durations.std() / durations.mean(), rel=0.05)
     best = found.alternatives[0]  # it is skipped where rounding changes the expected maxima
-    assert best.family.startswith("shifted") and float(best.distribution.by) == pytest.approx(0.5e-6, rel=0.01)
+    assert best.family.startswith("shifted") and float(best.distribution.by) == pytest.approx(
+        0.5e-6, rel=0.01
+    )

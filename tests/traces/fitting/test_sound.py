@@ -1,4 +1,6 @@
-"""What stands beside a fit: goodness, dependence, censoring, zeros, smoothing, cross-validation, the bootstrap, and hopeless input."""
+"""What stands beside a fit: goodness, dependence, censoring, zeros, smoothing, cross-validation,
+the bootstrap, and hopeless input.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from spn.core.distributions.base import Floats
-from spn.core.distributions.families import Deterministic, Exponential, Gamma, Lognormal, Mixture, Weibull
+from spn.core.distributions.families import (
+    Deterministic,
+    Exponential,
+    Gamma,
+    Lognormal,
+    Mixture,
+    Weibull,
+)
 from spn.core.errors import DataError
 from spn.traces.fitting import bootstrap, fit
 from spn.traces.fitting.censored import censored_likelihood, kaplan_meier
@@ -25,12 +34,15 @@ from spn.traces.fitting.smooth import smooth
 
 RNG = np.random.default_rng
 
-# Remission times in weeks under 6-mercaptopurine: Freireich et al., Blood 21 (1963) 699, as in Kalbfleisch and Prentice (2002), p. 2
-WEEKS = np.array([6, 6, 6, 7, 10, 13, 16, 22, 23, 6, 9, 10, 11, 17, 19, 20, 25, 32, 32, 34, 35], dtype=float)
+# Remission times in weeks under 6-mercaptopurine: Freireich et al., Blood 21 (1963) 699, as in
+# Kalbfleisch and Prentice (2002), p. 2
+WEEKS = np.array(
+    [6, 6, 6, 7, 10, 13, 16, 22, 23, 6, 9, 10, 11, 17, 19, 20, 25, 32, 32, 34, 35], dtype=float
+)
 CUT = np.array([False] * 9 + [True] * 12)
 
 
-# --- goodness ---------------------------------------------------------------------------------------------------------------------
+# --- goodness -------------------------------------------------------------------------------------
 
 
 @pytest.mark.filterwarnings("ignore::FutureWarning")
@@ -43,19 +55,25 @@ def test_the_anderson_darling_statistic_is_scipys() -> None:
 
 
 def test_the_p_value_of_anderson_darling_is_stephens_for_the_exponential_distribution() -> None:
-    """Stephens' (1974) points for an exponential distribution of estimated mean, A^2 (1 + 0.6/n): 1.321 at 5 %, 1.591 at 2.5 %. Of 2,000 samples
-    of 60 the share above each stays within 4 standard errors."""
+    """Stephens' (1974) points for an exponential distribution of estimated mean, A^2 (1 + 0.6/n):
+    1.321 at 5 %, 1.591 at 2.5 %. Of 2,000 samples of 60 the share above each stays within 4
+    standard errors.
+    """
     rng = RNG(2)
     found = []
     for _ in range(2000):
         x = rng.exponential(3, 60)
         found.append(statistics(exponential(x), steps_of(x))[1] * (1 + 0.6 / 60))
     for point, share in ((1.321, 0.05), (1.591, 0.025)):
-        assert np.mean(np.array(found) > point) == pytest.approx(share, abs=4 * math.sqrt(share / 2000))
+        assert np.mean(np.array(found) > point) == pytest.approx(
+            share, abs=4 * math.sqrt(share / 2000)
+        )
 
 
 def test_rounded_durations_are_compared_with_rounded_samples() -> None:
-    """Exponential durations rounded to a third of their mean: as steps they lie far from any density, and yet nothing is wrong."""
+    """Exponential durations rounded to a third of their mean: as steps they lie far from any
+    density, and yet nothing is wrong.
+    """
     x = rounded(RNG(3).exponential(3e-6, 2000), 1e-6)
     assert grid_of(x) == 1e-6
     distribution = exponential(x)
@@ -64,7 +82,9 @@ def test_rounded_durations_are_compared_with_rounded_samples() -> None:
     assert honest.ks_p is not None
     assert honest.ks_p > 0.05
     wrong = rounded(RNG(3).gamma(4, 1e-6, 2000), 1e-6)
-    assert assess(exponential(wrong), wrong, exponential, RNG(4), 100, grid_of(wrong)).ks_p == pytest.approx(1 / 101)
+    assert assess(
+        exponential(wrong), wrong, exponential, RNG(4), 100, grid_of(wrong)
+    ).ks_p == pytest.approx(1 / 101)
 
 
 def test_the_grid_of_durations() -> None:
@@ -72,10 +92,11 @@ def test_the_grid_of_durations() -> None:
     assert grid_of(np.array([0.01, 0.01001] * 50)) == 0.0
     assert grid_of(RNG(1).exponential(1, 50)) == 0.0
     assert grid_of(np.array([1e-12, 1.0])) == 0.0
-    assert grid_of(np.array([1e9, 2e9])) == 0.0  # beyond 2^53 nanoseconds a float tells no nanosecond
+    # beyond 2^53 nanoseconds a float tells no nanosecond
+    assert grid_of(np.array([1e9, 2e9])) == 0.0
 
 
-# --- dependence -------------------------------------------------------------------------------------------------------------------
+# --- dependence -----------------------------------------------------------------------------------
 
 
 def _autoregression(n: int, rho: float, seed: int) -> Floats:
@@ -86,7 +107,9 @@ def _autoregression(n: int, rho: float, seed: int) -> Floats:
 
 
 def test_dependence_is_told_with_its_effect() -> None:
-    """An autoregression of coefficient 0.7: effective share (1 - 0.7) / (1 + 0.7) = 0.176; ten lags hold 97 % of the sum."""
+    """An autoregression of coefficient 0.7: effective share (1 - 0.7) / (1 + 0.7) = 0.176; ten lags
+    hold 97 % of the sum.
+    """
     x = _autoregression(4000, 0.7, 5)
     found = independence(x)
     assert found is not None
@@ -99,7 +122,9 @@ def test_dependence_is_told_with_its_effect() -> None:
 
 
 def test_the_test_of_independence_has_its_size() -> None:
-    """Of 400 independent samples those with p below 0.05 are 20 on average; more than 42 or fewer than 4 with probability below 1e-5."""
+    """Of 400 independent samples those with p below 0.05 are 20 on average; more than 42 or fewer
+    than 4 with probability below 1e-5.
+    """
     rng = RNG(6)
     small = 0
     for _ in range(400):
@@ -116,7 +141,7 @@ def test_a_period_is_found_at_its_lag() -> None:
     assert "at lag " in next(w for w in fit(x, "gamma", samples=0).warnings if "correlated" in w)
 
 
-# --- censored durations, zeros ----------------------------------------------------------------------------------------------------
+# --- censored durations, zeros --------------------------------------------------------------------
 
 
 def test_censored_exponential_and_product_limit_are_the_published_ones() -> None:
@@ -125,14 +150,20 @@ def test_censored_exponential_and_product_limit_are_the_published_ones() -> None
     assert (found.censored, found.n, found.p_value) == (12, 21, None)
     values, after = kaplan_meier(WEEKS, CUT)
     assert values.tolist() == [6, 7, 10, 13, 16, 22, 23]
-    assert (1 - after).tolist() == pytest.approx([0.857, 0.807, 0.753, 0.690, 0.627, 0.538, 0.448], abs=5e-4)
+    assert (1 - after).tolist() == pytest.approx(
+        [0.857, 0.807, 0.753, 0.690, 0.627, 0.538, 0.448], abs=5e-4
+    )
 
 
 @pytest.mark.parametrize("name", ["weibull", "gamma", "lognormal"])
 def test_censored_fits_agree_with_scipy(name: str) -> None:
     distribution = fit(WEEKS, name, censored=CUT).distribution
     data = scipy.stats.CensoredData.right_censored(WEEKS, CUT)
-    other = {"weibull": scipy.stats.weibull_min, "gamma": scipy.stats.gamma, "lognormal": scipy.stats.lognorm}[name]
+    other = {
+        "weibull": scipy.stats.weibull_min,
+        "gamma": scipy.stats.gamma,
+        "lognormal": scipy.stats.lognorm,
+    }[name]
     shape, _, scale = other.fit(data, floc=0)
     own = {
         Weibull: lambda: (distribution.shape, distribution.scale),  # type: ignore[attr-defined]
@@ -146,14 +177,19 @@ def test_no_censoring_is_the_plain_likelihood() -> None:
     x = RNG(8).gamma(2.5, 1, 300)
     cut = np.zeros(300, dtype=bool)
     cut[0] = True
-    almost, plain = fit(x, "gamma", censored=cut).distribution, fit(x, "gamma", samples=0).distribution
+    almost, plain = (
+        fit(x, "gamma", censored=cut).distribution,
+        fit(x, "gamma", samples=0).distribution,
+    )
     assert almost.mean() == pytest.approx(plain.mean(), rel=0.02)
     assert fit(x, "gamma", censored=np.zeros(300, dtype=bool), samples=0).distribution == plain
     assert censored_likelihood(almost, x, cut) >= censored_likelihood(plain, x, cut)
 
 
 def test_censoring_does_not_bias() -> None:
-    """Weibull durations cut at independent times, four in ten of them: 4 standard errors of a shape from 1,200 complete ones are 9 %."""
+    """Weibull durations cut at independent times, four in ten of them: 4 standard errors of a shape
+    from 1,200 complete ones are 9 %.
+    """
     x, c = 2 * RNG(9).weibull(1.5, 2000), RNG(10).exponential(3, 2000)
     found = fit(np.minimum(x, c), "weibull", censored=c < x)
     assert isinstance(found.distribution, Weibull)
@@ -184,7 +220,7 @@ def test_outliers_are_called_by_their_number() -> None:
     assert any("number 18: 7 s" in w for w in fit(x, "lognormal", samples=0).warnings)
 
 
-# --- smoothing, cross-validation, bootstrap ---------------------------------------------------------------------------------------
+# --- smoothing, cross-validation, bootstrap -------------------------------------------------------
 
 
 @settings(max_examples=50, deadline=None)
@@ -207,7 +243,8 @@ def test_smoothing_follows_the_durations() -> None:
 def test_cross_validation_prefers_the_distribution_and_sees_an_end_of_the_support() -> None:
     x = RNG(14).gamma(3, 1, 1000)
     score = {
-        name: cross_validated(lambda part, n=name: ESTIMATED[n].estimate(part, "aicc"), x, RNG(1)) for name in ("gamma", "exp", "uniform")
+        name: cross_validated(lambda part, n=name: ESTIMATED[n].estimate(part, "aicc"), x, RNG(1))
+        for name in ("gamma", "exp", "uniform")
     }
     assert score["gamma"] > score["exp"] + 0.05
     assert score["uniform"] == -math.inf
@@ -216,8 +253,10 @@ def test_cross_validation_prefers_the_distribution_and_sees_an_end_of_the_suppor
 
 
 def test_the_bootstrap_has_the_asymptotic_spread() -> None:
-    """Of the gamma distribution: var(mean) = cv^2 mean^2 / n, var(ln shape) = (trigamma(k) - 1/k)^-1 / (n k^2); 300 replicates tell them to 4 %,
-    so 20 % is more than 4 of its standard errors."""
+    """Of the gamma distribution: var(mean) = cv^2 mean^2 / n, var(ln shape) = (trigamma(k) -
+    1/k)^-1 / (n k^2); 300 replicates tell them to 4 %, so 20 % is more than 4 of its standard
+    errors.
+    """
     x = RNG(15).gamma(4, 0.25, 800)
     found = fit(x, "gamma", samples=0)
     drawn = bootstrap(found, x, 300, seed=1)
@@ -225,20 +264,27 @@ def test_the_bootstrap_has_the_asymptotic_spread() -> None:
     k = found.distribution.shape
     values = drawn.values()
     assert values["mean"].std() == pytest.approx(x.std() / math.sqrt(800), rel=0.2)
-    assert np.log(values["shape"]).std() == pytest.approx(1 / math.sqrt(800 * k * k * (scipy.special.polygamma(1, k) - 1 / k)), rel=0.2)
+    assert np.log(values["shape"]).std() == pytest.approx(
+        1 / math.sqrt(800 * k * k * (scipy.special.polygamma(1, k) - 1 / k)), rel=0.2
+    )
     low, high = drawn.intervals()["shape"]
     assert low < k < high
     assert drawn.distributions == bootstrap(found, x, 300, seed=1).distributions
     assert drawn.distributions != bootstrap(found, x, 300, seed=2).distributions
 
 
-@pytest.mark.parametrize("name", ["coxian", "hyper_erlang", "mix_lognormal", "shifted_exp", "smooth", "empirical"])
+@pytest.mark.parametrize(
+    "name", ["coxian", "hyper_erlang", "mix_lognormal", "shifted_exp", "smooth", "empirical"]
+)
 def test_every_kind_of_distribution_is_drawn_again(name: str) -> None:
     x = 0.1 + RNG(16).gamma(2, 0.5, 200)
     drawn = bootstrap(fit(x, name, samples=0), x, 20)
     assert len(drawn) == 20
     assert len({distribution.mean() for distribution in drawn.distributions}) > 10
-    assert all(type(distribution) is type(drawn.fitted.distribution) for distribution in drawn.distributions)
+    assert all(
+        type(distribution) is type(drawn.fitted.distribution)
+        for distribution in drawn.distributions
+    )
 
 
 def test_dependent_durations_are_drawn_in_blocks() -> None:
@@ -269,7 +315,7 @@ def test_zeros_are_drawn_again_too() -> None:
     assert drawn.values()["parts[0][0]"].std() == pytest.approx(math.sqrt(0.3 * 0.7 / 100), rel=0.5)
 
 
-# --- hopeless input ---------------------------------------------------------------------------------------------------------------
+# --- hopeless input -------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -283,7 +329,12 @@ def test_zeros_are_drawn_again_too() -> None:
         ([1.0, 2.0], {"censored": [True, True]}, "E0810", "all 2 durations were cut short"),
         ([1.0, 2.0], {"censored": [True, False], "family": "pareto"}, "E0812", "cut short"),
         ([1.0, 2.0, 4.0], {"method": "moments"}, "E0811", "choose no family"),
-        ([1.0, 2.0, 4.0], {"method": "moments", "family": "coxian"}, "E0812", "no fit of coxian by moments"),
+        (
+            [1.0, 2.0, 4.0],
+            {"method": "moments", "family": "coxian"},
+            "E0812",
+            "no fit of coxian by moments",
+        ),
         ([1.0, 2.0, 4.0], {"method": "least squares"}, "E0811", "likelihood or moments"),
         ([1.0] * 9, {"family": "mix_lognormal"}, "E0812", "at least 20"),
         ([1.0], {"family": "coxian"}, "E0812", "cv 0"),
@@ -296,9 +347,15 @@ def test_refusals(durations: Any, options: dict[str, Any], code: str, text: str)
 
 
 @pytest.mark.parametrize("name", [*ESTIMATED, "det", "empirical", "smooth"])
-@pytest.mark.parametrize("values", [[1.0], [2.0, 2.0, 2.0], [1e-90, 1.0, 1e90], [1.0, 1.0 + 1e-15], [1e-9] * 30 + [1.0]], ids=str)
+@pytest.mark.parametrize(
+    "values",
+    [[1.0], [2.0, 2.0, 2.0], [1e-90, 1.0, 1e90], [1.0, 1.0 + 1e-15], [1e-9] * 30 + [1.0]],
+    ids=str,
+)
 def test_every_family_answers_or_says_why(name: str, values: list[float]) -> None:
-    """A distribution with finite figures of fit, or a refusal that names the family: nothing else, whatever the durations."""
+    """A distribution with finite figures of fit, or a refusal that names the family: nothing else,
+    whatever the durations.
+    """
     try:
         found = fit(values, name, samples=0)
     except DataError as error:

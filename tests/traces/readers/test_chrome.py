@@ -59,7 +59,14 @@ def test_records_and_marks(tmp_path: Path) -> None:
         "\ufeff" + json.dumps({"traceEvents": TWO_STEPS}),
         json.dumps([{**e, "ts": str(e["ts"]), "dur": f"{e['dur']}.0"} for e in TWO_STEPS]),
     ],
-    ids=["array", "open array with comma", "open array", "trailing empty event", "byte order mark", "numbers as strings"],
+    ids=[
+        "array",
+        "open array with comma",
+        "open array",
+        "trailing empty event",
+        "byte order mark",
+        "numbers as strings",
+    ],
 )
 def test_all_that_the_format_allows_reads_alike(tmp_path: Path, text: str) -> None:
     path = tmp_path / "t"
@@ -90,9 +97,19 @@ def test_a_torn_last_event_is_left_out_and_counted(tmp_path: Path, before: str) 
 
 
 def test_zero_and_negative_durations_are_counted_and_never_used(tmp_path: Path) -> None:
-    odd = [event("z", 0, 0), event("z", 0, 0), event("bad", 1500, -5), event("lost", 1500, float("nan")), {"ph": "X", "name": "no times"}]
+    odd = [
+        event("z", 0, 0),
+        event("z", 0, 0),
+        event("bad", 1500, -5),
+        event("lost", 1500, float("nan")),
+        {"ph": "X", "name": "no times"},
+    ]
     trace = read(write(tmp_path, TWO_STEPS + odd))
-    assert problems(trace) == {"duration of 0": 2, "event without a time or duration": 2, "negative duration": 1}
+    assert problems(trace) == {
+        "duration of 0": 2,
+        "event without a time or duration": 2,
+        "negative duration": 1,
+    }
     assert trace.span_ns() == 2_560_000 - 1_100_000
     assert set(trace.counts()) == {"aten::mm", "aten::relu"}
 
@@ -104,27 +121,37 @@ def test_begin_and_end_events_are_paired_per_thread(tmp_path: Path) -> None:
     events = [half("B", "outer", 10), half("B", "other", 12, tid=2), half("B", "inner", 20), half("E", "", 30), half("E", "", 50),
               half("E", "", 13, tid=2), half("E", "lonely", 60), half("B", "open", 70)]  # fmt: skip
     trace = read(write(tmp_path, events))
-    found = {trace.operations[o]: d for o, d in zip(trace.operation, trace.duration_ns.tolist(), strict=True)}
+    found = {
+        trace.operations[o]: d
+        for o, d in zip(trace.operation, trace.duration_ns.tolist(), strict=True)
+    }
     assert found == {"outer": 40_000, "other": 1_000, "inner": 10_000}
     assert problems(trace) == {"end without a begin": 1, "begin without an end": 1}
 
 
 def test_device_copies_of_ranges_are_left_out(tmp_path: Path) -> None:
-    copies = [event("ProfilerStep#1", 1500, 18, cat="gpu_user_annotation"), event("forward", 1500, 9, cat="gpu_user_annotation")]
+    copies = [
+        event("ProfilerStep#1", 1500, 18, cat="gpu_user_annotation"),
+        event("forward", 1500, 9, cat="gpu_user_annotation"),
+    ]
     trace = read(write(tmp_path, TWO_STEPS + copies))
     assert len(trace) == 3
     assert steps(trace).step.tolist() == [1_000_000, 1_200_000]
 
 
 def test_overlap_without_nesting_is_told_and_never_summed(tmp_path: Path) -> None:
-    trace = read(write(tmp_path, [event("a", 3000, 100), event("b", 3050, 100), event("inside", 3060, 20)]))
+    trace = read(
+        write(tmp_path, [event("a", 3000, 100), event("b", 3050, 100), event("inside", 3060, 20)])
+    )
     assert problems(trace) == {"overlap on one thread without nesting": 1}
     assert busy(trace).compute.length() == 150_000
 
 
 def test_control_characters_and_bad_utf8_do_not_stop_the_reading(tmp_path: Path) -> None:
     path = tmp_path / "t.json"
-    path.write_bytes(b'{"traceEvents": [{"ph":"X","name":"r\x01el\xfc","ts":1,"dur":2,"cat":"cpu_op"}]}')
+    path.write_bytes(
+        b'{"traceEvents": [{"ph":"X","name":"r\x01el\xfc","ts":1,"dur":2,"cat":"cpu_op"}]}'
+    )
     trace = read(path)
     assert trace.operations == ("r\x01el\ufffd",)
     assert problems(trace) == {"file with invalid UTF-8": 1}
@@ -163,7 +190,9 @@ BROKEN = [
 
 
 @pytest.mark.parametrize(("content", "expected", "text"), BROKEN)
-def test_broken_files_are_refused_with_the_place(tmp_path: Path, content: bytes, expected: str, text: str) -> None:
+def test_broken_files_are_refused_with_the_place(
+    tmp_path: Path, content: bytes, expected: str, text: str
+) -> None:
     path = tmp_path / "t.json"
     path.write_bytes(content)
     with pytest.raises(DataError, match=text) as error:
@@ -243,22 +272,47 @@ ODD = st.one_of(
     st.text(max_size=6),
     st.lists(st.integers(-3, 10**20), max_size=3),
     st.sampled_from(
-        ["X", "B", "E", "kernel", "cpu_op", "gpu_memcpy", "ProfilerStep#1", "ProfilerStep#" + "9" * 40, "gloo:all_reduce", "Float", "float"]
+        [
+            "X",
+            "B",
+            "E",
+            "kernel",
+            "cpu_op",
+            "gpu_memcpy",
+            "ProfilerStep#1",
+            "ProfilerStep#" + "9" * 40,
+            "gloo:all_reduce",
+            "Float",
+            "float",
+        ]
     ),
 )
 KEYS = st.sampled_from(["ph", "cat", "name", "pid", "tid", "ts", "dur", "args"])
 ARGUMENTS = st.dictionaries(
-    st.sampled_from(["bytes", "correlation", "In msg nelems", "dtype", "Input Dims", "Input type", "Ev Idx"]), ODD, max_size=4
+    st.sampled_from(
+        ["bytes", "correlation", "In msg nelems", "dtype", "Input Dims", "Input type", "Ev Idx"]
+    ),
+    ODD,
+    max_size=4,
 )
 EVENTS = st.lists(
-    st.dictionaries(KEYS, st.one_of(ODD, ARGUMENTS), max_size=8).map(lambda e: {"ph": "X", "ts": 5, "dur": 2, **e}), max_size=6
+    st.dictionaries(KEYS, st.one_of(ODD, ARGUMENTS), max_size=8).map(
+        lambda e: {"ph": "X", "ts": 5, "dur": 2, **e}
+    ),
+    max_size=6,
 )
 
 
-@settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(
+    max_examples=300, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+)
 @given(EVENTS, ODD, st.integers(0, 400))
-def test_no_values_however_odd_are_a_crash(tmp_path: Path, events: list[Event], about: object, cut: int) -> None:
-    """Whatever lies in the events, or wherever the file is cut off: records, counted problems, or an error of ours."""
+def test_no_values_however_odd_are_a_crash(
+    tmp_path: Path, events: list[Event], about: object, cut: int
+) -> None:
+    """Whatever lies in the events, or wherever the file is cut off: records, counted problems, or
+    an error of ours.
+    """
     path = tmp_path / "t"
     text = json.dumps({"distributedInfo": {"rank": about}, "traceEvents": events})
     for content in (text, json.dumps(events)[: max(1, cut)]):
@@ -274,10 +328,21 @@ def test_no_values_however_odd_are_a_crash(tmp_path: Path, events: list[Event], 
 def test_starts_of_two_clocks_are_told(tmp_path: Path) -> None:
     """Microseconds since a machine began beside those since 1970."""
     path = tmp_path / "t.json"
-    events = [{"name": "a", "ph": "X", "pid": 1, "tid": 1, "ts": 10 * i, "dur": 5} for i in range(9)]
-    path.write_text(json.dumps([*events, {"name": "late", "ph": "X", "pid": 1, "tid": 1, "ts": 1711964646000000, "dur": 5}]))
+    events = [
+        {"name": "a", "ph": "X", "pid": 1, "tid": 1, "ts": 10 * i, "dur": 5} for i in range(9)
+    ]
+    path.write_text(
+        json.dumps(
+            [
+                *events,
+                {"name": "late", "ph": "X", "pid": 1, "tid": 1, "ts": 1711964646000000, "dur": 5},
+            ]
+        )
+    )
     trace = read(path)
-    assert [(p.what, p.count, p.example) for p in trace.problems] == [("start years away from the others: of another clock?", 1, "late")]
+    assert [(p.what, p.count, p.example) for p in trace.problems] == [
+        ("start years away from the others: of another clock?", 1, "late")
+    ]
     assert len(trace) == 10
     path.write_text(json.dumps(events))
     assert not read(path).problems

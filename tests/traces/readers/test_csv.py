@@ -1,4 +1,6 @@
-"""CSV of durations: units from the header, options where it tells none, and the line of a bad cell."""
+"""CSV of durations: units from the header, options where it tells none, and the line of a bad
+cell.
+"""
 
 from __future__ import annotations
 
@@ -38,22 +40,34 @@ def nanoseconds(trace: Trace) -> list[int]:
     ],
 )
 def test_the_unit_is_in_the_header(tmp_path: Path, header: str, scale: int) -> None:
-    assert nanoseconds(read(table(tmp_path, f"{header}\n2\n1.5\n"))) == [2 * scale, max(2, round(1.5 * scale))]
+    assert nanoseconds(read(table(tmp_path, f"{header}\n2\n1.5\n"))) == [
+        2 * scale,
+        max(2, round(1.5 * scale)),
+    ]
 
 
 @pytest.mark.parametrize(
-    "text", ["a;duration_ms\nx;1\n", "a\tduration_ms\nx\t1\n", "# note\na,duration_ms\n\nx,1\n", "\ufeffa,duration_ms\r\nx,1\r\n"]
+    "text",
+    [
+        "a;duration_ms\nx;1\n",
+        "a\tduration_ms\nx\t1\n",
+        "# note\na,duration_ms\n\nx,1\n",
+        "\ufeffa,duration_ms\r\nx,1\r\n",
+    ],
 )
 def test_separators_comments_and_line_ends(tmp_path: Path, text: str) -> None:
     assert nanoseconds(read(table(tmp_path, text))) == [1_000_000]
 
 
 def test_columns_fill_the_table(tmp_path: Path) -> None:
-    trace = read(table(tmp_path, "worker,step,op,size_bytes,duration_ms\n1,4,push,2000,3\n2,5,compute,,10\n"))
+    trace = read(
+        table(tmp_path, "worker,step,op,size_bytes,duration_ms\n1,4,push,2000,3\n2,5,compute,,10\n")
+    )
     assert trace.operations == ("push", "compute")
     assert trace.rank.tolist() == [1, 2]
     assert trace.mark_number[trace.step].tolist() == [4, 5]
-    assert trace.mark_duration_ns.tolist() == [-1, -1]  # no starts, so nobody knows how long a step took
+    # no starts, so nobody knows how long a step took
+    assert trace.mark_duration_ns.tolist() == [-1, -1]
     assert trace.bytes.tolist() == [2000, -1]
     assert trace.origin.format == "CSV"
 
@@ -67,7 +81,11 @@ def test_start_and_end_columns_give_the_difference(tmp_path: Path) -> None:
 
 def test_options_settle_what_the_file_leaves_open(tmp_path: Path) -> None:
     several = table(tmp_path, "op,sampled_s,slept_s\nf,1,2\n")
-    assert nanoseconds(read(several, column="slept_s")) == nanoseconds(read(several, column="slept")) == [2_000_000_000]
+    assert (
+        nanoseconds(read(several, column="slept_s"))
+        == nanoseconds(read(several, column="slept"))
+        == [2_000_000_000]
+    )
     assert nanoseconds(read(table(tmp_path, "3\n4\n"), unit="ms")) == [3_000_000, 4_000_000]
     assert nanoseconds(read(table(tmp_path, "duration\n3\n"), unit="us")) == [3_000]
 
@@ -75,7 +93,11 @@ def test_options_settle_what_the_file_leaves_open(tmp_path: Path) -> None:
 def test_odd_durations_are_counted(tmp_path: Path) -> None:
     trace = read(table(tmp_path, "ms\n1\n0\n-1\nnan\ninf\n"))
     assert nanoseconds(trace) == [1_000_000]
-    assert {p.what: p.count for p in trace.problems} == {"duration of 0": 1, "negative duration": 1, "duration that is not finite": 2}
+    assert {p.what: p.count for p in trace.problems} == {
+        "duration of 0": 1,
+        "negative duration": 1,
+        "duration that is not finite": 2,
+    }
 
 
 def test_gzipped_tables(tmp_path: Path) -> None:
@@ -100,7 +122,9 @@ def test_gzipped_tables(tmp_path: Path) -> None:
         ("# only\n# comments\n", {}, "E0803", "nothing but comments"),
     ],
 )
-def test_what_cannot_be_read_is_said(tmp_path: Path, text: str, options: dict[str, str], expected: str, message: str) -> None:
+def test_what_cannot_be_read_is_said(
+    tmp_path: Path, text: str, options: dict[str, str], expected: str, message: str
+) -> None:
     with pytest.raises(DataError, match=message) as error:
         read(table(tmp_path, text), **options)
     assert error.value.diagnostics[0].code == expected
@@ -141,19 +165,38 @@ def test_tables_are_recognised_by_names_or_numbers(text: str):
     assert recognises(text.encode())
 
 
-def test_many_rows_are_read_as_exactly_as_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """By blocks where a file tells durations alone, row by row where it has another column: halves of a nanosecond, which doubles do not
-    hold, go to the even one, and what is odd is counted."""
+def test_many_rows_are_read_as_exactly_as_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """By blocks where a file tells durations alone, row by row where it has another column: halves
+    of a nanosecond, which doubles do not hold, go to the even one, and what is odd is counted.
+    """
     monkeypatch.setattr("spn.traces.readers.csv_durations.BLOCK", 100)
     draw = random.Random(1)
     texts = [f"{draw.expovariate(1):.{draw.choice((1, 9, 10, 18))}f}" for _ in range(1_000)]
-    texts += ["0.0000000005", "0.0000000015", "0.0000000025", "1.0000000005", "30000.0000000015", "1e-300", "40000.123456789"]
+    texts += [
+        "0.0000000005",
+        "0.0000000015",
+        "0.0000000025",
+        "1.0000000005",
+        "30000.0000000015",
+        "1e-300",
+        "40000.123456789",
+    ]
     if_odd = ["0", "-1", "nan", "1e400"]
     for cells in (texts, texts + if_odd, if_odd + texts):
         alone = read(table(tmp_path, "step_s\n" + "\n".join(cells)))
         right = read(table(tmp_path, "step_s,rank\n" + ",0\n".join(cells) + ",0\n"))
         assert nanoseconds(alone) == nanoseconds(right)
-        assert (alone.entry.tolist(), alone.problems, alone.zeros) == (right.entry.tolist(), right.problems, right.zeros)
-        assert (alone.operations, set(alone.rank.tolist()), set(alone.step.tolist())) == (("step",), {-1}, {-1})
+        assert (alone.entry.tolist(), alone.problems, alone.zeros) == (
+            right.entry.tolist(),
+            right.problems,
+            right.zeros,
+        )
+        assert (alone.operations, set(alone.rank.tolist()), set(alone.step.tolist())) == (
+            ("step",),
+            {-1},
+            {-1},
+        )
     with pytest.raises(DataError, match=r"line 1009: 'x'"):
         read(table(tmp_path, "step_s\n" + "\n".join([*texts, "x"])))

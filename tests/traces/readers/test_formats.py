@@ -1,4 +1,6 @@
-"""The other formats: XSpace, Chakra, Execution Trace, Nsight Systems, logs, Parquet; Horovod, BytePS, async and flow events of Chrome."""
+"""The other formats: XSpace, Chakra, Execution Trace, Nsight Systems, logs, Parquet; Horovod,
+BytePS, async and flow events of Chrome.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +26,13 @@ def put(folder: Path, content: bytes | str) -> Path:
     return path
 
 
-# --- protocol buffers ----------------------------------------------------------------------------------------------------------------
+# --- protocol buffers -----------------------------------------------------------------------------
 
 
 def space() -> bytes:
-    """A host with two steps of a training loop and an operation in each; times in picoseconds from the line's start at 7 us."""
+    """A host with two steps of a training loop and an operation in each; times in picoseconds from
+    the line's start at 7 us.
+    """
 
     def happening(metadata: int, offset: int, duration: int, *stats: bytes) -> bytes:
         return message((1, metadata), (2, offset), (3, duration), *((4, s) for s in stats))
@@ -41,9 +45,16 @@ def space() -> bytes:
         happening(2, 1_800_000_000, 0),
     ]
     line = message((1, 9), (2, "python"), (3, 7000), *((4, e) for e in events))
-    names = [message((1, i), (2, message((1, i), (2, name)))) for i, name in ((1, "train"), (2, "MatMul:MatMul"))]
+    names = [
+        message((1, i), (2, message((1, i), (2, name))))
+        for i, name in ((1, "train"), (2, "MatMul:MatMul"))
+    ]
     plane = message(
-        (1, 1), (2, "/host:CPU"), (3, line), *((4, n) for n in names), (5, message((1, 1), (2, message((1, 1), (2, "step_num")))))
+        (1, 1),
+        (2, "/host:CPU"),
+        (3, line),
+        *((4, n) for n in names),
+        (5, message((1, 1), (2, message((1, 1), (2, "step_num"))))),
     )
     return field(1, plane)
 
@@ -70,16 +81,44 @@ def attribute(name: str, number: int, value: int | str) -> tuple[int, bytes]:
 
 def test_chakra_as_protocol_buffers(tmp_path: Path) -> None:
     first = message((2, "matmul"), (3, 4), (6, 50), (7, 30), attribute("is_cpu_op", 27, 1))
-    second = message((1, 1), (2, "reduce it"), (3, 7), (5, varint(0)), attribute("comm_type", 9, 0), attribute("comm_size", 9, 4096))
-    third = message((1, 2), (2, "send it"), (3, 5), (4, 1), attribute("comm_size", 13, 10), attribute("is_cpu_op", 27, 0))
+    second = message(
+        (1, 1),
+        (2, "reduce it"),
+        (3, 7),
+        (5, varint(0)),
+        attribute("comm_type", 9, 0),
+        attribute("comm_size", 9, 4096),
+    )
+    third = message(
+        (1, 2),
+        (2, "send it"),
+        (3, 5),
+        (4, 1),
+        attribute("comm_size", 13, 10),
+        attribute("is_cpu_op", 27, 0),
+    )
     trace = read(put(tmp_path, chakra(first, second, third)))
     assert trace.origin.format == "Chakra"
     assert trace.origin.about == {"version": "0.0.4"}
     name = [trace.operations[o] for o in trace.operation.tolist()]
-    assert dict(zip(name, trace.duration_ns.tolist(), strict=True)) == {"matmul": 30_000, "reduce it": -1, "send it": -1}
-    assert dict(zip(name, trace.bytes.tolist(), strict=True)) == {"matmul": -1, "reduce it": 4096, "send it": 10}
-    assert dict(zip(name, trace.collective.tolist(), strict=True))["reduce it"] == Collective.ALL_REDUCE
-    assert {(name[a], name[b]) for a, b in trace.dependencies.tolist()} == {("reduce it", "matmul"), ("send it", "reduce it")}
+    assert dict(zip(name, trace.duration_ns.tolist(), strict=True)) == {
+        "matmul": 30_000,
+        "reduce it": -1,
+        "send it": -1,
+    }
+    assert dict(zip(name, trace.bytes.tolist(), strict=True)) == {
+        "matmul": -1,
+        "reduce it": 4096,
+        "send it": 10,
+    }
+    assert (
+        dict(zip(name, trace.collective.tolist(), strict=True))["reduce it"]
+        == Collective.ALL_REDUCE
+    )
+    assert {(name[a], name[b]) for a, b in trace.dependencies.tolist()} == {
+        ("reduce it", "matmul"),
+        ("send it", "reduce it"),
+    }
     cut = read(put(tmp_path, chakra(first, second, third)[:-4]))
     assert len(cut) == 2
     assert [p.what for p in cut.problems] == ["event cut off at the end of the file"]
@@ -89,8 +128,23 @@ def test_chakra_as_protocol_buffers(tmp_path: Path) -> None:
 
 def test_chakra_in_json(tmp_path: Path) -> None:
     nodes = [
-        {"Id": 3, "Name": "mm", "NodeType": 4, "ctrlDeps": [], "data_deps": [], "runtime": 12, "is_cpu_op": False},
-        {"Id": 4, "Name": "c10d::broadcast_", "NodeType": 7, "ctrlDeps": [3], "data_deps": [9], "runtime": 0},
+        {
+            "Id": 3,
+            "Name": "mm",
+            "NodeType": 4,
+            "ctrlDeps": [],
+            "data_deps": [],
+            "runtime": 12,
+            "is_cpu_op": False,
+        },
+        {
+            "Id": 4,
+            "Name": "c10d::broadcast_",
+            "NodeType": 7,
+            "ctrlDeps": [3],
+            "data_deps": [9],
+            "runtime": 0,
+        },
         {"Id": 4, "Name": "again", "NodeType": 4},
     ]
     trace = read(put(tmp_path, json.dumps({"workload_graph": nodes})))
@@ -98,7 +152,10 @@ def test_chakra_in_json(tmp_path: Path) -> None:
     assert trace.start_ns.tolist() == [NO_TIME] * 2
     assert len(trace.dependencies) == 1
     found = {p.what: p.count for p in trace.problems}
-    assert found == {"dependency on a node that is not there": 1, "identity of a node that is there twice": 1}
+    assert found == {
+        "dependency on a node that is not there": 1,
+        "identity of a node that is there twice": 1,
+    }
     assert int(trace.collective[trace.named("c10d::broadcast_")][0]) == Collective.BROADCAST
 
 
@@ -106,21 +163,63 @@ TENSOR = [7, 8, 0, 25, 4, "cuda:0"]
 
 
 def test_execution_traces_of_both_schemas(tmp_path: Path) -> None:
-    def old(identity: int, name: str, parent: int, inputs: list[Any], outputs: list[Any], types: list[str]) -> dict[str, Any]:
-        return {"id": identity, "name": name, "parent": parent, "tid": 1, "inputs": inputs, "input_types": types, "outputs": outputs}
+    def old(
+        identity: int,
+        name: str,
+        parent: int,
+        inputs: list[Any],
+        outputs: list[Any],
+        types: list[str],
+    ) -> dict[str, Any]:
+        return {
+            "id": identity,
+            "name": name,
+            "parent": parent,
+            "tid": 1,
+            "inputs": inputs,
+            "input_types": types,
+            "outputs": outputs,
+        }
 
-    def new(identity: int, name: str, parent: int, inputs: list[Any], outputs: list[Any], types: list[str]) -> dict[str, Any]:
-        attributes = [{"name": "tid", "type": "uint64", "value": 1}, {"name": "pg_size", "type": "uint64", "value": 2}]
+    def new(
+        identity: int,
+        name: str,
+        parent: int,
+        inputs: list[Any],
+        outputs: list[Any],
+        types: list[str],
+    ) -> dict[str, Any]:
+        attributes = [
+            {"name": "tid", "type": "uint64", "value": 1},
+            {"name": "pg_size", "type": "uint64", "value": 2},
+        ]
         told = {"values": inputs, "shapes": [], "types": types}
-        return {"id": identity, "name": name, "ctrl_deps": parent, "inputs": told, "outputs": {"values": outputs}, "attrs": attributes}
+        return {
+            "id": identity,
+            "name": name,
+            "ctrl_deps": parent,
+            "inputs": told,
+            "outputs": {"values": outputs},
+            "attrs": attributes,
+        }
 
     for make, group in ((old, -1), (new, 2)):
         nodes = [
             make(2, "[pytorch|profiler|execution_trace|thread]", 1, [], [], []),
             make(3, "aten::mm", 2, [], [TENSOR], []),
-            make(4, "record_param_comms", 2, [[TENSOR], 0], [[TENSOR]], ["GenericList[Tensor(float)]", "Int"]),
+            make(
+                4,
+                "record_param_comms",
+                2,
+                [[TENSOR], 0],
+                [[TENSOR]],
+                ["GenericList[Tensor(float)]", "Int"],
+            ),
         ]
-        path = put(tmp_path, json.dumps({"schema": "1.1.1-chakra.0.0.4", "pid": 3, "start_ts": 9, "nodes": nodes}))
+        path = put(
+            tmp_path,
+            json.dumps({"schema": "1.1.1-chakra.0.0.4", "pid": 3, "start_ts": 9, "nodes": nodes}),
+        )
         trace = read(path)
         assert trace.origin.format == "PyTorch Execution Trace"
         assert trace.duration_ns.tolist() == [-1] * 3
@@ -132,7 +231,7 @@ def test_execution_traces_of_both_schemas(tmp_path: Path) -> None:
             steps(trace)
 
 
-# --- Nsight Systems ------------------------------------------------------------------------------------------------------------------
+# --- Nsight Systems -------------------------------------------------------------------------------
 
 
 TABLES = {
@@ -147,17 +246,33 @@ def nsight(path: Path) -> Path:
     with sqlite3.connect(path) as db:
         db.execute("CREATE TABLE StringIds (id INTEGER, value TEXT)")
         db.executemany(
-            "INSERT INTO StringIds VALUES (?, ?)", [(1, "gemm"), (2, "ncclDevKernel_AllReduce_Sum_f32"), (3, "cudaLaunchKernel")]
+            "INSERT INTO StringIds VALUES (?, ?)",
+            [(1, "gemm"), (2, "ncclDevKernel_AllReduce_Sum_f32"), (3, "cudaLaunchKernel")],
         )
         for name, columns in TABLES.items():
             db.execute(f"CREATE TABLE {name} (start, 'end', {columns})")
         for i in range(3):
             at = 1000 * i
-            db.execute("INSERT INTO NVTX_EVENTS VALUES (?, ?, ?, NULL, 5)", (at, at + 100, f"iteration {i}"))
-            db.execute("INSERT INTO CUPTI_ACTIVITY_KIND_RUNTIME VALUES (?, ?, 5, ?, 3)", (at + 10, at + 15, 2 * i))
-            db.execute("INSERT INTO CUPTI_ACTIVITY_KIND_RUNTIME VALUES (?, ?, 5, ?, 3)", (at + 20, at + 25, 2 * i + 1))
-            db.execute("INSERT INTO CUPTI_ACTIVITY_KIND_KERNEL VALUES (?, ?, 0, 7, ?, 1, 1)", (at + 200, at + 500, 2 * i))
-            db.execute("INSERT INTO CUPTI_ACTIVITY_KIND_KERNEL VALUES (?, ?, 0, 9, ?, 2, 2)", (at + 400, at + 700, 2 * i + 1))
+            db.execute(
+                "INSERT INTO NVTX_EVENTS VALUES (?, ?, ?, NULL, 5)",
+                (at, at + 100, f"iteration {i}"),
+            )
+            db.execute(
+                "INSERT INTO CUPTI_ACTIVITY_KIND_RUNTIME VALUES (?, ?, 5, ?, 3)",
+                (at + 10, at + 15, 2 * i),
+            )
+            db.execute(
+                "INSERT INTO CUPTI_ACTIVITY_KIND_RUNTIME VALUES (?, ?, 5, ?, 3)",
+                (at + 20, at + 25, 2 * i + 1),
+            )
+            db.execute(
+                "INSERT INTO CUPTI_ACTIVITY_KIND_KERNEL VALUES (?, ?, 0, 7, ?, 1, 1)",
+                (at + 200, at + 500, 2 * i),
+            )
+            db.execute(
+                "INSERT INTO CUPTI_ACTIVITY_KIND_KERNEL VALUES (?, ?, 0, 9, ?, 2, 2)",
+                (at + 400, at + 700, 2 * i + 1),
+            )
         db.execute("INSERT INTO CUPTI_ACTIVITY_KIND_MEMCPY VALUES (5000, 5010, 0, 7, 64, 1)")
         db.execute("INSERT INTO NVTX_EVENTS VALUES (5000, NULL, 'a mark', NULL, 5)")
         db.execute("INSERT INTO NVTX_EVENTS VALUES (6000, 5999, 'backwards', NULL, 5)")
@@ -168,7 +283,12 @@ def nsight(path: Path) -> Path:
 def test_nsight_systems(tmp_path: Path) -> None:
     trace = read(nsight(tmp_path / "report"))
     assert trace.origin.format == "Nsight Systems"
-    assert trace.counts() == {"cudaLaunchKernel": 6, "gemm": 3, "ncclDevKernel_AllReduce_Sum_f32": 3, "Memcpy HtoD": 1}
+    assert trace.counts() == {
+        "cudaLaunchKernel": 6,
+        "gemm": 3,
+        "ncclDevKernel_AllReduce_Sum_f32": 3,
+        "Memcpy HtoD": 1,
+    }
     assert {p.what: p.count for p in trace.problems} == {"negative duration": 1}
     assert len(trace.dependencies) == 6
     assert "GPU 0" in trace.nodes
@@ -193,7 +313,7 @@ def test_databases_that_are_no_trace(tmp_path: Path) -> None:
         read(packed)
 
 
-# --- text ----------------------------------------------------------------------------------------------------------------------------
+# --- text -----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -219,17 +339,24 @@ def test_step_times_of_logs(tmp_path: Path, line: str, nanoseconds: int) -> None
 
 
 def test_every_line_of_a_log_is_a_step(tmp_path: Path) -> None:
-    """The first one took three times as long, and the numbers are those told, unless they begin anew."""
+    """The first one took three times as long, and the numbers are those told, unless they begin
+    anew.
+    """
     lines = [f"iter {i}: loss 2.1, time {300 if i == 1 else 100 + i}ms" for i in range(1, 9)]
     found = steps(read(put(tmp_path, "\n".join(lines))))
-    assert (found.number.tolist(), found.problems[0].what) == (list(range(2, 9)), "warm-up step, left out")
+    assert (found.number.tolist(), found.problems[0].what) == (
+        list(range(2, 9)),
+        "warm-up step, left out",
+    )
     assert found.step.tolist() == [(100 + i) * 10**6 for i in range(2, 9)]
     twice = steps(read(put(tmp_path, "\n".join(lines[1:] * 2))))
     assert twice.number.tolist() == list(range(14))
 
 
 def test_what_a_log_leaves_open_is_told(tmp_path: Path) -> None:
-    with pytest.raises(DataError, match=r"tells no step time(.|\n)*2 x rate of examples without a batch size"):
+    with pytest.raises(
+        DataError, match=r"tells no step time(.|\n)*2 x rate of examples without a batch size"
+    ):
         read(put(tmp_path, "64.0 images/sec\n65.1 images/sec\n"))
     trace = read(put(tmp_path, "step 100: 2.5 ms/step\nstep 200: 2.4 ms/step\n"))
     assert trace.mark_number[trace.step].tolist() == [100, 200]
@@ -238,12 +365,21 @@ def test_what_a_log_leaves_open_is_told(tmp_path: Path) -> None:
 
 def test_parquet(tmp_path: Path) -> None:
     arrow, parquet = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
-    columns = {"rank": [0, 1, 0], "step": [4, 4, 5], "optype": ["fwd", "all-gather", "fwd"], "start_s": [1.0, 1.5, 2.0]}
+    columns = {
+        "rank": [0, 1, 0],
+        "step": [4, 4, 5],
+        "optype": ["fwd", "all-gather", "fwd"],
+        "start_s": [1.0, 1.5, 2.0],
+    }
     path = tmp_path / "x"
-    parquet.write_table(arrow.table({**columns, "duration_s": [0.5, 0.25, None], "bytes": [None, 8, None]}), path)
+    parquet.write_table(
+        arrow.table({**columns, "duration_s": [0.5, 0.25, None], "bytes": [None, 8, None]}), path
+    )
     with pytest.raises(DataError, match="line 3: '' in column duration_s"):
         read(path)
-    parquet.write_table(arrow.table({**columns, "duration_s": [0.5, 0.25, 0.0], "bytes": [None, 8, None]}), path)
+    parquet.write_table(
+        arrow.table({**columns, "duration_s": [0.5, 0.25, 0.0], "bytes": [None, 8, None]}), path
+    )
     trace = read(path)
     assert trace.origin.format == "Parquet"
     assert trace.duration_ns.tolist() == [500_000_000, 250_000_000]
@@ -255,11 +391,13 @@ def test_parquet(tmp_path: Path) -> None:
         read(path)
 
 
-# --- what else is written in Chrome's format ----------------------------------------------------------------------------------------
+# --- what else is written in Chrome's format ------------------------------------------------------
 
 
 def test_horovod(tmp_path: Path) -> None:
-    """A process is a tensor; marks of no length say which rank was ready; activities lie inside the collective."""
+    """A process is a tensor; marks of no length say which rank was ready; activities lie inside the
+    collective.
+    """
     events = [
         {"name": "process_name", "ph": "M", "pid": 1, "args": {"name": "gradient_0"}},
         {"ph": "B", "name": "NEGOTIATE_ALLREDUCE", "ts": 10, "pid": 1},
@@ -276,7 +414,10 @@ def test_horovod(tmp_path: Path) -> None:
     assert trace.origin.about["ranks_seen"] == [0, 3]
     assert trace.problems == ()
     assert trace.nodes == ("gradient_0",)
-    found = {trace.operations[o]: (d, Kind(k)) for o, d, k in zip(trace.operation, trace.duration_ns.tolist(), trace.kind, strict=True)}
+    found = {
+        trace.operations[o]: (d, Kind(k))
+        for o, d, k in zip(trace.operation, trace.duration_ns.tolist(), trace.kind, strict=True)
+    }
     assert found == {
         "NEGOTIATE_ALLREDUCE": (10_000, Kind.WAIT),
         "ALLREDUCE": (25_000, Kind.COMMUNICATION),
@@ -286,9 +427,22 @@ def test_horovod(tmp_path: Path) -> None:
 
 def test_async_events_are_matched_by_identity(tmp_path: Path) -> None:
     def half(phase: str, name: str, ts: float, identity: object) -> dict[str, Any]:
-        return {"ph": phase, "cat": "net", "name": name, "pid": 1, "tid": 1, "ts": ts, "id": identity}
+        return {
+            "ph": phase,
+            "cat": "net",
+            "name": name,
+            "pid": 1,
+            "tid": 1,
+            "ts": ts,
+            "id": identity,
+        }
 
-    events = [half("b", "recv", 10, "0x1"), half("b", "send", 11, 2), half("n", "note", 12, 2), half("e", "recv", 15, "0x1")]
+    events = [
+        half("b", "recv", 10, "0x1"),
+        half("b", "send", 11, 2),
+        half("n", "note", 12, 2),
+        half("e", "recv", 15, "0x1"),
+    ]
     events += [
         half("e", "send", 31, 2),
         half("b", "open", 40, 3),
@@ -300,23 +454,46 @@ def test_async_events_are_matched_by_identity(tmp_path: Path) -> None:
     assert {trace.operations[o]: d for o, d in zip(trace.operation, trace.duration_ns.tolist(), strict=True)} == {
         "recv": 5_000, "send": 20_000, "old": 3_000,
     }  # fmt: skip
-    assert {p.what: p.count for p in trace.problems} == {"begin without an end": 1, "end without a begin": 1}
+    assert {p.what: p.count for p in trace.problems} == {
+        "begin without an end": 1,
+        "end without a begin": 1,
+    }
 
 
 def test_flows_are_dependencies(tmp_path: Path) -> None:
     places = (("s", 1, 12), ("t", 2, 25), ("f", 1, 30))
-    flow = [{"ph": phase, "id": 7, "cat": "f", "pid": 1, "tid": tid, "ts": ts} for phase, tid, ts in places]
-    trace = read(write(tmp_path, [event("outer", 5, 20), event("a", 10, 5), event("b", 22, 6, tid=2), event("c", 31, 4), *flow]))
+    flow = [
+        {"ph": phase, "id": 7, "cat": "f", "pid": 1, "tid": tid, "ts": ts}
+        for phase, tid, ts in places
+    ]
+    trace = read(
+        write(
+            tmp_path,
+            [
+                event("outer", 5, 20),
+                event("a", 10, 5),
+                event("b", 22, 6, tid=2),
+                event("c", 31, 4),
+                *flow,
+            ],
+        )
+    )
     name = [trace.operations[o] for o in trace.operation.tolist()]
     assert [(name[a], name[b]) for a, b in trace.dependencies.tolist()] == [("b", "a"), ("c", "b")]
 
 
 def test_an_end_closes_the_begin_of_its_name(tmp_path: Path) -> None:
-    events = [{"ph": p, "name": n, "ts": t, "pid": 1, "tid": 1} for p, n, t in (("B", "a", 1), ("B", "lost", 2), ("E", "a", 9))]
+    events = [
+        {"ph": p, "name": n, "ts": t, "pid": 1, "tid": 1}
+        for p, n, t in (("B", "a", 1), ("B", "lost", 2), ("E", "a", 9))
+    ]
     trace = read(write(tmp_path, events[::-1]))  # out of order, which is told and put right
     assert trace.counts() == {"a": 1}
     assert trace.duration_ns.tolist() == [8_000]
-    assert {p.what: p.count for p in trace.problems} == {"begin or end out of order": 2, "begin without an end": 1}
+    assert {p.what: p.count for p in trace.problems} == {
+        "begin or end out of order": 2,
+        "begin without an end": 1,
+    }
 
 
 def test_json_lines_of_events(tmp_path: Path) -> None:
@@ -326,19 +503,29 @@ def test_json_lines_of_events(tmp_path: Path) -> None:
         read(put(tmp_path, '{"a": 1}\n{"a": 2}\n'))
 
 
-# --- files as such -------------------------------------------------------------------------------------------------------------------
+# --- files as such --------------------------------------------------------------------------------
 
 
 def test_windows_slide_over_large_files(tmp_path: Path) -> None:
-    """Several megabytes with odd layouts of events, so that windows end anywhere: nothing is lost or told twice."""
+    """Several megabytes with odd layouts of events, so that windows end anywhere: nothing is lost
+    or told twice.
+    """
     import random
 
     random.seed(3)
     texts = []
     for i in range(12_000):
-        text = json.dumps(event(f"op {i % 7}, {{", i, 1, note="x" * random.randrange(400)), indent=random.choice((None, 1)))
+        text = json.dumps(
+            event(f"op {i % 7}, {{", i, 1, note="x" * random.randrange(400)),
+            indent=random.choice((None, 1)),
+        )
         texts.append(text.replace("}", " }") if random.random() < 0.01 else text)
-    path = put(tmp_path, '{"stuff": {"a": [1, 2]}, "traceEvents": [' + ",\n".join(texts) + '], "displayTimeUnit": "ms"}')
+    path = put(
+        tmp_path,
+        '{"stuff": {"a": [1, 2]}, "traceEvents": ['
+        + ",\n".join(texts)
+        + '], "displayTimeUnit": "ms"}',
+    )
     trace = read(path)
     assert trace.start_ns.tolist() == [1000 * i for i in range(12_000)]
     assert trace.origin.about["displayTimeUnit"] == "ms"
@@ -352,7 +539,10 @@ def test_the_fast_parser_changes_nothing(tmp_path: Path, monkeypatch: pytest.Mon
         '{"ph": "X", "name": "r\x01", "ts": 1, "dur": NaN}',
         '{"ph": "X", "name": "s}, {", "ts": 2, "dur": 3, "args": {"a": [{"b": 1}, {"b": 2}]}}',
     ]
-    events = [json.dumps(event(f"aten::{i % 5}", i * 1.5, 2.25, a={"deep": [{}, {"x": "}, {"}]})) for i in range(200)]
+    events = [
+        json.dumps(event(f"aten::{i % 5}", i * 1.5, 2.25, a={"deep": [{}, {"x": "}, {"}]}))
+        for i in range(200)
+    ]
     path = put(tmp_path, '{"traceEvents": [' + ", ".join(events[:90] + odd + events[90:]) + "]}")
     quick = read(path)
     monkeypatch.setattr("spn.traces.readers.jsonstream._quick_run", lambda text, at: None)
@@ -363,7 +553,9 @@ def test_the_fast_parser_changes_nothing(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 def test_a_gzip_bomb_is_read_in_pieces(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """50 MB of blanks in 50 kB, and a value of that size: the first is an empty trace, the second is refused before it is whole."""
+    """50 MB of blanks in 50 kB, and a value of that size: the first is an empty trace, the second
+    is refused before it is whole.
+    """
     monkeypatch.setattr("spn.traces.readers.jsonstream.LARGEST", 1 << 22)
     blanks = put(tmp_path, gzip.compress(b"[" + b" " * 50_000_000 + b"]", compresslevel=9))
     assert len(read(blanks)) == 0
@@ -375,12 +567,20 @@ def test_a_gzip_bomb_is_read_in_pieces(tmp_path: Path, monkeypatch: pytest.Monke
 def test_several_files_become_one_table(tmp_path: Path) -> None:
     paths = []
     for rank in (1, 0):
-        kernels = [event("ncclKernel_AllReduce", 100 - 20 * rank, 50 + 20 * rank, cat="kernel"), event("gemm", 10, 30, cat="kernel")]
+        kernels = [
+            event("ncclKernel_AllReduce", 100 - 20 * rank, 50 + 20 * rank, cat="kernel"),
+            event("gemm", 10, 30, cat="kernel"),
+        ]
         paths.append(write(tmp_path, kernels, name=f"{rank}.json", distributedInfo={"rank": rank}))
     trace = read(paths)
     assert trace.origin.path == "2 files"
     assert [p.events for p in trace.parts] == [2, 2]
-    assert sorted(zip(trace.rank.tolist(), trace.part.tolist(), strict=True)) == [(0, 1), (0, 1), (1, 0), (1, 0)]
+    assert sorted(zip(trace.rank.tolist(), trace.part.tolist(), strict=True)) == [
+        (0, 1),
+        (0, 1),
+        (1, 0),
+        (1, 0),
+    ]
     assert trace.counts() == {"gemm": 2, "ncclKernel_AllReduce": 2}
     assert sorted(trace.nodes) == ["rank 0 1", "rank 1 1"]  # process 1 of each
     for node, rank in zip(trace.node().tolist(), trace.rank.tolist(), strict=True):
@@ -388,13 +588,31 @@ def test_several_files_become_one_table(tmp_path: Path) -> None:
     assert {int(trace.layer[0])} == {Layer.DEVICE}
 
 
-@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-@given(st.sampled_from(["xspace", "chakra", "stats", "random"]), st.binary(max_size=60), st.integers(0, 400), st.integers(0, 400))
-def test_no_bytes_however_odd_are_a_crash(tmp_path: Path, form: str, noise: bytes, at: int, cut: int) -> None:
+@settings(
+    max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+)
+@given(
+    st.sampled_from(["xspace", "chakra", "stats", "random"]),
+    st.binary(max_size=60),
+    st.integers(0, 400),
+    st.integers(0, 400),
+)
+def test_no_bytes_however_odd_are_a_crash(
+    tmp_path: Path, form: str, noise: bytes, at: int, cut: int
+) -> None:
     from .test_stepstats import binary, step
 
-    good = {"xspace": space(), "chakra": chakra(message((1, 1), (2, "a"), (3, 7))), "stats": binary(step(9)), "random": b""}[form]
-    content = (good[:at] + noise + good[at + len(noise) :])[: cut + 1] if cut % 2 else good[:at] + noise + good[at + len(noise) :]
+    good = {
+        "xspace": space(),
+        "chakra": chakra(message((1, 1), (2, "a"), (3, 7))),
+        "stats": binary(step(9)),
+        "random": b"",
+    }[form]
+    content = (
+        (good[:at] + noise + good[at + len(noise) :])[: cut + 1]
+        if cut % 2
+        else good[:at] + noise + good[at + len(noise) :]
+    )
     try:
         read(put(tmp_path, content))
     except DataError as error:

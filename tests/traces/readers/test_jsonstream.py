@@ -1,4 +1,6 @@
-"""The stream of JSON against the parser of the standard library, however the text is laid out and cut into chunks."""
+"""The stream of JSON against the parser of the standard library, however the text is laid out and
+cut into chunks.
+"""
 
 from __future__ import annotations
 
@@ -44,10 +46,21 @@ def elements(text: str, size: int) -> tuple[list[Any], dict[str, Any], bool]:
 
 
 @settings(max_examples=200, deadline=None)
-@given(OBJECTS, st.dictionaries(st.sampled_from("xyz"), VALUES.filter(lambda v: not isinstance(v, list)), max_size=3), st.data())
-def test_elements_are_those_of_the_standard_parser(objects: list[Any], other: dict[str, Any], data: st.DataObject) -> None:
+@given(
+    OBJECTS,
+    st.dictionaries(
+        st.sampled_from("xyz"), VALUES.filter(lambda v: not isinstance(v, list)), max_size=3
+    ),
+    st.data(),
+)
+def test_elements_are_those_of_the_standard_parser(
+    objects: list[Any], other: dict[str, Any], data: st.DataObject
+) -> None:
     indent, size = data.draw(st.sampled_from([None, 1, 3])), data.draw(st.integers(1, 200))
-    for text in (json.dumps({"a": 1, "traceEvents": objects, **other}, indent=indent), json.dumps(objects, indent=indent)):
+    for text in (
+        json.dumps({"a": 1, "traceEvents": objects, **other}, indent=indent),
+        json.dumps(objects, indent=indent),
+    ):
         found, told, cut = elements(text, size)
         assert (found, cut) == (objects, False)
         assert text.startswith("[") or told == {"a": 1, **other}
@@ -55,8 +68,12 @@ def test_elements_are_those_of_the_standard_parser(objects: list[Any], other: di
 
 @settings(max_examples=150, deadline=None)
 @given(OBJECTS.filter(bool), st.data())
-def test_a_text_cut_anywhere_gives_whole_elements_only(objects: list[Any], data: st.DataObject) -> None:
-    """A prefix of the elements, or an error where what follows looks like more than a torn end; never another element."""
+def test_a_text_cut_anywhere_gives_whole_elements_only(
+    objects: list[Any], data: st.DataObject
+) -> None:
+    """A prefix of the elements, or an error where what follows looks like more than a torn end;
+    never another element.
+    """
     text = json.dumps({"traceEvents": objects})
     cut = data.draw(st.integers(20, len(text) - 1))
     try:
@@ -74,14 +91,20 @@ def test_lines_of_values(size: int) -> None:
 
 
 def test_both_parsers_agree_on_a_long_array(monkeypatch: pytest.MonkeyPatch) -> None:
-    objects = [{"name": f'f<"{i}">, {{', "args": [{"deep": [{}]}, {"deep": {"x": "}, {"}}], "ts": i / 7} for i in range(500)]
+    objects = [
+        {"name": f'f<"{i}">, {{', "args": [{"deep": [{}]}, {"deep": {"x": "}, {"}}], "ts": i / 7}
+        for i in range(500)
+    ]
     text = json.dumps({"traceEvents": objects}, indent=2)
     assert elements(text, 5000)[0] == objects
     monkeypatch.setattr(jsonstream, "_quick_run", lambda text, at: None)
     assert elements(text, 5000)[0] == objects
 
 
-@pytest.mark.parametrize(("text", "line", "column"), [('{"a": [\n {"b": 1},\n {"b" 2}]}', 3, 7), ('{"a": 1,\n\n "b" 2}', 3, 6)])
+@pytest.mark.parametrize(
+    ("text", "line", "column"),
+    [('{"a": [\n {"b": 1},\n {"b" 2}]}', 3, 7), ('{"a": 1,\n\n "b" 2}', 3, 6)],
+)
 def test_errors_tell_line_and_column_whatever_the_chunks(text: str, line: int, column: int) -> None:
     for size in (1, 5, 1000):
         with pytest.raises(DataError, match=f"line {line}, column {column}"):

@@ -28,7 +28,9 @@ from spn.viz.html import page
 from spn.viz.sections import Answered, of_models
 from spn.viz.theme import LIGHT
 
-BLUE, GREY, INK, WHITE = (LIGHT.colour(role) for role in ("transfer", "general", "ink", "exponential"))
+BLUE, GREY, INK, WHITE = (
+    LIGHT.colour(role) for role in ("transfer", "general", "ink", "exponential")
+)
 STRANGE = 'a <b> & "c" \\ größe'
 SECOND = Fraction(1)
 
@@ -41,10 +43,19 @@ def server() -> Net:
     net.place(STRANGE, 1)
     net.link("up", Fraction(10**10, 8))
     net.timed("pull", "idle", STRANGE, Fraction(975, 10) * 2**20, over="up")
-    net.timed("compute", {STRANGE: 2}, "full", Erlang(k=4, rate=4 / 0.012), servers="inf", tests="idle")
+    net.timed(
+        "compute", {STRANGE: 2}, "full", Erlang(k=4, rate=4 / 0.012), servers="inf", tests="idle"
+    )
     net.timed("tick", "full", "idle", SECOND, inhibitors={"idle": 3})
     net.timed("leave", "full", "idle", rate=4)
-    net.immediate("go", {"full": tokens("idle")}, "idle", flushes=[STRANGE], weight=tokens("idle") + 1, priority=2)
+    net.immediate(
+        "go",
+        {"full": tokens("idle")},
+        "idle",
+        flushes=[STRANGE],
+        weight=tokens("idle") + 1,
+        priority=2,
+    )
     return net.build()
 
 
@@ -86,11 +97,22 @@ def test_arcs_look_as_their_kind_says() -> None:
     dot = _dot(server())
     strange = STRANGE.replace("\\", "\\\\").replace('"', '\\"')
     assert _edges(dot, "idle", "pull") == ['"place idle" -> "transition pull":t;']
-    assert _edges(dot, strange, "compute") == [f'"place {strange}" -> "transition compute":t [label="2"];']
-    assert _edges(dot, "idle", "compute") == ['"place idle" -> "transition compute":t [style=dashed];']
-    assert '"place idle" -> "transition tick":t [arrowhead=odot, label="3"];' in _edges(dot, "idle", "tick")
-    assert '"transition go":t -> "place full" [dir=back, label="#idle"];' in _edges(dot, "full", "go")  # leads to the left
-    assert _edges(dot, strange, "go") == [f'"place {strange}" -> "transition go":t [arrowhead=normalnormal];']
+    assert _edges(dot, strange, "compute") == [
+        f'"place {strange}" -> "transition compute":t [label="2"];'
+    ]
+    assert _edges(dot, "idle", "compute") == [
+        '"place idle" -> "transition compute":t [style=dashed];'
+    ]
+    assert '"place idle" -> "transition tick":t [arrowhead=odot, label="3"];' in _edges(
+        dot, "idle", "tick"
+    )
+    # leads to the left
+    assert '"transition go":t -> "place full" [dir=back, label="#idle"];' in _edges(
+        dot, "full", "go"
+    )
+    assert _edges(dot, strange, "go") == [
+        f'"place {strange}" -> "transition go":t [arrowhead=normalnormal];'
+    ]
 
 
 def test_links_are_frames_round_their_transfers_with_their_capacity() -> None:
@@ -128,7 +150,9 @@ def test_capacities_are_noted() -> None:
         ({"rate": 1, "resets": ["other"]}, ("exp 1/s", "resets other")),
     ],
 )  # fmt: skip
-def test_labels_say_what_is_not_the_default(attributes: dict[str, object], lines: tuple[str, ...]) -> None:
+def test_labels_say_what_is_not_the_default(
+    attributes: dict[str, object], lines: tuple[str, ...]
+) -> None:
     net = NetBuilder()
     net.place("a", 1)
     net.place("b")
@@ -195,7 +219,10 @@ def test_what_no_reader_could_follow_is_refused_at_once(monkeypatch: pytest.Monk
     model = Model(name="crowd", net=net.build())
     with pytest.raises(AnalysisError, match="51 places, transitions and arcs; up to 50") as caught:
         draw(model).svg()
-    assert caught.value.diagnostics[0].code == "E0911" and "net.dot" in caught.value.diagnostics[0].help
+    assert (
+        caught.value.diagnostics[0].code == "E0911"
+        and "net.dot" in caught.value.diagnostics[0].help
+    )
     assert draw(model).dot.count("shape=circle") == 51
     assert "The net is not drawn" in page(of_models([Answered(model=model)], []))
 
@@ -225,10 +252,16 @@ def test_characters_that_the_usual_font_lacks_are_taken_from_another() -> None:
     usual, other = _known(FONT), _known("STIXGeneral")  # matplotlib brings both
     strange = next(c for c in sorted(other - usual) if c.isprintable())
     assert families(["plain", "größe"]) == (FONT,) and lacking(["größe"]) == ""
-    assert any(strange in _known(name) for name in families([strange])[1:]) and lacking([strange]) == ""
-    assert not any("Last Resort" in name for name in families(["\U0001f9ff计算"]))  # it has a sign for everything, and says nothing
+    assert (
+        any(strange in _known(name) for name in families([strange])[1:])
+        and lacking([strange]) == ""
+    )
+    # it has a sign for everything, and says nothing
+    assert not any("Last Resort" in name for name in families(["\U0001f9ff计算"]))
     chinese = "计算"
-    assert set(chinese) - set(lacking([chinese])) == set(chinese) & set().union(*map(_known, families([chinese])))
+    assert set(chinese) - set(lacking([chinese])) == set(chinese) & set().union(
+        *map(_known, families([chinese]))
+    )
 
 
 def test_a_pdf_holds_its_texts_as_text() -> None:
@@ -262,7 +295,9 @@ def test_an_engine_that_is_no_program_is_an_error(monkeypatch: pytest.MonkeyPatc
         draw(server()).render("svg")
 
 
-def test_an_engine_that_fails_is_an_error_with_its_words(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_an_engine_that_fails_is_an_error_with_its_words(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     broken = tmp_path / "dot"
     broken.write_text("#!/bin/sh\necho it hurts >&2\nexit 3\n")
     broken.chmod(0o755)
@@ -277,11 +312,18 @@ def test_the_engine_lays_out_without_complaint() -> None:
     for n in range(7):
         net.place(f"p{n}", n, capacity=n + 1)
     net.timed("t", "p1", "p0", rate=call("min", tokens("p1"), 3))
-    done = subprocess.run([graphviz.engine(), "-Tsvg"], input=_dot(net.build()).encode(), capture_output=True, check=True)
+    done = subprocess.run(
+        [graphviz.engine(), "-Tsvg"],
+        input=_dot(net.build()).encode(),
+        capture_output=True,
+        check=True,
+    )
     assert b"too small" not in done.stderr
 
 
-def test_layouts_come_from_the_same_engine_everywhere(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_layouts_come_from_the_same_engine_everywhere(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     system = tmp_path / "dot"
     system.write_text("#!/bin/sh\nexit 3\n")
     system.chmod(0o755)

@@ -1,4 +1,6 @@
-"""Where nodes go in a diagram: arcs join neighbouring columns, cycles are folded, and long ones more than once."""
+"""Where nodes go in a diagram: arcs join neighbouring columns, cycles are folded, and long ones
+more than once.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,9 @@ from spn.viz.diagram.model import diagram
 def columns(net: Net) -> dict[tuple[str, str], int]:
     """The columns by kind and name."""
     shown = diagram(net)
-    return {(shown.nodes[n].kind, shown.nodes[n].name): column for n, column in numbered(shown).items()}
+    return {
+        (shown.nodes[n].kind, shown.nodes[n].name): column for n, column in numbered(shown).items()
+    }
 
 
 def ring(n: int) -> Net:
@@ -41,7 +45,11 @@ def test_a_long_cycle_is_folded_more_than_once() -> None:
 def test_all_arcs_of_a_folded_cycle_join_neighbours() -> None:
     for n in (2, 4, 16):
         net, column = ring(n), columns(ring(n))
-        assert all(abs(column["place", a.place] - column["transition", t.name]) == 1 for t in net.transitions for a in t.arcs)
+        assert all(
+            abs(column["place", a.place] - column["transition", t.name]) == 1
+            for t in net.transitions
+            for a in t.arcs
+        )
 
 
 def test_an_open_net_begins_with_its_source() -> None:
@@ -49,7 +57,11 @@ def test_an_open_net_begins_with_its_source() -> None:
     net.place("queue")
     net.timed("serve", "queue", (), rate=2)
     net.timed("arrive", (), "queue", rate=1)
-    assert columns(net.build()) == {("transition", "arrive"): 1, ("place", "queue"): 2, ("transition", "serve"): 1}
+    assert columns(net.build()) == {
+        ("transition", "arrive"): 1,
+        ("place", "queue"): 2,
+        ("transition", "serve"): 1,
+    }
 
 
 def test_the_way_back_is_written_from_right_to_left() -> None:
@@ -60,7 +72,9 @@ def test_the_way_back_is_written_from_right_to_left() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 5), st.integers(0, 5)), max_size=12))
-def test_any_net_has_places_in_even_columns_and_transitions_in_odd_ones(ends: list[tuple[int, int]]) -> None:
+def test_any_net_has_places_in_even_columns_and_transitions_in_odd_ones(
+    ends: list[tuple[int, int]],
+) -> None:
     net = NetBuilder("any")
     for i in range(6):
         net.place(f"p{i}")

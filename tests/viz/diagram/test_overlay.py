@@ -23,7 +23,9 @@ def test_a_queue_with_its_averages() -> None:
     places = {n.name: n for n in d.nodes}
     assert places["queue"].notes == ("mean 0.571",) and places["free"].notes == ("mean 1.43",)
     assert places["queue"].heat == pytest.approx((4 / 7) / (10 / 7)) and places["free"].heat == 1
-    assert places["serve"].notes[-1] == "0.857, 42.9 % busy" and places["serve"].heat == pytest.approx(3 / 7)
+    assert places["serve"].notes[-1] == "0.857, 42.9 % busy" and places[
+        "serve"
+    ].heat == pytest.approx(3 / 7)
     assert places["arrive"].heat == pytest.approx(6 / 7)
     assert {line.flow for line in d.lines} == {1.0}
     assert d.legend is not None and (d.legend.tokens, d.legend.throughput) == ("1.43", "0.857")
@@ -32,22 +34,33 @@ def test_a_queue_with_its_averages() -> None:
 def test_replicas_show_the_mean_of_one() -> None:
     model = spn.parse(
         "units none place up[i in 1..3] = 1 place down[i in 1..3] "
-        "timed fail[i in 1..3] : up[i] -> down[i] ~ exp(rate = 1) timed mend[i in 1..3] : down[i] -> up[i] ~ exp(rate = 3)"
+        "timed fail[i in 1..3] : up[i] -> down[i] ~ exp(rate = 1) timed mend[i in 1..3] : "
+        "down[i] -> up[i] ~ exp(rate = 3)"
     )
     notes = {n.full: n.notes[-1] for n in spn.draw(model, results=spn.solve).diagram.nodes}
-    assert notes == {"up[i]": "mean 0.75", "down[i]": "mean 0.25", "fail[i]": "0.75, 75 % busy", "mend[i]": "0.75, 25 % busy"}
+    assert notes == {
+        "up[i]": "mean 0.75",
+        "down[i]": "mean 0.25",
+        "fail[i]": "0.75, 75 % busy",
+        "mend[i]": "0.75, 25 % busy",
+    }
 
 
 def test_links_show_how_much_of_them_is_used() -> None:
-    """4 jobs that think for 1 s on average, and a link that takes 0.5 s for each alone: 38/21 jobs a second."""
+    """4 jobs that think for 1 s on average, and a link that takes 0.5 s for each alone: 38/21 jobs
+    a second.
+    """
     model = spn.parse(
         "link wire(capacity = 2 MB/s) place thinking = 4 place sending "
-        "timed think : thinking -> sending ~ exp(mean = 1 s) servers inf timed send : sending -> thinking ~ 1 MB over wire"
+        "timed think : thinking -> sending ~ exp(mean = 1 s) servers inf timed send : sending "
+        "-> thinking ~ 1 MB over wire"
     )
     drawing = spn.draw(model, results=spn.solve)
     frame = next(f for n in drawing.diagram.nodes for f in n.frames if f.kind is FrameKind.LINK)
     assert frame.heat == pytest.approx(19 / 21, rel=1e-6) and "90.5 % used" in frame.note
-    assert "mean tokens" in {t.text for t in ET.fromstring(drawing.svg()).iter("{http://www.w3.org/2000/svg}text")}
+    assert "mean tokens" in {
+        t.text for t in ET.fromstring(drawing.svg()).iter("{http://www.w3.org/2000/svg}text")
+    }
 
 
 def test_arrows_are_seen_where_transitions_glow() -> None:
@@ -57,8 +70,15 @@ def test_arrows_are_seen_where_transitions_glow() -> None:
 
 def test_estimates_have_few_digits() -> None:
     """A simulation of what hardly varies is sure of more digits than a picture has room for."""
-    text = "units none place a = 3 place b, never timed go : a -> b ~ uniform(1, 2) timed back : b -> a ~ det(3)"
+    text = (
+        "units none place a = 3 place b, never timed go : a -> b ~ uniform(1, 2) timed back : b "
+        "-> a ~ det(3)"
+    )
     model = spn.parse(text + " timed none : never -> a ~ exp(rate = 1)")
     drawing = spn.draw(model, results=lambda asked: spn.simulate(asked, seed=1, precision=0.001))
     notes = {n.full: n.notes[-1] for n in drawing.diagram.nodes}
-    assert notes["back"] == "0.333, 100 % busy" and notes["none"] == "0, 0 % busy" and notes["never"] == "mean 0"
+    assert (
+        notes["back"] == "0.333, 100 % busy"
+        and notes["none"] == "0, 0 % busy"
+        and notes["never"] == "mean 0"
+    )

@@ -1,4 +1,6 @@
-"""Texts of drawings can be read: over all shipped models none lies on another, on a node, on a frame's edge or under an arc."""
+"""Texts of drawings can be read: over all shipped models none lies on another, on a node, on a
+frame's edge or under an arc.
+"""
 
 from __future__ import annotations
 
@@ -39,12 +41,22 @@ def test_the_measure_sees_what_it_should() -> None:
 
 
 def test_a_struck_out_name_moves_the_least() -> None:
-    node = Group("place", (Circle(100, 60, 18, css="shape"), Text(100, 38, "name", 10, css="label")), title="name")
+    node = Group(
+        "place",
+        (Circle(100, 60, 18, css="shape"), Text(100, 38, "name", 10, css="label")),
+        title="name",
+    )
     arc = Group("arc output", (Spline(((100, 0), (100, 10), (100, 30), (100, 42))),), title="arc")
     before = drawing(node, arc)
     after = settled(before)
     assert len(clashes(before)) == 1 and clashes(after) == []
-    moved = next(s for g in after.layers[0].items if isinstance(g, Group) for s in g.items if isinstance(s, Text))
+    moved = next(
+        s
+        for g in after.layers[0].items
+        if isinstance(g, Group)
+        for s in g.items
+        if isinstance(s, Text)
+    )
     assert moved.y == 38 and 0 < abs(moved.x - 100) < 20
 
 

@@ -1,4 +1,6 @@
-"""What a diagram folds: replicas that are alike, with the indices that go together, and nothing else."""
+"""What a diagram folds: replicas that are alike, with the indices that go together, and nothing
+else.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +26,24 @@ def shown(text: str, *, fold: bool = True) -> Diagram:
 
 
 def arcs(d: Diagram, transition: str) -> set[tuple[str, str]]:
-    return {(d.nodes[line.place].full, line.label) for line in d.lines if d.nodes[line.transition].full == transition}
+    return {
+        (d.nodes[line.place].full, line.label)
+        for line in d.lines
+        if d.nodes[line.transition].full == transition
+    }
 
 
 def test_a_ring_is_one_replica_with_an_arc_to_the_next() -> None:
     d = shown(RING.replace("SLOW", "0"))
-    assert [(n.full, len(n.members)) for n in d.nodes] == [(f"{name}[i]", 5) for name in ("idle", "free", "eating", "take", "drop")]
-    assert arcs(d, "take[i]") == {("idle[i]", ""), ("free[i]", ""), ("free[i]", "[i+1]"), ("eating[i]", "")}
+    assert [(n.full, len(n.members)) for n in d.nodes] == [
+        (f"{name}[i]", 5) for name in ("idle", "free", "eating", "take", "drop")
+    ]
+    assert arcs(d, "take[i]") == {
+        ("idle[i]", ""),
+        ("free[i]", ""),
+        ("free[i]", "[i+1]"),
+        ("eating[i]", ""),
+    }
     assert all(line.members == 5 for line in d.lines)
 
 
@@ -44,25 +57,39 @@ def test_one_that_is_slower_is_drawn_apart_with_all_that_it_touches() -> None:
 def test_members_that_take_some_of_another_array_say_how_many() -> None:
     """Two machines of four cards each: every machine takes its own four of all eight."""
     d = diagram(spn.load("models/sgd/hierarchical.spn").net)
-    assert ("computed[i]", "4 of 8") in arcs(d, "reduce[j]") and ("local[j]", "") in arcs(d, "reduce[j]")
+    assert ("computed[i]", "4 of 8") in arcs(d, "reduce[j]") and ("local[j]", "") in arcs(
+        d, "reduce[j]"
+    )
 
 
 def test_one_transition_for_all_speaks_in_their_indices() -> None:
     d = diagram(spn.load("models/sgd/k_async.spn").net)
     assert ("w[i].idle", "#part[i].entered") in arcs(d, "absorb")
-    gather = next(n for n in diagram(spn.load("models/sgd/backup_workers.spn").net).nodes if n.name == "gather")
+    gather = next(
+        n
+        for n in diagram(spn.load("models/sgd/backup_workers.spn").net).nodes
+        if n.name == "gather"
+    )
     assert "resets w[i].pull, w[i].push, w[i].gpu.train" in gather.details
 
 
 def test_every_node_and_arc_of_the_net_is_drawn_once() -> None:
-    for name in ("sgd/async_shards", "sgd/gossip", "sgd/hierarchical", "sgd/transmission_order", "basics/philosophers"):
+    for name in (
+        "sgd/async_shards",
+        "sgd/gossip",
+        "sgd/hierarchical",
+        "sgd/transmission_order",
+        "basics/philosophers",
+    ):
         net = spn.load(f"models/{name}.spn").net
         for fold in (True, False):
             d = diagram(net, fold=fold)
             assert sorted(m for n in d.nodes for m in n.members) == sorted(
                 [*(p.name for p in net.places), *(t.name for t in net.transitions)]
             )
-            assert sum(line.members for line in d.lines) == sum(len(t.arcs) for t in net.transitions)
+            assert sum(line.members for line in d.lines) == sum(
+                len(t.arcs) for t in net.transitions
+            )
 
 
 def test_two_indices_are_two_frames_one_in_the_other() -> None:
@@ -89,7 +116,10 @@ def test_all_others_are_told_from_the_next() -> None:
 
 @pytest.mark.parametrize(("n", "label"), [(2, "[i+1]"), (3, "[i−1]")])
 def test_the_one_before_is_called_so(n: int, label: str) -> None:
-    d = shown(f"units none place a[i in 1..{n}] = 1 timed t[i in 1..{n}] : a[i] -> a[(i + {n} - 2) mod {n} + 1] ~ exp(rate = 1)")
+    d = shown(
+        f"units none place a[i in 1..{n}] = 1 timed t[i in 1..{n}] : a[i] -> a[(i + {n} - 2) mod "
+        f"{n} + 1] ~ exp(rate = 1)"
+    )
     assert arcs(d, "t[i]") == {("a[i]", ""), ("a[i]", label)}
 
 
@@ -98,6 +128,11 @@ def test_without_folding_every_replica_is_there() -> None:
 
 
 def test_long_sums_are_cut_short_however_they_are_grouped() -> None:
-    grouped = "max(1, #w[1].sent + (#w[2].sent + #w[3].sent) + (#w[4].sent + (#w[5].sent + #w[6].sent)))"
+    grouped = (
+        "max(1, #w[1].sent + (#w[2].sent + #w[3].sent) + (#w[4].sent + (#w[5].sent + #w[6].sent)))"
+    )
     assert shortened(grouped) == "max(1, #w[1].sent + … + #w[6].sent)"
-    assert shortened("2 + (a + b) * 3 - (x + y) + (a <= b) + (u + (v + w))") == "2 + (a + b) * 3 - (x + y) + (a <= b) + u + v + w"
+    assert (
+        shortened("2 + (a + b) * 3 - (x + y) + (a <= b) + (u + (v + w))")
+        == "2 + (a + b) * 3 - (x + y) + (a <= b) + u + v + w"
+    )

@@ -1,4 +1,6 @@
-"""The drawing of a state space: markings one by one while they are few, then sets of them, with nothing lost."""
+"""The drawing of a state space: markings one by one while they are few, then sets of them, with
+nothing lost.
+"""
 
 from __future__ import annotations
 
@@ -60,36 +62,58 @@ def test_more_are_condensed_to_those_that_reach_each_other() -> None:
 
 def test_many_sets_are_those_never_left_and_the_rest() -> None:
     graph = drawn(CHOICE, most=3)
-    assert [(node.lines[0], node.kind) for node in graph.nodes] == [("start", ""), ("left", "final"), ("end", "dead")]
+    assert [(node.lines[0], node.kind) for node in graph.nodes] == [
+        ("start", ""),
+        ("left", "final"),
+        ("end", "dead"),
+    ]
     assert "initial, 2 markings" in graph.nodes[0].notes[0]
-    assert {(a.source, a.target, a.label) for a in graph.arcs} == {(0, 1, "to_left"), (0, 2, "stop")}
+    assert {(a.source, a.target, a.label) for a in graph.arcs} == {
+        (0, 1, "to_left"),
+        (0, 2, "stop"),
+    }
 
 
 def test_a_countdown_has_its_markings_in_order() -> None:
     graph = drawn("units none place left = 7 timed tick : left -> ~ exp(rate = 1)")
-    assert [node.lines[0] for node in graph.nodes] == [*(f"{n}*left" for n in range(7, 1, -1)), "left", "(empty)"]
+    assert [node.lines[0] for node in graph.nodes] == [
+        *(f"{n}*left" for n in range(7, 1, -1)),
+        "left",
+        "(empty)",
+    ]
     assert [(a.source, a.target) for a in graph.arcs] == [(n, n + 1) for n in range(7)]
 
 
 def test_a_large_space_is_drawn_too() -> None:
-    """Every order in which 5 machines break for good: 32 markings each its own set, one of them never left."""
+    """Every order in which 5 machines break for good: 32 markings each its own set, one of them
+    never left.
+    """
     text = "units none place up[i in 1..5] = 1 timed break[i in 1..5] : up[i] -> ~ exp(rate = 1)"
     assert len(drawn(text).nodes) == 32
     graph = drawn(text, most=10)
     assert [node.kind for node in graph.nodes] == ["", "dead"]
-    assert "31 markings" in graph.nodes[0].notes[0] and graph.arcs[0].label == "break[1], break[2] and 3 more"
+    assert (
+        "31 markings" in graph.nodes[0].notes[0]
+        and graph.arcs[0].label == "break[1], break[2] and 3 more"
+    )
 
 
 def test_a_long_graph_is_laid_out_for_a_page() -> None:
     """Sixty markings in a row, from left to right some 4000 points: they go down instead."""
-    drawing = spn.draw(spn.states(spn.parse("units none place left = 59 timed tick : left -> ~ exp(rate = 1)")))
+    drawing = spn.draw(
+        spn.states(spn.parse("units none place left = 59 timed tick : left -> ~ exp(rate = 1)"))
+    )
     assert drawing.scene.width < 200 and drawing.scene.height > 1000
-    few = spn.draw(spn.states(spn.parse("units none place left = 5 timed tick : left -> ~ exp(rate = 1)")))
+    few = spn.draw(
+        spn.states(spn.parse("units none place left = 5 timed tick : left -> ~ exp(rate = 1)"))
+    )
     assert few.scene.width > few.scene.height
 
 
 @pytest.mark.parametrize("suffix", ["svg", "dot", "mmd", "tex", "png"])
-def test_the_command_writes_every_format(suffix: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_writes_every_format(
+    suffix: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     target = tmp_path / f"states.{suffix}"
     assert main(["states", "models/basics/machine_repairman.spn", "--draw", str(target)]) == 0
     assert "7 markings" in capsys.readouterr().out

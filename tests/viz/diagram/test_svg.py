@@ -1,4 +1,6 @@
-"""The structure of SVG drawings: everything is found by name, texts are texts, and the page around is left alone."""
+"""The structure of SVG drawings: everything is found by name, texts are texts, and the page around
+is left alone.
+"""
 
 from __future__ import annotations
 
@@ -24,27 +26,59 @@ def texts(element: ET.Element) -> list[str]:
 def test_the_parameter_server() -> None:
     """A golden structure: nodes with their names, shapes and texts, arcs with their ends."""
     svg = spn.draw(spn.load("models/sgd/async_ps.spn")).svg()
-    places = {g.get("data-name"): (g.get("id"), g.get("data-tokens"), texts(g)) for g in groups(svg, "place")}
+    places = {
+        g.get("data-name"): (g.get("id"), g.get("data-tokens"), texts(g))
+        for g in groups(svg, "place")
+    }
     assert places == {
         "idle": ("place-idle", "4", ["idle"]),
         "fetched": ("place-fetched", "0", ["fetched"]),
         "computed": ("place-computed", "0", ["computed"]),
         "received": ("place-received", "0", ["received"]),
     }
-    transitions = {g.get("data-name"): (g.get("id"), g.get("data-timing"), texts(g)) for g in groups(svg, "transition")}
+    transitions = {
+        g.get("data-name"): (g.get("id"), g.get("data-timing"), texts(g))
+        for g in groups(svg, "transition")
+    }
     assert transitions == {
         "pull": ("transition-pull", "transfer", ["pull", "97.5 MiB"]),
-        "train": ("transition-train", "general", ["train", "lognormal 180 ms cv 0.08", "servers ∞"]),
+        "train": (
+            "transition-train",
+            "general",
+            ["train", "lognormal 180 ms cv 0.08", "servers ∞"],
+        ),
         "push": ("transition-push", "transfer", ["push", "97.5 MiB"]),
         "absorb": ("transition-absorb", "exponential", ["absorb", "exp 12 ms"]),
     }
-    arcs = {(g.get("data-place"), g.get("class"), g.get("data-transition")) for g in groups(svg, "arc")}
-    assert arcs == {
-        *((p, "arc input", t) for p, t in (("idle", "pull"), ("fetched", "train"), ("computed", "push"), ("received", "absorb"))),
-        *((p, "arc output", t) for p, t in (("fetched", "pull"), ("computed", "train"), ("received", "push"), ("idle", "absorb"))),
+    arcs = {
+        (g.get("data-place"), g.get("class"), g.get("data-transition")) for g in groups(svg, "arc")
     }
-    assert [texts(g) for g in groups(svg, "link")] == [["link down, 10 Gbit/s"], ["link up, 10 Gbit/s"]]
-    assert Counter(len(list(g.iter(f"{NS}circle"))) for g in groups(svg, "place")) == {5: 1, 1: 3}  # four tokens in one of them
+    assert arcs == {
+        *(
+            (p, "arc input", t)
+            for p, t in (
+                ("idle", "pull"),
+                ("fetched", "train"),
+                ("computed", "push"),
+                ("received", "absorb"),
+            )
+        ),
+        *(
+            (p, "arc output", t)
+            for p, t in (
+                ("fetched", "pull"),
+                ("computed", "train"),
+                ("received", "push"),
+                ("idle", "absorb"),
+            )
+        ),
+    }
+    assert [texts(g) for g in groups(svg, "link")] == [
+        ["link down, 10 Gbit/s"],
+        ["link up, 10 Gbit/s"],
+    ]
+    # four tokens in one of them
+    assert Counter(len(list(g.iter(f"{NS}circle"))) for g in groups(svg, "place")) == {5: 1, 1: 3}
 
 
 def test_curves_run_the_way_of_the_tokens() -> None:
@@ -63,7 +97,11 @@ def test_curves_run_the_way_of_the_tokens() -> None:
 
 def test_replicas_are_found_by_their_names() -> None:
     model = spn.load("models/sgd/stale_sync.spn", workers=3)
-    folded = {m for g in groups(spn.draw(model).svg(), "place") for m in (g.get("data-members") or g.get("data-name", "")).split()}
+    folded = {
+        m
+        for g in groups(spn.draw(model).svg(), "place")
+        for m in (g.get("data-members") or g.get("data-name", "")).split()
+    }
     single = {g.get("data-name") for g in groups(spn.draw(model, unfold=True).svg(), "place")}
     assert folded == single == {p.name for p in model.net.places}
 
@@ -78,14 +116,26 @@ def test_a_drawing_says_what_it_shows() -> None:
     root = ET.fromstring(spn.draw(spn.load("models/basics/machine_repairman.spn")).svg())
     named = {e.get("id"): e for e in root}
     title, description = (named[i] for i in root.get("aria-labelledby", "").split())
-    assert root.get("role") == "img" and title.tag == f"{NS}title" and title.text == "machine_repairman"
-    assert description.tag == f"{NS}desc" and "2 places and 2 transitions" in (description.text or "")
+    assert (
+        root.get("role") == "img"
+        and title.tag == f"{NS}title"
+        and title.text == "machine_repairman"
+    )
+    assert description.tag == f"{NS}desc" and "2 places and 2 transitions" in (
+        description.text or ""
+    )
 
 
 def test_themes_change_colours_and_nothing_else() -> None:
     model = spn.load("models/basics/machine_repairman.spn")
     light, dark, auto = (spn.draw(model, theme=theme).svg() for theme in ("light", "dark", "auto"))
-    assert [e.tag for e in ET.fromstring(light).iter()] == [e.tag for e in ET.fromstring(dark).iter()]
-    assert light != dark and "prefers-color-scheme" in auto and "prefers-color-scheme" not in light + dark
+    assert [e.tag for e in ET.fromstring(light).iter()] == [
+        e.tag for e in ET.fromstring(dark).iter()
+    ]
+    assert (
+        light != dark
+        and "prefers-color-scheme" in auto
+        and "prefers-color-scheme" not in light + dark
+    )
     with pytest.raises(ModelError, match="did you mean dark"):
         spn.draw(model, theme="drak")

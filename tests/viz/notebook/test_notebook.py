@@ -22,8 +22,13 @@ from tests.browser import Browser
 
 IPython = pytest.importorskip("IPython")
 
-CELL = "param load : 1/s = 0.8/s\nplace free = 2\nplace queue\ntimed arrive : free -> queue ~ exp(rate = load) servers 1\n"
-CELL += "timed serve : queue -> free ~ exp(mean = 1 s) servers 1\nmeasure rate = throughput(serve)\n"
+CELL = (
+    "param load : 1/s = 0.8/s\nplace free = 2\nplace queue\ntimed arrive : free -> queue ~ "
+    "exp(rate = load) servers 1\n"
+)
+CELL += (
+    "timed serve : queue -> free ~ exp(mean = 1 s) servers 1\nmeasure rate = throughput(serve)\n"
+)
 
 
 @pytest.fixture
@@ -45,12 +50,19 @@ def test_a_cell_is_a_model(shell: object) -> None:
     assert shell.user_ns["model"] is unnamed  # type: ignore[attr-defined]
 
 
-def test_a_wrong_cell_shows_the_place_and_no_traceback(shell: object, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_wrong_cell_shows_the_place_and_no_traceback(
+    shell: object, capsys: pytest.CaptureFixture[str]
+) -> None:
     done = shell.run_cell("%%spn\nplace free = 2\ntimed go : fre -> free ~ det(1 s)\n")  # type: ignore[attr-defined]
     assert isinstance(done.error_in_exec, ModelError)
     shown = capsys.readouterr()
     text = shown.out + shown.err
-    assert "did you mean free?" in text and "^^^" in text and "Traceback" not in text and ".py" not in text
+    assert (
+        "did you mean free?" in text
+        and "^^^" in text
+        and "Traceback" not in text
+        and ".py" not in text
+    )
 
 
 @pytest.mark.parametrize(
@@ -74,20 +86,29 @@ def test_a_first_line_that_cannot_be_read(line: str) -> None:
 
 
 def test_models_and_results_show_themselves() -> None:
-    model = spn.parse(CELL + "property kept : invariant #free + #queue == 2\nsweep load in [0.5/s, 1/s]\n")
+    model = spn.parse(
+        CELL + "property kept : invariant #free + #queue == 2\nsweep load in [0.5/s, 1/s]\n"
+    )
     html = model._repr_html_()
     assert html is not None and "<svg" in html and "load = 0.8/s" in html
     (table,) = spn.sweep(model)
     assert "<svg" in str(table._repr_html_())
     answer = spn.solve(model)._repr_html_()
-    assert answer is not None and "<table>" in answer and "0.590164" in answer and "holds" in answer  # (0.8 + 0.64) / 2.44
+    # (0.8 + 0.64) / 2.44
+    assert answer is not None and "<table>" in answer and "0.590164" in answer and "holds" in answer
     assert "<svg" in str(spn.sensitivity(model)._repr_html_())
-    compared = spn.compare(["basics/machine_repairman.spn"], ("machines", [2, 4]), measure="repairs")
+    compared = spn.compare(
+        ["basics/machine_repairman.spn"], ("machines", [2, 4]), measure="repairs"
+    )
     assert "<svg" in str(compared._repr_html_()) and "<table>" in str(compared._repr_html_())
     found = spn.states(model)
     assert ": 3 markings, 4 timed firings" in repr(found)
     shown = str(found._repr_html_())
-    assert "<svg" in shown and ">queue<" in shown and "Live: every transition can always fire again." in shown
+    assert (
+        "<svg" in shown
+        and ">queue<" in shown
+        and "Live: every transition can always fire again." in shown
+    )
     fitted = spn.fit([0.1, 0.2, 0.15, 0.3, 0.12, 0.2, 0.4, 0.22])
     assert fitted.family in str(fitted._repr_html_())
 
@@ -101,22 +122,30 @@ def test_text_of_others_is_no_markup() -> None:
 
 def test_what_draws_is_loaded_only_when_asked() -> None:
     script = "import spn, sys; spn.solve(spn.load('basics/ring.spn'));"
-    script += "print([m for m in sys.modules if m.startswith(('matplotlib', 'spn.viz', 'spn.viz.notebook', 'IPython'))])"
-    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
+    script += (
+        "print([m for m in sys.modules if m.startswith(('matplotlib', 'spn.viz', "
+        "'spn.viz.notebook', 'IPython'))])"
+    )
+    done = subprocess.run(
+        [sys.executable, "-c", script], capture_output=True, text=True, check=True
+    )
     assert done.stdout.strip() == "[]"
 
 
-# --- the game -------------------------------------------------------------------------------------------------------------------------
+# --- the game -------------------------------------------------------------------------------------
 
 
 def test_without_anywidget_the_game_is_a_page_in_the_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "anywidget", None)
     shown = play(spn.parse(CELL), seed=1)
     assert isinstance(shown, Played)
-    assert shown._repr_html_().startswith("<iframe srcdoc=") and "<script" not in shown._repr_html_()
+    assert (
+        shown._repr_html_().startswith("<iframe srcdoc=") and "<script" not in shown._repr_html_()
+    )
 
 
-# What Jupyter does for a widget: it gives the script a model to talk through; here there is the server behind it.
+# What Jupyter does for a widget: it gives the script a model to talk through; here there is the
+# server behind it.
 PAGE = """<!doctype html><meta charset=utf-8><link rel=icon href="data:,"><style>STYLE</style><div id=cell></div>
 <script type=application/json id=data>DATA</script><script type=application/json id=script>SCRIPT</script>
 <script type=module>
@@ -134,7 +163,9 @@ def embedded(data: object) -> str:
 
 
 def test_the_widget_asks_the_kernel(browser: Browser) -> None:
-    """The widget's script in a page, with a model of a widget as Jupyter gives it, behind which there is the real one."""
+    """The widget's script in a page, with a model of a widget as Jupyter gives it, behind which
+    there is the real one.
+    """
     pytest.importorskip("anywidget")
     model = spn.parse(CELL)
     widget = play(model, seed=3)
@@ -151,5 +182,8 @@ def test_the_widget_asks_the_kernel(browser: Browser) -> None:
         opened.wait("document.querySelector('.spn-game .time')?.textContent.endsWith('firing 0')")
         opened.click(".controls button:nth-child(4)")
         opened.wait("document.querySelector('.time').textContent.endsWith('firing 1')")
-        assert opened.evaluate("document.querySelector('.spn-game').classList.contains('embedded')") and opened.problems == []
+        assert (
+            opened.evaluate("document.querySelector('.spn-game').classList.contains('embedded')")
+            and opened.problems == []
+        )
         server.shutdown()

@@ -1,4 +1,6 @@
-"""The protocol, and what a page gets when it has no server: recordings and the table of markings."""
+"""The protocol, and what a page gets when it has no server: recordings and the table of
+markings.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,11 @@ def test_one_request_one_answer() -> None:
     assert len(more) == 20 and json.loads(json.dumps(more, allow_nan=False))
     other = games.answer({"begin": None, "marking": more[9]["marking"], "time": more[9]["time"]})
     (first,) = other["frames"]
-    assert (first["marking"], first["time"], first["able"]) == (more[9]["marking"], more[9]["time"], more[9]["able"])
+    assert (first["marking"], first["time"], first["able"]) == (
+        more[9]["marking"],
+        more[9]["time"],
+        more[9]["able"],
+    )
     again = games.answer({"game": begun["game"], "at": 10, "fire": None, "count": 10})["frames"]
     assert again == more[10:]
 
@@ -58,7 +64,12 @@ def test_old_games_make_room() -> None:
 
 
 def test_a_marking_that_means_nothing_is_told_and_can_be_undone() -> None:
-    games = Games(parse("place a = 1\nplace b = 2\ntimed go : b -> ~ exp(rate = (#b - 1) * 1/s)\ntimed other : a -> b ~ exp(rate = 1/s)\n"))
+    games = Games(
+        parse(
+            "place a = 1\nplace b = 2\ntimed go : b -> ~ exp(rate = (#b - 1) * 1/s)\ntimed "
+            "other : a -> b ~ exp(rate = 1/s)\n"
+        )
+    )
     game = games.answer({"begin": 1})["game"]
     answer = games.answer({"game": game, "at": 0, "fire": 0, "count": 1})
     assert answer["frames"][0]["marking"] == [1, 1]
@@ -71,7 +82,7 @@ def test_a_marking_that_means_nothing_is_told_and_can_be_undone() -> None:
     assert "is -0.5 in marking b=1" in games.answer({"game": game, "at": 0, "count": 3})["error"]
 
 
-# --- recordings -----------------------------------------------------------------------------------------------------------------------
+# --- recordings -----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("suffix", [".csv", ".parquet"])
@@ -83,19 +94,29 @@ def test_a_written_trajectory_is_followed(tmp_path: Path, suffix: str) -> None:
     spn.write_path(model, file, 20, seed=2)
     known, read = spn.path(model, 20, seed=2), read_path(model, file)
     assert read.initial == known.initial and read.fired.tolist() == known.fired.tolist()
-    assert read.times.tolist() == known.times.tolist() and read.markings.tolist() == known.markings.tolist()
+    assert (
+        read.times.tolist() == known.times.tolist()
+        and read.markings.tolist() == known.markings.tolist()
+    )
     frames = trajectory(View(model), read).frames
     assert [f["fired"] for f in frames[1:]] == known.fired.tolist()
     live = Games(model)
-    played = live.answer({"game": live.answer({"begin": 2})["game"], "at": 0, "count": len(known.fired)})["frames"]
+    played = live.answer(
+        {"game": live.answer({"begin": 2})["game"], "at": 0, "count": len(known.fired)}
+    )["frames"]
     shown = View(model).measures
-    links = {i for i, m in enumerate(shown) if m.name in ("uplink", "downlink")}  # their use cannot be told of a recording
+    # their use cannot be told of a recording
+    links = {i for i, m in enumerate(shown) if m.name in ("uplink", "downlink")}
     for recorded, frame in zip(frames[1:], played, strict=True):
         assert all(recorded["measures"][i] is None for i in links)
         both = enumerate(zip(recorded["measures"], frame["measures"], strict=True))
         others = [(a or 0.0, b or 0.0) for i, (a, b) in both if i not in links]
         assert [a for a, _ in others] == pytest.approx([b for _, b in others], rel=1e-5)
-        assert (recorded["marking"], recorded["able"], recorded["counts"]) == (frame["marking"], frame["able"], frame["counts"])
+        assert (recorded["marking"], recorded["able"], recorded["counts"]) == (
+            frame["marking"],
+            frame["able"],
+            frame["counts"],
+        )
 
 
 @pytest.mark.parametrize(
@@ -105,10 +126,22 @@ def test_a_written_trajectory_is_followed(tmp_path: Path, suffix: str) -> None:
         ("time,transition,idle\n", "its columns are not"),
         ("time,transition,idle,fetched,computed,recieved\n", "no place recieved, only received"),
         ("time,transition,idle,fetched,computed,received\n", "it has no rows"),
-        ("time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,pul,3,1,0,0\n", "row 3 is no firing"),
-        ("time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,pull,3,1,0\n", "row 3 has 3 places"),
-        ("time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,train,3,1,0,0\n", "train cannot fire in marking idle=4"),
-        ("time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,pull,2,2,0,0\n", "leads to another marking"),
+        (
+            "time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,pul,3,1,0,0\n",
+            "row 3 is no firing",
+        ),
+        (
+            "time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,pull,3,1,0\n",
+            "row 3 has 3 places",
+        ),
+        (
+            "time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,train,3,1,0,0\n",
+            "train cannot fire in marking idle=4",
+        ),
+        (
+            "time,transition,idle,fetched,computed,received\n0,,4,0,0,0\n1,pull,2,2,0,0\n",
+            "leads to another marking",
+        ),
     ],
 )
 def test_a_file_that_is_no_trajectory_of_the_model(tmp_path: Path, text: str, said: str) -> None:
@@ -135,11 +168,17 @@ def test_no_counterexample() -> None:
         counterexample(view, "stael")
 
 
-# --- the table ------------------------------------------------------------------------------------------------------------------------
+# --- the table ------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    "name", ["sgd/async_ps.spn", "basics/polling.spn", "basics/initial_choice.spn", "basics/philosophers_deadlock.spn"]
+    "name",
+    [
+        "sgd/async_ps.spn",
+        "basics/polling.spn",
+        "basics/initial_choice.spn",
+        "basics/philosophers_deadlock.spn",
+    ],
 )
 def test_the_table_is_the_semantics(name: str) -> None:
     view = View(load(name))
@@ -147,7 +186,10 @@ def test_the_table_is_the_semantics(name: str) -> None:
     assert found is not None
     for i, (marking, arcs) in enumerate(zip(found["markings"], found["arcs"], strict=True)):
         assert [arc[0] for arc in arcs] == semantics.may_fire(view.rules, marking)
-        assert all(found["markings"][arc[1]] == semantics.fire(view.rules, arc[0], marking) and arc[2] > 0 for arc in arcs)
+        assert all(
+            found["markings"][arc[1]] == semantics.fire(view.rules, arc[0], marking) and arc[2] > 0
+            for arc in arcs
+        )
         assert (i in found["ends"]) == (not arcs)
 
 

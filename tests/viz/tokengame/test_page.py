@@ -1,4 +1,6 @@
-"""The page in a browser against the engine: the same markings, the same transitions that may fire, the same clocks for the same seed."""
+"""The page in a browser against the engine: the same markings, the same transitions that may fire,
+the same clocks for the same seed.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,8 @@ from spn.viz.tokengame.standalone import standalone
 from tests.browser import Browser, Page
 
 SECONDS = {"ns": 1e-9, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
-# What the page shows: tokens by place, and by name what may fire with the seconds that its clocks have left.
+# What the page shows: tokens by place, and by name what may fire with the seconds that its clocks
+# have left.
 SHOWN = """(() => {
   const rows = n => [...document.querySelectorAll('aside table')].find(t => t.tHead.rows[0].cells[0].textContent === n).tBodies[0].rows;
   return {
@@ -49,7 +52,10 @@ def served(model: Model, seed: int, recording: Recording | None = None) -> Itera
 def still(browser: Browser, address: str | Path) -> Page:
     """The page as for a reader who wants no movement: every step is shown at once."""
     opened = browser.open("about:blank")
-    opened.send("Emulation.setEmulatedMedia", features=[{"name": "prefers-reduced-motion", "value": "reduce"}])
+    opened.send(
+        "Emulation.setEmulatedMedia",
+        features=[{"name": "prefers-reduced-motion", "value": "reduce"}],
+    )
     opened.go(address)
     at(opened, 0)
     return opened
@@ -67,11 +73,17 @@ def agrees(opened: Page, game: Game) -> None:
     assert sorted(shown["able"]) == sorted(names) and shown["lit"] == len(names)
     assert shown["fired"] == game.now()["counts"]
     for t, (_, some) in s.clocks().items():
-        times = re.findall(r"([\d.]+(?:e-?\d+)?) (\w+)", shown["able"][net.transitions[t].name].split("(")[0])
-        assert [float(x) * SECONDS[unit] for x, unit in times] == pytest.approx([left for left, _ in some], rel=6e-3, abs=1e-12)
+        times = re.findall(
+            r"([\d.]+(?:e-?\d+)?) (\w+)", shown["able"][net.transitions[t].name].split("(")[0]
+        )
+        assert [float(x) * SECONDS[unit] for x, unit in times] == pytest.approx(
+            [left for left, _ in some], rel=6e-3, abs=1e-12
+        )
 
 
-@pytest.mark.parametrize("name", ["sgd/async_ps.spn", "basics/polling.spn", "sgd/backup_workers.spn"])
+@pytest.mark.parametrize(
+    "name", ["sgd/async_ps.spn", "basics/polling.spn", "sgd/backup_workers.spn"]
+)
 def test_played_step_by_step_it_is_the_engine(browser: Browser, name: str) -> None:
     model = load(name)
     game = Game(View(model), seed=11)
@@ -83,7 +95,9 @@ def test_played_step_by_step_it_is_the_engine(browser: Browser, name: str) -> No
             at(opened, k + 1)
             game.go_on(k, None, 1)
             agrees(opened, game)
-        able = opened.evaluate("[...document.querySelectorAll('ol.able b')].map(b => b.textContent)")
+        able = opened.evaluate(
+            "[...document.querySelectorAll('ol.able b')].map(b => b.textContent)"
+        )
         opened.click(f"ol.able li:nth-child({len(able)}) button")  # the one that would fire last
         at(opened, 13)
         chosen = next(t for t in game.steps.may_fire() if model.net.transitions[t].name == able[-1])
@@ -104,15 +118,19 @@ def test_a_transition_is_fired_in_the_picture_and_by_the_keyboard(browser: Brows
         opened = still(browser, address)
         opened.click('.transition[aria-label="fire take3"]')
         at(opened, 1)
-        opened.evaluate("""document.querySelector('.transition[aria-label="fire take1"]').focus()""")
+        opened.evaluate(
+            """document.querySelector('.transition[aria-label="fire take1"]').focus()"""
+        )
         opened.press("Enter")
         at(opened, 2)
         opened.press("1")
         at(opened, 3)
-        assert opened.evaluate("[...document.querySelectorAll('ol.history b')].map(b => b.textContent)")[1:] == ["take1", "take3"]
-        assert opened.text(".spoken").endswith(("left1 1, left2 1, left3 1", "left1 1, left3 1, left4 1")) or "fired." in opened.text(
-            ".spoken"
-        )
+        assert opened.evaluate(
+            "[...document.querySelectorAll('ol.history b')].map(b => b.textContent)"
+        )[1:] == ["take1", "take3"]
+        assert opened.text(".spoken").endswith(
+            ("left1 1, left2 1, left3 1", "left1 1, left3 1, left4 1")
+        ) or "fired." in opened.text(".spoken")
         opened.press("Home")
         at(opened, 0)
 
@@ -132,9 +150,14 @@ def test_it_runs_by_itself_and_pauses(browser: Browser) -> None:
         opened = still(browser, address)
         opened.evaluate("document.querySelector('select').value = 1000")
         opened.press(" ")
-        opened.wait("document.querySelector('.time').textContent.match(/firing ([\\d,]+)/)[1].length > 4")  # beyond 999
+        # beyond 999
+        opened.wait(
+            "document.querySelector('.time').textContent.match(/firing ([\\d,]+)/)[1].length > 4"
+        )
         opened.press(" ")
-        opened.wait("[...document.querySelectorAll('.controls button')].some(b => b.textContent === 'Play')")
+        opened.wait(
+            "[...document.querySelectorAll('.controls button')].some(b => b.textContent === 'Play')"
+        )
         assert opened.problems == []
 
 
@@ -145,7 +168,10 @@ def test_a_counterexample_is_followed_and_left(browser: Browser) -> None:
         for k in range(4):
             opened.press("ArrowRight")
             at(opened, k + 1)
-        assert "no transition is enabled" in opened.text(".message") and opened.text("ol.able") == "nothing"
+        assert (
+            "no transition is enabled" in opened.text(".message")
+            and opened.text("ol.able") == "nothing"
+        )
         opened.press("ArrowLeft")
         at(opened, 3)
         opened.wait("document.querySelectorAll('ol.able button').length > 1")
@@ -157,7 +183,9 @@ def test_a_counterexample_is_followed_and_left(browser: Browser) -> None:
 
 
 def test_a_page_on_its_own(browser: Browser, tmp_path: Path) -> None:
-    """It follows the run of the seed; where the reader chooses otherwise, the table goes on, by the rules of the net."""
+    """It follows the run of the seed; where the reader chooses otherwise, the table goes on, by the
+    rules of the net.
+    """
     model = load("sgd/async_ps.spn")
     view = View(model)
     (tmp_path / "page.html").write_text(standalone(view, 11, firings=30), encoding="utf-8")
@@ -171,8 +199,12 @@ def test_a_page_on_its_own(browser: Browser, tmp_path: Path) -> None:
     at(opened, 8)
     marking = game.steps.marking
     for k in range(8, 20):
-        able = opened.evaluate("[...document.querySelectorAll('ol.able b')].map(b => b.textContent)")
-        expected = {model.net.transitions[t].name: t for t in semantics.may_fire(view.rules, marking)}
+        able = opened.evaluate(
+            "[...document.querySelectorAll('ol.able b')].map(b => b.textContent)"
+        )
+        expected = {
+            model.net.transitions[t].name: t for t in semantics.may_fire(view.rules, marking)
+        }
         assert set(able) == set(expected)
         marking = semantics.fire(view.rules, expected[able[-1]], marking)
         opened.click("ol.able li:last-child button")
@@ -188,7 +220,16 @@ def test_a_name_is_found(browser: Browser) -> None:
         for letter in "fetched":
             opened.press(letter)
         assert opened.evaluate("document.querySelectorAll('.picture .found').length") == 4
-        assert opened.evaluate("[...document.querySelectorAll('aside tbody tr:not([hidden]) th')].length") > 4  # the measures stay
+        # the measures stay
+        assert (
+            opened.evaluate(
+                "[...document.querySelectorAll('aside tbody tr:not([hidden]) th')].length"
+            )
+            > 4
+        )
         before = opened.evaluate("document.querySelector('.picture svg').getAttribute('viewBox')")
         opened.press("Enter")
-        assert opened.evaluate("document.querySelector('.picture svg').getAttribute('viewBox')") != before
+        assert (
+            opened.evaluate("document.querySelector('.picture svg').getAttribute('viewBox')")
+            != before
+        )

@@ -31,7 +31,9 @@ def server() -> Iterator[GameServer]:
         made.shutdown()
 
 
-def asked(server: GameServer, method: str, path: str, body: str | None = None, host: str | None = None) -> tuple[int, str]:
+def asked(
+    server: GameServer, method: str, path: str, body: str | None = None, host: str | None = None
+) -> tuple[int, str]:
     connection = HTTPConnection("127.0.0.1", server.server_port, timeout=10)
     connection.request(method, path, body, {} if host is None else {"Host": host})
     answer = connection.getresponse()
@@ -52,7 +54,8 @@ def test_others_get_nothing(server: GameServer) -> None:
     assert asked(server, "GET", "/")[0] == 404
     assert asked(server, "GET", "/x/")[0] == 404
     assert asked(server, "POST", "/x/play", '{"begin": 1}')[0] == 404
-    assert asked(server, "GET", base, host=f"evil.example:{server.server_port}")[0] == 404  # a name that was made to lead here
+    # a name that was made to lead here
+    assert asked(server, "GET", base, host=f"evil.example:{server.server_port}")[0] == 404
     assert asked(server, "POST", f"{base}play", "")[0] == 400
 
 
@@ -63,8 +66,19 @@ def test_a_port_that_is_taken(server: GameServer) -> None:
 
 
 def test_the_command_serves_until_it_is_interrupted(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "spn.cli", "play", "basics/ring.spn", "--no-browser", "--seed", "1"]
-    process = subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    command = [
+        sys.executable,
+        "-m",
+        "spn.cli",
+        "play",
+        "basics/ring.spn",
+        "--no-browser",
+        "--seed",
+        "1",
+    ]
+    process = subprocess.Popen(
+        command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    )
     assert process.stdout is not None
     address = re.search(r"http://127\.0\.0\.1:(\d+)(/\S+/)", process.stdout.readline())
     assert address is not None
@@ -80,7 +94,9 @@ def test_a_page_is_written(spn: Run) -> None:
     done = spn("play", "mm1k.spn", "--seed", 1, "-o", "game.html", "--firings", 20)
     assert (done.code, done.out) == (0, "wrote game.html\n")
     text = Path("game.html").read_text(encoding="utf-8")
-    data = json.loads(re.search(r'<script type="application/json" id="data">(.*?)</script>', text, re.DOTALL)[1])  # type: ignore[index]
+    data = json.loads(
+        re.search(r'<script type="application/json" id="data">(.*?)</script>', text, re.DOTALL)[1]
+    )  # type: ignore[index]
     assert len(data["recording"]["frames"]) == 21 and len(data["table"]["markings"]) == 3
 
 

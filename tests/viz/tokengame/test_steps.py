@@ -1,4 +1,6 @@
-"""Played step by step, a net does what the reference trajectory does, and every step is one of the semantics."""
+"""Played step by step, a net does what the reference trajectory does, and every step is one of the
+semantics.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,8 @@ from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.games import EVERY, Game
 from spn.viz.tokengame.steps import Steps
 
-# immediates with weights, links with latency, the three memories, constant delays that meet, resets, many servers
+# immediates with weights, links with latency, the three memories, constant delays that meet,
+# resets, many servers
 MODELS = [
     "sgd/async_ps.spn", "sgd/async_shards.spn", "sgd/backup_workers.spn", "sgd/ring_rounds.spn", "basics/preempted_resume.spn",
     "basics/preempted_repeat.spn", "basics/preempted_restart.spn", "basics/ties.spn", "basics/initial_choice.spn", "basics/polling.spn",
@@ -36,7 +39,8 @@ def test_steps_are_those_of_the_reference(name: str) -> None:
     reference.on_firing = lambda t, marking, time: told.append((t, marking, time))
     reference.run(FIRINGS, math.inf)
     steps = Steps(compiled, asked, generator(7, 0))
-    while steps.reset is not None:  # the immediates that resolve a vanishing initial marking are no firings of the reference
+    # the immediates that resolve a vanishing initial marking are no firings of the reference
+    while steps.reset is not None:
         assert steps.time == 0 and steps.step()
     for t, marking, time in told:
         before = steps.marking
@@ -91,12 +95,19 @@ def test_estimates_are_those_of_the_course_so_far() -> None:
     """Two seconds there and one second back, by hand."""
     text = "place a = 1\nplace b\ntimed go : a -> b ~ det(2 s)\ntimed back : b -> a ~ det(1 s)\n"
     game = Game(
-        View(parse(text + "measure there = P(#b > 0)\nmeasure rate = throughput(go)\nmeasure soon = E(time until #b > 0)\n")), seed=1
+        View(
+            parse(
+                text + "measure there = P(#b > 0)\nmeasure rate = throughput(go)\nmeasure soon = "
+                "E(time until #b > 0)\n"
+            )
+        ),
+        seed=1,
     )
     frames = game.go_on(0, None, 4)
     assert [f["time"] for f in frames] == [2, 3, 5, 6]
     assert [f["tokens"] for f in frames][1] == [0.666667, 0.333333]
-    assert frames[-1]["measures"] == [0.333333, 0.333333]  # a first passage is no estimate of one course
+    # a first passage is no estimate of one course
+    assert frames[-1]["measures"] == [0.333333, 0.333333]
     assert frames[-1]["counts"] == [2, 2]
     assert frames[0]["clocks"] == [(1, 1, [(1.0, 1.0)])]
 
@@ -106,7 +117,17 @@ def test_an_end_is_told() -> None:
     (frame,) = game.go_on(0, None, 5)
     assert (frame["able"], frame["end"], frame["time"]) == ([], "dead", 2)
     stuck = Game(
-        View(parse("units none\nplace a = 1\nplace b = 1\ntimed go : a -> a ~ exp(rate = #b)\ntimed take : b -> ~ exp(rate = 1)\n")), seed=1
+        View(
+            parse(
+                "units none\nplace a = 1\nplace b = 1\ntimed go : a -> a ~ exp(rate = #b)\n"
+                "timed take : b -> ~ exp(rate = 1)\n"
+            )
+        ),
+        seed=1,
     )
     (frame,) = stuck.go_on(0, 1, 5)
-    assert (frame["able"], frame["end"], frame["clocks"]) == ([], "stuck", [(0, 1, [(None, frame["clocks"][0][2][0][1])])])
+    assert (frame["able"], frame["end"], frame["clocks"]) == (
+        [],
+        "stuck",
+        [(0, 1, [(None, frame["clocks"][0][2][0][1])])],
+    )

@@ -1,6 +1,9 @@
-"""Kernel helpers that both methods of simulation use: integrals, rewards, and the enabled immediates.
+"""Kernel helpers that both methods of simulation use: integrals, rewards, and the enabled
+immediates.
 
-As everywhere in kernels, ``net`` is the address of a compiled net's image and ``z`` that of the state block (:mod:`spn.simulation.engines.layout`)."""
+As everywhere in kernels, ``net`` is the address of a compiled net's image and ``z`` that of the
+state block (:mod:`spn.simulation.engines.layout`).
+"""
 
 from __future__ import annotations
 
@@ -108,8 +111,10 @@ def count_running(z: int, s: int, n: int) -> None:
 
 @helper
 def look_member(net: int, z: int, t: int) -> int:
-    """The enabling degree of a member of crowds. Where another place than theirs disables it, their places need not concern it until
-    that one changes: it leaves their lists, as with the watched literals of satisfiability solvers (Moskewicz et al., Chaff, DAC 2001)."""
+    """The enabling degree of a member of crowds. Where another place than theirs disables it, their
+    places need not concern it until that one changes: it leaves their lists, as with the watched
+    literals of satisfiability solvers (Moskewicz et al., Chaff, DAC 2001).
+    """
     r = record(net, t)
     m = address(z, Z_MARKING)
     active = 1 if bounded(net + 8 * geti(net, r + F_OWN), m) > 0 else 0
@@ -222,7 +227,8 @@ def look_at_immediates(net: int, z: int, t: int) -> None:
             move_gate(net, z, geti(net, i))
             continue
         members = crowd_list(z, geti(net, i))
-        for k in range(geti(members, 0), 0, -1):  # from the end, since one that leaves is replaced by the last
+        # from the end, since one that leaves is replaced by the last
+        for k in range(geti(members, 0), 0, -1):
             list_enabled(net, z, geti(net, geti(net, H_MEMBERSHIPS) + 2 * geti(members, k)))
 
 
@@ -279,7 +285,9 @@ def enabled_at(net: int, z: int, i: int) -> int:
 
 @helper
 def choose_immediate(net: int, z: int) -> int:
-    """One of the enabled immediates of the highest priority by weight; WRONG where that is undefined."""
+    """One of the enabled immediates of the highest priority by weight; WRONG where that is
+    undefined.
+    """
     count = geti(address(z, Z_ENABLED), 0)
     if geti(net, H_EVEN) != 0:
         if count == 1:
@@ -313,7 +321,9 @@ def choose(net: int, z: int, out: int, found: int) -> int:
 
 @helper
 def gather_immediates(net: int, z: int, out: int) -> int:
-    """The enabled immediates of the highest priority, in the order of the net; WRONG where the enabling of one is undefined."""
+    """The enabled immediates of the highest priority, in the order of the net; WRONG where the
+    enabling of one is undefined.
+    """
     enabled = address(z, Z_ENABLED)
     left = geti(enabled, 0)
     order = geti(net, H_IMMEDIATES) + 1

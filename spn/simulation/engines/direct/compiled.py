@@ -19,18 +19,29 @@ def direct_beginning(compiled: CompiledNet, primitives: Sequence[Primitive], pla
     start = beginning(compiled, primitives)
     state = np.concatenate([start.state, np.zeros(at.D_TREE + 2 * plan.leaves, dtype=np.int64)])
     state[z.Z_DIRECT] = state[z.Z_STREAM] = len(start.state)  # its first words are the stream
-    stations = state[int(state[z.Z_STATIONS]) :][: len(compiled.net.transitions) * z.S_SIZE].reshape(-1, z.S_SIZE)
+    stations = state[int(state[z.Z_STATIONS]) :][
+        : len(compiled.net.transitions) * z.S_SIZE
+    ].reshape(-1, z.S_SIZE)
     stations[:, [z.S_STREAM, z.S_CHOICES]] = len(start.state)
     return Start(state, start.places)
 
 
 class CompiledDirect(CompiledTrajectory):
-    """One trajectory by the direct method's kernel: an :class:`spn.simulation.engines.protocol.Engine`. ``start`` is a :func:`direct_beginning`."""
+    """One trajectory by the direct method's kernel: an
+    :class:`spn.simulation.engines.protocol.Engine`. ``start`` is a :func:`direct_beginning`.
+    """
 
     def __init__(
-        self, compiled: CompiledNet, primitives: Sequence[Primitive], plan: Plan, rng: np.random.Generator, start: Start | None = None
+        self,
+        compiled: CompiledNet,
+        primitives: Sequence[Primitive],
+        plan: Plan,
+        rng: np.random.Generator,
+        start: Start | None = None,
     ) -> None:
-        super().__init__(compiled, primitives, rng, start or direct_beginning(compiled, primitives, plan))
+        super().__init__(
+            compiled, primitives, rng, start or direct_beginning(compiled, primitives, plan)
+        )
         self.plan = plan
 
     def _call(self, until: int, horizon: float) -> int:

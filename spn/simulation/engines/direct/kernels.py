@@ -1,8 +1,10 @@
-"""The direct method, compiled. It does what :class:`spn.simulation.engines.direct.reference.DirectTrajectory` does, draw for draw.
+"""The direct method, compiled. It does what
+:class:`spn.simulation.engines.direct.reference.DirectTrajectory` does, draw for draw.
 
-``net`` is the address of a compiled net's image, ``table`` that of the plan's words, ``z`` that of the state block and ``d`` that of the
-direct method's part of it (:mod:`spn.simulation.engines.direct.layout`). A firing re-reads only the rates that the dependency graph names, and the sums
-above them: no sum is ever corrected by a difference, so none drifts.
+``net`` is the address of a compiled net's image, ``table`` that of the plan's words, ``z`` that of
+the state block and ``d`` that of the direct method's part of it
+(:mod:`spn.simulation.engines.direct.layout`). A firing re-reads only the rates that the dependency
+graph names, and the sums above them: no sum is ever corrected by a difference, so none drifts.
 """
 
 from __future__ import annotations
@@ -89,7 +91,7 @@ from spn.simulation.engines.layout import (
 Ints = NDArray[np.int64]
 
 
-# --- rates ----------------------------------------------------------------------------------------------------------------
+# --- rates ----------------------------------------------------------------------------------------
 
 
 @inlined
@@ -109,7 +111,9 @@ def running(net: int, slot: int, t: int, m: int, stack: int) -> int:
 
 @inlined
 def read_rate(net: int, table: int, z: int, m: int, tree: int, k: int) -> int:
-    """Read the rate of slot ``k`` into its leaf, and bring the sums above it in line where it has changed."""
+    """Read the rate of slot ``k`` into its leaf, and bring the sums above it in line where it has
+    changed.
+    """
     slot = table + 8 * (geti(table, N_SLOT) + k * B_SIZE)
     t = geti(slot, B_TRANSITION)
     n = running(net, slot, t, m, address(z, Z_STACK))
@@ -167,13 +171,14 @@ def choose_slot(table: int, tree: int, d: int) -> int:
     while node < leaves:
         node *= 2
         left = getf(tree, node)
-        right = int(r >= left) & int(getf(tree, node + 1) > 0.0)  # without a branch, which no processor could foresee
+        # without a branch, which no processor could foresee
+        right = int(r >= left) & int(getf(tree, node + 1) > 0.0)
         r -= left if right != 0 else 0.0
         node += right
     return node - leaves
 
 
-# --- firing ---------------------------------------------------------------------------------------------------------------
+# --- firing ---------------------------------------------------------------------------------------
 
 
 @inlined
@@ -229,7 +234,9 @@ def fire_immediates(net: int, z: int, m: int, d: int) -> int:
 
 @inlined
 def settle(net: int, table: int, z: int, m: int, d: int) -> int:
-    """In a tangible marking: the rates and measured expressions that may have changed on the way to it."""
+    """In a tangible marking: the rates and measured expressions that may have changed on the way to
+    it.
+    """
     count = geti(d, D_FIRED)
     seti(d, D_FIRED, 0)
     seti(z, Z_PHASE, READY)
@@ -282,7 +289,9 @@ def draw_due(table: int, z: int, d: int, horizon: float) -> int:
 
 @inlined
 def step(net: int, table: int, z: int, m: int, d: int) -> int:
-    """The next firing of a timed transition, and what it brings about up to the next tangible marking."""
+    """The next firing of a timed transition, and what it brings about up to the next tangible
+    marking.
+    """
     due = getf(d, D_DUE)
     if due > getf(z, Z_TIME):
         setf(z, Z_TIME, due)

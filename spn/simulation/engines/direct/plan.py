@@ -26,8 +26,10 @@ MAX_RATES = 64  # of transitions that might as well run by clocks
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Plan:
-    """``slots``: the timed transitions, by index. Per slot the rate of one of its clocks at speed 1, and whether its speed depends on the
-    marking (else it is in the rate). ``leaves``: their number rounded up to a power of two; ``words``: all of it for the kernel."""
+    """``slots``: the timed transitions, by index. Per slot the rate of one of its clocks at speed
+    1, and whether its speed depends on the marking (else it is in the rate). ``leaves``: their
+    number rounded up to a power of two; ``words``: all of it for the kernel.
+    """
 
     rules: Rules
     slots: tuple[int, ...]
@@ -40,8 +42,9 @@ class Plan:
 def obstacle(net: Net) -> str:
     """Why the direct method is not for this net; empty where it is.
 
-    It needs what makes a clock's past irrelevant: every timed distribution exponential, its scale a constant, no repetition of the same work (memory
-    ``repeat``), no transfers."""
+    It needs what makes a clock's past irrelevant: every timed distribution exponential, its scale a
+    constant, no repetition of the same work (memory ``repeat``), no transfers.
+    """
     found = list(timed_transitions(net))
     if not found:
         return "nothing in it takes time"
@@ -62,12 +65,17 @@ def obstacle_of(t: Timed) -> str:
 
 
 def slower(net: Net) -> str:
-    """Why clocks are quicker than the direct method, where it is possible; empty where they are not.
+    """Why clocks are quicker than the direct method, where it is possible; empty where they are
+    not.
 
-    Measured: an indexed heap and a tree of sums cost the same at about fifty transitions; beyond, fewer heap entries than rates move. Only
-    for single clocks at constant speed: several servers take a clock each, and moving speeds a group."""
+    Measured: an indexed heap and a tree of sums cost the same at about fifty transitions; beyond,
+    fewer heap entries than rates move. Only for single clocks at constant speed: several servers
+    take a clock each, and moving speeds a group.
+    """
     found = list(timed_transitions(net))
-    if len(found) > MAX_RATES and all(t.servers == 1 and is_positive(constant(fold(t.speed))) for t in found):
+    if len(found) > MAX_RATES and all(
+        t.servers == 1 and is_positive(constant(fold(t.speed))) for t in found
+    ):
         return f"{len(found)} transitions of one clock each, at constant speed"
     return ""
 
@@ -77,7 +85,13 @@ def _leaf(t: Timed) -> Leaf | None:
     found = leaves(t.distribution)
     leaf = found[0]
     plain = len(found) == 1 and leaf.shift == 0 and is_positive(leaf.scale)
-    return leaf if plain and isinstance(leaf.distribution, Exponential) and 0 < leaf.distribution.rate < math.inf else None
+    return (
+        leaf
+        if plain
+        and isinstance(leaf.distribution, Exponential)
+        and 0 < leaf.distribution.rate < math.inf
+        else None
+    )
 
 
 def plan(compiled: CompiledNet) -> Plan:
@@ -89,7 +103,9 @@ def plan(compiled: CompiledNet) -> Plan:
     moving = tuple(t in grouped for t in slots)
     leaf_count = 1 << max(0, len(slots) - 1).bit_length()
     words = _words(compiled, slots, rates, moving, leaf_count)
-    return Plan(rules=rules(net), slots=slots, rates=rates, moving=moving, leaves=leaf_count, words=words)
+    return Plan(
+        rules=rules(net), slots=slots, rates=rates, moving=moving, leaves=leaf_count, words=words
+    )
 
 
 def _rate(compiled: CompiledNet, t: int) -> float:
@@ -100,14 +116,19 @@ def _rate(compiled: CompiledNet, t: int) -> float:
 
 
 def _words(
-    compiled: CompiledNet, slots: Sequence[int], rates: Sequence[float], moving: Sequence[bool], leaf_count: int
+    compiled: CompiledNet,
+    slots: Sequence[int],
+    rates: Sequence[float],
+    moving: Sequence[bool],
+    leaf_count: int,
 ) -> NDArray[np.int64]:
     words = [0] * n.N_SIZE
     words[n.N_LEAVES], words[n.N_SLOTS] = leaf_count, len(slots)
     words[n.N_SLOT] = len(words)
     for t, rate, moves in zip(slots, rates, moving, strict=True):
         words += [t, word(rate), int(moves), *_enabling(compiled, t), 0]
-    known: dict[tuple[int, ...], int] = {}  # equal lists once: where all depend on one place they would be as long as the net each
+    # equal lists once: where all depend on one place they would be as long as the net each
+    known: dict[tuple[int, ...], int] = {}
     lists = []
     for affected in _affected(compiled, slots):
         if affected not in known:
@@ -124,7 +145,12 @@ def _enabling(compiled: CompiledNet, t: int) -> list[int]:
     assert isinstance(transition, Timed)
     record = int(image[at.H_RECORDS]) + t * at.F_SIZE
     servers = at.UNBOUNDED if transition.servers == INFINITE else transition.servers
-    return [servers, int(image[record + at.F_PLACE]), int(image[record + at.F_NEEDS]), int(image[record + at.F_ENABLING])]
+    return [
+        servers,
+        int(image[record + at.F_PLACE]),
+        int(image[record + at.F_NEEDS]),
+        int(image[record + at.F_ENABLING]),
+    ]
 
 
 def _listed(words: list[int], items: Sequence[int]) -> int:
@@ -134,7 +160,9 @@ def _listed(words: list[int], items: Sequence[int]) -> int:
 
 
 def _affected(compiled: CompiledNet, slots: Sequence[int]) -> Iterable[tuple[int, ...]]:
-    """By transition, the slots whose rate its firing may change: through the number of clocks or the speed."""
+    """By transition, the slots whose rate its firing may change: through the number of clocks or
+    the speed.
+    """
     slot = {t: k for k, t in enumerate(slots)}
     groups = compiled.groups
     reach = compiled.dependencies

@@ -1,10 +1,13 @@
-"""The direct method in plain Python: what :mod:`spn.simulation.engines.direct.kernels` is compared with, draw for draw.
+"""The direct method in plain Python: what :mod:`spn.simulation.engines.direct.kernels` is compared
+with, draw for draw.
 
-*Order of draws.* In a tangible marking the time to the next firing is one exponential draw over the sum of all rates; it is drawn once,
-however often a run is stopped and resumed. When it is over one uniform draw chooses the transition, then each choice among two or more
-immediates one more. A transition's rate is that of one clock times the clocks that run, times the speed in that marking.
+*Order of draws.* In a tangible marking the time to the next firing is one exponential draw over the
+sum of all rates; it is drawn once, however often a run is stopped and resumed. When it is over one
+uniform draw chooses the transition, then each choice among two or more immediates one more. A
+transition's rate is that of one clock times the clocks that run, times the speed in that marking.
 
-*Order of sums.* The rates are summed in pairs, pairs of pairs and so on (:mod:`spn.simulation.engines.direct.layout`), anew in each marking.
+*Order of sums.* The rates are summed in pairs, pairs of pairs and so on
+(:mod:`spn.simulation.engines.direct.layout`), anew in each marking.
 """
 
 from __future__ import annotations
@@ -31,10 +34,18 @@ LAST = 1000  # firings looked back at to see who takes part in a zero-time loop
 
 
 class DirectTrajectory:
-    """One trajectory by the direct method: an :class:`spn.simulation.engines.protocol.Engine` in plain Python. The net has no
-    :func:`spn.simulation.engines.direct.plan.obstacle`; ``rng`` gives the seed of the method's own generator and is not drawn from."""
+    """One trajectory by the direct method: an :class:`spn.simulation.engines.protocol.Engine` in
+    plain Python. The net has no :func:`spn.simulation.engines.direct.plan.obstacle`; ``rng`` gives
+    the seed of the method's own generator and is not drawn from.
+    """
 
-    def __init__(self, compiled: CompiledNet, primitives: Sequence[Primitive], plan: Plan, rng: np.random.Generator) -> None:
+    def __init__(
+        self,
+        compiled: CompiledNet,
+        primitives: Sequence[Primitive],
+        plan: Plan,
+        rng: np.random.Generator,
+    ) -> None:
         self.compiled = compiled
         self.plan = plan
         self.rules = plan.rules
@@ -43,7 +54,8 @@ class DirectTrajectory:
         self.firings = 0
         self.marking: Marking = initial_marking(compiled.net)
         self.meter = RewardAccumulator(self.rules, primitives)
-        self.on_firing: Callable[[int, Marking, float], None] | None = None  # told of counted firings: transition, marking after, time
+        # told of counted firings: transition, marking after, time
+        self.on_firing: Callable[[int, Marking, float], None] | None = None
         self._due: float | None = None
         self._known: dict[Marking, tuple[list[float], dict[str, int]]] = {}
         self._choices: dict[Marking, list[tuple[int, float]]] = {}
@@ -64,7 +76,9 @@ class DirectTrajectory:
     def run(self, firings: int, horizon: float) -> StopReason:
         """See :meth:`spn.simulation.engines.protocol.Engine.run`."""
         if not self.sums:
-            self._limit = zero_time_limit(len(self.marking), len(self.rules.transitions), sum(self.marking))
+            self._limit = zero_time_limit(
+                len(self.marking), len(self.rules.transitions), sum(self.marking)
+            )
             self._settle(counted=False)
         until = self.firings + firings
         while self.firings < until:
@@ -110,7 +124,12 @@ class DirectTrajectory:
         rest = snapshot.of(self).rest
         if draws:
             set_source(self.random, rest["source"])
-        self.time, self.firings, self._due, self._limit = rest["time"], rest["firings"], rest["due"], rest["limit"]
+        self.time, self.firings, self._due, self._limit = (
+            rest["time"],
+            rest["firings"],
+            rest["due"],
+            rest["limit"],
+        )
         self.marking = tuple(rest["marking"])
         self.sums = self._sums()[0] if rest["begun"] else []
         self._at_instant = list(rest["at_instant"])
@@ -122,7 +141,9 @@ class DirectTrajectory:
         self.random = Random(seeds_of(rng))
 
     def forget(self, most: int) -> None:
-        """Drop what is remembered of markings, once it is of more than ``most``: it can be computed anew."""
+        """Drop what is remembered of markings, once it is of more than ``most``: it can be computed
+        anew.
+        """
         for known in (self._known, self._choices):
             if len(known) > most:
                 known.clear()
@@ -164,7 +185,9 @@ class DirectTrajectory:
 
     def _fire(self, t: int, *, counted: bool) -> None:
         if len(self._at_instant) > self._limit:
-            raise zero_time_loop(self.compiled.net, self.marking, self._at_instant[-LAST:], self.time)
+            raise zero_time_loop(
+                self.compiled.net, self.marking, self._at_instant[-LAST:], self.time
+            )
         if counted:
             self.meter.fired(t, self.marking)
             self.firings += 1
@@ -179,7 +202,11 @@ class DirectTrajectory:
         while choices := self._immediates():
             self._fire(self._choose(choices), counted=counted)
         self.sums, running = self._sums()
-        progressing = [t for k, t in enumerate(self.plan.slots) if self.plan.moving[k] and self.sums[self.plan.leaves + k] > 0]
+        progressing = [
+            t
+            for k, t in enumerate(self.plan.slots)
+            if self.plan.moving[k] and self.sums[self.plan.leaves + k] > 0
+        ]
         self.meter.changed(self.marking, running, dict.fromkeys(self.rules.links, 0.0), progressing)
 
     def _sums(self) -> tuple[list[float], dict[str, int]]:
@@ -192,7 +219,9 @@ class DirectTrajectory:
     def _immediates(self) -> list[tuple[int, float]]:
         found = self._choices.get(self.marking)
         if found is None:
-            found = [(t, float(w)) for t, w in semantics.enabled_immediates(self.rules, self.marking)]
+            found = [
+                (t, float(w)) for t, w in semantics.enabled_immediates(self.rules, self.marking)
+            ]
             self._choices[self.marking] = found
         return found
 

@@ -1,4 +1,6 @@
-"""The direct method: kernel and reference draw for draw, and both against the general engine and closed forms."""
+"""The direct method: kernel and reference draw for draw, and both against the general engine and
+closed forms.
+"""
 
 from __future__ import annotations
 
@@ -31,13 +33,23 @@ ERRORS = 4  # standard errors; with the seeds fixed, a false alarm has probabili
 
 
 def exponential_twin(net: Net) -> Net:
-    """The same net with exponential distributions, and without what the direct method does not take."""
+    """The same net with exponential distributions, and without what the direct method does not
+    take.
+    """
 
     def twin(k: int, t: Timed) -> Timed:
         memory = Memory.RESTART if t.memory is Memory.REPEAT else t.memory
-        return replace(t, distribution=exp([0.5, 1.0, 3.0][k % 3]), scale=Number(Fraction(1 + k % 2)), transfer=None, memory=memory)
+        return replace(
+            t,
+            distribution=exp([0.5, 1.0, 3.0][k % 3]),
+            scale=Number(Fraction(1 + k % 2)),
+            transfer=None,
+            memory=memory,
+        )
 
-    transitions = tuple(twin(k, t) if isinstance(t, Timed) else t for k, t in enumerate(net.transitions))
+    transitions = tuple(
+        twin(k, t) if isinstance(t, Timed) else t for k, t in enumerate(net.transitions)
+    )
     return replace(net, transitions=transitions)
 
 
@@ -50,7 +62,9 @@ def pair(net: Net, seed: int) -> tuple[DirectTrajectory, CompiledDirect]:
 
 
 def story(engine: DirectTrajectory | CompiledDirect, horizon: float) -> list[object]:
-    """Everything observable along a run: markings and times, totals, and the state of the generator; or the error."""
+    """Everything observable along a run: markings and times, totals, and the state of the
+    generator; or the error.
+    """
     told: list[object] = []
     try:
         for _ in range(FIRINGS // CHUNK):
@@ -77,7 +91,11 @@ def same(fast: list[object], slow: list[object]) -> None:
 
 
 @settings(max_examples=80, deadline=None, suppress_health_check=list(HealthCheck), derandomize=True)
-@given(random_nets().map(exponential_twin), st.integers(0, 2**32), st.sampled_from([math.inf, 3.0, 10.0]))
+@given(
+    random_nets().map(exponential_twin),
+    st.integers(0, 2**32),
+    st.sampled_from([math.inf, 3.0, 10.0]),
+)
 def test_kernel_and_reference_agree_on_random_nets(net: Net, seed: int, horizon: float) -> None:
     assert obstacle(net) == ""
     slow, fast = pair(net, seed)
@@ -87,7 +105,9 @@ def test_kernel_and_reference_agree_on_random_nets(net: Net, seed: int, horizon:
 @settings(max_examples=12, deadline=None, suppress_health_check=list(HealthCheck), derandomize=True)
 @given(random_nets().map(exponential_twin), st.integers(0, 2**32))
 def test_direct_method_and_clocks_have_equal_statistics(net: Net, seed: int) -> None:
-    """Averages over [0, 20] by either method, 200 replications each, differ by less than 4 standard errors."""
+    """Averages over [0, 20] by either method, 200 replications each, differ by less than 4 standard
+    errors.
+    """
     primitives = primitives_of(net)
     compiled = prepare(net, primitives)
     tables = plan(compiled)
@@ -95,7 +115,9 @@ def test_direct_method_and_clocks_have_equal_statistics(net: Net, seed: int) -> 
     def averages(make: type[CompiledTrajectory]) -> np.ndarray:
         rows = []
         for k in range(200):
-            rng = np.random.default_rng(np.random.SeedSequence(seed, spawn_key=(k, int(make is CompiledDirect))))
+            rng = np.random.default_rng(
+                np.random.SeedSequence(seed, spawn_key=(k, int(make is CompiledDirect)))
+            )
             engine = (
                 CompiledDirect(compiled, primitives, tables, rng)
                 if make is CompiledDirect
@@ -116,11 +138,16 @@ def test_direct_method_and_clocks_have_equal_statistics(net: Net, seed: int) -> 
 def queue(rho: float, room: int) -> Net:
     return Net(
         places=(Place(name="q", capacity=room),),
-        transitions=(Timed(name="arrive", distribution=exp(rho), arcs=(gives("q"),)), Timed(name="serve", distribution=exp(1.0), arcs=(takes("q"),))),
+        transitions=(
+            Timed(name="arrive", distribution=exp(rho), arcs=(gives("q"),)),
+            Timed(name="serve", distribution=exp(1.0), arcs=(takes("q"),)),
+        ),
     )
 
 
-def compiled_run(net: Net, primitives: tuple[TimeAverage | FiringRate | RunningClocks, ...], firings: int) -> np.ndarray:
+def compiled_run(
+    net: Net, primitives: tuple[TimeAverage | FiringRate | RunningClocks, ...], firings: int
+) -> np.ndarray:
     compiled = prepare(net, primitives)
     engine = CompiledDirect(compiled, primitives, plan(compiled), np.random.default_rng(3))
     engine.run(firings, math.inf)
@@ -128,24 +155,40 @@ def compiled_run(net: Net, primitives: tuple[TimeAverage | FiringRate | RunningC
 
 
 def test_queue_against_its_closed_form() -> None:
-    """M/M/1/10 at load 0.9: P(full) = (1-r) r^10 / (1-r^11), mean number r/(1-r) - 11 r^11/(1-r^11).
-    (10^6 firings give a standard error of about 0.4 % of the mean.)"""
+    """M/M/1/10 at load 0.9: P(full) = (1-r) r^10 / (1-r^11), mean number r/(1-r) - 11
+    r^11/(1-r^11). (10^6 firings give a standard error of about 0.4 % of the mean.)
+    """
     r = 0.9
     full = (1 - r) * r**10 / (1 - r**11)
     mean = r / (1 - r) - 11 * r**11 / (1 - r**11)
-    found = compiled_run(queue(r, 10), (TimeAverage(tokens("q")), FiringRate("serve"), TimeAverage(equal(tokens("q"), 10))), 1_000_000)
+    found = compiled_run(
+        queue(r, 10),
+        (TimeAverage(tokens("q")), FiringRate("serve"), TimeAverage(equal(tokens("q"), 10))),
+        1_000_000,
+    )
     assert found == pytest.approx([mean, r * (1 - full), full], rel=0.03)
 
 
 def test_many_servers_and_a_speed_that_becomes_zero() -> None:
-    """A closed loop of 10^9 tokens with infinitely many servers each way, rates 1 and 3: three quarters wait on the slow side. A
-    transition whose speed is 0 wherever it is enabled never fires."""
+    """A closed loop of 10^9 tokens with infinitely many servers each way, rates 1 and 3: three
+    quarters wait on the slow side. A transition whose speed is 0 wherever it is enabled never
+    fires.
+    """
     net = Net(
         places=(Place(name="a", initial=10**9), Place(name="b")),
         transitions=(
-            Timed(name="go", distribution=exp(1.0), arcs=(takes("a"), gives("b")), servers=INFINITE),
-            Timed(name="back", distribution=exp(3.0), arcs=(takes("b"), gives("a")), servers=INFINITE),
-            Timed(name="never", distribution=exp(5.0), arcs=(takes("a"),), speed=conditional(tokens("a") > 0, 0, 1)),
+            Timed(
+                name="go", distribution=exp(1.0), arcs=(takes("a"), gives("b")), servers=INFINITE
+            ),
+            Timed(
+                name="back", distribution=exp(3.0), arcs=(takes("b"), gives("a")), servers=INFINITE
+            ),
+            Timed(
+                name="never",
+                distribution=exp(5.0),
+                arcs=(takes("a"),),
+                speed=conditional(tokens("a") > 0, 0, 1),
+            ),
         ),
     )
     found = compiled_run(net, (RunningClocks("go"), FiringRate("never")), 1000)
@@ -167,15 +210,23 @@ def test_obstacles_are_told(change: str) -> None:
 
 
 def test_rates_of_very_different_size_keep_their_sum() -> None:
-    """Once a transition 10^20 times as fast has stopped, what is left of the sum is the slow one's rate to the last digit."""
+    """Once a transition 10^20 times as fast has stopped, what is left of the sum is the slow one's
+    rate to the last digit.
+    """
     net = Net(
         places=(Place(name="fast", initial=1000), Place(name="slow", initial=1)),
-        transitions=(Timed(name="quick", distribution=exp(1e10), arcs=(takes("fast"),)), Timed(name="rare", distribution=exp(1e-10), arcs=(takes("slow"),))),
+        transitions=(
+            Timed(name="quick", distribution=exp(1e10), arcs=(takes("fast"),)),
+            Timed(name="rare", distribution=exp(1e-10), arcs=(takes("slow"),)),
+        ),
     )
     slow, fast = pair_of(net)
     for engine in (slow, fast):
         assert engine.run(1000, 1.0) is StopReason.FIRINGS
-        assert engine.run(1, math.inf) is StopReason.FIRINGS and engine.run(1, math.inf) is StopReason.STILL
+        assert (
+            engine.run(1, math.inf) is StopReason.FIRINGS
+            and engine.run(1, math.inf) is StopReason.STILL
+        )
     assert fast.time == pytest.approx(slow.time, rel=1e-9) and slow.time > 1e8
 
 
@@ -187,10 +238,17 @@ def pair_of(net: Net) -> tuple[DirectTrajectory, CompiledDirect]:
 
 
 def test_sums_do_not_drift() -> None:
-    """After a million firings with rates over twelve decades every sum is that of the rates in the marking, to the last bit."""
+    """After a million firings with rates over twelve decades every sum is that of the rates in the
+    marking, to the last bit.
+    """
     places = tuple(Place(name=p, initial=k) for p, k in zip("abcde", (7, 0, 3, 0, 5), strict=True))
     transitions = tuple(
-        Timed(name=f"t{i}", distribution=exp(0.1 * 300.0**i), arcs=(takes(p), gives(q)), servers=INFINITE if i % 2 else 2)
+        Timed(
+            name=f"t{i}",
+            distribution=exp(0.1 * 300.0**i),
+            arcs=(takes(p), gives(q)),
+            servers=INFINITE if i % 2 else 2,
+        )
         for i, (p, q) in enumerate(zip("abcde", "bcdea", strict=True))
     )
     slow, fast = pair_of(Net(places=places, transitions=transitions))
@@ -198,7 +256,10 @@ def test_sums_do_not_drift() -> None:
     slow.marking = fast.marking
     slow.run(0, math.inf)
     begin = int(fast.state[Z_DIRECT]) + D_TREE
-    assert fast.state[begin : begin + 2 * fast.plan.leaves].view(np.float64)[1:].tolist() == slow.sums[1:]
+    assert (
+        fast.state[begin : begin + 2 * fast.plan.leaves].view(np.float64)[1:].tolist()
+        == slow.sums[1:]
+    )
 
 
 def refused(engine: DirectTrajectory | CompiledDirect) -> list[str]:
@@ -229,7 +290,9 @@ def test_a_loop_of_immediates_is_an_error(at_once: bool) -> None:
 
 
 def test_a_long_chain_of_immediates_reads_every_rate_again() -> None:
-    """One firing lets 40 tokens through, more than the kernel keeps a list of; the rates after it are those of the marking."""
+    """One firing lets 40 tokens through, more than the kernel keeps a list of; the rates after it
+    are those of the marking.
+    """
     net = Net(
         places=(Place(name="a", initial=2), Place(name="b"), Place(name="c")),
         transitions=(
@@ -262,7 +325,10 @@ def test_every_firing_can_be_listened_to() -> None:
 
 
 def test_nothing_is_drawn_in_a_dead_net() -> None:
-    net = Net(places=(Place(name="a"),), transitions=(Timed(name="t", distribution=exp(1.0), arcs=(takes("a"),)),))
+    net = Net(
+        places=(Place(name="a"),),
+        transitions=(Timed(name="t", distribution=exp(1.0), arcs=(takes("a"),)),),
+    )
     for engine in pair_of(net):
         assert engine.run(10, 5.0) is StopReason.STILL
         assert engine.time == 5.0 and not engine.drew
