@@ -58,8 +58,13 @@ def test_properties_are_printed_with_the_way_to_where_they_fail(machine: Run) ->
 def test_properties_as_json(machine: Run) -> None:
     data = json.loads(machine("solve", "machine.spn", "--json").out)
     assert data["properties"]["safe"] == {
-        "holds": True, "claim": "always #up + #down == n", "reason": "by the structure: up + down = 2", "firings": [], "marking": None
-    }  # fmt: skip
+        "holds": True,
+        "claim": "always #up + #down == n",
+        "reason": "by the structure: up + down = 2",
+        "firings": [],
+        "marking": None,
+        "untimed": True,
+    }
     assert data["properties"]["never"]["firings"] == ["fail", "fail"]
     assert data["properties"]["never"]["marking"] == {"down": 2}
 

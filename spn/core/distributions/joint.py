@@ -108,7 +108,14 @@ def joint(row: str, columns: Mapping[str, Sequence[Exact]]) -> dict[str, Column]
 def _again(column: Column, row: str) -> Column:
     """A copy that shares the sorted values, which are long."""
     copy = object.__new__(Column)
-    assign(copy, row=row, column=column.column, values=column.values, marginal=column.marginal)
+    assign(
+        copy,
+        row=row,
+        column=column.column,
+        values=column.values,
+        marginal=column.marginal,
+        sample_size=column.sample_size,
+    )
     return copy
 
 

@@ -241,10 +241,10 @@ def _of_class(
             yield from then
             continue
         causes = (
-            _places(lives[own.clocks[cause].owner])
+            _places(lives[own.clocks[cause].owner])  # type: ignore[arg-type]  # seen not to be None
             if cause is not None and lives[own.clocks[cause].owner]
             else []
-        )  # type: ignore[arg-type]  # seen not to be None
+        )
         for p, level in then:
             if level + 1 <= SMOOTHINGS:
                 yield p, level + 1

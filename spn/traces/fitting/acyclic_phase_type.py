@@ -193,9 +193,9 @@ def parameters(distribution: Distribution) -> int:
         return len(distribution.rates)
     return (
         2
-        * (len(distribution.rates) if isinstance(distribution, Coxian) else len(distribution.alpha))
+        * (len(distribution.rates) if isinstance(distribution, Coxian) else len(distribution.alpha))  # type: ignore[attr-defined]  # a phase-type distribution
         - 1
-    )  # type: ignore[attr-defined]  # a phase-type distribution
+    )
 
 
 def _best(x: Floats, criterion: str, starts: list[Chain], build: Builder) -> Distribution:
