@@ -22,7 +22,7 @@ from spn.core.measure import Expectation, Measure
 from spn.core.model import Model
 from spn.core.result import Estimate, Result
 from spn.experiments.sweep import at
-from spn.simulation.estimators.transient import LONG_RUN, sorts_of
+from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 
 CONFIDENCE: Final = 0.999
 # relative: what a numeric solution may owe to rounding, where the file asks for equality or order
@@ -94,7 +94,7 @@ def _groups(model: Model) -> Iterator[_Group]:
     chosen: dict[object, dict[int, Expectation]] = {}
     for i, e in enumerate(model.expectations):
         sorts = tuple(
-            dict.fromkeys(sort for side in (e.left, e.right) for sort in sorts_of(side))
+            dict.fromkeys(sort for side in (e.left, e.right) for sort in measure_kinds(side))
         ) or (LONG_RUN,)
         chosen.setdefault((e.where, sorts), {})[i] = e
     variants: dict[object, Model] = {}

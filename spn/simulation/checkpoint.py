@@ -1,8 +1,7 @@
-"""Checkpoints: the record of a run in a file, from which the run goes on after it was killed.
+"""Checkpoint files, from which a killed simulation can resume.
 
-A file is a line that names the format, a line with the SHA-256 of the rest, and the rest: arrays in
-NumPy's ``npz`` form and one JSON text among them. Nothing in it can run code. It is written beside
-its name, brought to disk and renamed, so that at every moment there is one whole file.
+A file has a format line, a line with the SHA-256 of the remainder, and a NumPy ``npz`` archive
+that includes a JSON header. It contains no pickles. Files are replaced atomically.
 """
 
 from __future__ import annotations
@@ -25,8 +24,8 @@ from spn.core.errors import DataError, SpnError, make_error
 from spn.core.model import Model
 from spn.core.provenance import digest
 from spn.simulation.engines.snapshot import Snapshot
-from spn.simulation.estimators.batch_means import Ended
-from spn.simulation.record import Finished, Reached, Record, Track
+from spn.simulation.estimators.batch_means import FinalState
+from spn.simulation.record import BatchBoundary, Record, Replication, RunLog
 
 FORMAT = b"spn checkpoint 2\n"
 
@@ -35,9 +34,7 @@ Arrays = Mapping[str, NDArray[Any]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """What a run is: results of another are of no use to it. ``options`` are those that decide what
-    is simulated or when it ends.
-    """
+    """Everything that must match for a simulation to resume from a checkpoint."""
 
     version: str
     numpy: str
@@ -54,15 +51,13 @@ def identity(model: Model, seed: int, options: Mapping[str, Any]) -> Identity:
         model=model.name or model.net.name,
         digest=digest(model),
         seed=seed,
-        options=json.loads(json.dumps(dict(options))),  # as it comes back from a file
+        options=json.loads(json.dumps(dict(options))),  # normalised as if read from a file
     )
 
 
 @dataclass(slots=True)
 class Checkpoint:
-    """A file for the record of one run. ``failed`` says why it could last not be written; empty
-    where it could.
-    """
+    """The checkpoint file of one simulation. ``failed`` is the last write error, or ""."""
 
     path: Path
     of: Identity
@@ -70,17 +65,15 @@ class Checkpoint:
     record: Record = field(default_factory=Record)
 
     def save(self, record: Record) -> None:
-        """Write the record. A failure is noted, and the file as it was stays."""
+        """Write the record. On failure, keep the previous file and note the error."""
         try:
-            _replace(self.path, _file(self.of, record))
+            _replace(self.path, _encode(self.of, record))
             self.failed = ""
         except OSError as error:
             self.failed = error.strerror or str(error)
 
     def notes(self, *, done: bool) -> list[str]:
-        """What a result should tell: how to go on with a run that is not ``done``, and whether that
-        is lost.
-        """
+        """Return the notes for the result: a write error, or how to resume."""
         if self.failed:
             return [
                 f"the checkpoint {self.path} could not be written ({self.failed}); it is as it "
@@ -89,31 +82,35 @@ class Checkpoint:
         return [] if done else [f"ask the same again to go on from {self.path}"]
 
 
-def opened(path: str | os.PathLike[str], of: Identity, loaded: frozenset[str]) -> Checkpoint:
-    """The checkpoint at a path: what a file there has of this very run, else a new one, which is
-    written at once.
+def open_checkpoint(
+    path: str | os.PathLike[str], of: Identity, loaded: frozenset[str]
+) -> Checkpoint:
+    """Read the checkpoint at ``path``, or create it if there is none.
 
-    DataError for a file that is damaged (E0721), of another run (E0720), or cannot be read or
-    written (E0722).
+    Raises
+    ------
+    DataError
+        If the file belongs to another simulation (E0720), is damaged (E0721) or is inaccessible
+        (E0722).
     """
-    made = Checkpoint(Path(path), of)
-    content = _read(made.path)
+    checkpoint = Checkpoint(Path(path), of)
+    content = _read(checkpoint.path)
     if content is None:
-        made.record = Record(loaded=loaded)
-        made.save(made.record)
-        if made.failed:
-            raise _unusable(made.path, "written", made.failed)
+        checkpoint.record = Record(loaded=loaded)
+        checkpoint.save(checkpoint.record)
+        if checkpoint.failed:
+            raise _access_error(checkpoint.path, "written", checkpoint.failed)
     else:
-        there, made.record = _parsed(made.path, content)
-        _same(made.path, there, of)
-    made.record.save = made.save
-    return made
+        stored, checkpoint.record = _decode(checkpoint.path, content)
+        _check_identity(checkpoint.path, stored, of)
+    checkpoint.record.save = checkpoint.save
+    return checkpoint
 
 
-def seed_in(path: str | os.PathLike[str]) -> int | None:
-    """The seed of the run that a file is of, None where there is no file."""
+def read_seed(path: str | os.PathLike[str]) -> int | None:
+    """Return the seed stored in a checkpoint, or None if the file does not exist."""
     content = _read(Path(path))
-    return None if content is None else _parsed(Path(path), content)[0].seed
+    return None if content is None else _decode(Path(path), content)[0].seed
 
 
 # --- files ----------------------------------------------------------------------------------------
@@ -125,19 +122,17 @@ def _read(path: Path) -> bytes | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise _unusable(path, "read", error.strerror or str(error)) from None
+        raise _access_error(path, "read", error.strerror or str(error)) from None
 
 
 def _replace(path: Path, content: bytes) -> None:
-    """Put a file in the place of another such that there is always one of the two, whatever
-    happens.
-    """
-    beside = path.with_name(path.name + ".part")
-    with open(beside, "wb") as file:
+    """Replace a file atomically and durably."""
+    temporary = path.with_name(path.name + ".part")
+    with open(temporary, "wb") as file:
         file.write(content)
         file.flush()
         os.fsync(file.fileno())
-    os.replace(beside, path)
+    os.replace(temporary, path)
     with suppress(OSError):  # some systems have no way to sync a folder
         folder = os.open(path.parent, os.O_RDONLY)
         try:
@@ -146,42 +141,42 @@ def _replace(path: Path, content: bytes) -> None:
             os.close(folder)
 
 
-def _unusable(path: Path, done: str, why: str) -> SpnError:
+def _access_error(path: Path, done: str, why: str) -> SpnError:
     help = "name a file in a folder where you may write"
     return make_error(
         DataError, "E0722", f"the checkpoint {path} cannot be {done}: {why}", help=help
     )
 
 
-def _same(path: Path, there: Identity, here: Identity) -> None:
-    """Refuse what belongs to another run, with what tells them apart."""
+def _check_identity(path: Path, stored: Identity, current: Identity) -> None:
+    """Raise DataError, listing the differences, if the checkpoint is of another simulation."""
     pairs = [
-        ("version of spn", there.version, here.version),
-        ("version of NumPy, whose random numbers are used,", there.numpy, here.numpy),
-        ("seed", there.seed, here.seed),
+        ("version of spn", stored.version, current.version),
+        ("version of NumPy, whose random numbers are used,", stored.numpy, current.numpy),
+        ("seed", stored.seed, current.seed),
         *(
-            (name, there.options.get(name), here.options.get(name))
-            for name in {**there.options, **here.options}
+            (name, stored.options.get(name), current.options.get(name))
+            for name in {**stored.options, **current.options}
         ),
     ]
-    different = [f"its {name} is {a}, not {b}" for name, a, b in pairs if a != b]
-    if there.digest != here.digest:
-        other = there.model if there.model != here.model else f"another {here.model}"
-        different.insert(
+    differences = [f"its {name} is {a}, not {b}" for name, a, b in pairs if a != b]
+    if stored.digest != current.digest:
+        other = stored.model if stored.model != current.model else f"another {current.model}"
+        differences.insert(
             0, f"its model is {other}: the net, parameters or measures are not those of now"
         )
-    if different:
+    if differences:
         help = "ask as it was asked then, or name another file, or delete this one to begin anew"
         raise make_error(
             DataError,
             "E0720",
-            f"the checkpoint {path} is of another run: {'; '.join(different)}",
+            f"the checkpoint {path} is of another run: {'; '.join(differences)}",
             help=help,
         )
 
 
-def _parsed(path: Path, content: bytes) -> tuple[Identity, Record]:
-    """What a file says; DataError where it is not as it was written."""
+def _decode(path: Path, content: bytes) -> tuple[Identity, Record]:
+    """Decode a checkpoint, raising DataError if it is damaged."""
     if not content.startswith(FORMAT):
         other = content.startswith(FORMAT[:-2])
         message = (
@@ -192,8 +187,8 @@ def _parsed(path: Path, content: bytes) -> tuple[Identity, Record]:
         raise make_error(
             DataError, "E0721", message, help="name another file, or delete this one to begin anew"
         )
-    sum_, _, rest = content[len(FORMAT) :].partition(b"\n")
-    if sha256(rest).hexdigest().encode() != sum_:
+    checksum, _, payload = content[len(FORMAT) :].partition(b"\n")
+    if sha256(payload).hexdigest().encode() != checksum:
         help = "use a copy of it, or delete it to begin anew"
         raise make_error(
             DataError,
@@ -201,14 +196,14 @@ def _parsed(path: Path, content: bytes) -> tuple[Identity, Record]:
             f"the checkpoint {path} is damaged: it is not as it was written",
             help=help,
         )
-    with np.load(io.BytesIO(rest), allow_pickle=False) as arrays:
+    with np.load(io.BytesIO(payload), allow_pickle=False) as arrays:
         data = {name: arrays[name] for name in arrays.files}
     head = json.loads(data.pop("head").tobytes())
-    return Identity(**head["of"]), _record(head, data)
+    return Identity(**head["of"]), _decode_record(head, data)
 
 
-def _file(of: Identity, record: Record) -> bytes:
-    head, arrays = _told(record)
+def _encode(of: Identity, record: Record) -> bytes:
+    head, arrays = _encode_record(record)
     text = json.dumps({"of": asdict(of), **head}).encode()
     out = io.BytesIO()
     named: dict[str, Any] = {"head": np.frombuffer(text, dtype=np.uint8), **arrays}
@@ -220,96 +215,96 @@ def _file(of: Identity, record: Record) -> bytes:
 # --- a record as JSON and arrays ------------------------------------------------------------------
 
 
-def _told(record: Record) -> tuple[dict[str, Any], Arrays]:
-    """A record as JSON and arrays."""
+def _encode_record(record: Record) -> tuple[dict[str, Any], Arrays]:
+    """Encode a record as JSON metadata and arrays."""
     arrays: dict[str, NDArray[Any]] = {}
     tracks = [
-        _track(f"t{i}", number, t, arrays)
+        _encode_log(f"t{i}", number, t, arrays)
         for i, (number, t) in enumerate(list(record.tracks.items()))
     ]
     sections = [
-        _section(f"s{i}", number, dict(done), arrays)
+        _encode_section(f"s{i}", number, dict(done), arrays)
         for i, (number, done) in enumerate(list(record.sections.items()))
         if done
     ]
     return {"loaded": sorted(record.loaded), "tracks": tracks, "sections": sections}, arrays
 
 
-def _record(head: Mapping[str, Any], arrays: Arrays) -> Record:
+def _decode_record(head: Mapping[str, Any], arrays: Arrays) -> Record:
     return Record(
-        tracks=dict(_track_of(t, arrays) for t in head["tracks"]),
-        sections=dict(_section_of(s, arrays) for s in head["sections"]),
+        tracks=dict(_decode_log(t, arrays) for t in head["tracks"]),
+        sections=dict(_decode_section(s, arrays) for s in head["sections"]),
         loaded=frozenset(head["loaded"]),
     )
 
 
-def _track(label: str, number: int, t: Track, arrays: dict[str, NDArray[Any]]) -> dict[str, Any]:
-    """Its points as two arrays, its snapshot's arrays beside them, and the rest for JSON. Another
-    thread may go on with it meanwhile.
-    """
+def _encode_log(
+    label: str, number: int, t: RunLog, arrays: dict[str, NDArray[Any]]
+) -> dict[str, Any]:
+    """Add the arrays of a log, which another thread may be extending, and return its metadata."""
     snapshot, drew, points = t.snapshot, t.drew, dict(t.points)
-    found = list(points.values())
+    boundaries = list(points.values())
     arrays[f"{label}.targets"] = np.array(list(points), dtype=np.int64)
-    arrays[f"{label}.firings"] = np.array([p.firings for p in found], dtype=np.int64)
-    arrays[f"{label}.points"] = np.array([p.now for p in found], dtype=np.float64)
-    arrays[f"{label}.still"] = np.array([p.still for p in found], dtype=np.bool_)
-    told: dict[str, Any] = {"label": label, "number": number, "drew": drew, "snapshot": None}
+    arrays[f"{label}.firings"] = np.array([p.firings for p in boundaries], dtype=np.int64)
+    arrays[f"{label}.points"] = np.array([p.now for p in boundaries], dtype=np.float64)
+    arrays[f"{label}.still"] = np.array([p.absorbed for p in boundaries], dtype=np.bool_)
+    metadata: dict[str, Any] = {"label": label, "number": number, "drew": drew, "snapshot": None}
     if snapshot is not None:
         names, rest = list(snapshot.arrays), snapshot.rest
-        told["snapshot"] = {
+        metadata["snapshot"] = {
             "engine": snapshot.engine,
             "firings": snapshot.firings,
             "arrays": names,
             "rest": rest,
         }
         arrays.update({f"{label}.state.{name}": a for name, a in snapshot.arrays.items()})
-    return told
+    return metadata
 
 
-def _track_of(told: Mapping[str, Any], arrays: Arrays) -> tuple[int, Track]:
-    label, held = told["label"], told["snapshot"]
+def _decode_log(metadata: Mapping[str, Any], arrays: Arrays) -> tuple[int, RunLog]:
+    label, saved = metadata["label"], metadata["snapshot"]
     columns = zip(
         *(arrays[f"{label}.{name}"] for name in ("targets", "firings", "points", "still")),
         strict=True,
     )
     points = {
-        int(target): Reached(int(firings), now, bool(still))
+        int(target): BatchBoundary(int(firings), now, bool(still))
         for target, firings, now, still in columns
     }
-    track = Track(points=points, drew=told["drew"])
-    if held is not None:
-        state = {name: arrays[f"{label}.state.{name}"] for name in held["arrays"]}
-        track.snapshot = Snapshot(held["engine"], held["firings"], state, held["rest"])
-    return told["number"], track
+    track = RunLog(points=points, drew=metadata["drew"])
+    if saved is not None:
+        state = {name: arrays[f"{label}.state.{name}"] for name in saved["arrays"]}
+        track.snapshot = Snapshot(saved["engine"], saved["firings"], state, saved["rest"])
+    return metadata["number"], track
 
 
-def _section(
-    label: str, number: int, done: Mapping[int, Finished], arrays: dict[str, NDArray[Any]]
+def _encode_section(
+    label: str, number: int, done: Mapping[int, Replication], arrays: dict[str, NDArray[Any]]
 ) -> dict[str, Any]:
-    """Its replications as columns; where they ended by the numbers of a list of the different
-    keys.
-    """
-    found = list(done.values())
+    """Add a set of replications as columns, and return its metadata."""
+    replications = list(done.values())
     arrays.update(
         {f"{label}.activity.{k}": f.activity for k, f in done.items() if f.activity is not None}
     )
-    keys = list(dict.fromkeys(f.end.key for f in found))
+    keys = list(dict.fromkeys(f.end.key for f in replications))
     index = {key: i for i, key in enumerate(keys)}
     columns: dict[str, NDArray[Any]] = {
         "numbers": np.array(list(done), dtype=np.int64),
-        "rows": np.array([f.row for f in found], dtype=np.float64),
-        "firings": np.array([f.firings for f in found], dtype=np.int64),
-        "flags": np.array([f.drew + 2 * f.end.still for f in found], dtype=np.int8),
-        "keys": np.array([index[f.end.key] for f in found], dtype=np.int64),
-        "markings": np.array([f.end.marking for f in found], dtype=np.int64),
-        "sizes": np.array([f.end.size for f in found], dtype=np.int64),
+        "rows": np.array([f.row for f in replications], dtype=np.float64),
+        "firings": np.array([f.firings for f in replications], dtype=np.int64),
+        "flags": np.array([f.drew + 2 * f.end.absorbed for f in replications], dtype=np.int8),
+        "keys": np.array([index[f.end.key] for f in replications], dtype=np.int64),
+        "markings": np.array([f.end.marking for f in replications], dtype=np.int64),
+        "sizes": np.array([f.end.size for f in replications], dtype=np.int64),
     }
     arrays.update({f"{label}.{name}": a for name, a in columns.items()})
     return {"label": label, "number": number, "keys": keys}
 
 
-def _section_of(told: Mapping[str, Any], arrays: Arrays) -> tuple[int, dict[int, Finished]]:
-    label, keys = told["label"], [_tuple(key) for key in told["keys"]]
+def _decode_section(
+    metadata: Mapping[str, Any], arrays: Arrays
+) -> tuple[int, dict[int, Replication]]:
+    label, keys = metadata["label"], [_tuple(key) for key in metadata["keys"]]
     columns = [
         arrays[f"{label}.{name}"]
         for name in ("rows", "firings", "flags", "keys", "markings", "sizes")
@@ -318,21 +313,21 @@ def _section_of(told: Mapping[str, Any], arrays: Arrays) -> tuple[int, dict[int,
     for k, row, firings, flags, key, marking, size in zip(
         arrays[f"{label}.numbers"].tolist(), *columns, strict=True
     ):
-        end = Ended(
-            key=keys[key], marking=tuple(marking.tolist()), still=bool(flags & 2), size=int(size)
+        end = FinalState(
+            key=keys[key], marking=tuple(marking.tolist()), absorbed=bool(flags & 2), size=int(size)
         )
-        done[k] = Finished(
+        done[k] = Replication(
             row=row,
             end=end,
             firings=int(firings),
             drew=bool(flags & 1),
             activity=arrays.get(f"{label}.activity.{k}"),
         )
-    return told["number"], done
+    return metadata["number"], done
 
 
 def _tuple(key: object) -> object:
-    """A key as it was before JSON made lists of its tuples."""
+    """Restore the tuples that JSON turned into lists."""
     return (
         tuple(_tuple(k) for k in key)
         if isinstance(key, Sequence) and not isinstance(key, str)

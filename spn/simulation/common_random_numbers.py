@@ -1,12 +1,13 @@
-"""Replications that several models, or several runs of one, share their random numbers in.
+"""Replications of several models with common random numbers.
 
-Every transition has streams of uniform numbers of its own, by its name, and draws each work by
-inversion: one number a draw, whatever the distribution, and the work the larger the larger the
-number. So the same activities of different models stay in step and go up and down together (common
-random numbers: Distribution, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2).
+Each transition has its own uniform stream, selected by its name, and draws every delay by
+inversion from exactly one number. Transitions with the same name in different models therefore
+stay synchronised and positively correlated. Python and the kernel
+(:mod:`spn.simulation.recorded`) produce the same trajectories.
 
-Plain Python and the kernel (:mod:`spn.simulation.recorded`) make the same runs; short ones do not
-wait for the kernel to be loaded.
+References
+----------
+A. M. Law, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2.
 """
 
 from __future__ import annotations
@@ -29,38 +30,36 @@ from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.engines.reference import Trajectory, TransitionClocks
 from spn.simulation.estimators.intervals import Function, measure_function
-from spn.simulation.estimators.transient import LONG_RUN, sorts_of
+from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.simulation.options import check_types
-from spn.simulation.recorded import RanOut, Recorded, Recorder, recordable
+from spn.simulation.recorded import DrawsExhaustedError, Recorded, Recorder, recordable
 from spn.simulation.streams import KERNELS, Simulator
 
-# numbers that a stream makes at a time: ever more, so that inversion is cheap in long runs
+# Numbers are inverted in growing blocks, which is cheap for short and long runs alike.
 FIRST_BLOCK, LARGEST_BLOCK = 16, 1024
-LEAST, MOST = 2.0**-54, 1 - 2.0**-53  # 0 and 1 are no numbers to invert at
-LOT = 16  # replications that threads share
-MAX_WORKS = 30_000_000  # recorded for one run: a quarter of a gigabyte
-LOOK = 200_000  # firings of the kernel between two looks whether its works ran out
+MIN_UNIFORM, MAX_UNIFORM = 2.0**-54, 1 - 2.0**-53  # the quantiles at 0 and 1 may be infinite
+GROUP_SIZE = 16  # replications that threads share
+MAX_WORKS = 30_000_000  # draws stored for one run, about 250 MB
+CHECK_INTERVAL = 200_000  # firings between checks for exhausted draws
 Key = tuple[int, int]  # seed, replication
 
 
 def uniform_source(key: Key, name: str) -> Callable[[int], Floats]:
-    """A stream of uniform numbers strictly between 0 and 1, of which any number can be asked for at
-    a time.
-    """
+    """Return a function that gives the next n uniform numbers in (0, 1) of a named stream."""
     seed, replication = key
     words = np.frombuffer(blake2b(name.encode(), digest_size=16).digest(), dtype=np.uint32)
     generator = np.random.default_rng(
         np.random.SeedSequence(seed, spawn_key=(replication, *words.tolist()))
     )
 
-    def next_ones(count: int) -> Floats:
-        return np.clip(generator.random(count), LEAST, MOST)
+    def draw(count: int) -> Floats:
+        return np.clip(generator.random(count), MIN_UNIFORM, MAX_UNIFORM)
 
-    return next_ones
+    return draw
 
 
 def choice_words(key: Key, name: str) -> Words:
-    """Where the stream begins that the choices of a name are made from."""
+    """Return the initial generator state of a named stream of random choices."""
     digest = blake2b(f"{key[0]} {key[1]} {name}".encode(), digest_size=32).digest()
     a, b, c, d = (int.from_bytes(digest[8 * k : 8 * k + 8], "little") for k in range(4))
     return a, b, c, d | 1
@@ -78,8 +77,8 @@ def row_name(name: str) -> str:
     return f"row {name}"
 
 
-class Works:
-    """An endless stream of works by inversion."""
+class InversionStream:
+    """An endless stream of delays or sizes drawn by inversion."""
 
     def __init__(self, key: Key, name: str, quantile: Callable[[Floats], Floats]) -> None:
         self._source, self._quantile = uniform_source(key, name), quantile
@@ -95,11 +94,11 @@ class Works:
 
 
 class Synchronised(Trajectory):
-    """The reference trajectory with streams of random numbers for each transition."""
+    """The reference engine with separate random streams for each transition."""
 
     def __init__(self, compiled: CompiledNet, primitives: Sequence[Primitive], key: Key) -> None:
         self._key = key
-        self._works: dict[tuple[int, int], Works] = {}
+        self._works: dict[tuple[int, int], InversionStream] = {}
         self._parts: dict[int, Random] = {}
         super().__init__(compiled, primitives, np.random.default_rng(0))
         self.random = Random(choice_words(key, ""))
@@ -118,7 +117,9 @@ class Synchronised(Trajectory):
         row = rows[which]
         if (s.index, which) not in self._works and not isinstance(row.leaf.distribution, Column):
             own = work_name(f"{name} {which}" if which else name)
-            self._works[s.index, which] = Works(self._key, own, row.leaf.distribution.quantile)
+            self._works[s.index, which] = InversionStream(
+                self._key, own, row.leaf.distribution.quantile
+            )
         if isinstance(row.leaf.distribution, Column):
             drawn = self._draw_column(row.leaf, row.leaf.distribution)
         else:
@@ -137,9 +138,7 @@ class Synchronised(Trajectory):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimeWindow:
-    """What replications average over: ``warmup`` to ``horizon``, in seconds; ``seed`` of all their
-    random numbers.
-    """
+    """The averaging interval of the replications, in seconds, and their common seed."""
 
     horizon: float
     warmup: float
@@ -147,29 +146,27 @@ class TimeWindow:
 
 
 class PairedRuns:
-    """The replications of one model over a span, made as they are asked for: rows of the averages
-    of the primitives behind ``measures``.
+    """The replications of one model, simulated on demand and cached.
 
-    ``functions``: the measures as functions of these averages. The work of several models is told
-    by one ``control``, which ends all of it
-    (:class:`spn.simulation.control.SimulationStoppedError`).
+    ``functions`` compute the measures from the averages of the primitives. Compared models share
+    one ``control``, so that a limit stops all of them.
     """
 
     def __init__(
         self,
         model: Model,
         measures: Sequence[Measure],
-        wanted: Sequence[Primitive],
+        primitives: Sequence[Primitive],
         span: TimeWindow,
         control: Control,
     ) -> None:
         self.span = span
-        self.simulator = Simulator(model.net, wanted, span.seed, control)
-        # works are recorded for clocks, whatever the distributions
+        self.simulator = Simulator(model.net, primitives, span.seed, control)
+        # Only the event queue reads precomputed draws.
         self.simulator.kernels = KERNELS
-        self.wanted = tuple(wanted)
+        self.primitives = tuple(primitives)
         self.functions: tuple[Function, ...] = tuple(
-            measure_function(m.body, model.net, self.wanted) for m in measures
+            measure_function(m.body, model.net, self.primitives) for m in measures
         )
         self.firings = 0
         self._lock = Lock()
@@ -178,42 +175,38 @@ class PairedRuns:
 
     @property
     def function(self) -> Function:
-        """The only measure."""
+        """The function of the first measure."""
         return self.functions[0]
 
     def row(self, replication: int) -> Floats:
         """Return the averages of the primitives in one replication."""
         if replication not in self._rows:
-            self._rows[replication] = self._made((self.span.seed, replication))
+            self._rows[replication] = self._simulate((self.span.seed, replication))
         return self._rows[replication]
 
     def has(self, replication: int) -> bool:
-        """Whether it is made already."""
+        """Return whether a replication is cached."""
         return replication in self._rows
 
     @property
     def compiled(self) -> bool:
-        """Whether the kernel makes the runs from now on, so that threads do not hinder each
-        other.
-        """
+        """Whether further replications use the kernel and so benefit from threads."""
         return self._recorder is not None
 
     def rows(self, count: int, *, first: int = 0) -> Floats:
-        """Those of ``count`` replications, with a weight of 1 before the averages, as
-        :mod:`spn.simulation.estimators.intervals` takes them.
-        """
+        """Return a sample of shape (count, 1 + primitives): a weight of 1, then the averages."""
         return np.array([[1.0, *self.row(first + k)] for k in range(count)])
 
-    def _made(self, key: Key) -> Floats:
+    def _simulate(self, key: Key) -> Floats:
         simulator = self.simulator
         long = self._recorder is not None and self._recorder.works() > MAX_WORKS
         if long or not (
             recordable(simulator.net, simulator.compiled)
             and simulator.use_kernel(simulator.control.firings)
         ):
-            return self._run(Synchronised(simulator.compiled, self.wanted, key))
+            return self._run(Synchronised(simulator.compiled, self.primitives, key))
         if self._recorder is None:
-            self._recorder = Recorder(simulator.compiled, self.wanted)
+            self._recorder = Recorder(simulator.compiled, self.primitives)
         while True:
             engine = self._recorder.trajectory(
                 lambda name: uniform_source(key, work_name(name)),
@@ -222,36 +215,36 @@ class PairedRuns:
             )
             try:
                 row = self._run(engine)
-            except RanOut:
+            except DrawsExhaustedError:
                 self._recorder.lengthen(engine)
                 if self._recorder.works() > MAX_WORKS:
-                    return self._run(Synchronised(simulator.compiled, self.wanted, key))
+                    return self._run(Synchronised(simulator.compiled, self.primitives, key))
                 continue
             self._recorder.learn(engine)
             return row
 
     def _run(self, engine: Synchronised | Recorded) -> Floats:
         span = self.span
-        before = np.zeros(len(self.wanted))
+        before = np.zeros(len(self.primitives))
         if span.warmup > 0:
-            self._until(engine, span.warmup)
+            self._run_until(engine, span.warmup)
             before = engine.totals()
-        self._until(engine, span.horizon)
+        self._run_until(engine, span.horizon)
         with self._lock:
             self.firings += engine.firings
         return (engine.totals() - before) / (span.horizon - span.warmup)
 
-    def _until(self, engine: Synchronised | Recorded, time: float) -> None:
+    def _run_until(self, engine: Synchronised | Recorded, time: float) -> None:
         try:
-            while self.simulator.run(engine, LOOK, time) is StopReason.FIRINGS:
-                _whole(engine)
+            while self.simulator.run(engine, CHECK_INTERVAL, time) is StopReason.FIRINGS:
+                _check_draws(engine)
         except SpnError:
-            _whole(engine)  # an error that works led to which ran out means nothing
+            _check_draws(engine)  # an error after the draws ran out is spurious
             raise
-        _whole(engine)
+        _check_draws(engine)
 
 
-def _whole(engine: Synchronised | Recorded) -> None:
+def _check_draws(engine: Synchronised | Recorded) -> None:
     if isinstance(engine, Recorded):
         engine.check()
 
@@ -259,13 +252,11 @@ def _whole(engine: Synchronised | Recorded) -> None:
 def run_replications(
     runs: Sequence[PairedRuns], count: int, *, offsets: Sequence[int] | None = None
 ) -> int:
-    """Make ``count`` replications of all runs, replication by replication, as far as the limits
-    allow: how many there are of each.
-    """
+    """Run up to ``count`` replications of every model, and return how many all have completed."""
     begins = offsets or [0] * len(runs)
     simulator = runs[0].simulator
 
-    def one(k: int) -> None:
+    def replicate(k: int) -> None:
         for r, begin in zip(runs, begins, strict=True):
             r.row(begin + k)
 
@@ -273,9 +264,9 @@ def run_replications(
     try:
         while done < count:
             threads = all(r.compiled for r in runs)
-            lot = range(done, min(count, done + (LOT if threads else 1)))
-            simulator.each(one, lot, kernel=threads)
-            done = lot.stop
+            group = range(done, min(count, done + (GROUP_SIZE if threads else 1)))
+            simulator.each(replicate, group, kernel=threads)
+            done = group.stop
     except SimulationStoppedError:
         pass
     except KeyboardInterrupt:
@@ -291,19 +282,19 @@ def run_replications(
 
 
 def find_measure(model: Model, name: str) -> Measure:
-    """The measure of that name, once it is certain to be a long-run average; AnalysisError else."""
-    found = next((m for m in model.measures if m.name == name), None)
-    if found is None:
-        known = ", ".join(m.name for m in model.measures) or "none"
+    """Return the named measure; raise AnalysisError unless it is a time average."""
+    measure = next((m for m in model.measures if m.name == name), None)
+    if measure is None:
+        names = ", ".join(m.name for m in model.measures) or "none"
         raise make_error(
-            AnalysisError, "E0201", f"{model.name} has no measure {name}", help=f"it has {known}"
+            AnalysisError, "E0201", f"{model.name} has no measure {name}", help=f"it has {names}"
         )
-    if any(sort != LONG_RUN for sort in sorts_of(found.body)):
+    if any(sort != LONG_RUN for sort in measure_kinds(measure.body)):
         message = (
             f"measure {name} is no average over time, of which alone differences are estimated"
         )
-        raise make_error(AnalysisError, "E0624", message, span=found.span)
-    return found
+        raise make_error(AnalysisError, "E0624", message, span=measure.span)
+    return measure
 
 
 def check_span(
@@ -314,7 +305,7 @@ def check_span(
     seed: int,
     max_seconds: float = math.inf,
 ) -> None:
-    """AnalysisError for what is no span of time, no number of replications, no level or no seed."""
+    """Raise AnalysisError E0705 for invalid options of paired replications."""
     real = {
         "horizon": horizon,
         "warmup": warmup,

@@ -1,6 +1,4 @@
-"""When to stop: limits on firings and seconds, and interruption; what else has to be done while a
-run goes on.
-"""
+"""Limits, interruption and periodic tasks of a running simulation."""
 
 from __future__ import annotations
 
@@ -19,13 +17,15 @@ __all__ = ["Control", "Progress", "SimulationStoppedError", "available_cores"]
 
 
 class SimulationStoppedError(Exception):
-    """A limit was reached or the user interrupted; internal, never escapes the simulator."""
+    """A limit was reached or the user interrupted. Public functions never raise this."""
 
 
 @dataclass(slots=True)
 class Control:
-    """Shared by all threads of a run. ``site`` is where units of work are sent (None: threads of
-    this process), ``record`` keeps what was done (None: nobody will ask).
+    """State shared by all threads of one simulation.
+
+    ``backend`` runs the work units, or is None for local threads. ``record`` stores completed work
+    for a checkpoint, or is None.
     """
 
     n_jobs: int
@@ -33,13 +33,13 @@ class Control:
     max_firings: float
     progress: Callable[[Progress], None] | None = None
     record: Record | None = None
-    site: ExecutionBackend | None = None
+    backend: ExecutionBackend | None = None
     firings: int = 0
     interrupted: bool = False
-    abandoned: bool = False  # a unit has failed: the others need not go on
+    abandoned: bool = False  # a work unit failed, so the others should stop
     started: float = field(default_factory=time.monotonic)
     reporter: Reporter = field(init=False)
-    _pauses: int = 0  # threads that do what is not counted
+    _pauses: int = 0  # threads inside an uncounted block
     _paused_at: float = 0.0
     _owner: int = field(default_factory=threading.get_ident)
     _lock: threading.Lock = field(default_factory=threading.Lock)
@@ -55,15 +55,15 @@ class Control:
         self.interrupted = True
 
     def seconds(self) -> float:
-        """How long the run has lasted, without what is :meth:`uncounted`."""
+        """Return the elapsed seconds, excluding :meth:`uncounted` blocks."""
         with self._lock:
             return (self._paused_at if self._pauses else time.monotonic()) - self.started
 
     @contextmanager
     def uncounted(self) -> Iterator[None]:
-        """What is done in here costs the run none of its seconds: compiling a kernel for the first
-        time, say. The clock stands, for all threads, as long as any is in here: a run that ended by
-        its limit while another thread compiles would have next to nothing.
+        """Exclude a block, such as kernel compilation, from the time limit.
+
+        The clock stops for all threads while any thread is inside such a block.
         """
         with self._lock:
             if not self._pauses:
@@ -78,7 +78,7 @@ class Control:
                     self.started += time.monotonic() - self._paused_at
 
     def exhausted(self) -> str:
-        """Which limit is reached, in words; empty where none is."""
+        """Describe the limit that was reached, or return "" if none was."""
         if self.interrupted:
             return "interrupted"
         if self.seconds() > self.max_seconds:
@@ -88,20 +88,22 @@ class Control:
         return ""
 
     def check(self) -> None:
-        """Raises Stopped where the run has to end. Ticks, in the thread that made it."""
+        """Raise SimulationStoppedError if the run must end; in the main thread, also call
+        `tick`.
+        """
         if self.abandoned or self.exhausted():
             raise SimulationStoppedError
         if threading.get_ident() == self._owner:
             self.tick()
 
     def tick(self) -> None:
-        """Tell how far things are and write them down, when it is time."""
+        """Write the checkpoint and report progress if either is due."""
         if self.record is not None and self.record.due():
             self.record.write()
         self.reporter.tick(self.firings, self.seconds())
 
 
 def available_cores() -> int:
-    """The cores that this process may use."""
+    """Return the number of cores that this process may use."""
     count = getattr(os, "sched_getaffinity", None)
     return len(count(0)) if count else os.cpu_count() or 1

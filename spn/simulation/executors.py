@@ -1,8 +1,7 @@
-"""Where units of work are done: by an existing executor, which may be that of other machines.
+"""Execution of work units on a process pool or a cluster.
 
-Anything with the interface of :class:`concurrent.futures.Executor` will do (process pools, mpi4py's
-``MPIPoolExecutor``), and a Dask ``Client``. A unit is a function of this package with plain data;
-it changes nothing but what it returns, so one that got lost with its worker is simply done again.
+Any :class:`concurrent.futures.Executor` or Dask ``Client`` can be used. Units have no side
+effects, so a unit that is lost with its worker is simply submitted again.
 """
 
 from __future__ import annotations
@@ -18,24 +17,22 @@ from typing import Any, Protocol
 
 from spn.core.errors import AnalysisError, SpnError, make_error
 
-LOOK = 0.25  # seconds between two looks at the clock while units are done elsewhere
-TRIES = 4  # of a unit whose workers are lost
-ALONE = 30.0  # seconds without any worker, after which none is waited for
-REACH = 10.0  # seconds to reach a cluster in
-UNKNOWN_SIZE = 8  # workers to reckon with where an executor does not tell
+POLL_INTERVAL = 0.25  # seconds
+TRIES = 4  # submissions of a unit whose workers are lost
+ALONE = 30.0  # seconds to wait while the cluster has no worker
+REACH = 10.0  # connection timeout in seconds
+UNKNOWN_SIZE = 8  # assumed number of workers if the executor does not report it
 
 Function = Callable[..., Any]
 
 
-class Signal(Exception):
-    """What a unit raises to tell those who asked for it something; internal. All other exceptions
-    but errors of users are failures.
-    """
+class ControlFlowError(Exception):
+    """Base of the internal exceptions that pass from a work unit to its caller unchanged."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkUnit:
-    """A call to be made elsewhere: a function of a module, and its arguments."""
+    """A picklable function call."""
 
     function: Function
     arguments: tuple[Any, ...]
@@ -43,8 +40,10 @@ class WorkUnit:
 
 @dataclass(slots=True)
 class ExecutionBackend:
-    """An executor. ``workers`` says how many there are at the moment, None if it cannot; ``notes``
-    what went wrong without harm.
+    """An executor and its state.
+
+    ``workers`` returns the current number of workers, or None if unknown. ``notes`` lists the
+    failures that were recovered from.
     """
 
     executor: Executor
@@ -54,66 +53,66 @@ class ExecutionBackend:
 
     @property
     def size(self) -> int:
-        """About how many units can be done at a time: it decides how work is cut, never what comes
-        out.
-        """
+        """The estimated number of workers. It affects how work is split, but never the result."""
         return max(1, self.workers() or UNKNOWN_SIZE)
 
 
 class Watch(Protocol):
-    """What is asked while units are done elsewhere."""
+    """Polled while waiting for work units."""
 
     def check(self) -> None:
-        """Raises what ends the wait."""
+        """Raise an exception to stop waiting."""
         ...
 
 
 class Patient:
-    """A :class:`Watch` that waits as long as it takes."""
+    """A :class:`Watch` without a time limit."""
 
     def check(self) -> None:
-        """Nothing ends the wait."""
+        """Never stop waiting."""
 
 
-def make_backend(given: object) -> ExecutionBackend:
-    """The site behind an executor or a Dask client; AnalysisError for anything else."""
-    if isinstance(given, ExecutionBackend):
-        return given
-    if isinstance(given, Executor):
-        return ExecutionBackend(given, lambda: getattr(given, "_max_workers", None))
-    executor, nthreads = getattr(given, "get_executor", None), getattr(given, "nthreads", None)
+def make_backend(candidate: object) -> ExecutionBackend:
+    """Wrap an executor or a Dask client; raise AnalysisError for anything else."""
+    if isinstance(candidate, ExecutionBackend):
+        return candidate
+    if isinstance(candidate, Executor):
+        return ExecutionBackend(candidate, lambda: getattr(candidate, "_max_workers", None))
+    executor, nthreads = (
+        getattr(candidate, "get_executor", None),
+        getattr(candidate, "nthreads", None),
+    )
     if executor is not None and nthreads is not None:
-        return ExecutionBackend(executor(pure=False), _Counted(nthreads))
+        return ExecutionBackend(executor(pure=False), _ThreadCount(nthreads))
     message = (
-        f"executor is {type(given).__name__}; it is a concurrent.futures.Executor or a Dask Client"
+        f"executor is {type(candidate).__name__}; it is a concurrent.futures.Executor or a Dask "
+        "Client"
     )
     raise make_error(AnalysisError, "E0705", message)
 
 
 @dataclass(slots=True)
-class _Counted:
-    """The threads of a Dask cluster, asked for now and then."""
+class _ThreadCount:
+    """The number of threads of a Dask cluster, refreshed at most once per second."""
 
     nthreads: Callable[[], dict[str, int]]
-    known: int = 0
-    asked: float = -1e9
+    threads: int = 0
+    refreshed_at: float = -1e9
 
     def __call__(self) -> int:
-        if time.monotonic() - self.asked > 1.0:
+        if time.monotonic() - self.refreshed_at > 1.0:
             try:
-                self.known = sum(self.nthreads().values())
+                self.threads = sum(self.nthreads().values())
             except Exception:
-                self.known = 0  # the scheduler does not answer
-            self.asked = time.monotonic()
-        return self.known
+                self.threads = 0  # the scheduler is unreachable
+            self.refreshed_at = time.monotonic()
+        return self.threads
 
 
 def cluster(address: str) -> Any:
-    """A Dask client for a scheduler's address. AnalysisError where Dask is not installed or nobody
-    answers within ten seconds.
-    """
+    """Connect to a Dask scheduler; raise AnalysisError if it is unreachable or Dask is missing."""
     try:
-        client_of: Callable[..., Any] = import_module("distributed").Client
+        client_class: Callable[..., Any] = import_module("distributed").Client
     except ImportError:
         message = "units are sent to a cluster by Dask's distributed, which is not installed"
         raise make_error(
@@ -123,7 +122,7 @@ def cluster(address: str) -> Any:
             help="pip install 'spn[cluster]' (or: pip install distributed)",
         ) from None
     try:
-        client = client_of(address, timeout=REACH)
+        client = client_class(address, timeout=REACH)
         client.nthreads()
     except (OSError, ValueError, TypeError, TimeoutError) as error:
         help = (
@@ -131,7 +130,10 @@ def cluster(address: str) -> Any:
             "tcp://10.0.0.1:8786?"
         )
         raise make_error(
-            AnalysisError, "E0725", f"no cluster answers at {address}: {_text(error)}", help=help
+            AnalysisError,
+            "E0725",
+            f"no cluster answers at {address}: {_first_line(error)}",
+            help=help,
         ) from None
     return client
 
@@ -148,59 +150,67 @@ class _Job:
 
 
 def run_units(
-    site: ExecutionBackend,
+    backend: ExecutionBackend,
     units: Sequence[WorkUnit],
     watch: Watch,
     take: Callable[[int, Any], WorkUnit | None],
     lose: Callable[[int, SpnError], object] | None = None,
 ) -> None:
-    """Have all units done, in any order. ``take`` is given each one's number and result, and
-    returns what is left of it to do.
+    """Run work units in any order.
 
-    Units of lost workers are done again; where the executor itself breaks down the rest is done
-    here. What a unit raises as an :class:`spn.core.errors.SpnError` is raised here; anything else
-    is an AnalysisError. With ``lose`` neither ends the others: it is given the unit's number and
-    the error. ``watch`` may end the wait by raising.
+    Lost units are resubmitted. If the executor breaks, the remaining units run in this process.
+
+    Parameters
+    ----------
+    backend : ExecutionBackend
+        Where to run them.
+    units : sequence of WorkUnit
+        The units.
+    watch : Watch
+        Polled while waiting.
+    take : callable
+        Receives the index and the result of each unit. Returns a follow-up unit or None.
+    lose : callable, optional
+        Receives the index and the error of each failed unit. By default the error is raised.
     """
-    back: SimpleQueue[_Job] = SimpleQueue()
-    open_: set[int] = set()
+    completed: SimpleQueue[_Job] = SimpleQueue()
+    pending: set[int] = set()
     jobs = [_Job(unit, k) for k, unit in enumerate(units)]
 
     def send(job: _Job) -> None:
-        if site.broken:
-            job.future = _here(job.unit)
+        if backend.broken:
+            job.future = _run_locally(job.unit)
         else:
             try:
-                job.future = site.executor.submit(job.unit.function, *job.unit.arguments)
-            # whatever it is, nothing can be sent any more: each kind of executor has an error of
-            # its own
+                job.future = backend.executor.submit(job.unit.function, *job.unit.arguments)
+            # Each kind of executor raises a different error once it accepts no more work.
             except Exception as error:
-                _break(site, error)
-                job.future = _here(job.unit)
-        open_.add(job.number)
-        job.future.add_done_callback(lambda _: back.put(job))
+                _mark_broken(backend, error)
+                job.future = _run_locally(job.unit)
+        pending.add(job.number)
+        job.future.add_done_callback(lambda _: completed.put(job))
 
-    alone_since = time.monotonic()
+    last_worker_seen = time.monotonic()
     try:
         for job in jobs:
             send(job)
-        while open_:
+        while pending:
             watch.check()
             try:
-                job = back.get(timeout=LOOK)
+                job = completed.get(timeout=POLL_INTERVAL)
             except Empty:
-                alone_since = _patience(site, alone_since)
+                last_worker_seen = _check_workers(backend, last_worker_seen)
                 continue
-            open_.discard(job.number)
+            pending.discard(job.number)
             try:
-                rest = _result(site, job, take)
+                follow_up = _handle_result(backend, job, take)
             except SpnError as error:
                 if lose is None:
                     raise
                 lose(job.number, error)
                 continue
-            if rest is not None:
-                send(rest)
+            if follow_up is not None:
+                send(follow_up)
     finally:
         for job in jobs:
             if job.future is not None:
@@ -208,40 +218,42 @@ def run_units(
                     job.future.cancel()
 
 
-def _result(
-    site: ExecutionBackend, job: _Job, take: Callable[[int, Any], WorkUnit | None]
+def _handle_result(
+    backend: ExecutionBackend, job: _Job, take: Callable[[int, Any], WorkUnit | None]
 ) -> _Job | None:
-    """Take a result; what has to be done next of that unit, or again."""
+    """Handle a completed job and return it if it must be submitted again."""
     assert job.future is not None
     try:
-        found = job.future.result()
-    except (SpnError, Signal):
+        outcome = job.future.result()
+    except (SpnError, ControlFlowError):
         raise
     except BrokenExecutor as error:
-        _break(site, error)
+        _mark_broken(backend, error)
         return job
     except Exception as error:
-        if not _lost(error):
-            message = f"a unit of work failed on a worker: {type(error).__name__}: {_text(error)}"
+        if not _is_worker_loss(error):
+            message = (
+                f"a unit of work failed on a worker: {type(error).__name__}: {_first_line(error)}"
+            )
             raise make_error(
                 AnalysisError,
                 "E0727",
                 message,
                 help="is the same spn installed for all workers, with what it needs?",
             ) from error
-        return _again(job, error)
+        return _retry(job, error)
     except CancelledError as error:  # no Exception in the standard library's sense
-        return _again(job, error)
-    rest = take(job.number, found)
-    if rest is None:
+        return _retry(job, error)
+    follow_up = take(job.number, outcome)
+    if follow_up is None:
         return None
-    job.unit, job.tries = rest, 1
+    job.unit, job.tries = follow_up, 1
     return job
 
 
-def _again(job: _Job, error: BaseException) -> _Job:
+def _retry(job: _Job, error: BaseException) -> _Job:
     if job.tries == TRIES:
-        message = f"a unit of work was lost with its worker {TRIES} times: {_text(error)}"
+        message = f"a unit of work was lost with its worker {TRIES} times: {_first_line(error)}"
         raise make_error(
             AnalysisError,
             "E0726",
@@ -252,36 +264,36 @@ def _again(job: _Job, error: BaseException) -> _Job:
     return job
 
 
-def _lost(error: BaseException) -> bool:
-    """Whether an error says that a worker or the way to it was lost, not that the unit failed."""
+def _is_worker_loss(error: BaseException) -> bool:
+    """Return whether an error means that the worker or the connection was lost."""
     lost = ("KilledWorker", "CommClosedError", "FutureCancelledError", "CancelledError")
     return any(k.__name__ in lost for k in type(error).__mro__) or isinstance(
         error, ConnectionError
     )
 
 
-def _break(site: ExecutionBackend, error: BaseException) -> None:
-    if not site.broken:
-        site.broken = True
-        site.notes.append(
-            f"the executor broke down ({_text(error).rstrip('.')}); what it left was done in "
+def _mark_broken(backend: ExecutionBackend, error: BaseException) -> None:
+    if not backend.broken:
+        backend.broken = True
+        backend.notes.append(
+            f"the executor broke down ({_first_line(error).rstrip('.')}); what it left was done in "
             "this process"
         )
 
 
-def _here(unit: WorkUnit) -> Future[Any]:
-    """A unit done at once, in this process."""
-    done: Future[Any] = Future()
+def _run_locally(unit: WorkUnit) -> Future[Any]:
+    """Run a unit in this process."""
+    future: Future[Any] = Future()
     try:
-        done.set_result(unit.function(*unit.arguments))
+        future.set_result(unit.function(*unit.arguments))
     except Exception as error:
-        done.set_exception(error)
-    return done
+        future.set_exception(error)
+    return future
 
 
-def _patience(site: ExecutionBackend, since: float) -> float:
-    """When a worker was there last; AnalysisError where that is too long ago."""
-    if site.workers() != 0:
+def _check_workers(backend: ExecutionBackend, since: float) -> float:
+    """Return when a worker was last seen; raise AnalysisError if that is too long ago."""
+    if backend.workers() != 0:
         return time.monotonic()
     if time.monotonic() - since > ALONE:
         raise make_error(
@@ -293,5 +305,5 @@ def _patience(site: ExecutionBackend, since: float) -> float:
     return since
 
 
-def _text(error: BaseException) -> str:
+def _first_line(error: BaseException) -> str:
     return str(error).strip().split("\n")[0] or type(error).__name__

@@ -1,8 +1,6 @@
-"""Whole trajectories: every firing, with its time and the marking after it, as arrays or row by row
-into a file.
+"""Recording of every firing of one trajectory, in memory or in a file.
 
-The draws are those of the first replication of a simulation with the same seed, so that its path
-can be looked at.
+The trajectory is the first replication of a simulation with the same seed.
 """
 
 from __future__ import annotations
@@ -28,24 +26,34 @@ from spn.simulation.engines.direct.reference import DirectTrajectory
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.options import check_engine
-from spn.simulation.streams import Choice, Simulator, fresh_seed
+from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 
 Ints = NDArray[np.int64]
-LOT = 4096  # firings handed on at a time
+LOT = 4096  # firings
 ROWS = 65_536  # of a row group of a Parquet file
-# transitions from which on calling the kernel for every firing costs less than a firing in plain
-# Python
+# transitions above which single-stepping the kernel beats Python
 LARGE = 100
-MAX_KNOWN = 100_000  # markings that the plain-Python trajectory remembers things of
+MAX_CACHED_MARKINGS = 100_000  # markings cached by the Python engine
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False, repr=False)
 class History:
-    """One trajectory from 0 to ``time``, where it ended because of ``ending``.
+    """One recorded trajectory from time 0 to ``time``.
 
-    ``times`` (n), ``fired`` (n, indices into ``transitions``) and ``markings`` (n x places, after
-    each firing) tell of the firings in order; ``initial`` is the first tangible marking; ``seed``
-    is None where it is not known.
+    Attributes
+    ----------
+    times : ndarray, shape (n,)
+        Firing times in seconds.
+    fired : ndarray, shape (n,)
+        Indices into ``transitions``.
+    markings : ndarray, shape (n, places)
+        The marking after each firing.
+    initial : tuple of int
+        The first tangible marking.
+    ending : StopReason
+        Why the trajectory ends.
+    seed : int or None
+        None if the trajectory was read from a file.
     """
 
     model: str
@@ -65,9 +73,9 @@ class History:
         )
 
     def tokens(self, place: str) -> tuple[Floats, Ints]:
-        """The tokens of a place as a step function: instants from 0 to the end, and the tokens from
-        each on, as ``plt.step(*history.tokens("queue"), where="post")`` draws them. KeyError where
-        there is no such place.
+        """Return the times and token counts of a place, for ``plt.step(..., where="post")``.
+
+        Raises KeyError for an unknown place.
         """
         if place not in self.places:
             raise KeyError(f"there is no place {place!r}; there are {', '.join(self.places)}")
@@ -79,9 +87,7 @@ class History:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Written:
-    """What a file holds: firings, the time reached, why it ended there, the seed; ``complete``
-    unless a limit ended it early.
-    """
+    """Summary of a written trajectory. ``complete`` is False if a limit ended it early."""
 
     path: str
     firings: int
@@ -94,51 +100,51 @@ class Written:
 
 
 @dataclass(slots=True)
-class _Lot:
-    """Firings in order: times, indices of transitions, markings after."""
+class _Chunk:
+    """Consecutive firings with their times and resulting markings."""
 
     times: list[float] = field(default_factory=list)
     fired: list[int] = field(default_factory=list)
     markings: list[Marking] = field(default_factory=list)
 
 
-class _Follower:
-    """Follows one trajectory, a lot of firings at a time.
+class _Recorder:
+    """Records one trajectory in chunks.
 
-    In plain Python while the net is small or where there are immediate transitions, which the
-    kernel fires in one go with what comes before them; else by the kernel, one firing at a time.
+    The kernel is only used for large nets without immediate transitions, because it cannot stop in
+    a vanishing marking.
     """
 
     def __init__(
-        self, model: Model, horizon: float, seed: int, control: Control, engine: Choice
+        self, model: Model, horizon: float, seed: int, control: Control, engine: EngineChoice
     ) -> None:
         self.horizon = horizon
         self.simulator = Simulator(model.net, (), seed, control, engine)
         immediate = any(isinstance(t, Immediate) for t in model.net.transitions)
-        wanted = engine == "compiled" or (engine == "auto" and len(model.net.transitions) > LARGE)
-        kernel = wanted and not immediate and self.simulator.use_kernel(2**62)
+        prefer_kernel = engine == "compiled" or (
+            engine == "auto" and len(model.net.transitions) > LARGE
+        )
+        kernel = prefer_kernel and not immediate and self.simulator.use_kernel(2**62)
         self.engine: Engine = self.simulator.trajectory(0, kernel=kernel)
         self.engine.run(0, horizon)
         self.initial = self.engine.marking
         self.ending = StopReason.FIRINGS
 
-    def lots(self, most: float) -> Iterator[_Lot]:
-        """The firings up to the horizon, but no more than ``most``. Raises Stopped at a limit of
-        the control.
-        """
-        left = most
+    def chunks(self, max_firings: float) -> Iterator[_Chunk]:
+        """Yield the firings up to the horizon, raising SimulationStoppedError at a limit."""
+        left = max_firings
         while left > 0 and self.ending is StopReason.FIRINGS:
-            lot = _Lot()
+            chunk = _Chunk()
             try:
-                self._follow(lot, int(min(LOT, left)))
+                self._follow(chunk, int(min(LOT, left)))
             finally:
-                if lot.times:
-                    yield lot
-            left -= len(lot.times)
+                if chunk.times:
+                    yield chunk
+            left -= len(chunk.times)
 
-    def _follow(self, lot: _Lot, count: int) -> None:
+    def _follow(self, chunk: _Chunk, count: int) -> None:
         if isinstance(self.engine, Trajectory | DirectTrajectory):
-            self._listen(self.engine, lot, count)
+            self._listen(self.engine, chunk, count)
             return
         before = self._counts().copy()
         for _ in range(count):
@@ -146,27 +152,27 @@ class _Follower:
             if self.ending is not StopReason.FIRINGS:
                 return
             now = self._counts()
-            lot.times.append(self.engine.time)
-            lot.fired.append(int(np.flatnonzero(now != before)[0]))
-            lot.markings.append(self.engine.marking)
+            chunk.times.append(self.engine.time)
+            chunk.fired.append(int(np.flatnonzero(now != before)[0]))
+            chunk.markings.append(self.engine.marking)
             before = now.copy()
 
     def _counts(self) -> Ints:
-        """How often each transition has fired."""
+        """Return the number of firings of each transition."""
         from spn.simulation.engines.compiled import CompiledTrajectory
 
         assert isinstance(self.engine, CompiledTrajectory)
         return self.engine.counts()
 
-    def _listen(self, engine: Trajectory | DirectTrajectory, lot: _Lot, count: int) -> None:
+    def _listen(self, engine: Trajectory | DirectTrajectory, chunk: _Chunk, count: int) -> None:
         def on_firing(t: int, marking: Marking, time: float) -> None:
-            lot.times.append(time)
-            lot.fired.append(t)
-            lot.markings.append(marking)
+            chunk.times.append(time)
+            chunk.fired.append(t)
+            chunk.markings.append(marking)
 
         engine.on_firing = on_firing
         self.ending = self.simulator.run(engine, count, self.horizon)
-        engine.forget(MAX_KNOWN)
+        engine.forget(MAX_CACHED_MARKINGS)
 
 
 @strict_keywords
@@ -177,32 +183,55 @@ def path(
     seed: int | None = None,
     max_firings: float = 1e6,
     max_seconds: float = 60.0,
-    engine: Choice = "auto",
+    engine: EngineChoice = "auto",
 ) -> History:
-    """Follow one trajectory from 0 to ``horizon`` (seconds; what happens at exactly that time
-    included) and keep every firing.
+    """Simulate one trajectory and record every firing.
 
-    It ends at the horizon, where nothing happens any more (then the state is held to the horizon),
-    or at ``max_firings`` or ``max_seconds`` of computing: ``History.time`` and ``ending`` tell. For
-    what does not fit in memory see ``spn simulate --path``. AnalysisError for a horizon that is no
-    positive time and for a seed that is no integer from 0.
+    Parameters
+    ----------
+    model : Model
+        The model.
+    horizon : float
+        End time in seconds. Firings at exactly that time are included.
+    seed : int, optional
+        The default is a new seed.
+    max_firings, max_seconds : float
+        Limits that end the trajectory early; see ``History.time`` and ``History.ending``.
+    engine : {"auto", "python", "compiled"}
+        See :func:`spn.simulate`.
+
+    Returns
+    -------
+    History
+        The trajectory. Use :func:`spn.write_path` if it does not fit into memory.
+
+    Raises
+    ------
+    AnalysisError
+        If the horizon or the seed is invalid.
+
+    Examples
+    --------
+    >>> import spn
+    >>> spn.path(spn.parse("place p  timed t : -> p ~ det(1 s)"), 3.0).times.tolist()
+    [1.0, 2.0, 3.0]
     """
-    seed = checked_run(validate_model(model), horizon, seed, engine)
+    seed = validate_run(validate_model(model), horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
-    follower = _Follower(model, float(horizon), seed, control, engine)
-    lots: list[_Lot] = []
+    follower = _Recorder(model, float(horizon), seed, control, engine)
+    chunks: list[_Chunk] = []
     with suppress(SimulationStoppedError, KeyboardInterrupt):
-        for lot in follower.lots(max_firings):
-            lots.append(lot)
+        for chunk in follower.chunks(max_firings):
+            chunks.append(chunk)
     count = len(model.net.places)
     return History(
         model=model.name,
         places=tuple(p.name for p in model.net.places),
         transitions=tuple(t.name for t in model.net.transitions),
         initial=follower.initial,
-        times=np.array([x for lot in lots for x in lot.times], dtype=np.float64),
-        fired=np.array([t for lot in lots for t in lot.fired], dtype=np.int64),
-        markings=np.array([m for lot in lots for m in lot.markings], dtype=np.int64).reshape(
+        times=np.array([x for chunk in chunks for x in chunk.times], dtype=np.float64),
+        fired=np.array([t for chunk in chunks for t in chunk.fired], dtype=np.int64),
+        markings=np.array([m for chunk in chunks for m in chunk.markings], dtype=np.int64).reshape(
             -1, count
         ),
         time=follower.engine.time,
@@ -211,8 +240,8 @@ def path(
     )
 
 
-def checked_run(model: Model, horizon: object, seed: object, engine: object) -> int:
-    """The seed of a run whose options are right; a fresh one where none is given."""
+def validate_run(model: Model, horizon: object, seed: object, engine: object) -> int:
+    """Validate the options of a single trajectory and return its seed."""
     if (
         isinstance(horizon, bool)
         or not isinstance(horizon, int | float)
@@ -234,14 +263,12 @@ def checked_run(model: Model, horizon: object, seed: object, engine: object) -> 
 
 
 class _Sink(Protocol):
-    def put(self, lot: _Lot) -> None: ...
+    def put(self, chunk: _Chunk) -> None: ...
     def close(self) -> None: ...
 
 
 class _Csv:
-    """Columns time, transition and the places; the first row is the initial marking, with no
-    transition.
-    """
+    """Writes time, transition and token counts. The first row is the initial marking."""
 
     def __init__(self, file: Path, net: Net, initial: Marking) -> None:
         self.names = [t.name for t in net.transitions]
@@ -250,10 +277,10 @@ class _Csv:
         self.rows.writerow(["time", "transition", *(p.name for p in net.places)])
         self.rows.writerow([0.0, "", *initial])
 
-    def put(self, lot: _Lot) -> None:
+    def put(self, chunk: _Chunk) -> None:
         self.rows.writerows(
             [time, self.names[t], *m]
-            for time, t, m in zip(lot.times, lot.fired, lot.markings, strict=True)
+            for time, t, m in zip(chunk.times, chunk.fired, chunk.markings, strict=True)
         )
 
     def close(self) -> None:
@@ -261,10 +288,10 @@ class _Csv:
 
 
 class _Parquet:
-    """The same columns, in row groups of ``ROWS``; transition is null in the first row."""
+    """Writes the columns of :class:`_Csv` in row groups. The first transition is null."""
 
     def __init__(self, file: Path, net: Net, initial: Marking) -> None:
-        self.arrow, parquet = pyarrow_of()
+        self.arrow, parquet = import_pyarrow()
         self.names = [t.name for t in net.transitions]
         fields = [("time", self.arrow.float64()), ("transition", self.arrow.string())]
         self.schema = self.arrow.schema(
@@ -275,10 +302,10 @@ class _Parquet:
         self.transitions: list[str | None] = [None]
         self.markings: list[Marking] = [initial]
 
-    def put(self, lot: _Lot) -> None:
-        self.times += lot.times
-        self.transitions += [self.names[t] for t in lot.fired]
-        self.markings += lot.markings
+    def put(self, chunk: _Chunk) -> None:
+        self.times += chunk.times
+        self.transitions += [self.names[t] for t in chunk.fired]
+        self.markings += chunk.markings
         if len(self.times) >= ROWS:
             self._flush()
 
@@ -297,8 +324,8 @@ class _Parquet:
         self.writer.close()
 
 
-def pyarrow_of() -> tuple[Any, Any]:
-    """The packages pyarrow and pyarrow.parquet; DataError E0916 where they are missing."""
+def import_pyarrow() -> tuple[Any, Any]:
+    """Import pyarrow and pyarrow.parquet; raise DataError E0916 if they are missing."""
     try:
         import pyarrow
         import pyarrow.parquet
@@ -325,14 +352,29 @@ def write_path(
     seed: int | None = None,
     max_firings: float = math.inf,
     max_seconds: float = 60.0,
-    engine: Choice = "auto",
+    engine: EngineChoice = "auto",
 ) -> Written:
-    """The same, every firing written as a row of a CSV or Parquet file (by its suffix) as it
-    happens: memory does not grow.
+    """Simulate one trajectory and stream its firings to a file.
 
-    Columns: ``time`` in seconds, ``transition``, and the tokens of every place after it; the first
-    row is the initial marking. At a limit or an interruption (Ctrl-C) the file holds what was done
-    by then. DataError where the file cannot be written so.
+    Parameters
+    ----------
+    model : Model
+        The model.
+    file : path
+        A ``.csv`` or ``.parquet`` file. Its columns are ``time`` in seconds, ``transition`` and the
+        tokens of each place after the firing. The first row is the initial marking.
+    horizon, seed, max_firings, max_seconds, engine
+        See :func:`spn.path`. After a limit or Ctrl-C the file holds the firings so far.
+
+    Returns
+    -------
+    Written
+        The number of firings, the final time and the seed.
+
+    Raises
+    ------
+    DataError
+        If the suffix is unknown or the file cannot be written.
     """
     target = Path(file)
     kind = SINKS.get(target.suffix.lower())
@@ -343,16 +385,16 @@ def write_path(
             f"no trajectory is written to {target.name}",
             help="give it the suffix .csv or .parquet",
         )
-    seed = checked_run(validate_model(model), horizon, seed, engine)
+    seed = validate_run(validate_model(model), horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
-    follower = _Follower(model, float(horizon), seed, control, engine)
+    follower = _Recorder(model, float(horizon), seed, control, engine)
     firings, stopped = 0, ""
     try:
         sink: _Sink = kind(target, model.net, follower.initial)
         try:
-            for lot in follower.lots(max_firings):
-                sink.put(lot)
-                firings += len(lot.times)
+            for chunk in follower.chunks(max_firings):
+                sink.put(chunk)
+                firings += len(chunk.times)
             stopped = control.exhausted() if follower.ending is StopReason.FIRINGS else ""
         except SimulationStoppedError:
             stopped = control.exhausted()

@@ -1,4 +1,4 @@
-"""Trajectories that :func:`spn.simulation.history.write_path` wrote, read back."""
+"""Reading of trajectories written by :func:`spn.write_path`."""
 
 from __future__ import annotations
 
@@ -16,23 +16,38 @@ from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import transition_index
 from spn.simulation.engines.protocol import StopReason
-from spn.simulation.history import History, pyarrow_of
+from spn.simulation.history import History, import_pyarrow
 
 LINE = 2  # of the first row of a CSV file
 
 
 @strict_keywords
 def read_path(model: Model, file: str | os.PathLike[str], *, most: int | None = None) -> History:
-    """The trajectory of a model in a CSV or Parquet file as ``spn simulate --path`` writes them, or
-    its first ``most`` firings.
+    """Read a trajectory from a CSV or Parquet file.
 
-    The file does not tell the seed, nor what happened after the last firing. DataError E0901 where
-    there is no such file, E0930 where it holds no trajectory of this model.
+    Parameters
+    ----------
+    model : Model
+        The model that produced the trajectory.
+    file : path
+        A file written by :func:`spn.write_path` or ``spn simulate --path``.
+    most : int, optional
+        Read only this many firings.
+
+    Returns
+    -------
+    History
+        It ends at the last firing and has no seed.
+
+    Raises
+    ------
+    DataError
+        If the file is missing (E0901) or is not a trajectory of this model (E0930).
     """
     path, net = Path(file), validate_model(model).net
     if not path.is_file():
         raise make_error(DataError, "E0901", f"there is no file {path}")
-    rows = _parquet(path) if path.suffix.lower() == ".parquet" else _csv(path)
+    rows = _read_parquet(path) if path.suffix.lower() == ".parquet" else _read_csv(path)
     _check_header(model, path, next(rows, ()))
     index = transition_index(net)
     times: list[float] = []
@@ -45,11 +60,11 @@ def read_path(model: Model, file: str | os.PathLike[str], *, most: int | None = 
             fired.append(index[name] if k else -1)
             markings.append([int(n) for n in marking])
         except (KeyError, ValueError, TypeError):
-            raise _strange(model, path, f"row {k + LINE:,} is no firing of it") from None
+            raise _mismatch_error(model, path, f"row {k + LINE:,} is no firing of it") from None
         if len(marking) != len(net.places):
-            raise _strange(model, path, f"row {k + LINE:,} has {len(marking)} places")
+            raise _mismatch_error(model, path, f"row {k + LINE:,} has {len(marking)} places")
     if not markings:
-        raise _strange(model, path, "it has no rows")
+        raise _mismatch_error(model, path, "it has no rows")
     return History(
         model=model.name,
         places=tuple(p.name for p in net.places),
@@ -65,39 +80,41 @@ def read_path(model: Model, file: str | os.PathLike[str], *, most: int | None = 
 
 
 def _check_header(model: Model, path: Path, header: Sequence[Any]) -> None:
-    wanted = ["time", "transition", *(p.name for p in model.net.places)]
-    if list(header) == wanted:
+    expected = ["time", "transition", *(p.name for p in model.net.places)]
+    if list(header) == expected:
         return
-    strange = next((str(name) for name in header if name not in wanted), None)
-    if strange is not None:
-        near = closest_match(strange, wanted)
-        raise _strange(
-            model, path, f"there is no place {strange[:80]}" + (f", only {near}" if near else "")
+    unknown = next((str(name) for name in header if name not in expected), None)
+    if unknown is not None:
+        suggestion = closest_match(unknown, expected)
+        raise _mismatch_error(
+            model,
+            path,
+            f"there is no place {unknown[:80]}" + (f", only {suggestion}" if suggestion else ""),
         )
-    raise _strange(
+    raise _mismatch_error(
         model,
         path,
         "its columns are not time, transition and the places of the model in their order",
     )
 
 
-def _strange(model: Model, path: Path, what: str) -> SpnError:
+def _mismatch_error(model: Model, path: Path, what: str) -> SpnError:
     help = "write one with `spn simulate MODEL --path run.csv`"
     return make_error(
         DataError, "E0930", f"{path} holds no trajectory of {model.name}: {what}", help=help
     )
 
 
-def _csv(path: Path) -> Iterator[Sequence[Any]]:
+def _read_csv(path: Path) -> Iterator[Sequence[Any]]:
     try:
         with path.open(newline="", encoding="utf-8") as stream:
             yield from csv.reader(stream)
     except (UnicodeDecodeError, csv.Error):
-        return  # what was read so far is checked, and told
+        return  # the caller validates the rows read so far
 
 
-def _parquet(path: Path) -> Iterator[Sequence[Any]]:
-    arrow, parquet = pyarrow_of()
+def _read_parquet(path: Path) -> Iterator[Sequence[Any]]:
+    arrow, parquet = import_pyarrow()
     try:
         file = parquet.ParquetFile(str(path))
     except (arrow.ArrowException, OSError):

@@ -1,4 +1,4 @@
-"""Options that several kinds of runs have: whether they are of their types."""
+"""Options of a simulation and their validation."""
 
 from __future__ import annotations
 
@@ -8,24 +8,28 @@ from numbers import Integral, Real
 from typing import get_args
 
 from spn.core.errors import AnalysisError, make_error
-from spn.simulation.streams import Choice
+from spn.simulation.streams import EngineChoice
 
 
 def check_types(*, whole: Mapping[str, object], real: Mapping[str, object]) -> None:
-    """AnalysisError (E0705) where an option, by its name, is not of its type; None passes."""
-    for name, v in whole.items():
-        if v is not None and (
-            isinstance(v, bool) or not isinstance(v, Integral) or (name == "n_jobs" and int(v) < 1)
+    """Raise AnalysisError E0705 unless the named options are integers or numbers, or None."""
+    for name, value in whole.items():
+        if value is not None and (
+            isinstance(value, bool)
+            or not isinstance(value, Integral)
+            or (name == "n_jobs" and int(value) < 1)
         ):
             raise make_error(
                 AnalysisError,
                 "E0705",
-                f"{name} is {v!r}; it is an integer{' from 1 on' if name == 'n_jobs' else ''}",
+                f"{name} is {value!r}; it is an integer{' from 1 on' if name == 'n_jobs' else ''}",
             )
-    for name, v in real.items():
-        if v is not None and (isinstance(v, bool) or not isinstance(v, Real) or math.isnan(v)):
+    for name, value in real.items():
+        if value is not None and (
+            isinstance(value, bool) or not isinstance(value, Real) or math.isnan(value)
+        ):
             raise make_error(
-                AnalysisError, "E0705", f"{name} is {v!r}; it is a number" + _base_unit(name)
+                AnalysisError, "E0705", f"{name} is {value!r}; it is a number" + _base_unit(name)
             )
 
 
@@ -34,10 +38,10 @@ def _base_unit(name: str) -> str:
 
 
 def check_engine(engine: object) -> None:
-    """AnalysisError for what is no choice of an engine."""
-    if engine not in get_args(Choice):
+    """Raise AnalysisError E0705 for an unknown engine name."""
+    if engine not in get_args(EngineChoice):
         raise make_error(
             AnalysisError,
             "E0705",
-            f"engine is {engine!r}; it is one of {', '.join(get_args(Choice))}",
+            f"engine is {engine!r}; it is one of {', '.join(get_args(EngineChoice))}",
         )

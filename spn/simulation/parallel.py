@@ -1,6 +1,4 @@
-"""Work that is shared out: several long runs side by side, and replications, by threads of this
-process or by an executor.
-"""
+"""Distribution of long runs and replications over local threads or an executor."""
 
 from __future__ import annotations
 
@@ -8,22 +6,30 @@ from collections.abc import Sequence
 from threading import Lock
 
 from spn.simulation.executors import WorkUnit, run_units
-from spn.simulation.record import Finished, Track
-from spn.simulation.remote import Stretch, Task, limits, recipe, replication, replications, stretch
+from spn.simulation.record import Replication, RunLog
+from spn.simulation.remote import (
+    Segment,
+    Task,
+    remaining_budget,
+    run_replication,
+    run_replication_group,
+    run_segment,
+    serialize_simulator,
+)
 from spn.simulation.streams import CHUNK, Simulator, Stream
 
-LOTS = 4  # of replications a worker: so that none waits long for the last
+GROUPS_PER_WORKER = 4  # small groups keep workers from idling at the end
 
 
 def extend(simulator: Simulator, streams: Sequence[Stream], count: int, *, kernel: bool) -> None:
-    """Bring long runs to ``count`` batches each."""
+    """Extend each long run to ``count`` batches."""
     for s in streams:
         if kernel and not s.kernel:
             s.switch()
         s.extend(count, simulate=False)
-    waiting = [s for s in streams if not s.still and len(s.rows) < count]
-    if kernel and simulator.control.site is not None and all(s.TRACED for s in waiting):
-        _extend_elsewhere(simulator, waiting, count)
+    waiting = [s for s in streams if not s.absorbed and len(s.rows) < count]
+    if kernel and simulator.control.backend is not None and all(s.TRACED for s in waiting):
+        _extend_remotely(simulator, waiting, count)
     elif kernel and 1 < simulator.control.n_jobs < len(waiting):
         _take_turns(simulator, waiting, count)
     else:
@@ -31,9 +37,7 @@ def extend(simulator: Simulator, streams: Sequence[Stream], count: int, *, kerne
 
 
 def _take_turns(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
-    """Fewer threads than runs: whichever thread is free goes on with the run that is furthest
-    behind, so that all end together.
-    """
+    """Share few threads among the runs, always advancing the shortest, so that all end together."""
     free, lock = list(streams), Lock()
 
     def work(_: int) -> None:
@@ -44,30 +48,37 @@ def _take_turns(simulator: Simulator, streams: Sequence[Stream], count: int) -> 
                 s = min(free, key=lambda s: len(s.rows))
                 free.remove(s)
             s.extend(min(count, len(s.rows) + max(1, CHUNK // s.batch)))
-            if len(s.rows) < count and not s.still:
+            if len(s.rows) < count and not s.absorbed:
                 with lock:
                     free.append(s)
 
     simulator.each(work, range(simulator.control.n_jobs), kernel=True)
 
 
-def _extend_elsewhere(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
+def _extend_remotely(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
     def unit(s: Stream) -> WorkUnit:
-        return WorkUnit(stretch, (recipe(s.simulator), _asked(s, count), limits(simulator.control)))
+        return WorkUnit(
+            run_segment,
+            (
+                serialize_simulator(s.simulator),
+                _next_segment(s, count),
+                remaining_budget(simulator.control),
+            ),
+        )
 
-    def take(k: int, found: Track) -> WorkUnit | None:
+    def take(k: int, log: RunLog) -> WorkUnit | None:
         s = streams[k]
         assert s.track is not None
-        s.track.join(found)
+        s.track.join(log)
         s.extend(count, simulate=False)
-        return None if s.still or len(s.rows) >= count else unit(s)
+        return None if s.absorbed or len(s.rows) >= count else unit(s)
 
-    assert simulator.control.site is not None
-    run_units(simulator.control.site, [unit(s) for s in streams], simulator.control, take)
+    assert simulator.control.backend is not None
+    run_units(simulator.control.backend, [unit(s) for s in streams], simulator.control, take)
 
 
-def _asked(s: Stream, count: int) -> Stretch:
-    return Stretch(
+def _next_segment(s: Stream, count: int) -> Segment:
+    return Segment(
         maker=s.maker,
         number=s.number,
         batch=s.batch,
@@ -78,65 +89,73 @@ def _asked(s: Stream, count: int) -> Stretch:
     )
 
 
-class Runs:
-    """Replications of one kind, by number in ``done``; those that a record has are not run
-    again.
-    """
+class ReplicationRunner:
+    """Runs the replications of one task and stores them by number in ``done``."""
 
     def __init__(self, simulator: Simulator, task: Task, repeats: int = 1) -> None:
         self.repeats = repeats
         self.simulator = simulator
         self.task = task
-        self.done: dict[int, Finished] = {}
+        self.done: dict[int, Replication] = {}
         record = simulator.control.record
-        self._kept: dict[int, Finished] | None = record.section() if record is not None else None
+        self._saved: dict[int, Replication] | None = (
+            record.section() if record is not None else None
+        )
 
     def run(self, numbers: Sequence[int], *, kernel: bool) -> None:
-        """Run the replications of these numbers that are not done. What is done when Stopped is
-        raised stays.
+        """Run those of the replications that are neither done nor in the checkpoint.
+
+        Completed replications are retained if the simulation is stopped.
         """
-        kept = self._kept or {}
-        for k in [k for k in numbers if k in kept and k not in self.done]:
-            self._take(k, kept[k])
-            self.simulator.control.count(kept[k].firings)
+        saved = self._saved or {}
+        for k in [k for k in numbers if k in saved and k not in self.done]:
+            self._store(k, saved[k])
+            self.simulator.control.count(saved[k].firings)
         missing = [k for k in numbers if k not in self.done]
-        if kernel and self.simulator.control.site is not None and len(missing) > 1:
-            self._elsewhere(missing)
+        if kernel and self.simulator.control.backend is not None and len(missing) > 1:
+            self._run_remotely(missing)
             return
-        one = self.task(self.simulator)
+        replicate = self.task(self.simulator)
         # threads would only compete for the GIL on short trajectories
         threaded = kernel and self.repeats == 1
         self.simulator.each(
-            lambda k: self._take(
-                k, replication(self.simulator, one, k, kernel=kernel, repeats=self.repeats)
+            lambda k: self._store(
+                k,
+                run_replication(self.simulator, replicate, k, kernel=kernel, repeats=self.repeats),
             ),
             missing,
             kernel=threaded,
         )
 
-    def _take(self, k: int, found: Finished) -> None:
-        self.done[k] = found
-        if self._kept is not None:
-            self._kept[k] = found
+    def _store(self, k: int, finished: Replication) -> None:
+        self.done[k] = finished
+        if self._saved is not None:
+            self._saved[k] = finished
 
-    def _elsewhere(self, numbers: Sequence[int]) -> None:
+    def _run_remotely(self, numbers: Sequence[int]) -> None:
         control = self.simulator.control
-        assert control.site is not None
-        size = -(-len(numbers) // (LOTS * control.site.size))
-        lots = [list(numbers[k : k + size]) for k in range(0, len(numbers), size)]
+        assert control.backend is not None
+        size = -(-len(numbers) // (GROUPS_PER_WORKER * control.backend.size))
+        groups = [list(numbers[k : k + size]) for k in range(0, len(numbers), size)]
 
         def unit(k: int) -> WorkUnit:
             return WorkUnit(
-                replications,
-                (recipe(self.simulator), self.task, tuple(lots[k]), limits(control), self.repeats),
+                run_replication_group,
+                (
+                    serialize_simulator(self.simulator),
+                    self.task,
+                    tuple(groups[k]),
+                    remaining_budget(control),
+                    self.repeats,
+                ),
             )
 
-        def take(k: int, found: dict[int, Finished]) -> WorkUnit | None:
-            for number, finished in found.items():
+        def take(k: int, completed: dict[int, Replication]) -> WorkUnit | None:
+            for number, finished in completed.items():
                 if number not in self.done:
-                    self._take(number, finished)
+                    self._store(number, finished)
                     control.count(finished.firings)
-            lots[k] = [n for n in lots[k] if n not in self.done]
-            return unit(k) if lots[k] else None
+            groups[k] = [n for n in groups[k] if n not in self.done]
+            return unit(k) if groups[k] else None
 
-        run_units(control.site, [unit(k) for k in range(len(lots))], control, take)
+        run_units(control.backend, [unit(k) for k in range(len(groups))], control, take)

@@ -1,4 +1,4 @@
-"""How far a run has come, and how long it will take."""
+"""Progress reports of a simulation, with an estimate of the remaining time."""
 
 from __future__ import annotations
 
@@ -11,18 +11,33 @@ from dataclasses import dataclass, field, replace
 from spn.core.formatting import count, number
 from spn.core.result import Estimate
 
-TICK = 0.25  # seconds between two reports while nothing is estimated anew
+TICK = 0.25  # seconds between reports
 WINDOW = 5.0  # seconds over which the rate of firing is measured
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """How far a run has come: firings made, seconds spent, the present estimates, and the worst
-    relative half-width beside that wanted (or, unless ``relative``, how many times wider than
-    wanted the widest is, beside 1). ``measure`` is the name of the one it is of. ``rate`` is
-    firings a second of late (0: not known yet), ``share`` the part of the work that is done and
-    ``left`` the seconds to go, as far as can be told from the square of the width (nan: it cannot);
-    ``allowed`` is how many the limit leaves.
+    """The state of a running simulation.
+
+    Attributes
+    ----------
+    firings : int
+        Firings so far.
+    seconds : float
+        Elapsed wall-clock time.
+    measures : mapping of str to Estimate
+        The current estimates.
+    worst, precision : float
+        The largest relative half-width and its target. If ``relative`` is False, the largest ratio
+        of a half-width to its absolute target, and 1.
+    measure : str
+        The measure that ``worst`` refers to.
+    rate : float
+        Recent firings per second, or 0 if not yet known.
+    share, left : float
+        Estimated fraction of the work done and seconds remaining, or nan.
+    allowed : float
+        Seconds until the time limit.
     """
 
     firings: int
@@ -38,7 +53,7 @@ class Progress:
     allowed: float = math.inf
 
     def __str__(self) -> str:
-        """A line for people, the most important first: terminals cut what is too long."""
+        """Format one line, most important part first because terminals truncate it."""
         speed = (
             f"{number(self.rate / 1e6, 2)} M/s"
             if self.rate >= 1e4
@@ -49,12 +64,12 @@ class Progress:
     def _wait(self) -> str:
         if not 0 < self.left < math.inf:
             return ""
-        return f"{span(self.left)} to go" + (
-            f" but stops in {span(self.allowed)}" if self.allowed < self.left else ""
+        return f"{format_wait(self.left)} to go" + (
+            f" but stops in {format_wait(self.allowed)}" if self.allowed < self.left else ""
         )
 
     def _estimate(self) -> str:
-        """The measure that is known least, beside what is wanted."""
+        """Format the least precise measure with its target."""
         if not math.isfinite(self.worst) or self.measure not in self.measures:
             return ""
         v = self.measures[self.measure]
@@ -68,8 +83,8 @@ class Progress:
         )
 
 
-def span(seconds: float) -> str:
-    """A time to wait, for people: 8 s, 3 min, 2 h 10 min, 4 days."""
+def format_wait(seconds: float) -> str:
+    """Format a waiting time, such as "8 s", "2 h 10 min" or "4 days"."""
     if seconds < 99.5:
         return f"{max(1, round(seconds))} s"
     minutes = round(seconds / 60)
@@ -81,39 +96,40 @@ def span(seconds: float) -> str:
 
 @dataclass(slots=True)
 class Reporter:
-    """Calls ``show`` with ever newer reports. ``goal`` gives replications done and wanted, where
-    their number is fixed.
+    """Passes progress reports to ``show``.
+
+    If the number of replications is fixed, ``goal`` returns the completed and the total number.
     """
 
     show: Callable[[Progress], None] | None
     limit: float  # seconds after which the run ends anyway
     goal: Callable[[], tuple[int, int]] | None = None
-    _told: Progress | None = None
-    _at: float = 0.0
-    _past: deque[tuple[float, int]] = field(default_factory=deque)
+    _latest: Progress | None = None
+    _reported_at: float = 0.0
+    _history: deque[tuple[float, int]] = field(default_factory=deque)
 
-    def tell(self, progress: Progress) -> None:
-        """New estimates, from all firings so far."""
-        self._told = progress
+    def update(self, progress: Progress) -> None:
+        """Report new estimates."""
+        self._latest = progress
         self._report(progress, progress.firings, progress.seconds)
 
     def tick(self, firings: int, seconds: float) -> None:
-        """The last estimates with newer counts, if it is time for it."""
-        if self.show is not None and time.monotonic() - self._at >= TICK:
-            nothing = Progress(firings=0, seconds=0.0, measures={}, worst=math.inf, precision=1.0)
-            self._report(self._told or nothing, firings, seconds)
+        """Repeat the last estimates with current counts, if a report is due."""
+        if self.show is not None and time.monotonic() - self._reported_at >= TICK:
+            empty = Progress(firings=0, seconds=0.0, measures={}, worst=math.inf, precision=1.0)
+            self._report(self._latest or empty, firings, seconds)
 
-    def _report(self, told: Progress, firings: int, seconds: float) -> None:
-        self._at = time.monotonic()
+    def _report(self, latest: Progress, firings: int, seconds: float) -> None:
+        self._reported_at = time.monotonic()
         rate = self._rate(firings)
         share, left = (
-            self._fixed(seconds) if self.goal is not None else _wanted(told, firings, rate)
+            self._fixed(seconds) if self.goal is not None else _extrapolate(latest, firings, rate)
         )
         allowed = max(0.0, self.limit - seconds)
         if self.show is not None:
             self.show(
                 replace(
-                    told,
+                    latest,
                     firings=firings,
                     seconds=seconds,
                     rate=rate,
@@ -125,23 +141,21 @@ class Reporter:
 
     def _fixed(self, seconds: float) -> tuple[float, float]:
         assert self.goal is not None
-        done, wanted = self.goal()
-        return done / wanted, seconds * (wanted / done - 1) if done else math.nan
+        done, total = self.goal()
+        return done / total, seconds * (total / done - 1) if done else math.nan
 
     def _rate(self, firings: int) -> float:
-        """Firings a second over the last seconds."""
-        self._past.append((self._at, firings))
-        while len(self._past) > 2 and self._at - self._past[0][0] > WINDOW:
-            self._past.popleft()
-        passed = self._at - self._past[0][0]
-        return (firings - self._past[0][1]) / passed if passed >= TICK else 0.0
+        """Return the recent number of firings per second."""
+        self._history.append((self._reported_at, firings))
+        while len(self._history) > 2 and self._reported_at - self._history[0][0] > WINDOW:
+            self._history.popleft()
+        passed = self._reported_at - self._history[0][0]
+        return (firings - self._history[0][1]) / passed if passed >= TICK else 0.0
 
 
-def _wanted(told: Progress, firings: int, rate: float) -> tuple[float, float]:
-    """The share of the work that is done and the seconds to go: the width shrinks with the root of
-    the firings.
-    """
-    if not math.isfinite(told.worst) or not told.firings:
+def _extrapolate(latest: Progress, firings: int, rate: float) -> tuple[float, float]:
+    """Estimate the fraction done and the seconds left, as half-widths shrink like 1 / sqrt(n)."""
+    if not math.isfinite(latest.worst) or not latest.firings:
         return math.nan, math.nan
-    needed = told.firings * max(1.0, told.worst / told.precision) ** 2
+    needed = latest.firings * max(1.0, latest.worst / latest.precision) ** 2
     return min(1.0, firings / needed), max(0.0, needed - firings) / rate if rate > 0 else math.nan

@@ -1,10 +1,8 @@
-"""What a run has done so far, kept so that another can go on from there, and so that others can do
-a part of it.
+"""The completed work of a simulation, for checkpoints and remote execution.
 
-Everything that is simulated is a *unit*: a replication, or a stretch of a long run. Units depend on
-the net, the seed and their numbers alone, and what is made of their results (when to stop, what to
-run next) on the results alone. So a run that finds the results of its first units in a record does,
-from there on, exactly what the run did that wrote it.
+A work unit is a replication or a segment of a long run. It depends only on the net, the seed and
+its number, and the stopping rule depends only on the results of units. A simulation that reads its
+first units from a record therefore continues exactly like the one that wrote them.
 """
 
 from __future__ import annotations
@@ -21,18 +19,18 @@ from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.engines.snapshot import Snapshot, kind
 
 if TYPE_CHECKING:
-    from spn.simulation.estimators.batch_means import Ended
+    from spn.simulation.estimators.batch_means import FinalState
 
-EVERY = 5.0  # seconds between two writings
-SHARE = 0.05  # of all time that writing may take
+EVERY = 5.0  # seconds
+MAX_SAVING_SHARE = 0.05  # of the run time
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Finished:
-    """A replication: its row, where it ended, its firings, and whether it drew anything."""
+class Replication:
+    """The result of one replication. ``drew`` tells whether it used any random number."""
 
     row: Floats
-    end: Ended
+    end: FinalState
     firings: int
     drew: bool
     # final time and flattened counters, for the first replications only
@@ -40,50 +38,52 @@ class Finished:
 
 
 @dataclass(frozen=True, slots=True)
-class Reached:
-    """A point of a long run: its firings, its time and totals (one array), whether nothing happens
-    any more.
-    """
+class BatchBoundary:
+    """A batch boundary of a long run. ``now`` is the array returned by :func:`observe`."""
 
     firings: int
     now: Floats
-    still: bool = False
+    absorbed: bool = False
 
 
 @dataclass(slots=True)
-class Track:
-    """Where a long run has been: ``points`` are what was reached on the way to so many firings at
-    least. ``drew``: the firings of the first of them at which it had drawn anything. ``snapshot``
-    is of where it was last.
+class RunLog:
+    """The log of one long run.
+
+    ``points`` maps a target number of firings to the boundary reached for it. ``drew`` is the
+    number of firings at the first boundary after a random draw. ``snapshot`` is the latest saved
+    state.
     """
 
-    points: dict[int, Reached] = field(default_factory=dict)
+    points: dict[int, BatchBoundary] = field(default_factory=dict)
     drew: int | None = None
     snapshot: Snapshot | None = None
-    taken: float = field(default_factory=time.monotonic)  # when the snapshot was
+    taken: float = field(default_factory=time.monotonic)  # time of the snapshot
 
-    def add(self, target: int, point: Reached, *, drew: bool) -> None:
+    def add(self, target: int, point: BatchBoundary, *, drew: bool) -> None:
         self.points[target] = point
         if drew and self.drew is None:
             self.drew = point.firings
 
     def take(self, engine: Engine) -> None:
-        """Keep where the trajectory is."""
+        """Save a snapshot of the engine."""
         self.snapshot, self.taken = engine.snapshot(), time.monotonic()
 
     def old(self) -> bool:
-        """Whether it is time for a new snapshot."""
+        """Return whether a new snapshot is due."""
         return time.monotonic() - self.taken > EVERY / 2
 
-    def usable(self, engine: Engine, most: int) -> bool:
-        """Whether the snapshot is further on than a trajectory, of its kind, and not beyond so many
-        firings.
+    def usable(self, engine: Engine, max_firings: int) -> bool:
+        """Return whether the snapshot fits the engine and advances it to at most
+        ``max_firings``.
         """
         s = self.snapshot
-        return s is not None and engine.firings < s.firings <= most and s.engine == kind(engine)
+        return (
+            s is not None and engine.firings < s.firings <= max_firings and s.engine == kind(engine)
+        )
 
-    def join(self, other: Track) -> None:
-        """Take over what another has of the same long run, later on."""
+    def join(self, other: RunLog) -> None:
+        """Merge a later log of the same run into this one."""
         self.points.update(other.points)
         if self.drew is None:
             self.drew = other.drew
@@ -93,13 +93,14 @@ class Track:
 
 @dataclass(slots=True)
 class Record:
-    """What a run has done: ``tracks`` of long runs and ``sections`` of replications, each numbered
-    in the order in which the run comes to them. ``loaded``: the kernels that were in memory when
-    the run began, which it then uses at once. ``save`` writes it all.
+    """The logs of long runs (``tracks``) and the sets of replications (``sections``).
+
+    Both are numbered in the order in which the simulation creates them. ``loaded`` names the
+    kernels that were in memory when it first started.
     """
 
-    tracks: dict[int, Track] = field(default_factory=dict)
-    sections: dict[int, dict[int, Finished]] = field(default_factory=dict)
+    tracks: dict[int, RunLog] = field(default_factory=dict)
+    sections: dict[int, dict[int, Replication]] = field(default_factory=dict)
     loaded: frozenset[str] = frozenset()
     save: Callable[[Record], None] | None = None
     saved: float = field(default_factory=time.monotonic)
@@ -108,20 +109,18 @@ class Record:
     _sections: int = 0
     _kernels: set[str] = field(default_factory=set)
 
-    def track(self) -> Track:
-        """The track of the next long run."""
+    def track(self) -> RunLog:
+        """Return the log of the next long run."""
         self._runs += 1
-        return self.tracks.setdefault(self._runs - 1, Track())
+        return self.tracks.setdefault(self._runs - 1, RunLog())
 
-    def section(self) -> dict[int, Finished]:
-        """The replications of the next section, by number; what is put there is kept."""
+    def section(self) -> dict[int, Replication]:
+        """Return the next set of replications, by number, for the caller to extend."""
         self._sections += 1
         return self.sections.setdefault(self._sections - 1, {})
 
     def uses(self, kernels: str) -> bool:
-        """Whether a kernel is in memory, as far as this run goes: the same whether it is made in
-        one go or not.
-        """
+        """Return whether a kernel would be loaded by now in an uninterrupted simulation."""
         return kernels in self.loaded or kernels in self._kernels
 
     def use(self, kernels: str) -> None:
@@ -131,20 +130,20 @@ class Record:
         return time.monotonic() - self.saved >= self.pause
 
     def write(self) -> None:
-        """Write it, and decide when to do so next: rarely, where it takes long."""
+        """Save the record, and lengthen the interval between saves if that is slow."""
         if self.save is not None:
             began = time.monotonic()
             self.save(self)
             self.saved = time.monotonic()
-            self.pause = max(EVERY, (self.saved - began) / SHARE)
+            self.pause = max(EVERY, (self.saved - began) / MAX_SAVING_SHARE)
 
 
-def in_memory(kernels: Iterable[str]) -> frozenset[str]:
-    """Which modules are loaded."""
+def imported_modules(kernels: Iterable[str]) -> frozenset[str]:
+    """Return the modules among ``kernels`` that are imported."""
     return frozenset(k for k in kernels if k in sys.modules)
 
 
-def now_of(engine: Engine) -> Floats:
+def observe(engine: Engine) -> Floats:
     """Return a trajectory's time, totals, flattened counters and marking as one array."""
     return np.concatenate(
         [[engine.time], engine.totals(), engine.counters().ravel(), engine.marking]

@@ -1,9 +1,7 @@
-"""The kernel's trajectory with works that were drawn before it begins: the runs of
-:mod:`spn.simulation.common_random_numbers`, compiled.
+"""Compiled trajectories that read precomputed draws, for common random numbers.
 
-Each transition gets a list of works in place of its distribution, made by inversion in one go. How
-many it takes is not known before; a run that ran out of them is made anew with longer lists, and
-the next runs get as many as the runs before took, and some more.
+Each transition gets an array of draws in place of its distribution. The number needed is not known
+in advance, so a run that exhausts an array is repeated with a longer one.
 """
 
 from __future__ import annotations
@@ -23,22 +21,22 @@ from spn.core.distributions.joint import Column
 from spn.core.distributions.random import Words
 from spn.core.measure import Primitive
 from spn.core.net.model import Net, Timed
-from spn.simulation.engines.compiled import CompiledTrajectory, Start, beginning
+from spn.simulation.engines.compiled import CompiledTrajectory, Start, initial_state
 from spn.simulation.engines.protocol import Floats
 
-FIRST = 64  # works of each transition in the first run
-MARGIN, MORE = 1.25, 32  # what a run gets beyond what others took: a factor, and so many
-LONGER = 4  # times, after a run that ran out
+FIRST = 64  # draws per transition in the first run
+MARGIN, MORE = 1.25, 32  # safety factor and extra draws on top of what earlier runs used
+LONGER = 4  # growth factor of an exhausted array
 
 Uniforms = Callable[[int], Floats]
 
 
-class RanOut(Exception):
-    """A run took more works than were recorded; internal."""
+class DrawsExhaustedError(Exception):
+    """A run needed more draws than were precomputed."""
 
 
 def recordable(net: Net, compiled: CompiledNet) -> bool:
-    """Whether every distribution is one part, so that a list of works can stand for it."""
+    """Return whether no distribution is a mixture, so that one array can replace each."""
     return all(
         len(compiled.clockwork.rows[i]) == 1
         for i, t in enumerate(net.transitions)
@@ -47,7 +45,7 @@ def recordable(net: Net, compiled: CompiledNet) -> bool:
 
 
 class Recorder:
-    """Makes the runs of one net, and knows how many works they take."""
+    """Creates the trajectories of one net and learns how many draws they need."""
 
     def __init__(self, compiled: CompiledNet, primitives: Sequence[Primitive]) -> None:
         self.net = compiled.net
@@ -60,8 +58,8 @@ class Recorder:
                 compiled.clockwork.rows[i][0].leaf.distribution, Deterministic | Column
             )
         }
-        self.compiled = replace(compiled, image=_patched(compiled, self.distributions))
-        self.start: Start = beginning(self.compiled, self.primitives)
+        self.compiled = replace(compiled, image=_patch_image(compiled, self.distributions))
+        self.start: Start = initial_state(self.compiled, self.primitives)
         self.counts = dict.fromkeys(self.distributions, FIRST)
 
     def trajectory(
@@ -70,8 +68,9 @@ class Recorder:
         choices: Callable[[str], Words],
         rows: Callable[[str], Words],
     ) -> Recorded:
-        """A run with the streams of these names; choices of name "" are those among clocks,
-        ``rows`` those of joint distributions.
+        """Create a trajectory from streams by name.
+
+        ``choices("")`` chooses among clocks, and ``rows`` serves joint distributions.
         """
         names = [t.name for t in self.net.transitions]
         works = {
@@ -82,7 +81,7 @@ class Recorder:
         return Recorded(self, works, [choices(name) for name in names], choices(""), joint)
 
     def works(self) -> int:
-        """How many a run gets in all."""
+        """Return the total number of draws precomputed for a run."""
         return sum(self.counts.values())
 
     def lengthen(self, engine: Recorded) -> None:
@@ -94,7 +93,7 @@ class Recorder:
             self.counts[i] = max(self.counts[i], math.ceil(MARGIN * used) + MORE)
 
 
-def _patched(compiled: CompiledNet, which: Iterable[int]) -> Integers:
+def _patch_image(compiled: CompiledNet, which: Iterable[int]) -> Integers:
     image = compiled.image.copy()
     for i in which:
         image[image[image[at.H_RECORDS] + i * at.F_SIZE + at.F_DISTRIBUTION] + at.L_KIND] = (
@@ -104,8 +103,10 @@ def _patched(compiled: CompiledNet, which: Iterable[int]) -> Integers:
 
 
 class Recorded(CompiledTrajectory):
-    """One run. A list of works is the stream of its transition: the address of the works, how many
-    are used, how many there are, and whether more were asked for.
+    """One trajectory with precomputed draws.
+
+    The four state words of a transition's stream hold the address of its array, the number of draws
+    used, the length, and a flag for exhaustion.
     """
 
     def __init__(
@@ -123,7 +124,7 @@ class Recorded(CompiledTrajectory):
         nothing: Words = (0, 0, 0, 0)
         self._lists = len(self.state)
         self.separate(
-            [_listed(works[i]) if i in works else nothing for i in range(len(choices))],
+            [_array_stream(works[i]) if i in works else nothing for i in range(len(choices))],
             choices,
             rows,
         )
@@ -132,17 +133,17 @@ class Recorded(CompiledTrajectory):
         )
 
     def used(self) -> dict[int, int]:
-        """How many works each transition took, or asked for."""
+        """Return the number of draws that each transition requested."""
         return {i: int(self.state[self._lists + 4 * i + 1]) for i in self._works}
 
     def ran_out(self) -> list[int]:
         return [i for i in self._works if self.state[self._lists + 4 * i + 3]]
 
     def check(self) -> None:
-        """Raise :class:`RanOut` where works are missing."""
+        """Raise :class:`DrawsExhaustedError` if an array was exhausted."""
         if self.ran_out():
-            raise RanOut
+            raise DrawsExhaustedError
 
 
-def _listed(works: Floats) -> Words:
+def _array_stream(works: Floats) -> Words:
     return int(works.ctypes.data), 0, len(works), 0

@@ -1,7 +1,7 @@
-"""Units of work that other processes do: stretches of long runs, and lots of replications.
+"""Work units for other processes: segments of long runs and groups of replications.
 
-A unit is told all that it needs, and ends after a few seconds of computing, however much is left to
-do: so a lost worker costs little, and an interruption is noticed.
+A unit is self-contained and returns after a few seconds even if work remains. A lost worker
+therefore costs little, and interruptions are noticed quickly.
 """
 
 from __future__ import annotations
@@ -20,34 +20,36 @@ import numpy as np
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.engines.snapshot import Snapshot
-from spn.simulation.record import Finished, Track
+from spn.simulation.record import Replication, RunLog
 from spn.simulation.streams import Simulator, Stream
 
 if TYPE_CHECKING:
-    from spn.simulation.estimators.batch_means import Ended
+    pass
 
 OBSERVED = 64  # replications whose activity is kept for the convergence checks
-LONGEST = 2.0  # seconds of a unit, as far as its parts allow
-One = Callable[[Engine], "tuple[Floats, Ended]"]
-# how replications are run: of a simulator, what makes one of a trajectory. Can be pickled.
-Task = Callable[[Simulator], One]
+LONGEST = 2.0  # target duration of a unit in seconds
+Replicator = Callable[[Engine], "tuple[Floats, FinalState]"]
+# A picklable function that builds, for a simulator, the function that runs one replication.
+Task = Callable[[Simulator], Replicator]
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
-    """Seconds and firings left."""
+class RemainingBudget:
+    """The remaining seconds and firings of a simulation."""
 
     seconds: float
     firings: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Stretch:
-    """A part of a long run that ``maker`` makes: ``missing`` batches after ``firings``, where time
-    and totals were ``last``. ``snapshot`` is of it at or after that point, if anything is known.
+class Segment:
+    """A request for ``missing`` more batches of a long run.
+
+    The run has made ``firings`` firings, and ``last`` is its observation there. ``snapshot``, if
+    any, is its state at or after that point.
     """
 
-    maker: Callable[[Simulator, int, Engine, Track], Stream]
+    maker: Callable[[Simulator, int, Engine, RunLog], Stream]
     number: int
     batch: int
     missing: int
@@ -56,84 +58,88 @@ class Stretch:
     snapshot: Snapshot | None
 
 
-def limits(control: Control) -> Limits:
-    """What is left of a run's limits."""
-    return Limits(control.max_seconds - control.seconds(), control.max_firings - control.firings)
+def remaining_budget(control: Control) -> RemainingBudget:
+    """Return the unused part of the limits."""
+    return RemainingBudget(
+        control.max_seconds - control.seconds(), control.max_firings - control.firings
+    )
 
 
-def recipe(simulator: Simulator) -> bytes:
-    """All that makes a simulator, for :func:`simulator_of`."""
+def serialize_simulator(simulator: Simulator) -> bytes:
+    """Serialise a simulator for :func:`restore_simulator`."""
     if simulator.pickled is None:
         simulator.pickled = pickle.dumps((simulator.net, simulator.primitives, simulator.seed))
     return simulator.pickled
 
 
 @lru_cache(maxsize=4)
-def _made(made_of: bytes) -> Simulator:
-    net, primitives, seed = pickle.loads(made_of)
+def _load_simulator(payload: bytes) -> Simulator:
+    net, primitives, seed = pickle.loads(payload)
     return Simulator(
         net, primitives, seed, Control(n_jobs=1, max_seconds=0.0, max_firings=0.0), "compiled"
     )
 
 
-def simulator_of(made_of: bytes, left: Limits) -> Simulator:
-    """The simulator of a recipe, with its kernel loaded and the limits of a unit."""
-    made = _made(made_of)
-    made.load()
-    if not made.begun:
-        made.trajectory(0, kernel=True)  # what all trajectories share is made once
-    simulator = copy(made)
-    simulator.control = Control(n_jobs=1, max_seconds=left.seconds, max_firings=left.firings)
+def restore_simulator(payload: bytes, remaining: RemainingBudget) -> Simulator:
+    """Rebuild a simulator with its kernel loaded and the given limits."""
+    cached = _load_simulator(payload)
+    cached.load()
+    if not cached.begun:
+        cached.trajectory(0, kernel=True)  # builds the shared initial state once
+    simulator = copy(cached)
+    simulator.control = Control(
+        n_jobs=1, max_seconds=remaining.seconds, max_firings=remaining.firings
+    )
     return simulator
 
 
-def stretch(made_of: bytes, asked: Stretch, left: Limits) -> Track:
-    """Go on with a long run, as far as a unit may: the points reached, and where it is at the
-    end.
-    """
-    simulator = simulator_of(made_of, Limits(min(LONGEST, left.seconds), left.firings))
-    track = Track(snapshot=asked.snapshot)
-    stream = asked.maker(
-        simulator, asked.number, simulator.trajectory(asked.number, kernel=True), track
+def run_segment(payload: bytes, segment: Segment, remaining: RemainingBudget) -> RunLog:
+    """Continue a long run for the duration of a unit, and return the log of that segment."""
+    simulator = restore_simulator(
+        payload, RemainingBudget(min(LONGEST, remaining.seconds), remaining.firings)
     )
-    stream.batch, stream.firings, stream.last = asked.batch, asked.firings, asked.last
+    track = RunLog(snapshot=segment.snapshot)
+    stream = segment.maker(
+        simulator, segment.number, simulator.trajectory(segment.number, kernel=True), track
+    )
+    stream.batch, stream.firings, stream.last = segment.batch, segment.firings, segment.last
     stream.catch_up()
-    simulator.control.started = time.monotonic()  # catching up is not the run's time
+    simulator.control.started = time.monotonic()  # replaying does not count as run time
     with suppress(SimulationStoppedError):
-        stream.extend(asked.missing)
+        stream.extend(segment.missing)
         track.take(stream.engine)
     return track
 
 
-def replications(
-    made_of: bytes, task: Task, numbers: Sequence[int], left: Limits, repeats: int = 1
-) -> dict[int, Finished]:
-    """The first of some replications, as many as a unit may do."""
-    simulator = simulator_of(made_of, left)
-    one = task(simulator)
-    done: dict[int, Finished] = {}
+def run_replication_group(
+    payload: bytes, task: Task, numbers: Sequence[int], remaining: RemainingBudget, repeats: int = 1
+) -> dict[int, Replication]:
+    """Run as many of the replications as fit into the duration of a unit."""
+    simulator = restore_simulator(payload, remaining)
+    replicate = task(simulator)
+    done: dict[int, Replication] = {}
     with suppress(SimulationStoppedError):
         for k in numbers:
-            done[k] = replication(simulator, one, k, kernel=True, repeats=repeats)
+            done[k] = run_replication(simulator, replicate, k, kernel=True, repeats=repeats)
             if simulator.control.seconds() > LONGEST:
                 break
     return done
 
 
-def replication(
-    simulator: Simulator, one: One, number: int, *, kernel: bool, repeats: int = 1
-) -> Finished:
+def run_replication(
+    simulator: Simulator, replicate: Replicator, number: int, *, kernel: bool, repeats: int = 1
+) -> Replication:
     """Run ``repeats`` consecutive trajectories from one random stream and average their rows."""
     engine = simulator.trajectory(number, kernel=kernel)
     restarts = [engine.snapshot()] * (repeats - 1) if repeats > 1 else []
-    row, end = one(engine)
+    row, end = replicate(engine)
     firings = engine.firings
     activity = np.append(engine.time, engine.counters()) if number < OBSERVED else None
     for start in restarts:
         engine.restore(start, draws=False)
-        row = row + one(engine)[0]
+        row = row + replicate(engine)[0]
         firings += engine.firings
-    return Finished(
+    return Replication(
         row=row / repeats,
         end=end,
         firings=firings,

@@ -1,4 +1,4 @@
-"""Estimates of a model's measures by simulation."""
+"""The entry point of simulation: validate the options and run one estimator per kind of measure."""
 
 from __future__ import annotations
 
@@ -35,16 +35,16 @@ from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
-from spn.simulation.checkpoint import Identity, identity, opened, seed_in
+from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
     STREAMS,
     Batches,
+    ClassEstimate,
     Collector,
-    Group,
-    Irregular,
+    NotErgodicError,
     Outcome,
     Replications,
     Sample,
@@ -66,56 +66,61 @@ from spn.simulation.estimators.intervals import (
     Interval,
     averages,
     measure_function,
-    never_seen,
-    unseen_chance,
+    unobserved_probability_bound,
+    unobserved_rate_bound,
 )
 from spn.simulation.estimators.magnitude import magnitude
-from spn.simulation.estimators.mixture import MAX_CLASSES, ByClass, Evaded, Mixture
-from spn.simulation.estimators.quantiles import QuantileInterval, of_times
+from spn.simulation.estimators.mixture import (
+    MAX_CLASSES,
+    ClassMixture,
+    MixtureCollector,
+    NoClassReachedError,
+)
+from spn.simulation.estimators.quantiles import QuantileInterval, order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.regenerative import (
     REGENERATIVE,
-    Entries,
     Estimator,
-    Regenerative,
-    Unregenerative,
-    described,
+    NoRegenerationError,
+    RegenerationChecker,
+    RegenerativeBatches,
+    describe_point,
     find_point,
-    unregenerative,
+    regeneration_error,
 )
 from spn.simulation.estimators.transient import (
     LONG_RUN,
     TIMES,
-    Sort,
+    MeasureKind,
     at_times,
-    by_sort,
     check_measures_supported,
     length,
-    read_along,
+    split_by_kind,
+    transient_primitives,
 )
 from spn.simulation.estimators.transient import until as until_met
-from spn.simulation.estimators.value_ranges import FEW, Proofs
+from spn.simulation.estimators.value_ranges import MIN_EFFORT, ValueRanges
 from spn.simulation.executors import make_backend
 from spn.simulation.options import check_engine, check_types
-from spn.simulation.record import in_memory
-from spn.simulation.streams import ALL_KERNELS, Choice, Simulator, Stream, fresh_seed
+from spn.simulation.record import imported_modules
+from spn.simulation.streams import ALL_KERNELS, EngineChoice, Simulator, Stream, fresh_seed
 from spn.structural.token_delay import expand_mean_delays
 
-PRECISION = 0.01  # relative half-width, where nothing else is asked for
+PRECISION = 0.01  # default relative half-width
 # default absolute half-width of probabilities, utilisations and mean token counts
 NEAR_ZERO = 0.001
 MAX_REPORTED = 3  # convergence problems listed in a result
 SHORT_TRAJECTORY = 50  # firings below which setting up a replication costs more than running it
 REPEATS = 64  # short trajectories that share one set-up
-CORRELATED = 0.3  # lag-1 autocorrelation of the groups above which batches count as too short
-MARGIN = 1.1  # how much more than the estimated need is simulated
+MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
+MARGIN = 1.1  # safety factor on the estimated sample size
 
 Estimates = Mapping[str, Estimate]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
-    """What :func:`simulate` was asked for."""
+class SimulationOptions:
+    """Validated statistical options of :func:`spn.simulate`."""
 
     seed: int
     precision: float | None
@@ -128,16 +133,14 @@ class Options:
     estimator: Estimator = "auto"
     default_tolerance: bool = False  # neither precision nor absolute was given
 
-    def excess(self, i: Interval, unit_factor: float) -> float:
-        """How many times wider an interval is than was asked for, by the rule that it meets more
-        easily; 0 without a width.
-        """
-        by_value = math.inf if self.precision is None else i.relative() / self.precision
-        size = i.half_width / unit_factor
-        by_size = (
+    def excess(self, interval: Interval, unit_factor: float) -> float:
+        """Return the ratio of a half-width to its target, for the weaker of the two targets."""
+        relative = math.inf if self.precision is None else interval.relative() / self.precision
+        size = interval.half_width / unit_factor
+        absolute = (
             math.inf if self.absolute is None or not math.isfinite(size) else size / self.absolute
         )
-        return 0.0 if i.half_width == 0 else min(by_value, by_size)
+        return 0.0 if interval.half_width == 0 else min(relative, absolute)
 
 
 @strict_keywords
@@ -157,54 +160,88 @@ def simulate(
     n_jobs: int | None = None,
     progress: Callable[[Progress], None] | None = None,
     until: Callable[[Estimates], bool] | None = None,
-    engine: Choice = "auto",
+    engine: EngineChoice = "auto",
     executor: object = None,
     checkpoint: str | PathLike[str] | None = None,
     estimator: Estimator = "auto",
 ) -> Result:
-    """Estimate the measures of a model, each with a Student-t confidence interval at level
-    ``confidence``.
+    """Estimate the measures of a model by simulation.
 
-    The run ends when every half-width is at most ``precision`` (0.01, if ``absolute`` is not given
-    either) times the value or at most ``absolute``, in the unit in which the measure is shown;
-    ``precise_for`` names the measures that matter for this, all if not given. Or it ends when
-    ``until``, given the estimates, says so (this then replaces the precision), or at
-    ``max_seconds`` of computing or ``max_firings``; then ``Result.converged`` is False. Without a
-    horizon the values are long-run averages, by batches of independent long runs where there is one
-    long run, by replications where runs can end in different ones or come to rest. With ``horizon``
-    (seconds) they are averages over (``warmup`` or 0) to the horizon, by replications.
-    ``replications`` fixes their number. ``warmup`` (seconds) replaces the automatic cut.
-    ``estimator``: one long run is cut at regeneration points where
-    :mod:`spn.simulation.estimators.regenerative` proves that there are such, at least once in 50
-    firings of a trial run ("auto"), or ever ("regenerative", else an error), or into batches of
-    equally many firings ("batches"). Measures at times and of first passage are estimated by
-    replications of their own; seconds and firings are shared out evenly.
+    Each estimate has a Student-t confidence interval. The simulation continues until the intervals
+    are narrow enough and the convergence checks pass, or until a limit is reached.
 
-    With neither ``precision`` nor ``absolute``, a half-width of 0.001 is also enough for
-    probabilities, utilisations and mean token counts. A run does not converge while slow
-    transitions, unlikely branches or rare long delays are unsampled or token counts drift; the
-    notes of the result then name the cause.
+    Parameters
+    ----------
+    model : Model
+        The model. Its properties are not checked; see :func:`spn.solve`.
+    seed : int, optional
+        Equal seeds give equal results for any `n_jobs`, `engine` and `executor`. By default a new
+        seed is drawn and recorded in ``Result.provenance``.
+    precision : float, optional
+        Target half-width relative to the value. If neither this nor `absolute` is given it is 0.01,
+        and 0.001 absolute is also enough for probabilities, utilisations and mean token counts.
+    absolute : float, optional
+        Target half-width in the unit of each measure. Meeting either target is enough.
+    precise_for : sequence of str, optional
+        Names of the measures that must meet the target. The default is all.
+    confidence : float, default 0.95
+        Confidence level of the intervals.
+    replications : int, optional
+        Use exactly this many independent replications.
+    horizon : float, optional
+        Estimate averages from `warmup` to this time, in seconds, instead of long-run averages.
+    warmup : float, optional
+        Simulated seconds to discard. For long-run averages the default is chosen by MSER-5.
+    max_seconds : float, default 60
+        Limit on the wall-clock time.
+    max_firings : float, default 1e9
+        Limit on the number of firings. Long-run, transient and first-passage measures need separate
+        runs, which share both limits equally.
+    n_jobs : int, optional
+        Number of threads. The default is all cores.
+    progress : callable, optional
+        Receives a progress report a few times per second.
+    until : callable, optional
+        Replaces the precision target. It receives the estimates by name and returns whether to
+        stop.
+    engine : {"auto", "python", "compiled"}
+        "auto" uses Python for jobs that are too small to be worth loading the kernels.
+    executor : concurrent.futures.Executor or distributed.Client, optional
+        Runs the work instead of local threads.
+    checkpoint : path, optional
+        File to which the state is saved every few seconds. If it exists, the simulation resumes and
+        gives the same result as an uninterrupted one.
+    estimator : {"auto", "batches", "regenerative"}
+        How long runs are divided. "auto" uses regenerative cycles if a pilot run regenerates at
+        least once in 50 firings, and batch means otherwise.
 
-    Equal seeds give equal results, whatever ``n_jobs`` (threads; all cores if not given) and the
-    ``engine`` ("python" or "compiled"; "auto" takes the first for small jobs). The seed used is in
-    ``Result.provenance``. An interruption (Ctrl-C) ends the run and keeps what was estimated:
-    ``details["interrupted"]``.
+    Returns
+    -------
+    Result
+        ``converged`` is False if a limit was reached, Ctrl-C was pressed or a convergence check
+        failed. ``notes`` then names the cause.
 
-    ``executor`` does the work in place of threads: any :class:`concurrent.futures.Executor` or a
-    Dask ``Client``; the answer is the same. ``checkpoint`` names a file in which every few seconds
-    is kept what was done. Where it exists already, the run goes on from there, with the seed in it
-    if none is given, and ends with the very result that it would have had in one go; seconds count
-    anew.
+    Raises
+    ------
+    SemanticsError
+        If an expression is undefined in a reached marking, or the net has a zero-time loop.
+    AnalysisError
+        If an option is invalid, a measure is not supported, a limit is reached before the first
+        estimate, or a cluster loses all its workers.
+    DataError
+        If the checkpoint is damaged or belongs to another simulation.
 
-    Raises SemanticsError for a marking in which the net means nothing and for a
-    zero-time loop, AnalysisError for questions that are not estimated, for options out of range,
-    where not even two replications were done and where a cluster has lost its workers for good,
-    DataError for a checkpoint that is damaged or of another run.
+    Examples
+    --------
+    >>> import spn
+    >>> model = spn.parse("timed t : -> ~ uniform(1 s, 3 s)  measure rate = throughput(t)")
+    >>> round(spn.simulate(model, seed=1)["rate"], 1)
+    0.5
     """
     model = expand_mean_delays(validate_model(model))
-    refused = list(check_measures_supported(model))
-    if refused:
-        raise AnalysisError(*refused)
+    unsupported = list(check_measures_supported(model))
+    if unsupported:
+        raise AnalysisError(*unsupported)
     check_types(
         whole={"seed": seed, "replications": replications, "n_jobs": n_jobs},
         real={
@@ -224,74 +261,76 @@ def simulate(
             "E0705",
             f"estimator is {estimator!r}; it is one of {', '.join(get_args(Estimator))}",
         )
-    options = Options(
-        seed=chosen_seed(seed, checkpoint),
+    options = SimulationOptions(
+        seed=resolve_seed(seed, checkpoint),
         precision=PRECISION if precision is None and absolute is None else precision,
         absolute=absolute,
         default_tolerance=precision is None and absolute is None,
-        precise_for=_chosen(model, precise_for),
+        precise_for=_validate_measure_names(model, precise_for),
         confidence=confidence,
         replications=replications,
         horizon=horizon,
         warmup=warmup,
         estimator=estimator,
     )
-    _check(options)
-    kept = (
+    check_options(options)
+    store = (
         None
         if checkpoint is None
-        else opened(checkpoint, _identity(model, options, engine), in_memory(ALL_KERNELS))
+        else open_checkpoint(
+            checkpoint, _identity(model, options, engine), imported_modules(ALL_KERNELS)
+        )
     )
-    site = None if executor is None else make_backend(executor)
-    parts = by_sort(model) or {LONG_RUN: model}
+    backend = None if executor is None else make_backend(executor)
+    parts = split_by_kind(model) or {LONG_RUN: model}
     results = []
     try:
-        for sort, part in parts.items():
+        for kind, part in parts.items():
             control = Control(
                 n_jobs=n_jobs or available_cores(),
                 max_seconds=max_seconds / len(parts),
                 max_firings=max_firings / len(parts),
                 progress=progress,
-                record=None if kept is None else kept.record,
-                site=site,
+                record=None if store is None else store.record,
+                backend=backend,
             )
-            results.append(_run_of(sort)(part, options, control, until, engine).result())
+            results.append(_estimation_class(kind)(part, options, control, until, engine).result())
             if control.interrupted:
                 break
     except SimulationStoppedError:  # during a pilot run
-        raise _no_estimate(control) from None
+        raise no_estimate_error(control) from None
     finally:
-        if kept is not None:
-            kept.record.write()
-    result = results[0] if len(results) == 1 else _joined(model, results)
+        if store is not None:
+            store.record.write()
+    result = results[0] if len(results) == 1 else merge_results(model, results)
     notes = (
-        *(site.notes if site is not None else ()),
-        *(kept.notes(done=result.converged) if kept is not None else ()),
+        *(backend.notes if backend is not None else ()),
+        *(store.notes(done=result.converged) if store is not None else ()),
     )
     return replace(result, notes=(*result.notes, *notes)) if notes else result
 
 
-def _no_estimate(control: Control) -> Exception:
+def no_estimate_error(control: Control) -> Exception:
     message = f"{control.exhausted() or 'stopped'} before there was anything to estimate from"
     return make_error(
         AnalysisError, "E0706", message, help="allow more seconds or firings, or a shorter horizon"
     )
 
 
-def chosen_seed(given: int | None, checkpoint: str | PathLike[str] | None) -> int:
-    """The seed that was asked for, else that of the run to go on with, else a new one."""
-    found = seed_in(checkpoint) if given is None and checkpoint is not None else given
-    return fresh_seed() if found is None else found
+def resolve_seed(requested: int | None, checkpoint: str | PathLike[str] | None) -> int:
+    """Return the requested seed, else the seed in the checkpoint, else a new one."""
+    seed = read_seed(checkpoint) if requested is None and checkpoint is not None else requested
+    return fresh_seed() if seed is None else seed
 
 
-def _identity(model: Model, options: Options, engine: Choice) -> Identity:
-    """What tells this run from others. Limits are left out: they may be raised to go on."""
-    named = asdict(options)
-    return identity(model, int(named.pop("seed")), {**named, "engine": engine})
+def _identity(model: Model, options: SimulationOptions, engine: EngineChoice) -> Identity:
+    """Identify a simulation for its checkpoint. Limits are omitted so that they can be raised."""
+    fields = asdict(options)
+    return identity(model, int(fields.pop("seed")), {**fields, "engine": engine})
 
 
-def _chosen(model: Model, names: Sequence[str] | None) -> tuple[str, ...] | None:
-    """The names of measures, once it is certain that they are such."""
+def _validate_measure_names(model: Model, names: Sequence[str] | None) -> tuple[str, ...] | None:
+    """Validate the measure names given as ``precise_for``."""
     if isinstance(names, str):
         raise TypeError(f"precise_for is a list of names of measures, not {names!r}")
     if names is not None and not names:
@@ -301,11 +340,15 @@ def _chosen(model: Model, names: Sequence[str] | None) -> tuple[str, ...] | None
             "precise_for must name at least one measure",
             help="leave it out to select all",
         )
-    known = [m.name for m in model.measures]
+    available = [m.name for m in model.measures]
     for name in names or ():
-        if name not in known:
-            near = closest_match(name, known)
-            help = f"did you mean {near}?" if near else f"it has {', '.join(known) or 'none'}"
+        if name not in available:
+            suggestion = closest_match(name, available)
+            help = (
+                f"did you mean {suggestion}?"
+                if suggestion
+                else f"it has {', '.join(available) or 'none'}"
+            )
             raise make_error(
                 AnalysisError,
                 "E0201",
@@ -315,22 +358,22 @@ def _chosen(model: Model, names: Sequence[str] | None) -> tuple[str, ...] | None
     return tuple(names) if names else None
 
 
-def _run_of(sort: Sort) -> type[_Run]:
-    if isinstance(sort, str):
-        return _Times if sort == TIMES else _Run
-    if isinstance(sort, Quantile):
+def _estimation_class(kind: MeasureKind) -> type[Estimation]:
+    if isinstance(kind, str):
+        return TransientEstimation if kind == TIMES else Estimation
+    if isinstance(kind, Quantile):
         from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 
         return SteadyStateQuantiles
-    if isinstance(sort, Delay):
-        from spn.simulation.estimators.delays import Delays
+    if isinstance(kind, Delay):
+        from spn.simulation.estimators.delays import TokenDelayEstimation
 
-        return Delays
-    return _Passages
+        return TokenDelayEstimation
+    return PassageEstimation
 
 
-def _joined(model: Model, results: Sequence[Result]) -> Result:
-    """One result of the runs that answered different sorts of questions."""
+def merge_results(model: Model, results: Sequence[Result]) -> Result:
+    """Merge the results of the runs for different kinds of measures."""
     values = {name: value for r in results for name, value in r.measures.items()}
     counts = {k: sum(r.details[k] for r in results) for k in ("firings", "replications", "batches")}
     first = results[0]
@@ -352,40 +395,44 @@ def _joined(model: Model, results: Sequence[Result]) -> Result:
     )
 
 
-def _check(o: Options) -> None:
+def check_options(options: SimulationOptions) -> None:
     wrong = [
         (
-            o.precision is not None and not 0 < o.precision < math.inf,
-            f"precision is {o.precision}; it is a relative half-width above 0",
+            options.precision is not None and not 0 < options.precision < math.inf,
+            f"precision is {options.precision}; it is a relative half-width above 0",
         ),
         (
-            o.absolute is not None and not 0 < o.absolute < math.inf,
-            f"absolute is {o.absolute}; it is a half-width above 0",
-        ),
-        (not 0 < o.confidence < 1, f"confidence is {o.confidence:g}; it lies between 0 and 1"),
-        (
-            o.replications is not None and o.replications < 2,
-            f"replications is {o.replications}; an interval needs at least 2",
+            options.absolute is not None and not 0 < options.absolute < math.inf,
+            f"absolute is {options.absolute}; it is a half-width above 0",
         ),
         (
-            o.horizon is not None and not 0 < o.horizon < math.inf,
-            f"horizon is {o.horizon} s; it is a positive time",
+            not 0 < options.confidence < 1,
+            f"confidence is {options.confidence:g}; it lies between 0 and 1",
         ),
         (
-            o.warmup is not None and not 0 <= o.warmup < (o.horizon or math.inf),
-            f"warmup is {o.warmup} s; it lies between 0 and the horizon",
+            options.replications is not None and options.replications < 2,
+            f"replications is {options.replications}; an interval needs at least 2",
         ),
         (
-            o.estimator != "auto" and (o.horizon is not None or o.replications is not None),
-            f"estimator is {o.estimator}, which is about long runs; leave horizon and "
+            options.horizon is not None and not 0 < options.horizon < math.inf,
+            f"horizon is {options.horizon} s; it is a positive time",
+        ),
+        (
+            options.warmup is not None and not 0 <= options.warmup < (options.horizon or math.inf),
+            f"warmup is {options.warmup} s; it lies between 0 and the horizon",
+        ),
+        (
+            options.estimator != "auto"
+            and (options.horizon is not None or options.replications is not None),
+            f"estimator is {options.estimator}, which is about long runs; leave horizon and "
             "replications out",
         ),
         (
-            o.estimator == REGENERATIVE and o.warmup is not None,
+            options.estimator == REGENERATIVE and options.warmup is not None,
             "a warm-up has no place in regenerative estimates: cycles begin at the first "
             "regeneration point",
         ),
-        (o.seed < 0, f"seed is {o.seed}; it is an integer from 0"),
+        (options.seed < 0, f"seed is {options.seed}; it is an integer from 0"),
     ]
     for is_wrong, message in wrong:
         if is_wrong:
@@ -393,7 +440,7 @@ def _check(o: Options) -> None:
 
 
 def required_primitives(bodies: Iterable[Node], model: Model) -> tuple[Primitive, ...]:
-    """The distinct primitives behind the bodies of measures, in order."""
+    """Return the distinct primitives of some measure bodies, in order of appearance."""
     return tuple(dict.fromkeys(p for body in bodies for p in primitives(body, model.net)))
 
 
@@ -408,30 +455,34 @@ def _is_fraction(atom: Node) -> bool:
     )
 
 
-class _Run:
-    """One call of :func:`simulate`."""
+class Estimation:
+    """Collects a sample, estimates the measures and decides when to stop.
+
+    This class handles long-run averages and averages over a horizon. Subclasses override
+    ``_simulator``, ``_sample`` and ``_estimate`` for the other kinds of measures.
+    """
 
     def __init__(
         self,
         model: Model,
-        options: Options,
+        options: SimulationOptions,
         control: Control,
         until: Callable[[Estimates], bool] | None,
-        engine: Choice,
+        engine: EngineChoice,
     ) -> None:
         self.model = model
         self.options = options
         self.control = control
         self.until = until
         terms = {m.name: size for m in model.measures if (size := magnitude(m.body)) is not None}
-        self.wanted = required_primitives(
+        self.primitives = required_primitives(
             [m.body for m in model.measures] + list(terms.values()), model
         )
         self.functions = {
-            m.name: measure_function(m.body, model.net, self.wanted) for m in model.measures
+            m.name: measure_function(m.body, model.net, self.primitives) for m in model.measures
         }
         self.magnitudes = {
-            name: measure_function(body, model.net, self.wanted) for name, body in terms.items()
+            name: measure_function(body, model.net, self.primitives) for name, body in terms.items()
         }
         self.units = {m.name: float(m.unit_factor) for m in model.measures}
         self.fractions = {
@@ -448,13 +499,13 @@ class _Run:
         self.settled = False
         self.reason = ""
         self.graph = marking_graph(model.net)
-        self.proofs = Proofs(self.graph, closed=options.horizon is None)
+        self.proofs = ValueRanges(self.graph, closed=options.horizon is None)
         self.simulator = self._simulator(engine)
-        # by measure: what was the same all the time, yet might not be
+        # By measure: the primitives that were constant in the sample but need not be.
         self.unseen: dict[str, tuple[Primitive, ...]] = {}
 
-    def _simulator(self, engine: Choice) -> Simulator:
-        return Simulator(self.model.net, self.wanted, self.options.seed, self.control, engine)
+    def _simulator(self, engine: EngineChoice) -> Simulator:
+        return Simulator(self.model.net, self.primitives, self.options.seed, self.control, engine)
 
     @cached_property
     def checker(self) -> ConvergenceChecker:
@@ -466,7 +517,7 @@ class _Run:
         started = time.monotonic()
         sample = self._sample()
         if sample is None:
-            raise _no_estimate(self.control)
+            raise no_estimate_error(self.control)
         self._assess(sample)
         return Result(
             method="simulate",
@@ -479,26 +530,29 @@ class _Run:
             details=self._details(sample),
             notes=tuple(self._notes(sample)),
             seconds=time.monotonic() - started,
-            provenance=provenance(self.model, self._asked(), self.options.seed),
+            provenance=provenance(self.model, self._recorded_options(), self.options.seed),
         )
 
     # --- the sample -------------------------------------------------------------------------------
 
     def _sample(self) -> Outcome | None:
-        o = self.options
-        if o.horizon is not None:
+        options = self.options
+        if options.horizon is not None:
             self.reason = (
-                f"averages over {o.warmup or 0:g} s to {o.horizon:g} s, by independent replications"
+                f"averages over {options.warmup or 0:g} s to {options.horizon:g} s, by "
+                "independent replications"
             )
-            span = o.horizon - (o.warmup or 0.0)
-            task = partial(over_horizon, horizon=o.horizon, start=o.warmup or 0.0)
-            return self._collect(Replications(self.simulator, task, o.replications, span=span))
+            span = options.horizon - (options.warmup or 0.0)
+            task = partial(over_horizon, horizon=options.horizon, start=options.warmup or 0.0)
+            return self._collect(
+                Replications(self.simulator, task, options.replications, span=span)
+            )
         one_long_run = self.graph is None or self.graph.one_long_run
-        if o.replications is None:
+        if options.replications is None:
             try:
                 return self._long_runs()
-            except Irregular as why:
-                self.reason = f"long-run averages, by independent replications, since {why.why}"
+            except NotErgodicError as error:
+                self.reason = f"long-run averages, by independent replications, since {error.why}"
         else:
             self.reason = "long-run averages, by independent replications" + (
                 "" if one_long_run else f", since {self._ends()}"
@@ -508,9 +562,9 @@ class _Run:
             one_long_run
             and sample is not None
             and not sample.random
-            and not all(g.still for g in sample.groups())
+            and not all(g.absorbed for g in sample.groups())
         ):
-            return self._without_chance(sample)
+            return self._sample_deterministic(sample)
         return sample
 
     def _replicate_long_runs(self) -> Outcome | None:
@@ -526,7 +580,7 @@ class _Run:
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required, verified
             assert isinstance(sample, Sample)
-            survivors = [k for k, end in enumerate(sample.ends) if not end.still][:STREAMS]
+            survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:STREAMS]
             self.settling_problems = []
             if survivors and survivors != verified:
                 required, verified = self._required_length(survivors, length), survivors
@@ -583,66 +637,64 @@ class _Run:
                 judge,
                 self.control,
             )
-        except Irregular:  # one of them is absorbed later
-            return 4 * max(length, *(s.firings for s in streams if s.still))
+        except NotErgodicError:  # one of them is absorbed later
+            return 4 * max(length, *(s.firings for s in streams if s.absorbed))
         return length if self._blocked(Severity.UNSAMPLED) else required
 
-    def _without_chance(self, sample: Outcome) -> Outcome | None:
-        """Replications that draw nothing are one and the same, cut at a moment that need not end a
-        period: a long run tells how far off that is.
+    def _sample_deterministic(self, sample: Outcome) -> Outcome | None:
+        """Estimate a deterministic net from one long run.
+
+        Its replications are identical, so they would hide the error of ending in mid-period.
         """
-        kept = self.reason
+        previous_reason = self.reason
         try:
-            found = self._one_long_run()
-        except Irregular:
-            found = None
-        if found is None:
-            self.reason = kept
+            long_run = self._one_long_run()
+        except NotErgodicError:
+            long_run = None
+        if long_run is None:
+            self.reason = previous_reason
             return sample
         self.reason += "; nothing is drawn, so that replications are all the same"
-        return found
+        return long_run
 
     def _long_runs(self) -> Outcome | None:
-        """By long runs: of the whole net where all runs end alike, else in each of the classes in
-        which they may end.
-        """
+        """Sample long runs, separately for each recurrent class if there are several."""
         if self.graph is None or self.graph.one_long_run:
             return self._one_long_run()
         if sum(not c.absorbing for c in self.graph.closed) > MAX_CLASSES:
-            raise Irregular(self._ends())
-        collector = ByClass(self.simulator, self.graph, self.options.warmup)
-        how = (
+            raise NotErgodicError(self._ends())
+        collector = MixtureCollector(self.simulator, self.graph, self.options.warmup)
+        weighting = (
             "the exact chances of ending in each"
             if collector.exact is not None
             else "the chances of ending in each by many short runs"
         )
-        every = (
-            "by long runs in each class, " + how
+        description = (
+            "by long runs in each class, " + weighting
             if len(self.graph.closed) > 1
             else "in the marking in which every run comes to rest"
         )
-        self.reason = f"long-run averages, {every}"
+        self.reason = f"long-run averages, {description}"
         try:
             return self._collect(collector)
-        except Evaded:
+        except NoClassReachedError:
             return self._one_long_run()
 
     def _one_long_run(self) -> Outcome | None:
-        """By regenerative cycles where a marking to regenerate in is found, else by batches of
-        equally many firings.
-        """
-        asked = self.options.estimator == REGENERATIVE
-        if asked or (self.options.estimator == "auto" and self.options.warmup is None):
+        """Sample regenerative cycles if the net regenerates often enough, else batches."""
+        required = self.options.estimator == REGENERATIVE
+        if required or (self.options.estimator == "auto" and self.options.warmup is None):
             try:
-                entries = Entries(self.model.net)
-                point = find_point(self.simulator, entries, asked=asked)
+                entries = RegenerationChecker(self.model.net)
+                point = find_point(self.simulator, entries, required=required)
                 self.reason = (
-                    f"long-run averages, by regenerative cycles: {described(self.model.net, point)}"
+                    "long-run averages, by regenerative cycles: "
+                    f"{describe_point(self.model.net, point)}"
                 )
-                return self._collect(Regenerative(self.simulator, entries, point))
-            except Unregenerative as why:
-                if asked:
-                    raise unregenerative(why) from None
+                return self._collect(RegenerativeBatches(self.simulator, entries, point))
+            except NoRegenerationError as error:
+                if required:
+                    raise regeneration_error(error) from None
         self.reason = "long-run averages, by batches of independent long runs"
         return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
 
@@ -660,7 +712,7 @@ class _Run:
         """Each measure's primitives, with replicas pooled: among hundreds of separate series, one
         always looks transient.
         """
-        index = {p: k for k, p in enumerate(self.wanted)}
+        index = {p: k for k, p in enumerate(self.primitives)}
         groups = {}
         for m in self.model.measures:
             own = primitives(m.body, self.model.net)
@@ -681,7 +733,9 @@ class _Run:
 
     def _has_absolute_tolerance(self, name: str) -> bool:
         # Small values keep their relative precision as long as that is cheap.
-        return self.options.default_tolerance and self.effort >= FEW and name in self.fractions
+        return (
+            self.options.default_tolerance and self.effort >= MIN_EFFORT and name in self.fractions
+        )
 
     def _ends(self) -> str:
         return (
@@ -694,13 +748,11 @@ class _Run:
         return collect(collector, self._judge, self.control)
 
     def _judge(self, sample: Outcome) -> Sequence[float]:
-        """By which factor the work of each source should grow; none above 1 when all is estimated
-        well enough.
-        """
+        """Return the growth factor for each source of variance; at most 1 means stop."""
         self._assess(sample)
         if self.control.progress is not None:
-            self.control.reporter.tell(self._progress())
-        hopeless = self._blocked(Severity.HOPELESS) if self.effort >= FEW else set()
+            self.control.reporter.update(self._progress())
+        hopeless = self._blocked(Severity.HOPELESS) if self.effort >= MIN_EFFORT else set()
         if (
             self._blocked(Severity.SUSPICION if self.effort < PATIENCE else Severity.UNSAMPLED)
             - hopeless
@@ -718,25 +770,27 @@ class _Run:
                 2.0
                 if any(
                     self._excess(name) > 1
-                    for name in self._relevant().keys() - hopeless - self._doubtful()
+                    for name in self._relevant().keys() - hopeless - self._unobserved_measures()
                 )
                 else 1.0
             ]
         self._check_ergodicity(sample)
         independent = all(
-            i.correlation < CORRELATED or i.half_width == 0 or self._is_negligible(name)
+            i.correlation < MAX_BATCH_CORRELATION or i.half_width == 0 or self._is_negligible(name)
             for name, i in self._relevant().items()
         )
         steady = independent and sample.warmed
         if self.until is not None:
             self.settled = steady and self.until(self._values())
             return [1.0 if self.settled else 1.6]
-        enough = not self._doubtful() & set(self._relevant()) or self.effort >= FEW
+        enough = (
+            not self._unobserved_measures() & set(self._relevant()) or self.effort >= MIN_EFFORT
+        )
         self.settled = self._worst() <= 1 and steady and enough
         if self.settled:
             return [1.0]
-        least = 1.2 if steady and enough else 2.0
-        return self._needs(least)
+        min_growth = 1.2 if steady and enough else 2.0
+        return self._needs(min_growth)
 
     def _check_ergodicity(self, sample: Outcome) -> None:
         """Raise Irregular if runs may end in different recurrent classes, which a few long runs
@@ -748,9 +802,9 @@ class _Run:
             and any(map(self.checker.made_irreversible_choice, sample.activity))
         ):
             self.min_replications = self._rule_of_three()
-            raise Irregular("runs make an irreversible choice")
+            raise NotErgodicError("runs make an irreversible choice")
         if sample.disagree and not (self.graph is not None and self.graph.ergodic):
-            raise Irregular("independent runs settle at different values")
+            raise NotErgodicError("independent runs settle at different values")
 
     def _rule_of_three(self) -> int:
         """Return the replications after which an unobserved outcome is well below the precision."""
@@ -778,7 +832,7 @@ class _Run:
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         missed_class = (
-            isinstance(sample, Mixture) and sample.ends is not None and not sample.ends.all()
+            isinstance(sample, ClassMixture) and sample.ends is not None and not sample.ends.all()
         )
         if sample.random and sample.replications < (
             self._rule_of_three() if missed_class else self.min_replications
@@ -795,7 +849,8 @@ class _Run:
             sample.mean_activity[1:].reshape(len(Counter), len(self.simulator.net.transitions)),
         )
         mean_time = any(
-            isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.wanted
+            isinstance(p, Passage) and p.within is None and p.quantile is None
+            for p in self.primitives
         )
         return self.checker.check_replications(
             counters, duration, sample.replications, open_ended=mean_time
@@ -815,93 +870,97 @@ class _Run:
             else names.intersection(self.options.precise_for)
         )
 
-    def _needs(self, least: float) -> list[float]:
-        """The factor for each source, shared out so that the largest contributions to the variance
-        shrink most; the neediest grows by ``least`` at least.
-        """
-        needs: list[float] = []
+    def _needs(self, min_growth: float) -> list[float]:
+        """Allocate further work to the sources in proportion to their share of the variance."""
+        factors: list[float] = []
         for name, i in self._relevant().items():
-            worse = self._excess(name)
-            if not math.isfinite(worse) or not i.parts:
+            excess = self._excess(name)
+            if not math.isfinite(excess) or not i.parts:
                 continue
             total = math.fsum(p.variance for p in i.parts)
             shares = [
                 len(i.parts) * p.variance / total if 0 < total < math.inf else 1.0 for p in i.parts
             ]
-            mine = [worse**2 * MARGIN * share for share in shares]
-            needs = [max(a, b) for a, b in zip(needs or mine, mine, strict=True)]
-        if not needs or any(
+            required = [excess**2 * MARGIN * share for share in shares]
+            factors = [max(a, b) for a, b in zip(factors or required, required, strict=True)]
+        if not factors or any(
             not math.isfinite(self._excess(name))
             for name in self._relevant()
-            if name not in self._doubtful()
+            if name not in self._unobserved_measures()
         ):
             return [4.0]
-        return [max(n, least) if n == max(needs) else max(n, 1.0) for n in needs]
+        return [max(n, min_growth) if n == max(factors) else max(n, 1.0) for n in factors]
 
-    def _doubtful(self) -> set[str]:
-        """The measures without an interval, because something was never seen."""
+    def _unobserved_measures(self) -> set[str]:
+        """Return the measures that depend on an event that was never observed."""
         return set(self.unseen)
 
     def _estimate(self, sample: Outcome) -> None:
-        c = self.options.confidence
+        confidence = self.options.confidence
         self.intervals = {
-            name: sample.interval(f, c, self.magnitudes.get(name))
+            name: sample.interval(f, confidence, self.magnitudes.get(name))
             for name, f in self.functions.items()
         }
-        same = {p: v for k, p in enumerate(self.wanted) if (v := sample.constant(k)) is not None}
+        constants = {
+            p: v for k, p in enumerate(self.primitives) if (v := sample.constant(k)) is not None
+        }
         self.unseen = {}
         for m in self.model.measures:
             i = self.intervals[m.name]
             if sample.random and (i.half_width == 0 or math.isnan(i.value)):
-                found = tuple(
+                unobserved = tuple(
                     p
                     for p in primitives(m.body, self.model.net)
-                    if p in same and self._may_vary(p, same[p])
+                    if p in constants and self._may_vary(p, constants[p])
                 )
-                if found:
-                    self.unseen[m.name] = found
-                    self.intervals[m.name] = i.with_width(self._unseen_width(sample, m.name, found))
+                if unobserved:
+                    self.unseen[m.name] = unobserved
+                    self.intervals[m.name] = i.with_width(
+                        self._unseen_width(sample, m.name, unobserved)
+                    )
             if math.isnan(i.value) and m.name not in self.unseen:
                 self.intervals[m.name] = i.with_width(0.0)
 
-    def _unseen_width(self, sample: Outcome, name: str, found: Sequence[Primitive]) -> float:
-        """How far a measure may be off because of firings that were never seen; inf where it is not
-        firings, or no value.
+    def _unseen_width(self, sample: Outcome, name: str, unobserved: Sequence[Primitive]) -> float:
+        """Bound the error due to firings that were never observed; infinite if there is no
+        bound.
         """
-        rates = np.array([self._unseen_rate(sample, p) if p in found else 0.0 for p in self.wanted])
+        rates = np.array(
+            [self._unseen_rate(sample, p) if p in unobserved else 0.0 for p in self.primitives]
+        )
         if not np.isfinite(rates).all():
             return math.inf
-        known = sample.averages()
-        off = abs(self.functions[name](known + rates) - self.functions[name](known))
-        return off if math.isfinite(off) else math.inf
+        means = sample.averages()
+        error = abs(self.functions[name](means + rates) - self.functions[name](means))
+        return error if math.isfinite(error) else math.inf
 
     def _may_vary(self, p: Primitive, value: float) -> bool:
-        """Whether a primitive that had one value all the time may yet have others."""
+        """Return whether a primitive that was constant in the sample can take other values."""
         return self.proofs.unseen(p, value)
 
     def _unseen_rate(self, sample: Outcome, p: Primitive) -> float:
-        """How far a primitive that was the same all the time may be off."""
+        """Bound the error of a primitive that was constant in the sample."""
         counts = isinstance(p, FiringRate) and constant(p.value) == 1
         return (
-            never_seen(self.options.confidence, sample.exposure, sample.streams)
+            unobserved_rate_bound(self.options.confidence, sample.exposure, sample.streams)
             if counts
             else math.inf
         )
 
     def _worst(self) -> float:
-        """How many times wider than was asked for the widest interval is."""
-        doubtful = self._doubtful()
+        """Return the largest ratio of a half-width to its target."""
+        doubtful = self._unobserved_measures()
         return max(
             (self._excess(name) for name in self._relevant() if name not in doubtful), default=0.0
         )
 
     def _relevant(self) -> dict[str, Interval]:
-        """The intervals of the measures for which a precision is due."""
+        """Return the intervals of the measures that must meet the precision target."""
         chosen = self.options.precise_for
         return {name: i for name, i in self.intervals.items() if chosen is None or name in chosen}
 
     def _excess(self, name: str) -> float:
-        """How many times wider its interval is than was asked for."""
+        """Return the ratio of a measure's half-width to its target."""
         interval = self.intervals[name]
         excess = self.options.excess(interval, self.units[name])
         if self._has_absolute_tolerance(name):
@@ -919,7 +978,7 @@ class _Run:
             measure=max(self._relevant(), key=self._excess, default=""),
         )
 
-    # --- the answer -------------------------------------------------------------------------------
+    # --- the result -------------------------------------------------------------------------------
 
     def _values(self) -> dict[str, Estimate]:
         return {m.name: self._value(m, self.intervals[m.name]) for m in self.model.measures}
@@ -951,25 +1010,27 @@ class _Run:
         return ""
 
     def _by_value(self, name: str) -> bool:
-        """Whether it is the relative precision that its interval has to meet."""
+        """Return whether a measure has to meet the relative target, having missed the absolute
+        one.
+        """
         absolute = self.options.absolute
         return absolute is None or self.intervals[name].half_width / self.units[name] > absolute
 
     def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:
-        """The classes in which runs ended, most probable first; none to tell where all ended in one
-        that goes on.
+        """Return the recurrent classes by decreasing probability, unless there is only a live
+        one.
         """
         groups = sample.groups()
         if self.options.horizon is not None or (
-            len(groups) < 2 and not any(g.still for g in groups)
+            len(groups) < 2 and not any(g.absorbed for g in groups)
         ):
             return ()
         return tuple(self._class(g) for g in groups)
 
-    def _class(self, group: Group) -> RecurrentClass:
+    def _class(self, group: ClassEstimate) -> RecurrentClass:
         net = self.model.net
         kind = "recurrent"
-        if group.still:
+        if group.absorbed:
             kind = "dead" if semantics.is_dead(semantics.rules(net), group.marking) else "stuck"
         return RecurrentClass(
             probability=group.probability,
@@ -1005,7 +1066,8 @@ class _Run:
             )
         if not self.settled and sample.batches and not messages:
             correlated = any(
-                i.correlation >= CORRELATED and i.half_width > 0 for i in self.intervals.values()
+                i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0
+                for i in self.intervals.values()
             )
             if correlated or not sample.warmed:
                 yield (
@@ -1032,29 +1094,29 @@ class _Run:
                 "ending in each"
             )
 
-    def _asked(self) -> dict[str, Any]:
-        o = self.options
-        asked = {
-            "precision": o.precision,
-            "absolute": o.absolute,
-            "precise_for": o.precise_for,
-            "confidence": o.confidence,
-            "replications": o.replications,
-            "horizon": o.horizon,
-            "warmup": o.warmup,
-            "estimator": None if o.estimator == "auto" else o.estimator,
+    def _recorded_options(self) -> dict[str, Any]:
+        options = self.options
+        recorded = {
+            "precision": options.precision,
+            "absolute": options.absolute,
+            "precise_for": options.precise_for,
+            "confidence": options.confidence,
+            "replications": options.replications,
+            "horizon": options.horizon,
+            "warmup": options.warmup,
+            "estimator": None if options.estimator == "auto" else options.estimator,
         }
-        return {name: value for name, value in asked.items() if value is not None}
+        return {name: value for name, value in recorded.items() if value is not None}
 
 
-class _Times(_Run):
-    """Values at times and over times."""
+class TransientEstimation(Estimation):
+    """Estimates transient measures from independent replications."""
 
-    def _simulator(self, engine: Choice) -> Simulator:
-        self.proofs = Proofs(self.graph, closed=False)
+    def _simulator(self, engine: EngineChoice) -> Simulator:
+        self.proofs = ValueRanges(self.graph, closed=False)
         return Simulator(
             self.model.net,
-            read_along(self.wanted, self.model.net),
+            transient_primitives(self.primitives, self.model.net),
             self.options.seed,
             self.control,
             engine,
@@ -1062,8 +1124,8 @@ class _Times(_Run):
 
     def _sample(self) -> Outcome | None:
         self.reason = "values at times, by independent replications"
-        task = partial(at_times, questions=self.wanted, net=self.model.net)
-        end = max(float(p.end) for p in self.wanted if isinstance(p, Horizon))
+        task = partial(at_times, questions=self.primitives, net=self.model.net)
+        end = max(float(p.end) for p in self.primitives if isinstance(p, Horizon))
         trial = self.simulator.trajectory(0, kernel=self.simulator.use_kernel(0))
         short = (
             self.options.replications is None
@@ -1084,89 +1146,90 @@ class _Times(_Run):
         )
 
     def _unseen_rate(self, sample: Outcome, p: Primitive) -> float:
-        """Firings at random over the time that was looked at; else a chance of what was not seen in
-        any replication.
-        """
+        """Use a Poisson bound for firing rates and a binomial bound for other measures."""
         assert isinstance(p, Horizon)
         inner = ratio(p.measure, self.model.net).numerators[0]
         scale = length(p) if p.total else 1.0
         if isinstance(inner, FiringRate):
             counts = constant(inner.value) == 1 and p.start is not None
             return (
-                scale * never_seen(self.options.confidence, sample.replications * length(p), 1)
+                scale
+                * unobserved_rate_bound(self.options.confidence, sample.replications * length(p), 1)
                 if counts
                 else math.inf
             )
         low, high = self.proofs.range(inner) or (0.0, math.inf)
-        return scale * (high - low) * unseen_chance(self.options.confidence, sample.replications)
+        return (
+            scale
+            * (high - low)
+            * unobserved_probability_bound(self.options.confidence, sample.replications)
+        )
 
     def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:
         return ()
 
 
-class _Passages(_Times):
-    """The time until a condition holds, one and the same for all measures."""
+class PassageEstimation(TransientEstimation):
+    """Estimates first-passage measures that share one target condition."""
 
-    def _simulator(self, engine: Choice) -> Simulator:
-        self.condition = next(p.condition for p in self.wanted if isinstance(p, Passage))
+    def _simulator(self, engine: EngineChoice) -> Simulator:
+        self.condition = next(p.condition for p in self.primitives if isinstance(p, Passage))
         self.stopped = make_absorbing(self.model.net, self.condition)
         return Simulator(self.stopped, (), self.options.seed, self.control, engine)
 
     def _sample(self) -> Outcome | None:
         self.reason = "first passages, by independent replications"
         task = partial(
-            until_met, questions=self.wanted, condition=self.condition, stopped=self.stopped
+            until_met, questions=self.primitives, condition=self.condition, stopped=self.stopped
         )
         return self._collect(Replications(self.simulator, task, self.options.replications))
 
     def _estimate(self, sample: Outcome) -> None:
-        """Where a replication shows that the condition may never be met the mean is infinite,
-        beyond estimation.
+        """Estimate the measures. A mean is infinite if any replication can never reach the
+        target.
         """
         assert isinstance(sample, Sample)
-        times = [p for p in self.wanted if isinstance(p, Passage) and p.quantile is None]
+        times = [p for p in self.primitives if isinstance(p, Passage) and p.quantile is None]
         infinite = {
             p
-            for p, column in zip(self.wanted, sample.rows[:, 1:].T, strict=True)
+            for p, column in zip(self.primitives, sample.rows[:, 1:].T, strict=True)
             if p in times and not np.isfinite(column).all()
         }
         finite = replace(sample, rows=np.where(np.isfinite(sample.rows), sample.rows, 0.0))
         super()._estimate(finite)
         for m in self.model.measures:
             if infinite & set(primitives(m.body, self.model.net)):
-                endless = self.functions[m.name](averages(sample.rows))
+                limit = self.functions[m.name](averages(sample.rows))
                 self.unseen.pop(m.name, None)
                 self.intervals[m.name] = replace(
-                    self.intervals[m.name].with_width(0.0), value=endless
+                    self.intervals[m.name].with_width(0.0), value=limit
                 )
-        for k, p in enumerate(self.wanted):
+        for k, p in enumerate(self.primitives):
             if isinstance(p, Passage) and p.quantile is not None:
                 self._quantiles(p, k, sample.each[:, 1 + k])
 
     def _quantiles(self, p: Passage, column: int, times: Floats) -> None:
-        """The measures that are a function of one quantile."""
+        """Set the intervals of the measures that depend on the quantile ``p``."""
         assert p.quantile is not None
 
-        def measured(f: Function) -> Callable[[float], float]:
-            return lambda x: f(np.where(np.arange(len(self.wanted)) == column, x, 0.0))
+        def restrict(f: Function) -> Callable[[float], float]:
+            return lambda x: f(np.where(np.arange(len(self.primitives)) == column, x, 0.0))
 
         for m in self.model.measures:
             if p in primitives(m.body, self.model.net):
-                of = measured(self.functions[m.name])
-                self.intervals[m.name] = of_times(
-                    times, float(p.quantile), self.options.confidence, of
+                transform = restrict(self.functions[m.name])
+                self.intervals[m.name] = order_statistic_interval(
+                    times, float(p.quantile), self.options.confidence, transform
                 )
                 self.unseen.pop(m.name, None)
 
     def _may_vary(self, p: Primitive, value: float) -> bool:
-        """A probability of 0 or 1 may be one that is merely near it; a time that never varied is
-        taken for a constant.
-        """
+        """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
         assert isinstance(p, Passage)
         return p.within is not None
 
     def _unseen_rate(self, sample: Outcome, p: Primitive) -> float:
-        return unseen_chance(self.options.confidence, sample.replications)
+        return unobserved_probability_bound(self.options.confidence, sample.replications)
 
     def _notes(self, sample: Outcome) -> Iterable[str]:
         assert isinstance(sample, Sample)
@@ -1183,10 +1246,8 @@ class _Passages(_Times):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Path:
-    """One trajectory up to ``time``: the averages of the measures over [0, time], firings, the
-    marking reached, and why it stopped.
-    """
+class TrajectorySummary:
+    """The final state of one trajectory and its averages over [0, time]."""
 
     time: float
     firings: int
@@ -1201,32 +1262,30 @@ def trajectory(
     horizon: float,
     seed: int,
     *,
-    engine: Choice = "auto",
+    engine: EngineChoice = "auto",
     extra: Iterable[Primitive] = (),
-) -> Path:
-    """Follow one trajectory from 0 to ``horizon`` (events at exactly that time included, the state
-    held to it).
+) -> TrajectorySummary:
+    """Simulate one trajectory from 0 to ``horizon`` seconds, inclusive.
 
-    ``averages`` has the time averages, or firings per second, of the primitives of the measures and
-    of ``extra``.
+    The averages cover the primitives of the measures and those in ``extra``.
     """
-    wanted = tuple(
+    rewards = tuple(
         dict.fromkeys((*required_primitives([m.body for m in model.measures], model), *extra))
     )
     control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
-    simulator = Simulator(model.net, wanted, seed, control, engine)
-    followed = simulator.trajectory(0, kernel=engine == "compiled")
-    ending = simulator.run(followed, 2**62 if engine == "python" else 20_000, horizon)
+    simulator = Simulator(model.net, rewards, seed, control, engine)
+    run = simulator.trajectory(0, kernel=engine == "compiled")
+    ending = simulator.run(run, 2**62 if engine == "python" else 20_000, horizon)
     if ending is StopReason.FIRINGS:
-        followed = simulator.trajectory(0, kernel=True)
-        ending = simulator.run(followed, 2**62, horizon)
-    known = followed.totals() / horizon
-    functions = {m.name: measure_function(m.body, model.net, wanted) for m in model.measures}
-    return Path(
-        time=followed.time,
-        firings=followed.firings,
-        marking={p.name: k for p, k in zip(model.net.places, followed.marking, strict=True)},
-        measures={name: f(known) for name, f in functions.items()},
-        averages=dict(zip(wanted, known.tolist(), strict=True)),
+        run = simulator.trajectory(0, kernel=True)
+        ending = simulator.run(run, 2**62, horizon)
+    means = run.totals() / horizon
+    functions = {m.name: measure_function(m.body, model.net, rewards) for m in model.measures}
+    return TrajectorySummary(
+        time=run.time,
+        firings=run.firings,
+        marking={p.name: k for p, k in zip(model.net.places, run.marking, strict=True)},
+        measures={name: f(means) for name, f in functions.items()},
+        averages=dict(zip(rewards, means.tolist(), strict=True)),
         ending=ending,
     )

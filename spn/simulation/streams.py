@@ -1,4 +1,4 @@
-"""Independent streams of random numbers, and the trajectories that they drive."""
+"""Creation of trajectories from independent random streams, and their division into batches."""
 
 from __future__ import annotations
 
@@ -16,47 +16,43 @@ from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Primitive
 from spn.core.net.model import INFINITE, Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
-from spn.simulation.engines.direct.plan import Plan, obstacle, plan, slower
+from spn.simulation.engines.direct.plan import DirectPlan, obstacle, plan, slower
 from spn.simulation.engines.direct.reference import DirectTrajectory
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
 from spn.simulation.estimators.activity import ActivityLog
 from spn.simulation.progress import TICK
-from spn.simulation.record import Reached, Track, now_of
+from spn.simulation.record import BatchBoundary, RunLog, observe
 
 T = TypeVar("T")
-Choice = Literal["auto", "python", "compiled"]
-PYTHON_BUDGET = 60_000  # firings that plain Python makes in about a second; more is worth a kernel
+EngineChoice = Literal["auto", "python", "compiled"]
+PYTHON_BUDGET = 60_000  # firings per second in Python, roughly
 KERNELS = "spn.simulation.engines.kernels"  # clocks
 DIRECT_KERNELS = "spn.simulation.engines.direct.kernels"
 ENTRIES = {KERNELS: "run", DIRECT_KERNELS: "follow"}
 ALL_KERNELS = (KERNELS, DIRECT_KERNELS)
 IN_PYTHON = (Trajectory, DirectTrajectory)
-LOT = 64  # items that a thread takes at a time, where there are many
-CHUNK = 500_000  # firings between two looks at the clock and for an interruption
+MAX_ITEMS_PER_TASK = 64  # most items that a thread takes at a time
+CHUNK = 500_000  # firings between checks of the limits
 
 
 class TooLongError(Exception):
-    """A job in plain Python has become so long that the kernel is worth its loading; internal, see
-    :meth:`Simulator.trial`.
-    """
+    """A trajectory in Python is long enough to justify loading the kernel."""
 
 
 def generator(seed: int, stream: int) -> np.random.Generator:
-    """The generator of a stream: child ``stream`` of ``SeedSequence(seed)``, whoever runs it and in
-    whatever order.
-    """
+    """Return the generator for child number ``stream`` of ``SeedSequence(seed)``."""
     return np.random.default_rng(np.random.SeedSequence(seed, spawn_key=(stream,)))
 
 
 def fresh_seed() -> int:
-    """A seed from the operating system's entropy, short enough for a JSON number."""
+    """Draw a seed from the operating system that is small enough for a JSON number."""
     return int(np.random.SeedSequence().generate_state(1, np.uint64)[0] >> np.uint64(12))
 
 
-def _clocks(net: Net) -> int:
-    """About how many clocks start with a run; each costs as much as a firing."""
+def _count_initial_clocks(net: Net) -> int:
+    """Estimate the number of clocks that start at time 0. Each costs about one firing."""
     tokens = sum(p.initial for p in net.places)
     return sum(
         tokens if t.servers == INFINITE else min(tokens, t.servers) for t in timed_transitions(net)
@@ -64,10 +60,11 @@ def _clocks(net: Net) -> int:
 
 
 class Simulator:
-    """Makes trajectories: by the direct method where the net allows it and it is the quicker, else
-    by clocks; in plain Python while the job is small and by the kernel once it is not. Python and
-    kernel give the same draws and the method depends on the net alone, so that the answer does not
-    depend on who computes it. ``method`` says which it is and why.
+    """Creates and runs the trajectories of one net.
+
+    The algorithm, event queue or direct method, depends only on the net and is described by
+    ``method``. Small jobs run in Python and large ones in the kernel. Both draw the same random
+    numbers, so that choice does not affect the result.
     """
 
     def __init__(
@@ -76,7 +73,7 @@ class Simulator:
         primitives: Sequence[Primitive],
         seed: int,
         control: Control,
-        engine: Choice = "auto",
+        engine: EngineChoice = "auto",
     ) -> None:
         self.net = net
         self.compiled = prepare(net, primitives)
@@ -84,73 +81,69 @@ class Simulator:
         self.seed = seed
         self.control = control
         self.engine = engine
-        hindered = obstacle(net) or slower(net)
-        self.plan = None if hindered else plan(self.compiled)
+        obstruction = obstacle(net) or slower(net)
+        self.plan = None if obstruction else plan(self.compiled)
         self.method = (
-            f"event queue ({hindered})"
-            if hindered
+            f"event queue ({obstruction})"
+            if obstruction
             else "direct method (all distributions are exponential)"
         )
-        self.kernels = KERNELS if hindered else DIRECT_KERNELS
-        self.clocks = _clocks(net) if hindered else 0
-        # their rates are found anew at every firing
+        self.kernels = KERNELS if obstruction else DIRECT_KERNELS
+        self.clocks = _count_initial_clocks(net) if obstruction else 0
+        # Link rates are recomputed at every firing.
         transfers = sum(t.transfer is not None for t in timed_transitions(net))
-        # a firing in Python, the more there is to look at
-        self.dearer = 1 + sum(1 for _ in timed_transitions(net)) // 20 + transfers // 2
+        # Relative cost of a firing in Python.
+        self.python_cost = 1 + sum(1 for _ in timed_transitions(net)) // 20 + transfers // 2
         self.patience: int | None = None  # firings of a trajectory in plain Python, during a trial
         self._start: Any = None
-        self.pickled: bytes | None = None  # see spn.simulation.remote.recipe
+        self.pickled: bytes | None = None  # see spn.simulation.remote.serialize_simulator
 
     @property
     def begun(self) -> bool:
-        """Whether what trajectories by the kernel share is there already."""
+        """Whether the initial state shared by compiled trajectories has been built."""
         return self._start is not None
 
-    def track(self) -> Track | None:
-        """Where the next long run leaves its traces, None where nobody will ask for them."""
+    def track(self) -> RunLog | None:
+        """Return the log for the next long run, or None without a checkpoint or an executor."""
         if self.control.record is not None:
             return self.control.record.track()
-        return Track() if self.control.site is not None else None
+        return RunLog() if self.control.backend is not None else None
 
     def starting_in(self, marking: Marking) -> Simulator:
-        """A simulator for the same net with another initial marking."""
+        """Return a simulator for the same net with another initial marking."""
         places = tuple(replace(p, initial=k) for p, k in zip(self.net.places, marking, strict=True))
         return Simulator(
             replace(self.net, places=places), self.primitives, self.seed, self.control, self.engine
         )
 
     def use_kernel(self, firings: int) -> bool:
-        """Whether a job of so many firings in all goes to the kernel: always once it is loaded, for
-        it then costs nothing to use.
-        """
+        """Decide whether a job of this many firings uses the kernel, and load it if so."""
         record = self.control.record
         loaded = record.uses(self.kernels) if record is not None else self.kernels in sys.modules
-        wanted = self.engine == "compiled" or (
+        worthwhile = self.engine == "compiled" or (
             self.engine == "auto"
-            and (loaded or firings * self.dearer + self.clocks > PYTHON_BUDGET)
+            and (loaded or firings * self.python_cost + self.clocks > PYTHON_BUDGET)
         )
-        if wanted:
+        if worthwhile:
             self.load()
             if record is not None:
                 record.use(self.kernels)
-        return wanted
+        return worthwhile
 
     @contextmanager
     def trial(self) -> Iterator[None]:
-        """In here a trajectory in plain Python that is worth the kernel ends in a TooLongError, and
-        its firings do not count; for jobs of which nobody knows how long they are. Not where Python
-        was asked for.
+        """Make long Python trajectories raise TooLongError, for jobs of unknown length.
+
+        Their firings are not counted. This has no effect unless the engine is "auto".
         """
-        self.patience = max(1, PYTHON_BUDGET // self.dearer) if self.engine == "auto" else None
+        self.patience = max(1, PYTHON_BUDGET // self.python_cost) if self.engine == "auto" else None
         try:
             yield
         finally:
             self.patience = None
 
     def _compiled(self) -> bool:
-        """Whether the kernel was called before in this process; its first call compiles it or loads
-        it from the cache.
-        """
+        """Return whether the kernel is ready; its first call compiles it or reads the cache."""
         entry = getattr(sys.modules.get(self.kernels), ENTRIES[self.kernels], None)
         return bool(getattr(entry, "signatures", True))
 
@@ -161,9 +154,7 @@ class Simulator:
                 import_module(self.kernels)
 
     def trajectory(self, stream: int, *, kernel: bool) -> Engine:
-        """A new trajectory of that number. The first one by the kernel waits for it, which costs
-        the run none of its seconds.
-        """
+        """Create the trajectory for a random stream. Compilation does not count as run time."""
         if kernel and not self._compiled():
             with self.control.uncounted():
                 self._trajectory(stream, kernel=True).run(0, np.inf)
@@ -172,66 +163,64 @@ class Simulator:
     def _trajectory(self, stream: int, *, kernel: bool) -> Engine:
         rng = generator(self.seed, stream)
         return (
-            self._by_clocks(rng, kernel=kernel)
+            self._event_queue_engine(rng, kernel=kernel)
             if self.plan is None
-            else self._direct(self.plan, rng, kernel=kernel)
+            else self._direct_engine(self.plan, rng, kernel=kernel)
         )
 
-    def _by_clocks(self, rng: np.random.Generator, *, kernel: bool) -> Engine:
+    def _event_queue_engine(self, rng: np.random.Generator, *, kernel: bool) -> Engine:
         if not kernel:
             return Trajectory(self.compiled, self.primitives, rng)
-        from spn.simulation.engines.compiled import CompiledTrajectory, beginning
+        from spn.simulation.engines.compiled import CompiledTrajectory, initial_state
 
         if self._start is None:
-            self._start = beginning(self.compiled, self.primitives)
+            self._start = initial_state(self.compiled, self.primitives)
         return CompiledTrajectory(self.compiled, self.primitives, rng, self._start)
 
-    def _direct(self, tables: Plan, rng: np.random.Generator, *, kernel: bool) -> Engine:
+    def _direct_engine(
+        self, tables: DirectPlan, rng: np.random.Generator, *, kernel: bool
+    ) -> Engine:
         if not kernel:
             return DirectTrajectory(self.compiled, self.primitives, tables, rng)
-        from spn.simulation.engines.direct.compiled import CompiledDirect, direct_beginning
+        from spn.simulation.engines.direct.compiled import CompiledDirect, initial_direct_state
 
         if self._start is None:
-            self._start = direct_beginning(self.compiled, self.primitives, tables)
+            self._start = initial_direct_state(self.compiled, self.primitives, tables)
         return CompiledDirect(self.compiled, self.primitives, tables, rng, self._start)
 
     def drew(self, engine: Engine, stream: int) -> bool:
-        """Whether the trajectory of that number drew anything. What does without is the same in
-        every replication.
-        """
+        """Return whether a trajectory has used any random number."""
         return engine.drew
 
     def run(self, engine: Engine, firings: int, horizon: float) -> StopReason:
-        """Run an engine in chunks, so that an interruption is noticed. Raises
-        :class:`spn.simulation.control.SimulationStoppedError`.
-        """
+        """Run an engine in chunks, raising SimulationStoppedError at a limit or an interruption."""
         in_python = isinstance(engine, IN_PYTHON)
-        most = CHUNK // 100 if in_python else CHUNK
+        chunk = CHUNK // 100 if in_python else CHUNK
         if in_python and self.patience is not None:
-            most = min(most, self.patience)
+            chunk = min(chunk, self.patience)
         while firings > 0:
             self.control.check()
             before = engine.firings
-            ending = engine.run(min(firings, most), horizon)
+            ending = engine.run(min(firings, chunk), horizon)
             self.control.count(engine.firings - before)
             if ending is not StopReason.FIRINGS:
                 return ending
-            firings -= most
+            firings -= chunk
             if in_python and self.patience is not None and engine.firings > self.patience:
                 self.control.count(-engine.firings)
                 raise TooLongError
         return StopReason.FIRINGS
 
     def each(self, work: Callable[[int], T], items: Sequence[int], *, kernel: bool) -> list[T]:
-        """``work`` of every item, in order; by threads where the kernel runs (it does not hold the
-        interpreter's lock).
+        """Map ``work`` over the items, in threads if the kernel is used, since it releases the
+        GIL.
         """
         if not kernel or self.control.n_jobs == 1 or len(items) < 2:
             return [work(i) for i in items]
-        size = max(1, min(LOT, len(items) // (4 * self.control.n_jobs)))
-        lots = [items[k : k + size] for k in range(0, len(items), size)]
+        size = max(1, min(MAX_ITEMS_PER_TASK, len(items) // (4 * self.control.n_jobs)))
+        chunks = [items[k : k + size] for k in range(0, len(items), size)]
         with ThreadPoolExecutor(self.control.n_jobs) as pool:
-            tasks = [pool.submit(lambda lot: [work(i) for i in lot], lot) for lot in lots]
+            tasks = [pool.submit(lambda chunk: [work(i) for i in chunk], chunk) for chunk in chunks]
             try:
                 self._wait(tasks)
             except KeyboardInterrupt:
@@ -239,11 +228,11 @@ class Simulator:
             self.control.abandoned = any(
                 t.done() and not t.cancelled() and t.exception() is not None for t in tasks
             )
-            # after a failure or an interruption nothing more is begun
+            # Start nothing new after a failure or an interruption.
             pool.shutdown(wait=True, cancel_futures=True)
         self.control.abandoned = False
         failed = [e for t in tasks if not t.cancelled() and (e := t.exception()) is not None]
-        # those that were told to stop are not why
+        # Raise the original error, not the stops that it caused.
         for error in sorted(failed, key=lambda e: isinstance(e, SimulationStoppedError)):
             raise error
         if any(t.cancelled() for t in tasks):
@@ -251,20 +240,21 @@ class Simulator:
         return [x for t in tasks for x in t.result()]
 
     def _wait(self, tasks: Sequence[Future[Any]]) -> None:
-        """Until all are done or one has failed."""
+        """Wait until all tasks are done or one has failed."""
         while True:
-            done, open_ = wait(tasks, timeout=TICK, return_when=FIRST_EXCEPTION)
-            if not open_ or any(t.exception() for t in done):
+            done, pending = wait(tasks, timeout=TICK, return_when=FIRST_EXCEPTION)
+            if not pending or any(t.exception() for t in done):
                 return
             self.control.tick()
 
 
 class Stream:
-    """One long run cut into batches of equally many firings; ``rows`` are (time, sums) per batch,
-    ``firings`` is how far they reach. It begins anew, or goes on where ``engine``, the simulator's
-    trajectory of that number, has arrived. Points that its ``track`` knows are not simulated again;
-    the engine follows when it is needed. A kind of stream that keeps more than that is not
-    ``TRACED``: it is simulated here, from the beginning.
+    """One long run, divided into batches with equal numbers of firings.
+
+    Each entry of ``rows`` holds the duration and the reward totals of a batch. The run starts at
+    time 0, or continues from a given ``engine``. Batches already in ``track`` are not simulated
+    again. Subclasses that keep more state than a track can store set ``TRACED`` to False and always
+    run locally from the start.
     """
 
     TRACED: ClassVar[bool] = True
@@ -275,7 +265,7 @@ class Stream:
         number: int,
         batch: int,
         engine: Engine | None = None,
-        track: Track | None = None,
+        track: RunLog | None = None,
     ) -> None:
         self.simulator = simulator
         self.number = number
@@ -285,98 +275,94 @@ class Stream:
         self.track = track if track is not None or not self.TRACED else simulator.track()
         self.rows: list[Floats] = []
         self.log = ActivityLog(simulator.net)
-        self.still = False
+        self.absorbed = False
         self.firings = self.engine.firings
-        self.last = now_of(self.engine)
+        self.last = observe(self.engine)
         self._drew = False
 
     @property
-    def maker(self) -> Callable[[Simulator, int, Engine, Track], Stream]:
-        """What makes such a stream of its simulator, number, engine and track, elsewhere. Can be
-        pickled.
-        """
-        return _plain
+    def maker(self) -> Callable[[Simulator, int, Engine, RunLog], Stream]:
+        """A picklable factory that recreates this kind of stream in another process."""
+        return _make_stream
 
     @property
     def drew(self) -> bool:
-        """Whether anything was drawn so far."""
-        known = (
+        """Whether the run has used any random number."""
+        logged = (
             self.track is not None
             and self.track.drew is not None
             and self.track.drew <= self.firings
         )
-        self._drew = self._drew or known or self.simulator.drew(self.engine, self.number)
+        self._drew = self._drew or logged or self.simulator.drew(self.engine, self.number)
         return self._drew
 
     def switch(self) -> None:
-        """Go on with the kernel: it makes the same draws, so it is brought to the same point and
-        takes over.
-        """
+        """Switch from Python to the kernel, which replays the same draws up to this point."""
         self._drew, done = self.drew, self.engine.firings
         self.engine, self.kernel = self.simulator.trajectory(self.number, kernel=True), True
         if not self.TRACED and done:
             self.engine.run(done, np.inf)
 
     def extend(self, count: int, *, simulate: bool = True) -> None:
-        """Run until there are ``count`` batches, or nothing happens any more; without ``simulate``
-        as far as the track knows. A batch in which no time passes goes into the next.
+        """Run until there are ``count`` batches or the net is absorbed.
+
+        Without ``simulate``, only logged batches are used. A batch of zero duration joins the next.
         """
-        while len(self.rows) < count and not self.still:
-            now = self.go(self.firings + self.batch, simulate=simulate)
-            if now is None:
+        while len(self.rows) < count and not self.absorbed:
+            observation = self.go(self.firings + self.batch, simulate=simulate)
+            if observation is None:
                 return
-            if not self.still and now[0] > self.last[0]:
-                width = self.log.record(now)
-                self.rows.append(now[:width] - self.last[:width])
-                self.last = now
+            if not self.absorbed and observation[0] > self.last[0]:
+                width = self.log.record(observation)
+                self.rows.append(observation[:width] - self.last[:width])
+                self.last = observation
 
     def go(self, target: int, *, simulate: bool) -> Floats | None:
-        """Time and totals at the end of a batch: after so many firings, or where :meth:`complete`
-        says. None where ``simulate`` does not allow to find out.
+        """Advance to ``target`` firings and return the observation there.
+
+        Returns None if the point is not logged and ``simulate`` is False.
         """
-        known = self.track.points.get(target) if self.track is not None else None
-        if known is not None:
-            self.simulator.control.count(known.firings - self.firings)
+        point = self.track.points.get(target) if self.track is not None else None
+        if point is not None:
+            self.simulator.control.count(point.firings - self.firings)
         elif simulate:
-            known = self._simulated(target)
+            point = self._simulate_batch(target)
         else:
             return None
-        self.firings, self.still = known.firings, known.still
-        return known.now
+        self.firings, self.absorbed = point.firings, point.absorbed
+        return point.now
 
     def complete(self, engine: Engine) -> bool:
-        """Go on to where a batch may end, after its firings; whether anything happens still. Here a
-        batch may end anywhere.
-        """
+        """Advance to a valid batch boundary, here any point; return False if absorbed."""
         return True
 
-    def _simulated(self, target: int) -> Reached:
-        """The end of a batch, by simulation."""
-        engine = self._ready(target)
-        still = False
+    def _simulate_batch(self, target: int) -> BatchBoundary:
+        """Simulate to the end of a batch."""
+        engine = self._position_engine(target)
+        absorbed = False
         try:
-            while engine.firings < target and not still:
-                still = (
+            while engine.firings < target and not absorbed:
+                absorbed = (
                     self.simulator.run(engine, min(CHUNK, target - engine.firings), np.inf)
                     is StopReason.STILL
                 )
-                self._trace(engine)
+                self._save_snapshot(engine)
         except SimulationStoppedError:
             if self.track is not None:
                 self.track.take(engine)
             raise
-        still = still or not self.complete(engine)
-        found = Reached(engine.firings, now_of(engine), still)
+        absorbed = absorbed or not self.complete(engine)
+        point = BatchBoundary(engine.firings, observe(engine), absorbed)
         if self.track is not None:
             self.track.add(
                 target,
-                found,
+                point,
                 drew=self.track.drew is not None or self.simulator.drew(engine, self.number),
             )
-        return found
+        return point
 
-    def _trace(self, engine: Engine) -> None:
-        """Keep where it is, now and then."""
+    def _save_snapshot(self, engine: Engine) -> None:
+        """Take a snapshot for the checkpoint if one is due."""
         if (
             self.simulator.control.record is not None
             and self.track is not None
@@ -385,11 +371,11 @@ class Stream:
             self.track.take(engine)
 
     def catch_up(self) -> None:
-        """Bring the engine to the present point, or the track's snapshot beyond it."""
-        self._ready(self.firings + self.batch)
+        """Advance the engine to the end of the last batch, or to a later snapshot."""
+        self._position_engine(self.firings + self.batch)
 
-    def _ready(self, target: int) -> Engine:
-        """The engine, at or after the present point and not beyond ``target``."""
+    def _position_engine(self, target: int) -> Engine:
+        """Return the engine, positioned between the end of the last batch and ``target``."""
         if self.track is not None and self.track.usable(self.engine, target):
             assert self.track.snapshot is not None
             self.engine.restore(self.track.snapshot)
@@ -401,21 +387,19 @@ class Stream:
         return self.engine
 
     def merge(self) -> None:
-        """Join neighbouring batches: half as many, twice as long. An odd one at the end is undone
-        by leaving it out.
-        """
+        """Join the batches in pairs, dropping an odd one at the end."""
         pairs = len(self.rows) // 2
         self.rows = [self.rows[2 * i] + self.rows[2 * i + 1] for i in range(pairs)]
         self.log.merge()
         self.batch *= 2
 
 
-def _plain(simulator: Simulator, number: int, engine: Engine, track: Track) -> Stream:
+def _make_stream(simulator: Simulator, number: int, engine: Engine, track: RunLog) -> Stream:
     return Stream(simulator, number, 1, engine, track)
 
 
-def refuse_equal(generators: Sequence[np.random.Generator]) -> None:
-    """Replications from equal streams would look exact: refuse them."""
+def check_distinct_streams(generators: Sequence[np.random.Generator]) -> None:
+    """Raise AnalysisError if two generators are equal, which would fake a zero variance."""
     states: list[Any] = [repr(g.bit_generator.state) for g in generators]
     if len(set(states)) < len(states):
         raise make_error(

@@ -1,18 +1,12 @@
-"""A simulated run as a timeline: a trace of the predicted cluster in the Chrome Trace Event Format,
-for Perfetto and for our own readers.
+"""Export of a simulated run in Google's Trace Event Format, for Perfetto and the trace readers.
 
-Every firing of a timed transition is a slice from the start of its clock to its expiry. Slices of
-an instance of a component (a worker, a server) are on the tracks of a process of that name,
-transfers on those of a process for their (first) link, and what belongs to no instance on tracks of
-its own in a process for the model. Slices of one track never overlap; those of several clocks get
-several tracks. Firings that take no time (immediate transitions, works of 0) are instants. A flow
-leads from the firing that started a clock to the slice of it, where the two are of different
-processes. Steps are marked as PyTorch's profiler marks them (``ProfilerStep#7``): each from one
-firing that completes a step to the next. Times are whole nanoseconds, written in microseconds.
+Each timed firing is a slice from the start of its clock to its expiry, and a firing without
+duration is an instant event. There is one process per component instance, one per link, and one
+for the rest of the model. Concurrent clocks get separate tracks. A flow arrow connects a firing to
+each clock that it starts in another process. Steps are marked like PyTorch's ``ProfilerStep#7``.
+Times are rounded to nanoseconds and written in microseconds.
 
-The run is that of :class:`spn.simulation.engines.reference.Trajectory`, in plain Python: the first
-replication of a simulation by clocks with that seed. Source of the format: "Trace Event Format",
-Google.
+The run is the first replication of an event-queue simulation with the same seed.
 """
 
 from __future__ import annotations
@@ -37,19 +31,19 @@ from spn.core.net.model import Marking, Net, Timed
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.engines.reference import Trajectory, TransitionClocks
-from spn.simulation.history import MAX_KNOWN, Written, checked_run
+from spn.simulation.history import MAX_CACHED_MARKINGS, Written, validate_run
 from spn.simulation.streams import Simulator, generator
 from spn.traces.classify import SENT, SIMULATED, TIMELINE
 
-LOT = 4096  # firings between two looks at the limits
-FURTHEST = 4e6  # seconds: a double tells nanoseconds apart up to then, in microseconds
+CHECK_INTERVAL = 4096  # firings between checks of the limits
+FURTHEST = 4e6  # seconds up to which microseconds in a double resolve nanoseconds
 
 Event = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """Something that ran: its track, and from when to when, in nanoseconds."""
+    """An interval on a track, in nanoseconds."""
 
     process: int
     thread: int
@@ -59,21 +53,21 @@ class Slice:
 
 @dataclass(slots=True)
 class Lanes:
-    """Tracks of one name side by side: when the last slice of each ended, and their numbers."""
+    """Parallel tracks with the same name: the end of the last slice and the thread id of each."""
 
     ends: list[int] = field(default_factory=list)
     threads: list[int] = field(default_factory=list)
 
     def free(self, start: int) -> int | None:
-        """The one whose last slice ended last, but not after ``start``; None where all ran then."""
-        able = [i for i, end in enumerate(self.ends) if end <= start]
-        return max(able, key=lambda i: self.ends[i], default=None)
+        """Return the lane that most recently became idle before ``start``, or None if all are
+        busy.
+        """
+        idle = [i for i, end in enumerate(self.ends) if end <= start]
+        return max(idle, key=lambda i: self.ends[i], default=None)
 
 
 class Tracks:
-    """Which process and thread of the timeline a transition's slices go to, and the events that
-    name them.
-    """
+    """Assigns slices to processes and threads, and collects the metadata events that name them."""
 
     def __init__(self, net: Net, model: str) -> None:
         # transition -> process, track, name of the slice
@@ -106,9 +100,7 @@ class Tracks:
         return self._processes[name]
 
     def place(self, process: str, track: str, start: int, end: int) -> Slice:
-        """A track on which a slice overlaps no other; an instant takes the first. Slices come in
-        the order of their ends.
-        """
+        """Put a slice on a track where it overlaps no other. Slices must arrive by end time."""
         pid, lanes = self.process(process), self._lanes.setdefault((process, track), Lanes())
         if start == end and lanes.ends:
             return Slice(pid, lanes.threads[0], start, end)
@@ -133,9 +125,10 @@ class Tracks:
 
 
 class Recording(Trajectory):
-    """A trajectory that makes an event of every firing: ``events`` since they were last taken.
+    """A trajectory that appends trace events to ``events``.
 
-    ``steps`` (indices): the transitions of which each firing completes a step."""
+    ``steps`` are the indices of the transitions whose firings complete a step.
+    """
 
     def __init__(
         self, compiled: CompiledNet, rng: np.random.Generator, tracks: Tracks, steps: Iterable[int]
@@ -146,19 +139,21 @@ class Recording(Trajectory):
         self.step, self.timeless = 0, 0  # steps that are complete, and those that took no time
         self._step_began = 0
         self._flows = 0
-        # by the identity of a running clock: when, and what started it
-        self._begun: dict[int, tuple[int, Slice | None]] = {}
+        # Start time and cause of each running clock, by id.
+        self._starts: dict[int, tuple[int, Slice | None]] = {}
         self._cause: Slice | None = None
-        self.on_firing = self._fired
+        self.on_firing = self._on_firing
 
     def _start_one(self, s: TransitionClocks) -> None:
         super()._start_one(s)
-        self._begun[id(s.running[-1])] = nanoseconds(self.time), self._cause
+        self._starts[id(s.running[-1])] = nanoseconds(self.time), self._cause
 
-    def _fired(self, t: int, marking: Marking, time: float) -> None:
+    def _on_firing(self, t: int, marking: Marking, time: float) -> None:
         transition, now = self.compiled.net.transitions[t], nanoseconds(time)
         clock = self.expired if isinstance(transition, Timed) else None
-        start, cause = self._begun.pop(id(clock), (now, None)) if clock is not None else (now, None)
+        start, cause = (
+            self._starts.pop(id(clock), (now, None)) if clock is not None else (now, None)
+        )
         process, track, name = self.tracks.of[transition.name]
         arguments: Event = {"transition": transition.name, "step": self.step}
         category = SIMULATED
@@ -168,24 +163,24 @@ class Recording(Trajectory):
                 "links": list(transition.transfer.links),
             }
             category = SENT
-        found = self.tracks.place(process, track, start, now)
+        placed = self.tracks.place(process, track, start, now)
         place: Event = {
             "name": name,
             "cat": category,
-            "pid": found.process,
-            "tid": found.thread,
+            "pid": placed.process,
+            "tid": placed.thread,
             "ts": micros(start),
             "args": arguments,
         }
         if now > start:
-            self._cause = found  # what takes no time hands on what it follows from
+            self._cause = placed  # instant firings pass on their own cause instead
             self._put({"ph": "X", **place, "dur": micros(now - start)})
-            if cause is not None and cause.process != found.process:
-                self._flow(cause, found)
+            if cause is not None and cause.process != placed.process:
+                self._flow(cause, placed)
         else:
             self._put({"ph": "i", "s": "t", **place})
         if t in self.steps:
-            self._mark(now)
+            self._mark_step(now)
 
     def _put(self, event: Event) -> None:
         if self.tracks.new:
@@ -194,7 +189,7 @@ class Recording(Trajectory):
         self.events.append(event)
 
     def _flow(self, sender: Slice, receiver: Slice) -> None:
-        """From within the last nanosecond of one slice to the beginning of another."""
+        """Add an arrow from the last nanosecond of one slice to the start of another."""
         self._flows += 1
         common: Event = {"name": "starts", "cat": "flow", "id": self._flows}
         self._put(
@@ -217,25 +212,25 @@ class Recording(Trajectory):
             }
         )
 
-    def _mark(self, now: int) -> None:
+    def _mark_step(self, now: int) -> None:
         if now == self._step_began:
             self.timeless += 1
             return
-        found = self.tracks.place("steps", "steps", self._step_began, now)
+        placed = self.tracks.place("steps", "steps", self._step_began, now)
         span: Event = {"ts": micros(self._step_began), "dur": micros(now - self._step_began)}
         self._put(
             {
                 "ph": "X",
                 "name": f"ProfilerStep#{self.step}",
                 "cat": "user_annotation",
-                "pid": found.process,
-                "tid": found.thread,
+                "pid": placed.process,
+                "tid": placed.thread,
                 **span,
             }
         )
         self.step, self._step_began = self.step + 1, now
 
-    def taken(self) -> list[Event]:
+    def pop_events(self) -> list[Event]:
         events, self.events = self.events, []
         return events
 
@@ -244,52 +239,55 @@ def nanoseconds(seconds: float) -> int:
     return round(seconds * 1e9)
 
 
-def micros(whole: int) -> float | int:
-    """Nanoseconds as microseconds that a reader rounds back to the same nanosecond."""
-    return whole // 1000 if whole % 1000 == 0 else whole / 1000
+def micros(nanos: int) -> float | int:
+    """Convert nanoseconds to microseconds that round back to the same value."""
+    return nanos // 1000 if nanos % 1000 == 0 else nanos / 1000
 
 
 # --- steps ----------------------------------------------------------------------------------------
 
 
-def completing(model: Model, name: str | None) -> tuple[str, ...]:
-    """The transitions whose firings complete a step: those whose throughput the measure of that
-    name asks for, or the transition of that name; without a name those of the first measure that
-    asks for throughputs alone, if there is one. AnalysisError E0705 for a name that is neither.
+def step_transitions(model: Model, name: str | None) -> tuple[str, ...]:
+    """Return the transitions whose firings complete a step.
+
+    ``name`` is a transition or a measure of throughputs, by default the first such measure. Any
+    other name raises AnalysisError E0705.
     """
-    asked = {m.name: found for m in model.measures if (found := _fired_by(m, model.net))}
+    throughputs = {
+        m.name: counted for m in model.measures if (counted := _counted_transitions(m, model.net))
+    }
     if name is None:
-        return next(iter(asked.values()), ())
+        return next(iter(throughputs.values()), ())
     transitions = [t.name for t in model.net.transitions]
-    if name in asked:
-        return asked[name]
+    if name in throughputs:
+        return throughputs[name]
     if name in transitions:
         return (name,)
-    near = closest_match(name, [*asked, *transitions])
+    suggestion = closest_match(name, [*throughputs, *transitions])
     help = (
-        f"did you mean {near}?"
-        if near
-        else f"name a transition, or a measure of throughputs{_listed(asked)}"
+        f"did you mean {suggestion}?"
+        if suggestion
+        else f"name a transition, or a measure of throughputs{_format_names(throughputs)}"
     )
     raise make_error(AnalysisError, "E0705", f"nothing tells steps by the name {name}", help=help)
 
 
-def _listed(names: Iterable[str]) -> str:
-    found = ", ".join(names)
-    return f": {found}" if found else ""
+def _format_names(names: Iterable[str]) -> str:
+    text = ", ".join(names)
+    return f": {text}" if text else ""
 
 
-def _fired_by(m: Measure, net: Net) -> tuple[str, ...]:
-    asked = primitives(m.body, net)
-    rates = [p.transition for p in asked if isinstance(p, FiringRate) and constant(p.value) == 1]
-    return tuple(dict.fromkeys(rates)) if len(rates) == len(asked) else ()
+def _counted_transitions(m: Measure, net: Net) -> tuple[str, ...]:
+    rewards = primitives(m.body, net)
+    rates = [p.transition for p in rewards if isinstance(p, FiringRate) and constant(p.value) == 1]
+    return tuple(dict.fromkeys(rates)) if len(rates) == len(rewards) else ()
 
 
 # --- files ----------------------------------------------------------------------------------------
 
 
 class _File:
-    """A JSON object whose events are written as they come."""
+    """A trace file to which events are streamed."""
 
     def __init__(self, path: Path, about: Event) -> None:
         open_ = gzip.open if path.suffix == ".gz" else open
@@ -310,9 +308,7 @@ class _File:
 
 
 def replaceable(path: str | os.PathLike[str]) -> bool:
-    """Whether a timeline may be written there: nothing is there, or a timeline of ours. A measured
-    trace is not to be lost.
-    """
+    """Return whether a path is unused or holds a simulated timeline, not a measured trace."""
     target = Path(path)
     try:
         if not target.exists() or target.stat().st_size == 0:
@@ -335,17 +331,35 @@ def write_timeline(
     max_firings: float = 1e6,
     max_seconds: float = 60.0,
 ) -> Written:
-    """Simulate one run from 0 to ``horizon`` (seconds) and write it as a trace of the predicted
-    cluster, for Perfetto and :func:`spn.read_trace`: JSON in the Chrome Trace Event Format, gzipped
-    where the name ends in ``.gz``, written as it happens (memory does not grow).
+    """Simulate one run and write it as a trace for Perfetto or :func:`spn.read_trace`.
 
-    ``step`` names what completes a step: a measure of throughputs, or a transition; by default the
-    first measure that asks for throughputs alone. It ends early at ``max_firings`` or
-    ``max_seconds`` of computing, or interrupted (Ctrl-C): ``Written.notes`` say so, and the file is
-    whole. Clocks still running at the end are not in it.
+    Parameters
+    ----------
+    model : Model
+        The model.
+    file : path
+        A JSON file, compressed if its name ends in ``.gz``.
+    horizon : float
+        End time in seconds. Clocks that are still running then are omitted.
+    seed : int, optional
+        The default is a new seed.
+    step : str, optional
+        The transition or throughput measure that completes a step. The default is the first measure
+        that consists of throughputs only.
+    max_firings, max_seconds : float
+        Limits that end the run early. The file is still valid, as it is after Ctrl-C.
 
-    DataError E0914 where the file cannot be written, or is there and no timeline of ours;
-    AnalysisError E0705 for a horizon, seed or step that is none.
+    Returns
+    -------
+    Written
+        The number of firings, the final time, the seed and any notes.
+
+    Raises
+    ------
+    DataError
+        If the file cannot be written, or exists and is not a simulated timeline (E0914).
+    AnalysisError
+        If the horizon, seed or step is invalid (E0705).
     """
     target, model = Path(file), validate_model(model)
     if not replaceable(target):
@@ -353,7 +367,7 @@ def write_timeline(
             f"{target} is there already, and no timeline that was simulated: it is not written over"
         )
         raise make_error(DataError, "E0914", message, help="give another path, or remove it")
-    seed = checked_run(model, horizon, seed, "auto")
+    seed = validate_run(model, horizon, seed, "auto")
     if horizon > FURTHEST:
         raise make_error(
             AnalysisError,
@@ -361,7 +375,7 @@ def write_timeline(
             f"a trace has no times after {FURTHEST:g} s",
             help="give a nearer --horizon",
         )
-    steps = completing(model, step)
+    steps = step_transitions(model, step)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     number = {t.name: i for i, t in enumerate(model.net.transitions)}
     tracks = Tracks(model.net, model.name or "model")
@@ -376,17 +390,17 @@ def write_timeline(
         try:
             while ending is StopReason.FIRINGS and engine.firings < max_firings:
                 ending = simulator.run(
-                    engine, int(min(LOT, max_firings - engine.firings)), float(horizon)
+                    engine, int(min(CHECK_INTERVAL, max_firings - engine.firings)), float(horizon)
                 )
-                engine.forget(MAX_KNOWN)
-                out.put(engine.taken())
+                engine.forget(MAX_CACHED_MARKINGS)
+                out.put(engine.pop_events())
             stopped = control.exhausted() if ending is StopReason.FIRINGS else ""
         except SimulationStoppedError:
             stopped = control.exhausted()
         except KeyboardInterrupt:
             control.interrupt()
         finally:
-            out.put(engine.taken())
+            out.put(engine.pop_events())
             out.close()
     except OSError as error:
         raise make_error(

@@ -15,7 +15,7 @@ from spn.simulation import load_kernels
 from spn.simulation.common_random_numbers import PairedRuns, TimeWindow
 from spn.simulation.control import Control
 from spn.simulation.run import required_primitives
-from spn.simulation.streams import Choice
+from spn.simulation.streams import EngineChoice
 
 CASES = {
     "basics/md1k": ({}, 20_000.0),
@@ -27,7 +27,7 @@ CASES = {
 TURNS = 5
 
 
-def speed(model: Model, engine: Choice, horizon: float) -> float:
+def speed(model: Model, engine: EngineChoice, horizon: float) -> float:
     """The best of a few replications after a first one, in which the lists of works find their
     lengths.
     """

@@ -34,7 +34,7 @@ def files(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """Every file that a run writes; it writes at every opportunity."""
     written: list[bytes] = []
     monkeypatch.setattr(record, "EVERY", 0.0)
-    monkeypatch.setattr(record, "SHARE", 1e9)
+    monkeypatch.setattr(record, "MAX_SAVING_SHARE", 1e9)
     replaced = checkpoint._replace
 
     def replace(path: Path, content: bytes) -> None:

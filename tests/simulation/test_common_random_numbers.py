@@ -14,10 +14,10 @@ from spn.core.compiled import compile_net
 from spn.core.model import Model
 from spn.simulation import load_kernels
 from spn.simulation.common_random_numbers import (
+    InversionStream,
     Key,
     PairedRuns,
     TimeWindow,
-    Works,
     run_replications,
 )
 from spn.simulation.control import Control
@@ -86,7 +86,7 @@ def test_what_is_not_recorded() -> None:
 
 def test_streams_are_reproducible_and_differ_between_replications() -> None:
     first, again, other = (
-        Works((1, replication), "t", lambda u: u).next() for replication in (2, 2, 3)
+        InversionStream((1, replication), "t", lambda u: u).next() for replication in (2, 2, 3)
     )
     assert first == again != other
 

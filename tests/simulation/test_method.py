@@ -8,12 +8,12 @@ import spn
 from spn.core.expr.nodes import tokens
 from spn.core.measure import Average, Measure
 from spn.core.net.model import Net, Place, Timed
-from spn.simulation.streams import Choice
+from spn.simulation.streams import EngineChoice
 from tests.simulation.nets import exp, gives, takes
 
 
 @pytest.mark.parametrize("engine", ["python", "compiled"])
-def test_exponential_nets_go_the_direct_way(engine: Choice) -> None:
+def test_exponential_nets_go_the_direct_way(engine: EngineChoice) -> None:
     result = spn.simulate(spn.load("basics/mm1k.spn"), seed=1, precision=0.2, engine=engine)
     assert result.details["method"] == "direct method (all distributions are exponential)"
 

@@ -9,7 +9,7 @@ import pytest
 
 import spn
 from spn.core.result import Estimate
-from spn.simulation.progress import Progress, Reporter, span
+from spn.simulation.progress import Progress, Reporter, format_wait
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ from spn.simulation.progress import Progress, Reporter, span
     ],
 )
 def test_spans(seconds: float, text: str) -> None:
-    assert span(seconds) == text
+    assert format_wait(seconds) == text
 
 
 def state(worst: float, firings: int, seconds: float) -> Progress:
@@ -48,11 +48,11 @@ def test_time_to_go_by_the_square_of_the_width(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(time, "monotonic", lambda: now[0])
     seen: list[Progress] = []
     r = Reporter(seen.append, limit=1000.0)
-    r.tell(state(0.005, 1_000_000, 1.0))
+    r.update(state(0.005, 1_000_000, 1.0))
     # no rate is known yet
     assert math.isnan(seen[-1].left) and seen[-1].share == pytest.approx(1 / 25)
     now[0] += 2.0
-    r.tell(state(0.002, 3_000_000, 3.0))
+    r.update(state(0.002, 3_000_000, 3.0))
     assert seen[-1].rate == pytest.approx(1e6)
     assert seen[-1].share == pytest.approx(0.25) and seen[-1].left == pytest.approx(9.0)
     assert str(seen[-1]) == "lost 0.02349 ±0.2 % (wanted 0.1 %), 9 s to go, 1 M/s"
@@ -74,7 +74,7 @@ def test_a_limit_that_comes_first_is_told(monkeypatch: pytest.MonkeyPatch) -> No
     r = Reporter(seen.append, limit=60.0)
     r.tick(0, 1.0)
     now[0] += 1.0
-    r.tell(state(0.02, 1_000_000, 2.0))
+    r.update(state(0.02, 1_000_000, 2.0))
     assert "7 min to go but stops in 58 s" in str(seen[-1])
 
 

@@ -30,7 +30,7 @@ from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
 from spn.simulation.estimators.recurrent_classes import closed_classes
-from spn.simulation.streams import generator, refuse_equal
+from spn.simulation.streams import check_distinct_streams, generator
 from tests.simulation.nets import det, exp, gives, inhibits, takes
 
 
@@ -109,8 +109,8 @@ def test_seeds_differ_and_the_one_used_is_told() -> None:
 
 def test_equal_streams_are_refused() -> None:
     with pytest.raises(AnalysisError, match="same stream"):
-        refuse_equal([generator(1, 0), generator(1, 1), generator(1, 0)])
-    refuse_equal([generator(1, k) for k in range(100)])
+        check_distinct_streams([generator(1, 0), generator(1, 1), generator(1, 0)])
+    check_distinct_streams([generator(1, k) for k in range(100)])
 
 
 # --- precision and coverage -----------------------------------------------------------------------

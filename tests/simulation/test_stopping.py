@@ -22,11 +22,17 @@ from spn.simulation import simulate
 from spn.simulation.control import Control
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import StopReason
-from spn.simulation.estimators.absorption import chances
-from spn.simulation.estimators.intervals import NEARBY, Part, combined, interval, never_seen
+from spn.simulation.estimators.absorption import absorption_probabilities
+from spn.simulation.estimators.intervals import (
+    NEARBY,
+    VarianceComponent,
+    combine_variances,
+    interval,
+    unobserved_rate_bound,
+)
 from spn.simulation.estimators.magnitude import magnitude
 from spn.simulation.estimators.recurrent_classes import marking_graph
-from spn.simulation.estimators.value_ranges import FEW
+from spn.simulation.estimators.value_ranges import MIN_EFFORT
 from spn.simulation.streams import Simulator
 
 RENEWAL = """
@@ -67,13 +73,13 @@ def test_time_averages_that_are_added_are_one_time_average() -> None:
 
 
 def test_near_zero_a_width_is_judged_by_the_terms() -> None:
-    part = Part(variance=1e-8, freedom=60)
-    difference = combined(1e-5, (part,), 0.95, samples=64, magnitude=2.0)
+    part = VarianceComponent(variance=1e-8, freedom=60)
+    difference = combine_variances(1e-5, (part,), 0.95, samples=64, magnitude=2.0)
     assert difference.near_zero
     assert difference.relative() == pytest.approx(difference.half_width / (NEARBY * 2.0))
-    alone = combined(1e-5, (part,), 0.95, samples=64)
+    alone = combine_variances(1e-5, (part,), 0.95, samples=64)
     assert alone.relative() == pytest.approx(difference.half_width / 1e-5)
-    clear = combined(1.0, (part,), 0.95, samples=64, magnitude=2.0)
+    clear = combine_variances(1.0, (part,), 0.95, samples=64, magnitude=2.0)
     assert not clear.near_zero and clear.relative() == pytest.approx(clear.half_width)
 
 
@@ -145,7 +151,7 @@ def test_what_was_never_seen_is_not_called_impossible() -> None:
     """
     result = simulate(spn.parse(NEVER), seed=1)
     never, share, twice = (result.measures[n] for n in ("never", "share", "twice"))
-    assert result.converged and result.details["firings"] >= FEW
+    assert result.converged and result.details["firings"] >= MIN_EFFORT
     assert never.value == 0.0 and never.note
     exposure = result.details["firings"] / 2 * 2  # a cycle of two firings takes 2 s
     # at 95 % the four streams weigh more than the rule of three
@@ -156,9 +162,9 @@ def test_what_was_never_seen_is_not_called_impossible() -> None:
 
 
 def test_the_rule_of_three() -> None:
-    assert never_seen(0.95, 1000.0, 1) == pytest.approx(0.0029957, rel=1e-4)
-    assert never_seen(0.95, 1000.0, 4) == 0.004
-    assert never_seen(0.95, 0.0, 1) == math.inf
+    assert unobserved_rate_bound(0.95, 1000.0, 1) == pytest.approx(0.0029957, rel=1e-4)
+    assert unobserved_rate_bound(0.95, 1000.0, 4) == 0.004
+    assert unobserved_rate_bound(0.95, 0.0, 1) == math.inf
 
 
 def test_a_time_average_that_never_varied_has_no_interval() -> None:
@@ -257,10 +263,10 @@ def test_chances_are_exact_where_only_memoryless_clocks_race() -> None:
     """
     graph = marking_graph(spn.parse(RACE.format(distribution="exp(rate = 2)")).net)
     assert graph is not None
-    found = chances(graph)
+    found = absorption_probabilities(graph)
     assert found is not None and sorted(found) == pytest.approx([0.5, 0.5])
     erlang = marking_graph(spn.parse(RACE.format(distribution="erlang(2, mean = 1)")).net)
-    assert erlang is not None and chances(erlang) is None
+    assert erlang is not None and absorption_probabilities(erlang) is None
 
 
 def test_chances_through_a_loop_on_the_way() -> None:
@@ -277,7 +283,7 @@ def test_chances_through_a_loop_on_the_way() -> None:
         """).net
     )
     assert graph is not None
-    found = chances(graph)
+    found = absorption_probabilities(graph)
     assert found is not None
     ruined = next(
         p for p, c in zip(found, graph.closed, strict=True) if next(iter(c.markings))[0] == 0
@@ -439,7 +445,7 @@ def test_a_dead_marking_that_times_exclude() -> None:
     ).evadable
 
 
-def test_replications_without_chance_do_not_take_a_cut_period_for_certain() -> None:
+def test_replications_sample_deterministic_do_not_take_a_cut_period_for_certain() -> None:
     """10,000 firings are no integer of rounds of three: each of the equal replications is off by
     the same.
     """

@@ -19,7 +19,7 @@ from spn.core.errors import SpnError
 from spn.core.net.model import Timed
 from spn.io.loading import load, parse
 from spn.simulation.history import path as follow
-from spn.simulation.timeline import completing, write_timeline
+from spn.simulation.timeline import step_transitions, write_timeline
 from spn.traces import phases, read, read_rows, steps
 from spn.traces.fitting import fit_file
 
@@ -208,7 +208,7 @@ def test_every_mechanism_reads_back_with_the_same_steps(tmp_path: Path, name: st
     events = [
         e for e in json.loads(out.read_text())["traceEvents"] if "transition" in e.get("args", ())
     ]
-    updates = completing(model, None)
+    updates = step_transitions(model, None)
     ends = [
         round((e["ts"] + e.get("dur", 0)) * 1000)
         for e in events

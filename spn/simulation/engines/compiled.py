@@ -1,4 +1,4 @@
-"""The kernel's trajectory behind the same interface as the reference's."""
+"""The Python interface of the compiled event-queue engine, and the layout of its state."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from spn.core.measure import FiringRate, LinkRate, Primitive, RunningClocks, Tim
 from spn.core.net.model import INFINITE, Immediate, Marking
 from spn.simulation.engines import layout as z
 from spn.simulation.engines.errors import explain
-from spn.simulation.engines.memory import ALWAYS, most_clocks, too_many
+from spn.simulation.engines.memory import MIN_CLOCK_LIMIT, max_clocks, too_many_clocks_error
 from spn.simulation.engines.protocol import Floats, StopReason, zero_time_limit
 from spn.simulation.engines.snapshot import Snapshot, kind
 from spn.simulation.engines.zero_time import zero_time_loop
@@ -30,8 +30,8 @@ ENDINGS = {
     z.STILL: StopReason.STILL,
     z.CROSSED: StopReason.CROSSED,
 }
-LOOK = 1000  # further firings watched to see who takes part in a zero-time loop
-FIRST_ROOM = 4  # clocks for which a transition of several servers has room at first
+LOOP_FIRINGS = 1000  # firings observed to identify a zero-time loop
+FIRST_ROOM = 4  # initial clock capacity of a multi-server transition
 
 
 @dataclass(slots=True)
@@ -47,10 +47,8 @@ class _Block:
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
-    """Where the integral of a primitive is found: a track, a station's count of clocks, a count of
-    firings, a sum of rewards.
-    """
+class _RewardLocation:
+    """The location of a primitive's total in the state block."""
 
     kind: str
     offset: int
@@ -58,25 +56,22 @@ class _Place:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Start:
-    """The state block before anything has happened, and where the primitives' integrals will be in
-    it.
-    """
+    """The initial state block and the locations of the totals in it."""
 
     state: Words
-    places: tuple[_Place, ...]
+    places: tuple[_RewardLocation, ...]
 
 
-def beginning(compiled: CompiledNet, primitives: Sequence[Primitive]) -> Start:
-    block, places = _state(compiled, primitives)
+def initial_state(compiled: CompiledNet, primitives: Sequence[Primitive]) -> Start:
+    block, places = _build_state(compiled, primitives)
     return Start(np.array(block.words, dtype=np.int64), tuple(places))
 
 
 class CompiledTrajectory:
-    """One trajectory by the kernel: the :class:`spn.simulation.engines.protocol.Engine` that is
-    fast.
+    """The compiled event-queue engine.
 
-    ``compiled`` must have been compiled with :func:`spn.simulation.engines.setup.expressions_of` of
-    the same primitives; ``start`` is its :func:`beginning`, which many trajectories can share.
+    ``compiled`` must come from :func:`spn.simulation.engines.setup.prepare` with the same
+    primitives. Trajectories can share one ``start`` from :func:`initial_state`.
     """
 
     def __init__(
@@ -89,7 +84,7 @@ class CompiledTrajectory:
         self.compiled = compiled
         self.primitives = tuple(primitives)
         self.rng = rng
-        start = start or beginning(compiled, self.primitives)
+        start = start or initial_state(compiled, self.primitives)
         self._places = start.places
         self.state: Words = aligned(start.state)
         self._generator = int(self.state[z.Z_STREAM])
@@ -97,9 +92,7 @@ class CompiledTrajectory:
         self.reseed(rng)
 
     def reseed(self, rng: np.random.Generator) -> None:
-        """Draw from the stream that has the seed of another generator from now on. What is drawn
-        already stays.
-        """
+        """Use another generator for future draws."""
         self.rng = rng
         self.begun = stream_words(seeds_of(rng))
         self.state[self._generator : self._generator + 4] = self.begun
@@ -117,11 +110,11 @@ class CompiledTrajectory:
     def separate(
         self, works: Sequence[Stream], choices: Sequence[Stream], rows: Sequence[Stream] = ()
     ) -> None:
-        """Before the first event: give each transition a stream of its own for its works, and one
-        for the choices among several transitions of which it is the first; and each row of a joint
-        distribution one, where ``rows`` has them, in the order of the compiled net's. Choices among
-        clocks and suspended clocks stay with the common stream. ``drew`` and ``words`` tell of that
-        one alone.
+        """Assign separate random streams before the first event.
+
+        Each transition gets one for its delays and one for the choices in which it is the first
+        candidate. Each joint distribution gets one from ``rows``. Choices among clocks keep the
+        common stream, which is the only one that ``drew`` and ``words`` describe.
         """
         begin = len(self.state)
         self.state[z.Z_SEPARATE] = 1
@@ -159,9 +152,7 @@ class CompiledTrajectory:
         return self.ending(status, until, horizon)
 
     def ending(self, status: int, until: int, horizon: float) -> StopReason:
-        """What a kernel's status means; an error where it is one. The run was to make ``until``
-        firings in all, or come to the horizon.
-        """
+        """Translate a kernel status into a stop reason, or raise the error that it stands for."""
         if status == z.LOOP:
             raise self._loop(until, horizon)
         if status < 0:
@@ -176,19 +167,17 @@ class CompiledTrajectory:
         return int(run(self.compiled.image, self.state, until, horizon))
 
     def _loop(self, until: int, horizon: float) -> Exception:
-        """Let the loop go on for a while to see which transitions it fires."""
+        """Continue a zero-time loop briefly to identify its transitions, and return the error."""
         begin = int(self.state[z.Z_COUNTS])
         counts = self.state[begin : begin + len(self.compiled.net.transitions)]
         before = counts.copy()
-        self.state[z.Z_LIMIT] += LOOK
-        self._call(until + 2 * LOOK, horizon)
+        self.state[z.Z_LIMIT] += LOOP_FIRINGS
+        self._call(until + 2 * LOOP_FIRINGS, horizon)
         fired = np.flatnonzero(counts != before).tolist()
         return zero_time_loop(self.compiled.net, self.marking, fired, self.time)
 
     def counts(self) -> Words:
-        """How often each transition has fired: a view into the state, which holds until the next
-        run.
-        """
+        """Return the firings of each transition, as a view that is valid until the next run."""
         begin = int(self.state[z.Z_COUNTS])
         return self.state[begin : begin + len(self.compiled.net.transitions)]
 
@@ -196,7 +185,7 @@ class CompiledTrajectory:
         """See :meth:`spn.simulation.engines.protocol.Engine.totals`."""
         return np.array([self._total(p) for p in self._places], dtype=np.float64)
 
-    def _total(self, place: _Place) -> float:
+    def _total(self, place: _RewardLocation) -> float:
         words, floats, o = self.state, self.state.view(np.float64), place.offset
         match place.kind:
             case "track":
@@ -214,9 +203,7 @@ class CompiledTrajectory:
         return float(floats[o])
 
     def place(self, k: int) -> tuple[str, int]:
-        """Where the integral of primitive ``k`` is found in ``state``: track, clocks, count or sum,
-        and the offset.
-        """
+        """Return the kind and the offset of the total of primitive ``k``."""
         return self._places[k].kind, self._places[k].offset
 
     def counters(self) -> Floats:
@@ -259,7 +246,7 @@ class CompiledTrajectory:
         """See :meth:`spn.simulation.engines.protocol.Engine.rates`."""
         return np.array([self._rate(p) for p in self._places], dtype=np.float64)
 
-    def _rate(self, place: _Place) -> float:
+    def _rate(self, place: _RewardLocation) -> float:
         if place.kind == "track":
             return float(self.state.view(np.float64)[place.offset + z.X_VALUE])
         return float(self.state[place.offset + z.S_RUNNING]) if place.kind == "clocks" else 0.0
@@ -283,14 +270,14 @@ class CompiledTrajectory:
             self.state[self._generator : self._generator + 4] = stream
 
     def _grow(self, t: int) -> None:
-        """Give a station room for the clocks it asks for: new regions at the end of the block."""
+        """Move a transition's clocks to larger regions at the end of the state block."""
         s = int(self.state[z.Z_STATIONS]) + t * z.S_SIZE
         room = int(self.state[s + z.S_ROOM])
         target = int(self.state[z.Z_TARGET])
-        if target > ALWAYS and target > most_clocks():
-            raise too_many(self.compiled.net.transitions[t], target)
-        wanted = max(2 * room, target)
-        sizes = _region_sizes(wanted)
+        if target > MIN_CLOCK_LIMIT and target > max_clocks():
+            raise too_many_clocks_error(self.compiled.net.transitions[t], target)
+        capacity = max(2 * room, target)
+        sizes = _region_sizes(capacity)
         begin = len(self.state)
         state = aligned(np.concatenate([self.state, np.zeros(sum(sizes), dtype=np.int64)]))
         for word, size, old_size in zip(
@@ -303,7 +290,7 @@ class CompiledTrajectory:
             state[begin : begin + old_size] = state[old : old + old_size]
             state[s + word] = begin
             begin += size
-        state[s + z.S_ROOM] = wanted
+        state[s + z.S_ROOM] = capacity
         self.state = state
 
 
@@ -319,8 +306,10 @@ def _heap(items: int) -> int:
     return 1 + 2 * items
 
 
-def _state(compiled: CompiledNet, primitives: Sequence[Primitive]) -> tuple[_Block, list[_Place]]:
-    """The state block before anything has happened."""
+def _build_state(
+    compiled: CompiledNet, primitives: Sequence[Primitive]
+) -> tuple[_Block, list[_RewardLocation]]:
+    """Build the initial state block."""
     net = compiled.net
     count, groups = len(net.transitions), len(compiled.groups)
     block = _Block()
@@ -366,17 +355,17 @@ def _state(compiled: CompiledNet, primitives: Sequence[Primitive]) -> tuple[_Blo
         s = stations + t * z.S_SIZE
         words[s + z.S_STREAM] = words[s + z.S_CHOICES] = words[z.Z_STREAM]
         words[s + z.S_ACTIVE] = 1
-    _crowds(compiled, block)
+    _init_watch_lists(compiled, block)
     region(z.Z_ACTIVITY, count * z.A_SIZE)
     words[z.Z_PHASE] = z.START
     words[z.Z_LIMIT] = zero_time_limit(len(net.places), count, int(compiled.initial.sum()))
-    _stations(compiled, block, stations)
-    _paces(compiled, block, paces, stations)
-    return block, _places(compiled, primitives, block)
+    _init_clocks(compiled, block, stations)
+    _init_speed_groups(compiled, block, paces, stations)
+    return block, _locate_rewards(compiled, primitives, block)
 
 
-def _crowds(compiled: CompiledNet, block: _Block) -> None:
-    """At first nothing is known of who is disabled by what, so all are to be looked at."""
+def _init_watch_lists(compiled: CompiledNet, block: _Block) -> None:
+    """Initialise the watch lists of heavily shared places with all their dependent transitions."""
     words, crowds = block.words, compiled.dependencies.crowds
     words[z.Z_CROWDS] = block.reserve(len(crowds))
     words[z.Z_MEMBER_AT] = block.reserve(sum(len(c.members) for c in crowds))
@@ -400,7 +389,7 @@ def _crowds(compiled: CompiledNet, block: _Block) -> None:
         first += count
 
 
-def _stations(compiled: CompiledNet, block: _Block, begin: int) -> None:
+def _init_clocks(compiled: CompiledNet, block: _Block, begin: int) -> None:
     for i, t in enumerate(compiled.net.transitions):
         if isinstance(t, Immediate):
             continue
@@ -416,7 +405,7 @@ def _stations(compiled: CompiledNet, block: _Block, begin: int) -> None:
         ) = regions
 
 
-def _paces(compiled: CompiledNet, block: _Block, begin: int, stations: int) -> None:
+def _init_speed_groups(compiled: CompiledNet, block: _Block, begin: int, stations: int) -> None:
     for k, g in enumerate(compiled.groups):
         p = begin + k * z.P_SIZE
         keys = block.reserve(z.K_SIZE * len(g.members))
@@ -427,36 +416,40 @@ def _paces(compiled: CompiledNet, block: _Block, begin: int, stations: int) -> N
             block.words[stations + t * z.S_SIZE + z.S_MEMBER] = i
 
 
-def _places(compiled: CompiledNet, primitives: Sequence[Primitive], block: _Block) -> list[_Place]:
-    """Where each primitive's integral will be. Expressions are compiled in the order of
-    :func:`expressions_of`.
-    """
+def _locate_rewards(
+    compiled: CompiledNet, primitives: Sequence[Primitive], block: _Block
+) -> list[_RewardLocation]:
+    """Locate the total of each primitive, relying on the order of the compiled expressions."""
     names = {t.name: i for i, t in enumerate(compiled.net.transitions)}
     links = {link.name: i for i, link in enumerate(compiled.net.links)}
     words = block.words
     programs = iter(range(len(compiled.expressions)))
     rewards: dict[int, list[int]] = {}
-    places: list[_Place] = []
+    places: list[_RewardLocation] = []
     pending: list[tuple[int, int, int]] = []
     for p in primitives:
         match p:
             case TimeAverage():
-                places.append(_Place("track", words[z.Z_TRACKS] + z.X_SIZE * next(programs)))
+                places.append(
+                    _RewardLocation("track", words[z.Z_TRACKS] + z.X_SIZE * next(programs))
+                )
             case RunningClocks(transition=name):
                 s = words[z.Z_STATIONS] + names[name] * z.S_SIZE
-                places.append(_Place("clocks", s))
+                places.append(_RewardLocation("clocks", s))
             case LinkRate(link=name):
-                places.append(_Place("track", words[z.Z_LINK_TRACKS] + z.X_SIZE * links[name]))
+                places.append(
+                    _RewardLocation("track", words[z.Z_LINK_TRACKS] + z.X_SIZE * links[name])
+                )
             case FiringRate(transition=name, value=v) if constant(v) == 1:
-                places.append(_Place("count", words[z.Z_COUNTS] + names[name]))
+                places.append(_RewardLocation("count", words[z.Z_COUNTS] + names[name]))
             case FiringRate(transition=name):
                 t = names[name]
                 rewards.setdefault(t, []).append(compiled.expressions[next(programs)])
                 pending.append((len(places), t, len(rewards[t]) - 1))
-                places.append(_Place("sum", 0))
+                places.append(_RewardLocation("sum", 0))
     blocks = {t: _reward_block(block, t, programs_of) for t, programs_of in rewards.items()}
     for i, t, k in pending:
-        places[i] = _Place("sum", blocks[t] + 2 + 2 * k)
+        places[i] = _RewardLocation("sum", blocks[t] + 2 + 2 * k)
     return places
 
 

@@ -1,4 +1,4 @@
-"""From a kernel's bare "something is wrong here" to the message: the definition is asked again."""
+"""Error messages for kernel failures, obtained by re-evaluating the reference semantics."""
 
 from __future__ import annotations
 
@@ -27,13 +27,11 @@ def check_token_counts(net: Net, marking: Marking) -> None:
 
 
 def explain(net: Net, m: Marking, t: int, primitives: Sequence[Primitive]) -> SpnError:
-    """The error that the definition raises in a marking in which the kernel gave up; ``t`` is the
-    transition concerned, if known.
-    """
+    """Return the error for the marking in which a kernel failed; ``t`` is the transition or -1."""
     r = semantics.rules(net)
     try:
         check_token_counts(net, m)
-        for _ in _everything(r, m, t):
+        for _ in _evaluate_all(r, m, t):
             pass
         for p in primitives:
             if isinstance(p, TimeAverage | FiringRate):
@@ -49,7 +47,7 @@ def explain(net: Net, m: Marking, t: int, primitives: Sequence[Primitive]) -> Sp
     )
 
 
-def _everything(r: semantics.Rules, m: Marking, t: int) -> Iterator[object]:
+def _evaluate_all(r: semantics.Rules, m: Marking, t: int) -> Iterator[object]:
     yield semantics.enabled_immediates(r, m)
     running = {k: n for k in r.timed if (n := semantics.running_clocks(r, k, m)) > 0}
     yield semantics.clock_rates(r, m)

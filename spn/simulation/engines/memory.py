@@ -1,4 +1,4 @@
-"""Whether the clocks of a marking fit into memory: every running clock has a state of its own."""
+"""The limit that memory puts on the number of running clocks."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.net.model import Transition
 from spn.statespace.space import SHARE_OF_MEMORY, available_memory
 
-# of the few trajectories that run side by side, while their blocks are enlarged
+# for all parallel trajectories, including copies during growth
 BYTES_PER_CLOCK = 1200
-ALWAYS = 100_000  # clocks for which there is room on any machine
+MIN_CLOCK_LIMIT = 100_000  # this many clocks fit on any machine
 
 
-def most_clocks() -> int:
-    """So many clocks of one transition have room."""
-    return max(ALWAYS, int(SHARE_OF_MEMORY * available_memory() / BYTES_PER_CLOCK))
+def max_clocks() -> int:
+    """Return how many clocks of one transition fit into memory."""
+    return max(MIN_CLOCK_LIMIT, int(SHARE_OF_MEMORY * available_memory() / BYTES_PER_CLOCK))
 
 
-def too_many(t: Transition, clocks: int) -> SpnError:
+def too_many_clocks_error(t: Transition, clocks: int) -> SpnError:
     return make_error(
         AnalysisError,
         "E0707",

@@ -1,6 +1,4 @@
-"""What both engines, the plain-Python reference and the compiled kernel, offer to the
-estimators.
-"""
+"""The interface that all trajectory engines offer to the estimators."""
 
 from __future__ import annotations
 
@@ -19,12 +17,12 @@ Floats = NDArray[np.float64]
 class StopReason(StrEnum):
     """Why a run stopped."""
 
-    FIRINGS = "firings"  # as many as asked for
+    FIRINGS = "firings"  # the requested number was reached
     # all events up to and at the horizon have happened; the state is held to it
     HORIZON = "horizon"
     # a watched expression left its bounds (only where one is watched: see spn.simulation.splitting)
     CROSSED = "crossed"
-    STILL = "still"  # nothing will ever happen: a dead or stuck marking
+    STILL = "still"  # the marking is dead or stuck
 
 
 class Counter(IntEnum):
@@ -40,11 +38,10 @@ class Counter(IntEnum):
 
 
 class Engine(Protocol):
-    """One trajectory, with integrals of the primitives asked for.
+    """One trajectory that accumulates the totals of some primitives.
 
-    ``time`` is the simulated time reached, ``firings`` the number of firings so far (immediates
-    counted, but not those that resolve a vanishing initial marking); ``drew``: whether any random
-    number was drawn.
+    ``time`` is the simulated time in seconds. ``firings`` counts all firings except those that
+    resolve a vanishing initial marking. ``drew`` tells whether any random number was used.
     """
 
     @property
@@ -60,15 +57,11 @@ class Engine(Protocol):
     def marking(self) -> Marking: ...
 
     def run(self, firings: int, horizon: float) -> StopReason:
-        """Go on for at most so many further firings and not beyond the horizon (events at exactly
-        that time included).
-        """
+        """Continue for ``firings`` more firings or up to and including the time ``horizon``."""
         ...
 
     def totals(self) -> Floats:
-        """The integrals over time (or sums over firings) of the primitives from 0 to ``time``, in
-        the order given.
-        """
+        """Return the time integral or the sum over firings of each primitive since time 0."""
         ...
 
     def counters(self) -> Floats:
@@ -78,33 +71,28 @@ class Engine(Protocol):
         ...
 
     def rates(self) -> Floats:
-        """What the integrals grow by per second in the present marking if nothing more happens (0
-        for sums over firings).
-        """
+        """Return the current growth per second of each total; 0 for sums over firings."""
         ...
 
     def snapshot(self) -> Snapshot:
-        """Where the trajectory is, as data that what it does next leaves alone. Not after a run
-        that raised.
-        """
+        """Return a copy of the state. It is invalid if the last run raised an error."""
         ...
 
     def restore(self, snapshot: Snapshot, *, draws: bool = True) -> None:
-        """Go on, bit for bit, as the trajectory did of which the snapshot is: one of the same kind,
-        net and primitives (else ValueError, where it can be seen). Without ``draws`` the random
-        numbers go on where they are, so that the future is another.
+        """Continue from a snapshot of the same kind of engine, net and primitives.
+
+        Without ``draws``, the random stream is not restored, so the future differs.
         """
         ...
 
     def reseed(self, rng: np.random.Generator) -> None:
-        """Draw from another generator from now on. What is drawn already (clocks that run, the
-        instant of the next firing) stays.
-        """
+        """Use another generator for future draws. Running clocks keep their delays."""
         ...
 
 
 def zero_time_limit(places: int, transitions: int, tokens: int) -> int:
-    """Firings at one instant beyond which a loop without time is reported: far more than any chain
-    that moves each token once through every transition.
+    """Return the number of firings at one instant that counts as a zero-time loop.
+
+    It is far more than is needed to move every token through every transition.
     """
     return 100_000 + 10 * tokens * max(1, transitions) + 10 * places

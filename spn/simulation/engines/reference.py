@@ -1,31 +1,20 @@
-"""The reference simulator: what a trajectory is, in plain Python on top of
-:mod:`spn.core.net.semantics`.
+"""The reference event-queue engine, in Python on top of :mod:`spn.core.net.semantics`.
 
-It defines the dynamics; the kernel (:mod:`spn.simulation.engines.kernels`) is compared with it draw
-for draw, so the order of everything that draws or compares is fixed here.
+The kernel is tested against it draw for draw, so it fixes the order of all draws and comparisons.
 
-*Time* and work are counted in ticks, with the exact addition of
-:mod:`spn.simulation.engines.instants`. Three delays of 0.1 s therefore tie with one of 0.3 s, and
-deterministic nets do not drift.
+Time and work are counted in ticks with exact addition (:mod:`spn.simulation.engines.instants`).
+Three delays of 0.1 s therefore tie with one of 0.3 s, and deterministic nets do not drift.
 
-*Virtual time.* Transitions whose clocks always run at the same rate (one speed expression; for
-transfers also one share, cap and set of links) form a group. A group keeps the work attained per
-clock, its clocks keep the attained work at which they finish: a change of rate touches no clock.
-(Fair queueing's virtual time: Demers, Keshav, Shenker, SIGCOMM 1989.) The attained work begins at 0
-whenever the group was idle.
+Transitions with the same speed expression, and for transfers the same share, cap and links, form a
+speed group. The group tracks the work attained per clock since it was last idle, and each clock
+stores the attained work at which it expires. A change of rate thus touches no clock. This is the
+virtual time of fair queueing (Demers, Keshav and Shenker, SIGCOMM 1989).
 
-*Order of draws.* After each firing (with the immediates that it enables) the timed transitions are
-brought in line in the order of the net: clocks in excess are stopped, missing ones are started. A
-choice among n draws one uniform number where n > 1 and none otherwise. A distribution with several
-alternatives draws one uniform number to pick one. A column of a joint distribution takes its value
-from the current row; a row is drawn by one uniform number where the table has more than one.
+After each firing and its immediate successors, the timed transitions are updated in the order of
+the net: surplus clocks stop and missing ones start. A choice among two or more transitions, clocks,
+mixture components or rows of a joint distribution uses one uniform number.
 
-*Choices made here.* At a tie the competitors are transitions, not clocks: two clocks of one
-transition that expire together do not double its weight; a weight is read only where two or more of
-the highest priority compete. The latency of a transfer passes in real time, whatever its speed;
-resumed, what is left of it goes on; under repeat it is waited for anew. Firings that resolve a
-vanishing initial marking are not counted: at time 0 the initial tangible distribution holds. Scaled
-discrete work stays exact where it is a whole number of ticks.
+docs/semantics.md states the rules for ties, latencies and vanishing initial markings.
 """
 
 from __future__ import annotations
@@ -49,22 +38,23 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Timed, initial_marking
 from spn.simulation.engines.errors import check_token_counts, explain
 from spn.simulation.engines.instants import ZERO, Instant, add, elapsed, snap
-from spn.simulation.engines.memory import ALWAYS, most_clocks, too_many
+from spn.simulation.engines.memory import MIN_CLOCK_LIMIT, max_clocks, too_many_clocks_error
 from spn.simulation.engines.protocol import Floats, StopReason, zero_time_limit
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
 from spn.simulation.engines.zero_time import zero_time_loop
 
 Item = TypeVar("Item")
-# what changes of a pace
+# the mutable fields of a speed group
 PROGRESS = ("attained", "since", "rate", "share", "working", "due", "touched")
 
 
 @dataclass(slots=True)
 class Clock:
-    """A running clock. ``due`` is the instant of expiry at a constant speed, the attained work at
-    expiry in a group, and the instant of entering the links while ``entering``; ``total`` is the
-    work drawn.
+    """A running clock with ``total`` drawn work.
+
+    ``due`` is its expiry time or, in a speed group, the attained work at expiry. While a transfer
+    is ``entering``, it is the end of the latency.
     """
 
     due: Instant
@@ -75,7 +65,7 @@ class Clock:
 
 @dataclass(slots=True)
 class SuspendedClock:
-    """A stopped clock: ``left`` of its latency while ``entering``, else of its work."""
+    """A preempted clock. ``left`` is its remaining latency if ``entering``, else its work."""
 
     left: Instant
     total: float
@@ -99,9 +89,7 @@ class TransitionClocks:
 
 @dataclass(slots=True)
 class CurrentRow:
-    """The current row of a joint distribution: which of the table's, and the columns given of
-    it.
-    """
+    """The current row of a joint distribution and the columns already used from it."""
 
     at: int | None = None
     given: set[str] = field(default_factory=set)
@@ -109,9 +97,10 @@ class CurrentRow:
 
 @dataclass(slots=True)
 class SpeedGroup:
-    """The common progress of a group: attained work ``attained`` at instant ``since``, growing at
-    ``rate``; ``share`` is the links' part of the rate; ``due`` is the real instant of the next
-    finish.
+    """The virtual time of a speed group.
+
+    The work per clock was ``attained`` at time ``since`` and grows at ``rate``, of which ``share``
+    is the factor allocated by the links. ``due`` is the time of the next expiry.
     """
 
     members: tuple[int, ...]
@@ -126,13 +115,12 @@ class SpeedGroup:
 
 
 class Trajectory:
-    """One trajectory of a compiled net; the :class:`spn.simulation.engines.protocol.Engine` in
-    plain Python.
+    """The event-queue engine in Python.
 
-    It draws from the stream (:class:`spn.core.distributions.random.Random`) that has the seed of
-    ``rng``, as the kernel does; with ``library`` from ``rng`` itself. Streams of their own for
-    single transitions can be put into ``work_streams`` and ``choice_streams`` (for choices among
-    several of which it is the first), and for the rows of joint distributions into ``row_streams``.
+    Like the kernel, it draws from the package's generator seeded from ``rng``; with ``library`` it
+    uses ``rng`` directly. ``work_streams``, ``choice_streams`` and ``row_streams`` override the
+    stream for a transition's delays, for choices in which it is the first candidate, and for joint
+    rows.
     """
 
     def __init__(
@@ -164,7 +152,7 @@ class Trajectory:
             for i, t in enumerate(compiled.net.transitions)
             if isinstance(t, Timed)
         }
-        self.paces = [
+        self.speed_groups = [
             SpeedGroup(members=g.members, transfer=bool(g.links)) for g in compiled.groups
         ]
         self.meter = RewardAccumulator(self.rules, primitives)
@@ -188,7 +176,7 @@ class Trajectory:
             latency=latency(t, self.compiled.clockwork),
         )
 
-    # --- the course of events ---------------------------------------------------------------------
+    # --- event loop -------------------------------------------------------------------------------
 
     def run(self, firings: int, horizon: float) -> StopReason:
         """See :meth:`spn.simulation.engines.protocol.Engine.run`."""
@@ -230,9 +218,9 @@ class Trajectory:
             "at_instant": list(self._at_instant),
             "running": [[astuple(c) for c in s.running] for s in self.stations.values()],
             "suspended": [[astuple(c) for c in s.suspended] for s in self.stations.values()],
-            "paces": [{name: getattr(p, name) for name in PROGRESS} for p in self.paces],
+            "paces": [{name: getattr(p, name) for name in PROGRESS} for p in self.speed_groups],
             "rows": [(row.at, list(row.given)) for row in self.current.values()],
-            "meter": self.meter.held(),
+            "meter": self.meter.get_state(),
         }
         return Snapshot(kind(self), self.firings, {}, rest)
 
@@ -260,19 +248,19 @@ class Trajectory:
                 SuspendedClock(_instant(left), total, _instant(started), entering)
                 for left, total, started, entering in suspended
             ]
-        for pace, held in zip(self.paces, rest["paces"], strict=True):
+        for speed_group, saved in zip(self.speed_groups, rest["paces"], strict=True):
             for name in PROGRESS:
                 setattr(
-                    pace,
+                    speed_group,
                     name,
-                    _instant(held[name]) if isinstance(held[name], Sequence) else held[name],
+                    _instant(saved[name]) if isinstance(saved[name], Sequence) else saved[name],
                 )
-        for row, (at, given) in zip(self.current.values(), rest["rows"], strict=True):
-            row.at, row.given = at, set(given)
-        self.meter.hold(rest["meter"])
+        for row, (at, used) in zip(self.current.values(), rest["rows"], strict=True):
+            row.at, row.given = at, set(used)
+        self.meter.set_state(rest["meter"])
 
     def _sources(self) -> list[Source]:
-        """All that it draws from."""
+        """Return all random sources."""
         return [
             self.random,
             *self.work_streams.values(),
@@ -281,27 +269,21 @@ class Trajectory:
         ]
 
     def reseed(self, rng: np.random.Generator) -> None:
-        """Draw from the stream that has the seed of another generator from now on. What is drawn
-        already stays.
-        """
+        """Use another generator for future draws."""
         self.rng = rng
         self.random = rng if self.library else Random(seeds_of(rng))
 
     @property
     def drew(self) -> bool:
-        """Whether anything was drawn from the common stream; that of the library is taken to have
-        been.
-        """
+        """Whether the common stream was used; always True for a NumPy generator."""
         return not isinstance(self.random, Random) or self.random.drew
 
-    def forget(self, most: int) -> None:
-        """Drop what is remembered of markings, once it is of more than ``most``: it can be computed
-        anew.
-        """
-        for known in (self._clocks, self._choices):
-            if len(known) > most:
-                known.clear()
-        self.meter.forget(most)
+    def forget(self, max_size: int) -> None:
+        """Clear the caches by marking that exceed ``max_size``."""
+        for cache in (self._clocks, self._choices):
+            if len(cache) > max_size:
+                cache.clear()
+        self.meter.forget(max_size)
 
     def seconds(self, instant: Instant) -> float:
         return instant[0] / self.ticks
@@ -327,53 +309,57 @@ class Trajectory:
             self.time = time
             self._at_instant.clear()
         self.now = instant
-        for pace in self.paces:
-            if pace.due == instant:
-                pace.attained, pace.since = min(self._finishes(pace)), instant
+        for speed_group in self.speed_groups:
+            if speed_group.due == instant:
+                speed_group.attained, speed_group.since = min(self._finishes(speed_group)), instant
 
     # --- what happens next ------------------------------------------------------------------------
 
     def _next(self) -> Instant | None:
-        return min(self._dues(), default=None)
+        return min(self._expiry_times(), default=None)
 
-    def _dues(self) -> Iterable[Instant]:
+    def _expiry_times(self) -> Iterable[Instant]:
         for s in self.stations.values():
             for c in s.running:
                 if s.group is None or c.entering:
                     yield c.due
-        for pace in self.paces:
-            if pace.due is not None:
-                yield pace.due
+        for speed_group in self.speed_groups:
+            if speed_group.due is not None:
+                yield speed_group.due
 
-    def _finishes(self, pace: SpeedGroup) -> Iterable[Instant]:
-        return (c.due for t in pace.members for c in self.stations[t].running if not c.entering)
+    def _finishes(self, speed_group: SpeedGroup) -> Iterable[Instant]:
+        return (
+            c.due for t in speed_group.members for c in self.stations[t].running if not c.entering
+        )
 
     def _enter_links(self) -> bool:
-        """Let the transfers whose latency ends now enter their links; whether there were any."""
+        """Start the transfers whose latency ends now, and return whether there were any."""
         entered = False
         for s in self.stations.values():
             for c in s.running:
                 if c.entering and c.due == self.now:
                     assert s.group is not None
-                    self._begin_work(self.paces[s.group])
+                    self._begin_work(self.speed_groups[s.group])
                     c.due, c.entering, entered = (
-                        add(self.paces[s.group].attained, c.total),
+                        add(self.speed_groups[s.group].attained, c.total),
                         False,
                         True,
                     )
         if entered:
-            self._pace_all()
+            self._update_rates()
             self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
         return entered
 
     def _expired(self, s: TransitionClocks) -> list[int]:
-        """The clocks of a transition that expire now, by their places in the list."""
+        """Return the positions of a transition's clocks that expire now."""
         if s.group is None:
             return [i for i, c in enumerate(s.running) if c.due == self.now]
-        pace = self.paces[s.group]
-        if pace.due != self.now:
+        speed_group = self.speed_groups[s.group]
+        if speed_group.due != self.now:
             return []
-        return [i for i, c in enumerate(s.running) if not c.entering and c.due == pace.attained]
+        return [
+            i for i, c in enumerate(s.running) if not c.entering and c.due == speed_group.attained
+        ]
 
     def _expire(self) -> None:
         expired = {t: clocks for t, s in self.stations.items() if (clocks := self._expired(s))}
@@ -381,15 +367,15 @@ class Trajectory:
         self._finish(t, expired[t][0])
 
     def _finish(self, t: int, which: int) -> None:
-        """Let one of the clocks of a transition end, and fire it."""
+        """Remove one clock of a transition and fire it."""
         s = self.stations[t]
         if s.group is not None and not s.running[which].entering:
-            self._end_work(self.paces[s.group])
+            self._end_work(self.speed_groups[s.group])
         self.expired = _take(s.running, which)
         self._fire(t)
 
     def _winner(self, candidates: list[int]) -> int:
-        """Of the transitions that expire at one instant: the highest priority, then by weight."""
+        """Resolve a tie by priority and then by weight."""
         transitions = self.rules.transitions
         highest = max(transitions[t].transition.priority for t in candidates)
         best = [t for t in candidates if transitions[t].transition.priority == highest]
@@ -426,48 +412,46 @@ class Trajectory:
                 self.on_firing(t, self.marking, self.time)
 
     def _settle(self, reset: set[int], *, counted: bool) -> None:
-        """Fire immediates until the marking is tangible, then bring the clocks in line."""
+        """Fire immediate transitions until the marking is tangible, then update the clocks."""
         while choices := self._immediates():
             self._fire_one(self._choose(choices), reset, counted=counted)
         self._align(reset)
 
     def _align(self, reset: set[int]) -> None:
-        """Bring the clocks in line with a new tangible marking: those of ``reset`` end, those in
-        excess are stopped, missing ones start.
-        """
-        needed = self._needed()
+        """Reset, stop and start clocks to match a new tangible marking."""
+        needed = self._required_clocks()
         for t, s in self.stations.items():
             if t in reset:
                 self._forget(s)
-            if needed[t] > ALWAYS and needed[t] > most_clocks():
-                raise too_many(s.transition, needed[t])
+            if needed[t] > MIN_CLOCK_LIMIT and needed[t] > max_clocks():
+                raise too_many_clocks_error(s.transition, needed[t])
             while len(s.running) > needed[t]:
                 self._stop_one(s, needed[t])
             while len(s.running) < needed[t]:
                 self._start_one(s)
-        self._pace_all()
+        self._update_rates()
         self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
 
     def _immediates(self) -> list[tuple[int, float]]:
-        found = self._choices.get(self.marking)
-        if found is None:
-            found = [
+        choices = self._choices.get(self.marking)
+        if choices is None:
+            choices = [
                 (t, float(w)) for t, w in semantics.enabled_immediates(self.rules, self.marking)
             ]
-            self._choices[self.marking] = found
-        return found
+            self._choices[self.marking] = choices
+        return choices
 
-    def _needed(self) -> dict[int, int]:
-        found = self._clocks.get(self.marking)
-        if found is None:
-            found = {
+    def _required_clocks(self) -> dict[int, int]:
+        counts = self._clocks.get(self.marking)
+        if counts is None:
+            counts = {
                 t: semantics.running_clocks(self.rules, t, self.marking) for t in self.stations
             }
-            self._clocks[self.marking] = found
-        return found
+            self._clocks[self.marking] = counts
+        return counts
 
     def _choose(self, weighted: Sequence[tuple[int, float]]) -> int:
-        """One of several, with probability in proportion to its weight."""
+        """Choose a transition with probability proportional to its weight."""
         if len(weighted) == 1:
             return weighted[0][0]
         self.meter.record_choice(weighted)
@@ -487,17 +471,17 @@ class Trajectory:
     def _forget(self, s: TransitionClocks) -> None:
         while s.running:
             if s.group is not None and not s.running[-1].entering:
-                self._end_work(self.paces[s.group])
+                self._end_work(self.speed_groups[s.group])
             s.running.pop()
         s.suspended.clear()
 
     def _stop_one(self, s: TransitionClocks, keep: int) -> None:
-        """Stop one clock, chosen at random; where all have to stop no choice is drawn."""
+        """Preempt a random clock. No number is drawn if all clocks have to stop."""
         which = self._pick(len(s.running)) if keep > 0 else len(s.running) - 1
         clock = s.running[which]
         if s.group is not None and not clock.entering:
-            self._end_work(self.paces[s.group])
-            reached = self.paces[s.group].attained
+            self._end_work(self.speed_groups[s.group])
+            reached = self.speed_groups[s.group].attained
         else:
             reached = self.now
         _take(s.running, which)
@@ -529,7 +513,7 @@ class Trajectory:
             s.running.append(Clock(due, suspended.total, suspended.started, suspended.entering))
 
     def _start_work(self, s: TransitionClocks, work: float) -> None:
-        """Start a clock with all its work (and latency) before it."""
+        """Start a clock from the beginning of its latency and work."""
         entering = s.latency > 0
         due = add(self._join_group(s, entering=entering), s.latency if entering else work)
         s.running.append(Clock(due, work, self.now, entering))
@@ -540,8 +524,8 @@ class Trajectory:
         """
         if s.group is None or entering:
             return self.now
-        self._begin_work(self.paces[s.group])
-        return self.paces[s.group].attained
+        self._begin_work(self.speed_groups[s.group])
+        return self.speed_groups[s.group].attained
 
     def _draw(self, s: TransitionClocks) -> float:
         """Draw the work of a new clock, in ticks."""
@@ -568,14 +552,12 @@ class Trajectory:
         )
 
     def _draw_column(self, leaf: Leaf, column: Column) -> float:
-        """From the current row; where it has given this column already, or there is none yet, a new
-        row is drawn first.
-        """
-        row, many = self.current[column.row], len(column.values)
+        """Read a column of the current row, drawing a new row first if that column was used."""
+        row, size = self.current[column.row], len(column.values)
         if row.at is None or column.column in row.given:
             row.at = (
-                int(self.row_streams.get(column.row, self.random).random() * many)
-                if many > 1
+                int(self.row_streams.get(column.row, self.random).random() * size)
+                if size > 1
                 else 0
             )
             row.given.clear()
@@ -584,76 +566,83 @@ class Trajectory:
 
     # --- groups -----------------------------------------------------------------------------------
 
-    def _touch(self, pace: SpeedGroup) -> None:
-        """Bring the attained work of a group up to now."""
-        pace.attained = add(pace.attained, snap(pace.rate * elapsed(pace.since, self.now)))
-        pace.since = self.now
-        pace.touched = True
+    def _advance_virtual_time(self, speed_group: SpeedGroup) -> None:
+        """Advance the attained work of a group to the current time."""
+        speed_group.attained = add(
+            speed_group.attained, snap(speed_group.rate * elapsed(speed_group.since, self.now))
+        )
+        speed_group.since = self.now
+        speed_group.touched = True
 
-    def _begin_work(self, pace: SpeedGroup) -> None:
-        """A clock joins a group; an idle group begins again at 0."""
-        if pace.working == 0:
-            pace.attained, pace.since = ZERO, self.now
-        self._touch(pace)
-        pace.working += 1
+    def _begin_work(self, speed_group: SpeedGroup) -> None:
+        """Add a clock to a group. The attained work of an idle group restarts at 0."""
+        if speed_group.working == 0:
+            speed_group.attained, speed_group.since = ZERO, self.now
+        self._advance_virtual_time(speed_group)
+        speed_group.working += 1
 
-    def _end_work(self, pace: SpeedGroup) -> None:
-        self._touch(pace)
-        pace.working -= 1
+    def _end_work(self, speed_group: SpeedGroup) -> None:
+        self._advance_virtual_time(speed_group)
+        speed_group.working -= 1
 
-    def _pace_all(self) -> None:
-        """New rates for the groups that work, and the next finish of those that changed."""
+    def _update_rates(self) -> None:
+        """Recompute the rates of the active groups and the next expiry of those that changed."""
         speeds = [
             float(semantics.speed(self.rules, p.members[0], self.marking)) if p.working else 0.0
-            for p in self.paces
+            for p in self.speed_groups
         ]
         shares = self._shares(speeds)
-        for pace, speed in zip(self.paces, speeds, strict=True):
-            pace.share = shares.get(pace.members[0], 0.0) if pace.transfer else 1.0
-            rate = speed * pace.share
-            if pace.working and rate != pace.rate:
-                self._touch(pace)
-                pace.rate = rate
-            if pace.touched:
-                pace.due = self._due(pace)
-                pace.touched = False
+        for speed_group, speed in zip(self.speed_groups, speeds, strict=True):
+            speed_group.share = (
+                shares.get(speed_group.members[0], 0.0) if speed_group.transfer else 1.0
+            )
+            rate = speed * speed_group.share
+            if speed_group.working and rate != speed_group.rate:
+                self._advance_virtual_time(speed_group)
+                speed_group.rate = rate
+            if speed_group.touched:
+                speed_group.due = self._next_expiry(speed_group)
+                speed_group.touched = False
 
     def _running(self) -> dict[str, int]:
         return {s.transition.name: len(s.running) for s in self.stations.values()}
 
     def _progressing(self) -> list[int]:
-        return [t for pace in self.paces if pace.due is not None for t in pace.members]
+        return [
+            t
+            for speed_group in self.speed_groups
+            if speed_group.due is not None
+            for t in speed_group.members
+        ]
 
     def _used(self) -> dict[str, float]:
-        """The rate used on each link."""
+        """Return the bytes per second used on each link."""
         used = dict.fromkeys(self.rules.links, 0.0)
-        for group, pace in zip(self.compiled.groups, self.paces, strict=True):
+        for group, speed_group in zip(self.compiled.groups, self.speed_groups, strict=True):
             for name in group.links:
-                used[name] += pace.share * pace.working
+                used[name] += speed_group.share * speed_group.working
         return used
 
     def _shares(self, speeds: Sequence[float]) -> dict[int, float]:
-        """The links' rate for one transfer of each group (by its first member); frozen ones take no
-        part.
-        """
+        """Return the link rate per transfer of each unfrozen group, keyed by its first member."""
         transfers = {
             p.members[0]: p.working
-            for p, v in zip(self.paces, speeds, strict=True)
+            for p, v in zip(self.speed_groups, speeds, strict=True)
             if p.transfer and p.working and v > 0
         }
         return semantics.link_rates(self.rules, self.marking, transfers) if transfers else {}
 
-    def _due(self, pace: SpeedGroup) -> Instant | None:
-        if not pace.working or pace.rate == 0:
+    def _next_expiry(self, speed_group: SpeedGroup) -> Instant | None:
+        if not speed_group.working or speed_group.rate == 0:
             return None
         clock = min(
-            (c for t in pace.members for c in self.stations[t].running if not c.entering),
+            (c for t in speed_group.members for c in self.stations[t].running if not c.entering),
             key=lambda c: c.due,
         )
-        work = elapsed(pace.attained, clock.due)
+        work = elapsed(speed_group.attained, clock.due)
         if work <= 0:
             return self.now
-        due = add(self.now, snap(work / pace.rate))
+        due = add(self.now, snap(work / speed_group.rate))
         # Every change of rate rounds. If the clock's lifetime is an integer up to that rounding,
         # make it exact, so that it ties with discrete delays that started with it.
         lifetime = snap(elapsed(clock.started, due))
@@ -663,13 +652,13 @@ class Trajectory:
 
 
 def _instant(pair: Sequence[float]) -> Instant:
-    """An instant that may have come as a list."""
+    """Convert an instant that JSON stored as a list."""
     high, low = pair
     return high, low
 
 
 def _take(items: list[Item], which: int) -> Item:
-    """Remove an item, the last one taking its place."""
+    """Remove and return an item, moving the last one into its position."""
     item = items[which]
     last = items.pop()
     if which < len(items):

@@ -1,4 +1,4 @@
-"""Integrals of the primitives of measures along a reference trajectory."""
+"""Accumulation of rewards and counters in the Python engines."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from spn.simulation.engines.protocol import Counter, Floats
 
 
 def evaluate_reward(r: Rules, node: Node, m: Marking) -> float:
-    """A measured expression in a marking; a SemanticsError where it is undefined."""
+    """Evaluate a measured expression; raise SemanticsError if it is undefined."""
     try:
         return float(semantics.value(r, node, m))
     except UndefinedError as error:
@@ -49,18 +49,18 @@ class RewardAccumulator:
         for i, p in enumerate(self.primitives):
             if isinstance(p, FiringRate):
                 self._rewards.setdefault(self._index[p.transition], []).append((i, p.value))
-        self._known: dict[tuple[int, Marking], float] = {}
+        self._cache: dict[tuple[int, Marking], float] = {}
 
     def _read(self, i: int, node: Node, m: Marking) -> float:
         key = (i, m)
-        if key not in self._known:
-            self._known[key] = evaluate_reward(self.rules, node, m)
-        return self._known[key]
+        if key not in self._cache:
+            self._cache[key] = evaluate_reward(self.rules, node, m)
+        return self._cache[key]
 
-    def forget(self, most: int) -> None:
-        """Drop the values remembered of markings, once they are more than ``most``."""
-        if len(self._known) > most:
-            self._known.clear()
+    def forget(self, max_size: int) -> None:
+        """Clear the cache of evaluated expressions if it exceeds ``max_size``."""
+        if len(self._cache) > max_size:
+            self._cache.clear()
 
     def changed(
         self,
@@ -69,7 +69,7 @@ class RewardAccumulator:
         used: Mapping[str, float],
         progressing: Sequence[int],
     ) -> None:
-        """The state has changed: read the rates at which the integrals grow."""
+        """Update the reward rates after a change of state."""
         self._clocks = [(self._index[name], n) for name, n in running.items() if n]
         self._progressing = progressing
         for i, p in enumerate(self.primitives):
@@ -110,8 +110,8 @@ class RewardAccumulator:
     def totals(self) -> Floats:
         return np.array(self.sums)
 
-    def held(self) -> dict[str, Any]:
-        """The sums and what they grow by, for a snapshot."""
+    def get_state(self) -> dict[str, Any]:
+        """Return a copy of the state for a snapshot."""
         return {
             "sums": list(self.sums),
             "rates": list(self.rates),
@@ -120,8 +120,8 @@ class RewardAccumulator:
             "progressing": self._progressing,
         }
 
-    def hold(self, held: Mapping[str, Any]) -> None:
-        """Go on from what was :meth:`held`."""
-        self.sums, self.rates = list(held["sums"]), list(held["rates"])
-        self.counters = [list(row) for row in held["counters"]]
-        self._clocks, self._progressing = held["clocks"], held["progressing"]
+    def set_state(self, state: Mapping[str, Any]) -> None:
+        """Restore the state from a snapshot."""
+        self.sums, self.rates = list(state["sums"]), list(state["rates"])
+        self.counters = [list(row) for row in state["counters"]]
+        self._clocks, self._progressing = state["clocks"], state["progressing"]

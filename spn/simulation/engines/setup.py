@@ -1,4 +1,4 @@
-"""What a run needs before its first event."""
+"""Compilation of a net together with the expressions of its measures."""
 
 from __future__ import annotations
 
@@ -11,9 +11,7 @@ from spn.core.net.model import Net
 
 
 def expressions_of(primitives: Sequence[Primitive]) -> tuple[Node, ...]:
-    """The expressions that the kernel reads: of time averages and of rewards other than 1, in the
-    order of the primitives.
-    """
+    """Return the expressions that the kernel evaluates, in the order of the primitives."""
     return tuple(
         p.value
         for p in primitives

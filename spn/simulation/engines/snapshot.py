@@ -1,6 +1,4 @@
-"""Where a trajectory has arrived, as data: to go on from there later, elsewhere, more than once, or
-with other random numbers.
-"""
+"""Saved states of trajectories, for checkpoints, remote execution and splitting."""
 
 from __future__ import annotations
 
@@ -17,12 +15,10 @@ from spn.core.distributions.random import Random, Source
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Snapshot:
-    """The state of one trajectory, that of its generator included; independent of the trajectory,
-    which may go on.
+    """An independent copy of the state of a trajectory, including its random generator.
 
-    ``engine`` names the kind of trajectory it is of, ``firings`` how far it had come; ``arrays``
-    and ``rest`` are its state: arrays of plain numbers, and numbers, text, lists and dictionaries
-    with text as keys. So it can be pickled, and written without.
+    ``engine`` is the name of the engine class. The state consists of numeric ``arrays`` and the
+    JSON-compatible ``rest``, so it can be stored without pickle.
     """
 
     engine: str
@@ -31,9 +27,7 @@ class Snapshot:
     rest: Mapping[str, Any]
 
     def of(self, engine: object) -> Snapshot:
-        """The snapshot itself, once it is certain that it is of this kind of trajectory; else
-        ValueError.
-        """
+        """Return the snapshot; raise ValueError if it belongs to another kind of engine."""
         if self.engine != kind(engine):
             raise ValueError(
                 f"a snapshot of a {self.engine} cannot be restored into a {kind(engine)}"
@@ -42,12 +36,12 @@ class Snapshot:
 
 
 def kind(engine: object) -> str:
-    """What snapshots of a trajectory are marked with."""
+    """Return the label of an engine's snapshots."""
     return type(engine).__name__
 
 
 def source_state(source: Source) -> Any:
-    """The state of what random numbers are drawn from, independent of it."""
+    """Return a copy of the state of a random source."""
     if isinstance(source, Random):
         return list(source.words)
     assert isinstance(source, np.random.Generator)
@@ -55,7 +49,7 @@ def source_state(source: Source) -> Any:
 
 
 def set_source(source: Source, state: Any) -> None:
-    """Let it go on from a state."""
+    """Restore the state of a random source."""
     if isinstance(source, Random):
         a, b, c, d = state
         source.words = a, b, c, d

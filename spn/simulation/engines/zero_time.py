@@ -10,9 +10,7 @@ from spn.core.net.semantics import marking_text
 
 
 def zero_time_loop(net: Net, m: Marking, fired: Sequence[int], time: float) -> SpnError:
-    """The refusal, naming the transitions (indices, in order of firing) that went on firing at one
-    instant.
-    """
+    """Build the error that names the transitions in ``fired``, which keep firing at one instant."""
     loop = sorted(set(fired))
     names = ", ".join(net.transitions[t].name for t in loop)
     fire = "fires" if len(loop) == 1 else "fire"

@@ -1,9 +1,7 @@
-"""In which closed class a net ends: exact probabilities, where the way there is a Markov chain of
-markings.
+"""Exact probabilities of reaching each recurrent class.
 
-That takes less than exponential distributions everywhere: in each marking on the way it must be
-known which transition fires next, so either all that can fire there are memoryless, or there is
-only one.
+They are available if the transient markings form a Markov chain: in each of them, either all
+enabled transitions are memoryless or only one is enabled.
 """
 
 from __future__ import annotations
@@ -23,27 +21,25 @@ from spn.core.net.semantics import Rules
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 
 Floats = NDArray[np.float64]
-ACCURATE = 1e-9  # by how much chances may miss 1
+ACCURATE = 1e-9  # tolerance on the sum of the probabilities
 
 
-def chances(graph: MarkingGraph) -> Floats | None:
-    """The probability of ending in each closed class, None where the markings on the way there are
-    no Markov chain, or times may keep a run out of all classes.
-    """
+def absorption_probabilities(graph: MarkingGraph) -> Floats | None:
+    """Return the probability of each closed class, or None if it cannot be computed exactly."""
     if graph.evadable:
         return None
     r = semantics.rules(graph.net)
-    home = graph.class_of()
-    transient = [m for m in graph.successors if m not in home]
-    found = np.zeros(len(graph.closed))
-    if len(found) == 1:
+    class_index = graph.class_of()
+    transient = [m for m in graph.successors if m not in class_index]
+    probabilities = np.zeros(len(graph.closed))
+    if len(probabilities) == 1:
         return np.ones(1)
     first = initial_marking(graph.net)
-    if first in home:
-        found[home[first]] = 1.0
-        return found
+    if first in class_index:
+        probabilities[class_index[first]] = 1.0
+        return probabilities
     try:
-        steps = {m: _next(r, m) for m in transient}
+        steps = {m: _successor_distribution(r, m) for m in transient}
     except SpnError:
         return None
     if any(s is None for s in steps.values()):
@@ -51,29 +47,29 @@ def chances(graph: MarkingGraph) -> Floats | None:
     visits = _visits(transient, [s or {} for s in steps.values()])
     for m, count in zip(transient, visits.tolist(), strict=True):
         for successor, p in (steps[m] or {}).items():
-            if successor in home:
-                found[home[successor]] += count * p
-    if not abs(found.sum() - 1) < ACCURATE:
-        return None  # so many steps on the way that rounding spoils it
-    return np.asarray(found / found.sum(), dtype=np.float64)
+            if successor in class_index:
+                probabilities[class_index[successor]] += count * p
+    if not abs(probabilities.sum() - 1) < ACCURATE:
+        return None  # the system is too ill-conditioned
+    return np.asarray(probabilities / probabilities.sum(), dtype=np.float64)
 
 
-def entries(graph: MarkingGraph, number: int) -> list[Marking]:
-    """The markings in which a closed class can be entered."""
+def entry_markings(graph: MarkingGraph, number: int) -> list[Marking]:
+    """Return the markings through which a closed class can be entered."""
     inside = graph.closed[number].markings
     first = initial_marking(graph.net)
-    at = {
+    targets = {
         s: None
         for m, after in graph.successors.items()
         if m not in inside
         for s in after
         if s in inside
     }
-    return [first] if first in inside else sorted(at)
+    return [first] if first in inside else sorted(targets)
 
 
 def _visits(transient: list[Marking], steps: list[dict[Marking, float]]) -> Floats:
-    """Expected visits to each transient marking, from the initial one: v (I - P) = e."""
+    """Solve v (I - P) = e for the expected number of visits to each transient marking."""
     import warnings
 
     from scipy.sparse import csc_matrix, eye
@@ -92,12 +88,12 @@ def _visits(transient: list[Marking], steps: list[dict[Marking, float]]) -> Floa
     start = np.zeros(n)
     start[0] = 1.0  # the graph begins with the initial marking
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", MatrixRankWarning)  # the sum of the chances shows it
+        warnings.simplefilter("ignore", MatrixRankWarning)  # the caller checks the sum
         return np.asarray(spsolve(csc_matrix(eye(n) - moves), start), dtype=np.float64).reshape(n)
 
 
-def _next(r: Rules, m: Marking) -> dict[Marking, float] | None:
-    """The probabilities of the next markings, None where they depend on more than the marking."""
+def _successor_distribution(r: Rules, m: Marking) -> dict[Marking, float] | None:
+    """Return the distribution of the next marking, or None if it depends on the clocks."""
     chosen = [(t, float(w)) for t, w in semantics.enabled_immediates(r, m)]
     if not chosen:
         rates = {
@@ -116,25 +112,23 @@ def _next(r: Rules, m: Marking) -> dict[Marking, float] | None:
 
 
 def _race(r: Rules, rates: dict[int, float]) -> list[tuple[int, float]]:
-    """Candidates for the next firing with their rates; none where the distribution of the winner is
-    not known.
-    """
+    """Return the competing transitions with their weights, or nothing if those are unknown."""
     if len(rates) == 1:
         return [(next(iter(rates)), 1.0)]
-    paces = {
-        t: memoryless(transition)
+    unit_rates = {
+        t: memoryless_rate(transition)
         for t in rates
         if isinstance(transition := r.transitions[t].transition, Timed)
     }
     return (
-        [(t, rate * (paces[t] or 0.0)) for t, rate in rates.items()]
-        if None not in paces.values()
+        [(t, rate * (unit_rates[t] or 0.0)) for t, rate in rates.items()]
+        if None not in unit_rates.values()
         else []
     )
 
 
-def memoryless(t: Timed) -> float | None:
-    """The rate of a clock that works at speed 1, None where it is not memoryless."""
+def memoryless_rate(t: Timed) -> float | None:
+    """Return the rate of a clock at speed 1, or None if it is not memoryless."""
     scale = constant(fold(t.scale))
     delayed = t.transfer is not None and t.transfer.latency > 0
     if (

@@ -58,7 +58,7 @@ class ActivityLog:
         self._stored = [self._latest]
 
     def record(self, observation: Floats) -> int:
-        """Store the result of :func:`spn.simulation.record.now_of` and return where its counters
+        """Store the result of :func:`spn.simulation.record.observe` and return where its counters
         start.
         """
         end = len(observation) - len(self._initial)

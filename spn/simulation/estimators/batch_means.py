@@ -1,15 +1,13 @@
-"""Two ways to a sample: batches of long runs, and independent replications. (A third joins them:
-:mod:`spn.simulation.estimators.mixture`.)
+"""Collection of samples by batch means and by independent replications.
 
-*Batches.* ``STREAMS`` independent long runs are cut into batches of equally many firings; batches
-are joined in pairs as the runs grow, so that a run always has between ``BATCHES`` and twice as
-many, each ever longer. A warm-up, found by the marginal standard error rule on the batches averaged
-over the streams, is left out; the rest is regrouped into ``GROUPS`` groups a stream: their sums are
-the sample's rows.
+For batch means, ``STREAMS`` independent long runs are divided into batches with equal numbers of
+firings. Batches are joined in pairs as the runs grow, so that each run has between ``BATCHES`` and
+twice as many. The warm-up is removed by MSER-5, and the rest of each run is summed into ``GROUPS``
+rows of the sample.
 
-*Replications.* Each runs from the initial marking: over a horizon, or, where the net may end in
-different long runs, until it has settled in one. A replication that reaches an absorbing marking
-counts with the values there for ever after.
+Replications start in the initial marking. They run to a horizon or, if the net has several
+recurrent classes, until they are in steady state. An absorbed replication contributes the values
+of its final marking.
 """
 
 from __future__ import annotations
@@ -37,61 +35,73 @@ from spn.simulation.estimators.intervals import (
     warm_up,
 )
 from spn.simulation.estimators.recurrent_classes import ClosedClass
-from spn.simulation.executors import Signal
-from spn.simulation.parallel import Runs, extend
+from spn.simulation.executors import ControlFlowError
+from spn.simulation.parallel import ReplicationRunner, extend
 from spn.simulation.remote import Task
-from spn.simulation.streams import Simulator, Stream, TooLongError, generator, refuse_equal
+from spn.simulation.streams import (
+    Simulator,
+    Stream,
+    TooLongError,
+    check_distinct_streams,
+    generator,
+)
 
 STREAMS = 4
 BATCHES = 64
 FIRST_BATCH = 64  # firings
-GROUPS = 16  # rows of the sample a stream
-REPLICATIONS = 64  # of the first round; and the number of rows to which more are joined
-# firings of a replication that are left out, and as many that are measured; fewer in small known
-# classes
+GROUPS = 16  # rows of the sample per run
+REPLICATIONS = 64  # size of the first round, and number of rows after grouping
+# Firings of a replication's warm-up and of its measurement; fewer in small known classes.
 SETTLE = 10_000
 SETTLE_LEAST = 1000
 SETTLE_PER_MARKING = 20
-NEVER_SETTLES = 100  # times as many firings, in which a small net must have come to a closed class
-CONSTANT = 1e-12  # relative differences between rows that are rounding
-DISAGREE = 1e-6  # level at which streams with different long runs are told apart
+NEVER_SETTLES = 100  # attempts of that length to reach a closed class
+CONSTANT = 1e-12  # relative difference attributed to rounding
+DISAGREE = 1e-6  # significance level for different means of the runs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ended:
-    """Where a replication ended: a key that is equal for equal classes, its marking, whether
-    nothing happens there any more.
-    """
+class FinalState:
+    """The final state of a replication. ``key`` identifies its recurrent class."""
 
     key: object
     marking: Marking
-    still: bool
+    absorbed: bool
     size: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Group:
-    """A class in which runs end: its ``probability``, a ``marking`` of it, whether nothing happens
-    there any more, how many markings it has (0 where that is unknown), and the averages of the
-    primitives in it.
+class ClassEstimate:
+    """A recurrent class with its probability, one of its markings and its averages.
+
+    ``size`` is its number of markings, or 0 if that is unknown.
     """
 
     probability: float
     marking: Marking
-    still: bool
+    absorbed: bool
     size: int
     averages: Floats
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample:
-    """Rows for :mod:`spn.simulation.estimators.intervals`, from ``streams`` independent runs, one
-    after the other. ``warmed`` says that what was left out was a minor part and that the rest
-    passes the check by ``halves`` (:func:`spn.simulation.estimators.intervals.halves`). ``later``
-    (long runs only): the sums over all runs begun later, by up to a row. ``ends`` and ``each``
-    (replications only): where every replication ended, and its row. ``exposure``: seconds in which
-    an event would have been seen, 0 where that is not known. ``random``: whether anything was
-    drawn; if not, every run is the same.
+    """Observations for :mod:`spn.simulation.estimators.intervals`.
+
+    Attributes
+    ----------
+    rows : ndarray, shape (n, 1 + primitives)
+        Weight and reward totals, with the rows of the ``streams`` runs one after another.
+    warmed : bool
+        Whether the warm-up was a minor part and the two ``halves`` of the rest agree.
+    later : ndarray or None
+        For long runs, the totals for slightly later starting points.
+    ends, each
+        For replications, the final state and the row of each one.
+    exposure : float
+        Total observed seconds, or 0 if unknown.
+    random : bool
+        Whether any random number was drawn. If not, all runs are identical.
     """
 
     rows: Floats
@@ -101,7 +111,7 @@ class Sample:
     warm_up: float = 0.0
     warmed: bool = True
     halves: float = 0.0
-    ends: tuple[Ended, ...] = ()
+    ends: tuple[FinalState, ...] = ()
     each: Floats = field(default_factory=lambda: np.zeros((0, 1)))
     later: Floats | None = None
     exposure: float = 0.0
@@ -112,25 +122,25 @@ class Sample:
     disagree: bool = False  # the long runs persistently have different means
 
     def averages(self) -> Floats:
-        """The averages of the primitives."""
+        """Return the averages of the primitives."""
         return averages(self.rows)
 
     def interval(
         self, function: Function, confidence: float, magnitude: Function | None = None
     ) -> Interval:
-        """The estimate of a function of the averages; ``magnitude`` is that of its terms."""
+        """Estimate a function of the averages. ``magnitude`` gives the size of its terms."""
         size = magnitude(self.averages()) if magnitude is not None else 0.0
         return interval(
             self.rows, function, confidence, streams=self.streams, magnitude=size, later=self.later
         )
 
     def constant(self, column: int) -> float | None:
-        """The value of a primitive that was the same in all rows, None where it was not."""
+        """Return the value of a primitive if it is the same in all rows, else None."""
         values = self.rows[:, 1 + column] / self.rows[:, 0]
         return float(values[0]) if np.ptp(values) <= CONSTANT * abs(values[0]) else None
 
-    def groups(self) -> list[Group]:
-        """What the replications ended in, most probable first."""
+    def groups(self) -> list[ClassEstimate]:
+        """Return the classes in which the replications ended, most frequent first."""
         members: dict[object, list[int]] = {}
         for k, end in enumerate(self.ends):
             members.setdefault(end.key, []).append(k)
@@ -139,19 +149,19 @@ class Sample:
             for numbers in sorted(members.values(), key=lambda numbers: -len(numbers))
         ]
 
-    def _group(self, numbers: Sequence[int]) -> Group:
+    def _group(self, numbers: Sequence[int]) -> ClassEstimate:
         end = self.ends[numbers[0]]
-        return Group(
+        return ClassEstimate(
             probability=len(numbers) / len(self.ends),
             marking=end.marking,
-            still=end.still,
+            absorbed=end.absorbed,
             size=end.size,
             averages=averages(self.each[np.array(numbers)]),
         )
 
 
 class Outcome(Protocol):
-    """What :mod:`spn.simulation.run` needs of a sample, however it was made."""
+    """The interface of a sample that the estimators use."""
 
     @property
     def replications(self) -> int: ...
@@ -178,21 +188,19 @@ class Outcome(Protocol):
     @property
     def disagree(self) -> bool: ...
     def constant(self, column: int) -> float | None: ...
-    def groups(self) -> list[Group]: ...
+    def groups(self) -> list[ClassEstimate]: ...
 
 
 class Collector(Protocol):
-    """A sample that can grow, by a factor for each of its independent sources."""
+    """A growing sample. ``grow`` takes one factor per independent source of variance."""
 
     def extend(self) -> None: ...
     def grow(self, factors: Sequence[float]) -> bool: ...
     def sample(self) -> Outcome | None: ...
 
 
-class Irregular(Signal):
-    """Batches of long runs are no way to this model's values: a run came to rest, or the runs
-    disagree. Internal.
-    """
+class NotErgodicError(ControlFlowError):
+    """Batch means do not apply, because runs are absorbed or have different long-run averages."""
 
     def __init__(self, why: str) -> None:
         super().__init__(why)
@@ -200,7 +208,7 @@ class Irregular(Signal):
 
 
 class Batches:
-    """Long runs that grow until the sample is good enough."""
+    """Collects batch means from long runs."""
 
     def __init__(
         self,
@@ -220,19 +228,17 @@ class Batches:
             if streams is not None
             else [Stream(simulator, k, FIRST_BATCH) for k in range(STREAMS)]
         )
-        refuse_equal([generator(simulator.seed, s.number) for s in self.streams])
+        check_distinct_streams([generator(simulator.seed, s.number) for s in self.streams])
         self.count = BATCHES
         self._disagreed = 0
 
-    def planned(self) -> int:
-        """Firings of the runs once they have their batches."""
+    def planned_firings(self) -> int:
+        """Return the total number of firings after the next extension."""
         return len(self.streams) * self.count * self.streams[0].batch
 
     def grow(self, factors: Sequence[float]) -> bool:
-        """Make the runs longer by a factor; False where the limit on firings does not allow any
-        more.
-        """
-        factor = min(factors[0], self.simulator.control.max_firings / self.planned())
+        """Plan longer runs; return False if the limit on firings does not allow it."""
+        factor = min(factors[0], self.simulator.control.max_firings / self.planned_firings())
         self.count = int(self.count * factor)
         if factor < 1.02:
             return False
@@ -243,40 +249,42 @@ class Batches:
         return True
 
     def extend(self) -> None:
-        """Run until every stream has its batches."""
-        kernel = self.streams[0].kernel or self.simulator.use_kernel(self.planned())
+        """Simulate the planned batches."""
+        kernel = self.streams[0].kernel or self.simulator.use_kernel(self.planned_firings())
         extend(self.simulator, self.streams, self.count, kernel=kernel)
-        if any(s.still for s in self.streams):
-            raise Irregular("a run came to rest in a marking in which nothing happens any more")
+        if any(s.absorbed for s in self.streams):
+            raise NotErgodicError(
+                "a run came to rest in a marking in which nothing happens any more"
+            )
 
     def sample(self) -> Sample | None:
-        """The rows so far; None while there are too few."""
+        """Return the current sample, or None if there are too few batches."""
         n = min(len(s.rows) for s in self.streams)
         if n < 2 * GROUPS:
             return None
         runs = [np.array(s.rows[:n]) for s in self.streams]
         cut = self._cut([self._watched(run) for run in runs])
-        kept = [regroup(run[cut:], GROUPS) for run in runs if n - cut >= GROUPS]
-        if not kept:
+        groups = [regroup(run[cut:], GROUPS) for run in runs if n - cut >= GROUPS]
+        if not groups:
             return None
         self._disagreed = (
             self._disagreed + 1
-            if disagreement([self._watched(run) for run in kept]) < DISAGREE
+            if disagreement([self._watched(run) for run in groups]) < DISAGREE
             else 0
         )
-        differ = halves([self._watched(run) for run in kept])
+        drift = halves([self._watched(run) for run in groups])
         time = float(np.mean([run[:cut, 0].sum() for run in runs]))
         return Sample(
-            rows=np.concatenate(kept),
-            later=_later(runs, cut),
+            rows=np.concatenate(groups),
+            later=_shifted_totals(runs, cut),
             random=any(s.drew for s in self.streams),
-            exposure=float(sum(run[:, 0].sum() for run in kept)),
+            exposure=float(sum(run[:, 0].sum() for run in groups)),
             streams=len(runs),
             replications=len(runs),
             batches=n - cut,
             warm_up=time,
-            warmed=cut <= 0.4 * n and differ <= UNLIKE,
-            halves=differ,
+            warmed=cut <= 0.4 * n and drift <= UNLIKE,
+            halves=drift,
             activity=(self.summarise(cut),),
             disagree=self._disagreed >= 4,
         )
@@ -289,7 +297,7 @@ class Batches:
         )
 
     def _cut(self, runs: Sequence[Floats]) -> int:
-        """Batches to leave out."""
+        """Return the number of warm-up batches."""
         if self.warmup is not None:
             return (
                 int(max(np.searchsorted(np.cumsum(run[:, 0]), self.warmup) + 1 for run in runs))
@@ -303,8 +311,8 @@ class Batches:
         return tuple(s.log.summarise(warm_up, GROUPS) for s in self.streams)
 
 
-def _later(runs: Sequence[Floats], cut: int) -> Floats:
-    """The sums of all runs without their first 1, 2, … batches of the first row."""
+def _shifted_totals(runs: Sequence[Floats], cut: int) -> Floats:
+    """Return the totals of all runs without the first 1, 2, ... batches of their first group."""
     size = (len(runs[0]) - cut) // GROUPS
     begin = len(runs[0]) - size * GROUPS
     ends = np.sum([run[begin:].sum(axis=0) for run in runs], axis=0)
@@ -314,9 +322,11 @@ def _later(runs: Sequence[Floats], cut: int) -> Floats:
 
 
 class Replications:
-    """Independent replications, ever more of them. ``task`` makes of a simulator what runs a
-    replication and gives its row (1, averages) and where it ended; ``span`` is the time that each
-    averages over, 0 where they differ. Each row is the mean of ``repeats`` trajectories.
+    """Collects independent replications.
+
+    ``task`` defines one replication. ``fixed`` is their number, or None to let it grow. ``span`` is
+    the seconds that each averages over, or 0 if that varies. Each row is the mean of ``repeats``
+    trajectories.
     """
 
     def __init__(
@@ -329,7 +339,7 @@ class Replications:
         repeats: int = 1,
     ) -> None:
         self.simulator = simulator
-        self.runs = Runs(simulator, task, repeats)
+        self.runs = ReplicationRunner(simulator, task, repeats)
         self.fixed = fixed
         self.span = span
         self.count = fixed or REPLICATIONS
@@ -338,13 +348,11 @@ class Replications:
         if fixed is not None:
             simulator.control.reporter.goal = lambda: (len(self.done), fixed)
 
-    def planned(self) -> int:
+    def planned_firings(self) -> int:
         return self.count
 
     def grow(self, factors: Sequence[float]) -> bool:
-        """Ask for more replications, by a factor; False where their number is fixed or the limit on
-        firings is reached.
-        """
+        """Plan more replications; return False if their number is fixed or the limit is reached."""
         control = self.simulator.control
         factor = min(factors[0], control.max_firings / max(1, control.firings))
         if self.fixed is not None or factor < 1.02:
@@ -353,8 +361,8 @@ class Replications:
         return True
 
     def extend(self) -> None:
-        """Run the replications that are missing: the first alone, to see how long they are, and
-        anew by the kernel if that is too long for plain Python.
+        """Run the missing replications. The length of the first decides whether to use the
+        kernel.
         """
         if not self.done:
             try:
@@ -363,16 +371,14 @@ class Replications:
             except TooLongError:
                 self.kernel = self.simulator.use_kernel(2**62)
                 self.runs.run([0], kernel=self.kernel)
-        made = self.simulator.control.firings + len(self.done) * self.runs.repeats
+        work = self.simulator.control.firings + len(self.done) * self.runs.repeats
         self.kernel = self.kernel or self.simulator.use_kernel(
-            made * self.count // max(1, len(self.done))
+            work * self.count // max(1, len(self.done))
         )
         self.runs.run([k for k in range(self.count) if k not in self.done], kernel=self.kernel)
 
     def sample(self) -> Sample | None:
-        """The replications before the first that is missing (those that happen to be short are no
-        fair sample).
-        """
+        """Return the replications up to the first gap; later ones would favour short runs."""
         n = next((k for k in range(len(self.done) + 1) if k not in self.done), 0)
         if n < 2:
             return None
@@ -393,21 +399,21 @@ class Replications:
 
 def over_horizon(
     simulator: Simulator, horizon: float, start: float
-) -> Callable[[Engine], tuple[Floats, Ended]]:
-    """Replications averaged over the time from ``start`` to ``horizon``."""
+) -> Callable[[Engine], tuple[Floats, FinalState]]:
+    """Return a task that averages from ``start`` to ``horizon`` seconds."""
 
-    def one(engine: Engine) -> tuple[Floats, Ended]:
+    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
         before = np.zeros(len(simulator.primitives))
         if start > 0:
             simulator.run(engine, 2**62, start)
             before = engine.totals()
         ending = simulator.run(engine, 2**62, horizon)
         rates = (engine.totals() - before) / (horizon - start)
-        return np.array([1.0, *rates]), Ended(
-            key=None, marking=engine.marking, still=ending is StopReason.STILL, size=0
+        return np.array([1.0, *rates]), FinalState(
+            key=None, marking=engine.marking, absorbed=ending is StopReason.STILL, size=0
         )
 
-    return one
+    return replicate
 
 
 def settling_length(classes: Sequence[ClosedClass] | None) -> int:
@@ -420,13 +426,13 @@ def settling_length(classes: Sequence[ClosedClass] | None) -> int:
 
 def until_settled(
     simulator: Simulator, classes: Sequence[ClosedClass] | None, warmup: float | None, length: int
-) -> Callable[[Engine], tuple[Floats, Ended]]:
+) -> Callable[[Engine], tuple[Floats, FinalState]]:
     """Return a task that discards a warm-up of ``length`` firings and averages over as many
     more.
     """
 
     def settle(engine: Engine) -> bool:
-        """Whether the engine came to rest."""
+        """Run the warm-up and return whether the net was absorbed."""
         if warmup is not None:
             return simulator.run(engine, 2**62, warmup) is StopReason.STILL
         for _ in range(NEVER_SETTLES):
@@ -436,43 +442,52 @@ def until_settled(
                 break
         return False
 
-    def one(engine: Engine) -> tuple[Floats, Ended]:
+    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
         if not settle(engine):
             time, before = engine.time, engine.totals()
             ending = simulator.run(engine, length, np.inf)
             while ending is not StopReason.STILL and engine.time == time:
-                # until time passes, or the engine says that it never does
+                # Continue until time passes or the engine reports a zero-time loop.
                 ending = simulator.run(engine, length, np.inf)
             if ending is not StopReason.STILL:
                 row = np.array([1.0, *(engine.totals() - before) / (engine.time - time)])
-                return row, _ended(classes, engine.marking, still=False)
-        return np.array([1.0, *engine.rates()]), _ended(classes, engine.marking, still=True)
+                return row, _final_state(classes, engine.marking, absorbed=False)
+        return np.array([1.0, *engine.rates()]), _final_state(
+            classes, engine.marking, absorbed=True
+        )
 
-    return one
+    return replicate
 
 
 def _class_of(classes: Sequence[ClosedClass], m: Marking) -> int | None:
     return next((i for i, c in enumerate(classes) if m in c.markings), None)
 
 
-def _ended(classes: Sequence[ClosedClass] | None, m: Marking, *, still: bool) -> Ended:
-    known = None if classes is None else _class_of(classes, m)
-    if known is not None and classes is not None:
-        return Ended(
-            key=known, marking=m, still=still, size=1 if still else len(classes[known].markings)
+def _final_state(
+    classes: Sequence[ClosedClass] | None, m: Marking, *, absorbed: bool
+) -> FinalState:
+    index = None if classes is None else _class_of(classes, m)
+    if index is not None and classes is not None:
+        return FinalState(
+            key=index,
+            marking=m,
+            absorbed=absorbed,
+            size=1 if absorbed else len(classes[index].markings),
         )
-    return Ended(
-        key=("still", m) if still else "recurrent", marking=m, still=still, size=1 if still else 0
+    return FinalState(
+        key=("still", m) if absorbed else "recurrent",
+        marking=m,
+        absorbed=absorbed,
+        size=1 if absorbed else 0,
     )
 
 
 def collect(
     collector: Collector, judge: Callable[[Outcome], Sequence[float]], control: Control
 ) -> Outcome | None:
-    """Grow the sample until ``judge`` asks for no more: it gives, for each independent source, the
-    factor by which the work should grow, none above 1 when done.
+    """Grow a sample until ``judge`` is satisfied, a limit is reached or the user interrupts.
 
-    Ends early at a limit or an interruption, with what there is by then.
+    ``judge`` returns one growth factor per source of variance, and none above 1 to stop.
     """
     last: Outcome | None = None
     try:

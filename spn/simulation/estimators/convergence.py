@@ -24,7 +24,7 @@ from spn.core.measure import Measure
 from spn.core.net import semantics
 from spn.core.net.model import ArcKind, Timed, initial_marking, transition_index
 from spn.simulation.engines.protocol import Counter, Floats
-from spn.simulation.estimators.absorption import memoryless
+from spn.simulation.estimators.absorption import memoryless_rate
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.detours import DetourFinder
 from spn.simulation.estimators.influence import Element, InfluenceGraph, measured_elements
@@ -436,7 +436,7 @@ class ConvergenceChecker:
             if (
                 not draws
                 or not clocks
-                or memoryless(transition)
+                or memoryless_rate(transition)
                 or math.isinf(self._moments[id(transition.distribution)][1])
             ):
                 continue
@@ -495,7 +495,7 @@ class ConvergenceChecker:
         unknown.
         """
         expected = max(counters[Counter.FIRINGS, i], counters[Counter.EXPECTED, i])
-        if not expected and i in self._timed and memoryless(self._timed[i]):
+        if not expected and i in self._timed and memoryless_rate(self._timed[i]):
             enabled = counters[
                 Counter.PROGRESS_TIME if i in self._varying_speed else Counter.CLOCK_TIME, i
             ]

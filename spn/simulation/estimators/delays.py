@@ -1,12 +1,8 @@
-"""How long tokens take from one transition to another: shares and quantiles of their times, by long
-runs.
+"""Probabilities and quantiles of the time that tokens take between two transitions.
 
-The tokens keep their order (:mod:`spn.structural.token_path`), so the one that a firing of the
-first transition brings is taken by the firing of the second that comes after as many others as
-tokens were before it: a queue of times of arrival is all that has to be kept. Runs go firing by
-firing, and are cut into batches of equally many tokens. Shares are ratios over batches. The
-interval of a quantile spans the values at which the empirical distribution is as far below and
-above the level as the share at the quantile may be off.
+Tokens keep their order (:mod:`spn.structural.token_path`), so a queue of arrival times matches
+each departure with its arrival. Long runs are divided into batches with equal numbers of tokens.
+The interval of a quantile inverts the interval of the empirical distribution function there.
 """
 
 from __future__ import annotations
@@ -29,51 +25,50 @@ from spn.simulation.estimators.batch_means import (
     GROUPS,
     STREAMS,
     Batches,
-    Irregular,
+    NotErgodicError,
     Outcome,
     Sample,
 )
-from spn.simulation.estimators.intervals import Function, Interval, regroup, unseen_chance
-from spn.simulation.estimators.quantiles import QuantileInterval, between
-from spn.simulation.record import now_of
-from spn.simulation.run import Estimates, Options, _Run
-from spn.simulation.streams import Choice, Simulator, Stream
+from spn.simulation.estimators.intervals import (
+    Function,
+    Interval,
+    regroup,
+    unobserved_probability_bound,
+)
+from spn.simulation.estimators.quantiles import QuantileInterval, spanning_interval
+from spn.simulation.record import observe
+from spn.simulation.run import Estimates, Estimation, SimulationOptions
+from spn.simulation.streams import EngineChoice, Simulator, Stream
 from spn.structural.token_path import TokenPath, find_token_path
 
-LOOK = 1000  # firings between two looks at the limits
+CHECK_INTERVAL = 1000  # firings between checks of the limits
 
 
-class Tokens:
-    """The tokens on the way in one run, by their times of arrival, nan for those that were there at
-    the beginning.
-    """
+class TokenQueue:
+    """The arrival times of the tokens in transit; nan for those in the initial marking."""
 
-    def __init__(self, net: Net, found: TokenPath, engine: Engine) -> None:
+    def __init__(self, net: Net, token_path: TokenPath, engine: Engine) -> None:
         places = {p.name: i for i, p in enumerate(net.places)}
-        self.at = [places[p] for p in found.places]
+        self.at = [places[p] for p in token_path.places]
         self.waiting: deque[float] = deque()
         self.brought = self.taken = 0.0
-        engine.run(0, np.inf)  # what resolves a vanishing initial marking counts as no firing
+        engine.run(0, np.inf)  # resolve a vanishing initial marking first
         self.waiting.extend([math.nan] * sum(engine.marking[p] for p in self.at))
 
     def step(self, engine: Engine) -> list[float]:
-        """The times of the tokens that the last event took. In one instant arrivals come first: who
-        leaves is the foremost.
-        """
+        """Return the delays of the tokens that just left. At equal times, arrivals come first."""
         brought, taken = engine.totals()[:2].tolist()
         if brought == self.brought and taken == self.taken:
             return []
         now = engine.time
         self.waiting.extend([now] * round(brought - self.brought))
-        left = [now - self.waiting.popleft() for _ in range(round(taken - self.taken))]
+        delays = [now - self.waiting.popleft() for _ in range(round(taken - self.taken))]
         self.brought, self.taken = brought, taken
-        return [x for x in left if not math.isnan(x)]
+        return [x for x in delays if not math.isnan(x)]
 
 
 class TokenStream(Stream):
-    """A long run cut into batches of equally many tokens; rows are (tokens, sums of what each time
-    says).
-    """
+    """A long run whose rows hold the number of tokens in a batch and their totals."""
 
     TRACED: ClassVar[bool] = False
 
@@ -82,32 +77,32 @@ class TokenStream(Stream):
         simulator: Simulator,
         number: int,
         batch: int,
-        found: TokenPath,
-        tell: Callable[[Floats], Floats],
+        token_path: TokenPath,
+        summarise: Callable[[Floats], Floats],
     ) -> None:
         super().__init__(simulator, number, batch)
-        self.tell = tell
-        self.tokens = Tokens(simulator.net, found, self.engine)
+        self.summarise = summarise
+        self.tokens = TokenQueue(simulator.net, token_path, self.engine)
         self.times: list[Floats] = []  # of each batch
         self.open: list[float] = []
 
     def extend(self, count: int, *, simulate: bool = True) -> None:
-        """Run until there are ``count`` batches, or nothing happens any more."""
-        while simulate and len(self.rows) < count and not self.still:
-            self._some()
+        """Run until there are ``count`` batches or the net is absorbed."""
+        while simulate and len(self.rows) < count and not self.absorbed:
+            self._advance()
             while len(self.open) >= self.batch:
                 times, self.open = np.array(self.open[: self.batch]), self.open[self.batch :]
-                self.rows.append(np.array([float(len(times)), *self.tell(times)]))
+                self.rows.append(np.array([float(len(times)), *self.summarise(times)]))
                 self.times.append(times)
-                self.log.record(now_of(self.engine))
+                self.log.record(observe(self.engine))
 
-    def _some(self) -> None:
-        """Step on till a batch is full, or to the next look at the limits."""
+    def _advance(self) -> None:
+        """Fire until a batch is full or the limits must be checked again."""
         self.simulator.control.check()
         engine, begin = self.engine, self.engine.firings
-        for _ in range(LOOK):
+        for _ in range(CHECK_INTERVAL):
             if engine.run(1, np.inf) is StopReason.STILL:
-                self.still = True
+                self.absorbed = True
                 break
             self.open.extend(self.tokens.step(engine))
             if len(self.open) >= self.batch:
@@ -121,36 +116,36 @@ class TokenStream(Stream):
 
 
 class TokenBatches(Batches):
-    """Long runs with the times of all their tokens."""
+    """Collects long runs together with the delays of all their tokens."""
 
     def __init__(
         self,
         simulator: Simulator,
         warmup: float | None,
-        found: TokenPath,
-        tell: Callable[[Floats], Floats],
+        token_path: TokenPath,
+        summarise: Callable[[Floats], Floats],
     ) -> None:
-        self.of_tokens = [
-            TokenStream(simulator, k, FIRST_BATCH, found, tell) for k in range(STREAMS)
+        self.token_streams = [
+            TokenStream(simulator, k, FIRST_BATCH, token_path, summarise) for k in range(STREAMS)
         ]
-        super().__init__(simulator, None if warmup is None else 0.0, self.of_tokens)
+        super().__init__(simulator, None if warmup is None else 0.0, self.token_streams)
 
     def pooled(self, sample: Sample) -> list[list[Floats]]:
-        """Of each run, the times in the batches that the sample keeps."""
-        n = min(len(s.rows) for s in self.of_tokens)
-        return [s.times[n - sample.batches : n] for s in self.of_tokens]
+        """Return the delays after the warm-up, by run and batch."""
+        n = min(len(s.rows) for s in self.token_streams)
+        return [s.times[n - sample.batches : n] for s in self.token_streams]
 
 
-class Delays(_Run):
-    """Shares and quantiles of the time between one pair of transitions."""
+class TokenDelayEstimation(Estimation):
+    """Estimates the measures of the token delay between one pair of transitions."""
 
     def __init__(
         self,
         model: Model,
-        options: Options,
+        options: SimulationOptions,
         control: Control,
         until: Callable[[Estimates], bool] | None,
-        engine: Choice,
+        engine: EngineChoice,
     ) -> None:
         super().__init__(model, options, control, until, engine)
         if (
@@ -170,27 +165,25 @@ class Delays(_Run):
                 AnalysisError,
                 "E0628",
                 f"the times of tokens are not estimated where {self._ends()}",
-                span=self._asked_for().span,
+                span=self._first_delay().span,
             )
 
-    def _asked_for(self) -> Delay:
-        return next(p for p in self.wanted if isinstance(p, Delay))
+    def _first_delay(self) -> Delay:
+        return next(p for p in self.primitives if isinstance(p, Delay))
 
-    def _simulator(self, engine: Choice) -> Simulator:
-        about = self._asked_for()
-        self.found = find_token_path(self.model.net, about.first, about.second)
+    def _simulator(self, engine: EngineChoice) -> Simulator:
+        delay = self._first_delay()
+        self.token_path = find_token_path(self.model.net, delay.first, delay.second)
         return Simulator(
             self.model.net,
-            (FiringRate(about.first), FiringRate(about.second)),
+            (FiringRate(delay.first), FiringRate(delay.second)),
             self.options.seed,
             self.control,
             engine,
         )
 
-    def _tell(self, times: Floats) -> Floats:
-        """For each question the sum of what it asks of the times; of a quantile the times
-        themselves, for the warm-up.
-        """
+    def _batch_totals(self, times: Floats) -> Floats:
+        """Total a batch for each measure. Quantiles use the sum of delays, to find the warm-up."""
         return np.array(
             [
                 (times <= float(p.within)).sum() if p.within is not None else times.sum()
@@ -200,19 +193,21 @@ class Delays(_Run):
         )
 
     def _delays(self) -> list[Delay]:
-        return [p for p in self.wanted if isinstance(p, Delay)]
+        return [p for p in self.primitives if isinstance(p, Delay)]
 
     def _sample(self) -> Outcome | None:
         self.reason = "times of tokens, by batches of equally many tokens of independent long runs"
-        self.runs = TokenBatches(self.simulator, self.options.warmup, self.found, self._tell)
+        self.runs = TokenBatches(
+            self.simulator, self.options.warmup, self.token_path, self._batch_totals
+        )
         try:
             return self._collect(self.runs)
-        except Irregular as why:
+        except NotErgodicError as why:
             raise make_error(
                 AnalysisError,
                 "E0628",
                 f"the times of tokens are not estimated, since {why.why}",
-                span=self._asked_for().span,
+                span=self._first_delay().span,
             ) from None
 
     def _estimate(self, sample: Outcome) -> None:
@@ -223,57 +218,60 @@ class Delays(_Run):
             for p in primitives(m.body, self.model.net):
                 if isinstance(p, Delay) and p.quantile is not None:
                     self.intervals[m.name] = self._quantile(
-                        runs, float(p.quantile), self.functions[m.name], self.wanted.index(p)
+                        runs, float(p.quantile), self.functions[m.name], self.primitives.index(p)
                     )
                     self.unseen.pop(m.name, None)
 
     def _quantile(
         self, runs: list[list[Floats]], level: float, function: Function, column: int
     ) -> QuantileInterval:
-        """A measure of one quantile, from the times of all tokens."""
+        """Estimate a measure that depends on one quantile."""
         c = self.options.confidence
         ordered = np.sort(np.concatenate([x for run in runs for x in run]))
-        middle = _at(ordered, level)
+        middle = _empirical_quantile(ordered, level)
         rows = np.array([[float(len(x)), float((x <= middle).sum())] for run in runs for x in run])
         share = self._share(rows, len(runs))
-        ends = [_at(ordered, level - share.half_width), _at(ordered, level + share.half_width)]
+        ends = [
+            _empirical_quantile(ordered, level - share.half_width),
+            _empirical_quantile(ordered, level + share.half_width),
+        ]
         inside = np.unique(ordered[(ordered >= ends[0]) & (ordered <= ends[1])])
-        known = share.half_width / min(level, 1 - level) if len(inside) <= 2 else math.inf
+        relative_error = share.half_width / min(level, 1 - level) if len(inside) <= 2 else math.inf
 
         def of(x: float) -> float:
-            return function(np.where(np.arange(len(self.wanted)) == column, x, 0.0))
+            return function(np.where(np.arange(len(self.primitives)) == column, x, 0.0))
 
-        return between(
+        return spanning_interval(
             of(middle),
             [of(x) for x in (*ends, middle)],
             confidence=c,
             samples=share.samples,
-            share=known,
+            share=relative_error,
             source=share,
         )
 
     def _share(self, rows: Floats, streams: int) -> Interval:
-        """The share of tokens that take no longer than the quantile."""
-        grouped = np.concatenate([_joined(run) for run in rows.reshape(streams, -1, 2)])
+        """Estimate the fraction of tokens whose delay is at most the quantile."""
+        grouped = np.concatenate([_group_rows(run) for run in rows.reshape(streams, -1, 2)])
         return Sample(rows=grouped, streams=streams, replications=streams).interval(
             lambda a: float(a[0]), self.options.confidence
         )
 
     def _may_vary(self, p: Primitive, value: float) -> bool:
-        """A share of 0 or 1 may be one that is merely near it; a time that never varied is taken
-        for a constant.
-        """
+        """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
         return isinstance(p, Delay) and p.within is not None and value in (0.0, 1.0)
 
     def _unseen_rate(self, sample: Outcome, p: Primitive) -> float:
-        """As if the batches, not the tokens, were independent."""
-        return unseen_chance(self.options.confidence, sample.batches * sample.streams)
+        """Bound an unobserved probability, counting batches rather than tokens as independent."""
+        return unobserved_probability_bound(
+            self.options.confidence, sample.batches * sample.streams
+        )
 
 
-def _joined(run: Floats) -> Floats:
+def _group_rows(run: Floats) -> Floats:
     return regroup(run, min(GROUPS, len(run)))
 
 
-def _at(ordered: Floats, level: float) -> float:
-    """The empirical quantile, the least or the largest value where the level is beyond."""
+def _empirical_quantile(ordered: Floats, level: float) -> float:
+    """Return the empirical quantile, clamped to the range of the sample."""
     return float(ordered[min(len(ordered) - 1, max(0, math.ceil(level * len(ordered) - 1e-9) - 1))])

@@ -1,6 +1,4 @@
-"""Histograms: how an expression over markings is distributed over time, or over the firings of a
-transition.
-"""
+"""Histograms of a marking expression, over time or at the firings of a transition."""
 
 from __future__ import annotations
 
@@ -18,21 +16,18 @@ from spn.core.model import Model, validate_model
 from spn.core.result import Provenance, record_to_json
 from spn.simulation.control import Control
 from spn.simulation.estimators.recurrent_classes import marking_graph
-from spn.simulation.estimators.support import Trial
+from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.transient import mean_of
-from spn.simulation.run import chosen_seed, simulate
+from spn.simulation.run import resolve_seed, simulate
 
-MOST = 40  # values that have a bin each, and bins where there are more
+DEFAULT_BINS = 40
 PRECISION = 0.002  # half-width of a share
-WIDE = 1e-9  # relative: values that are no integers are equal but for rounding
+TOLERANCE = 1e-9  # relative tolerance for non-integer values
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bin:
-    """The ``share`` of time (or of firings) at which the expression is at least ``low`` and less
-    than ``high``, either of which may be infinite; with ``single`` it is ``low`` itself.
-    ``half_width`` is that of the confidence interval.
-    """
+    """The probability ``share`` of [low, high), or of the value ``low`` if ``single`` is set."""
 
     low: float
     high: float
@@ -43,9 +38,10 @@ class Bin:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Histogram:
-    """The answer of :func:`histogram`: the ``bins`` by rising values, whose shares sum to 1.
-    ``given``: over the firings of that transition, in the marking just before; else over time. The
-    intervals hold for each bin alone.
+    """The result of :func:`histogram`, with bins in increasing order.
+
+    If ``given`` names a transition, the histogram is over the markings just before its firings. The
+    confidence level applies to each bin separately.
     """
 
     expression: str
@@ -65,7 +61,7 @@ class Histogram:
         return histogram_text(self)
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data for JSON; infinite ends as the strings ``"inf"``, ``"-inf"``."""
+        """Return JSON data, with infinite edges as the strings "inf" and "-inf"."""
         return record_to_json(self)
 
 
@@ -77,23 +73,44 @@ def histogram(
     precision: float = PRECISION,
     **options: Any,
 ) -> Histogram:
-    """How an expression over markings is distributed in the long run (or, with ``horizon``, over
-    that time), by simulation.
+    """Estimate the distribution of a marking expression by simulation.
 
-    ``of`` is a text as the language has it (``"#q"``, ``"#q + 2*#r"``, ``"#q | serve"``: over the
-    firings of serve) or a tree (``spn.tokens("q")``, ``spn.Average(spn.tokens("q"), "serve")``).
-    Every value has a bin where there are at most ``bins`` (40) of them, else so many bins of equal
-    width, which a short trial run places; a sequence gives the edges. What is below the first or
-    from the last edge on is in bins of its own.
+    Parameters
+    ----------
+    model : Model
+        The model.
+    of : str or expression
+        For example ``"#q + 2*#r"``, ``spn.tokens("q")``, or ``"#q | serve"`` for the markings in
+        which ``serve`` fires.
+    bins : int or sequence of float, optional
+        The maximum number of bins (default 40), or their edges. Each value gets its own bin if
+        there are few enough. Values outside the edges get two further bins.
+    precision : float, default 0.002
+        Absolute target half-width of each probability.
+    **options
+        Passed to :func:`spn.simulate`.
 
-    The run ends when every share is known to ± ``precision`` (0.002: of all time 0.2 %), or at the
-    limits of :func:`spn.simulate`, whose ``options`` (seed, confidence, horizon, max_seconds …)
-    these are. Raises what it raises, and ModelError where the text is no expression.
+    Returns
+    -------
+    Histogram
+        The long-run distribution, or the distribution up to ``horizon`` if that is given.
+
+    Raises
+    ------
+    ModelError
+        If `of` is not a valid expression. See :func:`spn.simulate` for other errors.
+
+    Examples
+    --------
+    >>> import spn
+    >>> model = spn.parse("place a  timed on : !a -> a ~ det(3 s)  timed off : a -> ~ det(1 s)")
+    >>> [round(b.share, 2) for b in spn.histogram(model, "#a", seed=1).bins]
+    [0.75, 0.25]
     """
-    _check(bins)
-    average, text = _asked(validate_model(model), of)
-    options = {**options, "seed": chosen_seed(options.get("seed"), options.get("checkpoint"))}
-    ranges = _ranges(model, average, bins, options)
+    _check_bins(bins)
+    average, text = _parse_expression(validate_model(model), of)
+    options = {**options, "seed": resolve_seed(options.get("seed"), options.get("checkpoint"))}
+    ranges = _choose_bins(model, average, bins, options)
     measures = tuple(
         Measure(name=f"bin {k}", body=_share(average, r)) for k, r in enumerate(ranges)
     )
@@ -101,7 +118,7 @@ def histogram(
         replace(model, measures=measures, properties=()), absolute=precision, **options
     )
     values = list(result.measures.values())
-    found = [
+    estimated = [
         Bin(
             low=r.low,
             high=r.high,
@@ -114,7 +131,7 @@ def histogram(
     return Histogram(
         expression=text,
         given=average.given,
-        bins=tuple(_trimmed(found)),
+        bins=tuple(_trim(estimated)),
         confidence=values[0].confidence or math.nan,
         converged=result.converged,
         reason=result.reason,
@@ -125,19 +142,19 @@ def histogram(
     )
 
 
-def _check(bins: object) -> None:
+def _check_bins(bins: object) -> None:
     if bins is None or (isinstance(bins, int) and not isinstance(bins, bool) and bins >= 1):
         return
-    given = list(bins) if isinstance(bins, Sequence) and not isinstance(bins, str) else []
-    numbers = all(isinstance(x, int | float) and math.isfinite(x) for x in given)
-    if not given or not numbers or any(a >= b for a, b in pairwise(given)):
+    edges = list(bins) if isinstance(bins, Sequence) and not isinstance(bins, str) else []
+    numbers = all(isinstance(x, int | float) and math.isfinite(x) for x in edges)
+    if not edges or not numbers or any(a >= b for a, b in pairwise(edges)):
         raise make_error(
             AnalysisError, "E0705", f"bins is {bins!r}; it is an integer from 1 on, or rising edges"
         )
 
 
-def _asked(model: Model, of: str | Operators) -> tuple[Average, str]:
-    """The mean whose distribution is asked for, and its text."""
+def _parse_expression(model: Model, of: str | Operators) -> tuple[Average, str]:
+    """Return the mean of the requested expression, and its text."""
     body = mean_of(model, of)
     if not isinstance(body, Average):
         raise make_error(
@@ -160,46 +177,46 @@ class _Range:
     single: bool = False
 
 
-def _ranges(
+def _choose_bins(
     model: Model, average: Average, bins: Sequence[float] | int | None, options: dict[str, Any]
 ) -> list[_Range]:
-    """The bins: the edges given, or one a value, or of equal width over the values that are
-    possible or were met.
-    """
+    """Choose the bins: from the given edges, one per value, or of equal width."""
     if isinstance(bins, Sequence):
         return [_Range(a, b) for a, b in pairwise([-math.inf, *map(float, bins), math.inf])]
-    most = bins or MOST
+    max_bins = bins or DEFAULT_BINS
     control = Control(n_jobs=1, max_seconds=options.get("max_seconds", 60.0), max_firings=math.inf)
     horizon, engine = options.get("horizon"), options.get("engine", "auto")
-    trial = Trial(
+    trial = SupportFinder(
         model.net, average.value, average.given, options["seed"], horizon, control, engine
     )
     support = trial.support(marking_graph(model.net))
     low, high = support.values[0], support.values[-1]
-    known = (
+    values = (
         [float(x) for x in range(round(low), round(high) + 1)]
-        if support.whole and high - low < most
+        if support.whole and high - low < max_bins
         else list(support.values)
     )
-    if len(known) <= most and (support.complete or support.whole):
-        singles = [_Range(x, x, single=True) for x in known]
+    if len(values) <= max_bins and (support.complete or support.whole):
+        singles = [_Range(x, x, single=True) for x in values]
         return (
             singles
             if support.complete
             else [_Range(-math.inf, low), *singles, _Range(high + 1, math.inf)]
         )
-    width = (high - low) / most or 1.0
+    width = (high - low) / max_bins or 1.0
     if support.whole:
-        width = math.ceil((high - low + 1) / most)
-    edges = [low + k * width for k in range(most + 1) if k == 0 or low + (k - 1) * width <= high]
+        width = math.ceil((high - low + 1) / max_bins)
+    edges = [
+        low + k * width for k in range(max_bins + 1) if k == 0 or low + (k - 1) * width <= high
+    ]
     return [_Range(a, b) for a, b in pairwise([-math.inf, *edges, math.inf])]
 
 
 def _share(average: Average, r: _Range) -> Average:
-    """The measure P(low <= expression < high)."""
+    """Build the measure P(low <= expression < high)."""
     e = average.value
     if r.single:
-        slack = 0.0 if r.low.is_integer() else WIDE * abs(r.low)
+        slack = 0.0 if r.low.is_integer() else TOLERANCE * abs(r.low)
         low, high = (
             Binary(BinaryOp.GE, e, _number(r.low - slack)),
             Binary(BinaryOp.LE, e, _number(r.low + slack)),
@@ -222,7 +239,7 @@ def _number(x: float) -> Number:
     return Number(exact(0.0 if math.isinf(x) else x))
 
 
-def _trimmed(bins: list[Bin]) -> list[Bin]:
-    """Without empty bins at either end (one that is empty between others says something)."""
+def _trim(bins: list[Bin]) -> list[Bin]:
+    """Drop the empty bins at both ends."""
     filled = [k for k, b in enumerate(bins) if b.share != 0]
     return bins[filled[0] : filled[-1] + 1] if filled else bins

@@ -14,14 +14,14 @@ if TYPE_CHECKING:
 _BAR: Final = 40  # characters of the longest bar
 
 
-def histogram_grid(found: Histogram) -> Table:
-    """One row a bin: its values, the share with its interval, a bar."""
-    most = max((b.share for b in found.bins if b.share > 0), default=1.0)
-    rows = tuple(_row(b, most) for b in found.bins)
-    head = f"{percent(found.confidence)} interval"
-    share = "of time" if found.given is None else "of firings"
+def histogram_grid(result: Histogram) -> Table:
+    """Build a table with the range, the probability, its interval and a bar for each bin."""
+    largest = max((b.share for b in result.bins if b.share > 0), default=1.0)
+    rows = tuple(_row(b, largest) for b in result.bins)
+    head = f"{percent(result.confidence)} interval"
+    share = "of time" if result.given is None else "of firings"
     columns = (
-        Column(found.expression, Align.RIGHT),
+        Column(result.expression, Align.RIGHT),
         Column(share, Align.POINT),
         Column(head, Align.POINT),
         Column(""),
@@ -29,8 +29,8 @@ def histogram_grid(found: Histogram) -> Table:
     return Table(columns, rows)
 
 
-def _row(b: Bin, most: float) -> tuple[str, ...]:
-    bar = "█" * round(_BAR * b.share / most) if b.share > 0 else ""
+def _row(b: Bin, largest: float) -> tuple[str, ...]:
+    bar = "█" * round(_BAR * b.share / largest) if b.share > 0 else ""
     return _values(b), _percent(b.share), f"± {_percent(b.half_width)}", bar
 
 
@@ -46,21 +46,21 @@ def _values(b: Bin) -> str:
     return f">= {number(b.low)}" if math.isinf(b.high) else f"{number(b.low)} to < {number(b.high)}"
 
 
-def histogram_lines(found: Histogram) -> tuple[str, ...]:
-    """What a reader must know, then the figures of the run."""
+def histogram_lines(result: Histogram) -> tuple[str, ...]:
+    """Return the notes and the statistics of the run."""
     notes = (
         ()
-        if found.converged
+        if result.converged
         else ("NOT CONVERGED: some shares did not reach the accuracy asked for",)
     )
-    seed = found.provenance.seed if found.provenance is not None else None
+    seed = result.provenance.seed if result.provenance is not None else None
     run = (
-        f"{count(found.details.get('firings', 0), 'firing')}, seed {seed}, "
-        f"{duration(found.seconds)}"
+        f"{count(result.details.get('firings', 0), 'firing')}, seed {seed}, "
+        f"{duration(result.seconds)}"
     )
-    return (*(f"note: {n}" for n in (*notes, *found.notes)), run)
+    return (*(f"note: {n}" for n in (*notes, *result.notes)), run)
 
 
-def histogram_text(found: Histogram) -> str:
-    """The whole histogram as plain text."""
-    return "\n\n".join([format_table(histogram_grid(found)), "\n".join(histogram_lines(found))])
+def histogram_text(result: Histogram) -> str:
+    """Format a histogram as plain text."""
+    return "\n\n".join([format_table(histogram_grid(result)), "\n".join(histogram_lines(result))])

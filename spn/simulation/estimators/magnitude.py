@@ -1,11 +1,9 @@
-"""The magnitude of a measure's terms: what is small beside them is small.
+"""The magnitude of the terms of a measure, for the stopping rule.
 
-The value of a sum or difference may be 0, or so near to it that no simulation gets its half-width
-down to 1 % of the value. What matters then is how the half-width compares with the terms. A
-magnitude is a measure again: the largest of the terms of a sum, each by its absolute value. Time
-averages and constants that are added are joined first: ``1 - P(up)`` is the time average of ``1 -
-up``, which is no difference of large terms, so that a rare event keeps its relative precision
-however it is written.
+A difference may be so close to 0 that no simulation reaches a relative precision. Its half-width is
+then compared with its largest term. Linear combinations of time averages are merged first:
+``1 - P(up)`` is the average of ``1 - up``, so a rare event keeps its relative precision however it
+is written.
 """
 
 from __future__ import annotations
@@ -33,9 +31,7 @@ SUMS = frozenset({BinaryOp.ADD, BinaryOp.SUB})
 
 
 def magnitude(body: Node) -> Node | None:
-    """The magnitude of the terms of a measure, as a measure; None where it has no sums: its
-    magnitude is its value then.
-    """
+    """Return a measure for the size of the terms of ``body``, or None if it has no sums."""
     summing = any(
         (isinstance(n, Binary) and n.op in SUMS)
         or (isinstance(n, Average) and n.given is None and _may_be_negative(n.value))
@@ -66,9 +62,7 @@ def _magnitude(n: Node) -> Node:
 
 
 def _time_average_of(n: Node) -> Node | None:
-    """The marking expression whose time average ``n`` is, where ``n`` is linear in time averages;
-    None otherwise.
-    """
+    """Return the marking expression whose time average is ``n``, or None if there is none."""
     match n:
         case Number():
             return n
@@ -98,7 +92,7 @@ def _has_atoms(n: Node) -> bool:
 
 
 def _may_be_negative(n: Node) -> bool:
-    """Whether a marking expression might take negative values, by its look."""
+    """Return whether the syntax of a marking expression allows negative values."""
     match n:
         case Number(value=v):
             return v < 0

@@ -1,13 +1,8 @@
-"""The third way to a sample: the chances of ending in each closed class, and one long run inside
-each.
+"""Long-run averages of a net with several known recurrent classes.
 
-Where all closed classes are known beforehand, what a net does in the long run falls into
-independent parts: in which class it ends, and the averages inside each. The chances are exact where
-:func:`spn.simulation.estimators.absorption.chances` knows them, else those of many short runs, each
-only until it is in a class. A class in which nothing happens has the values of its marking; for
-each other one, long runs are cut into batches. The averages of the primitives are mixed with the
-chances; the variance of a measure is the sum of what each part contributes (a jackknife over the
-rows of each, which is the delta method with numeric derivatives).
+The probability of each class is computed exactly if possible, and otherwise estimated from short
+runs. An absorbing class has the values of its marking, and every other class is estimated by batch
+means. These sources are independent, so their jackknife variances add up.
 """
 
 from __future__ import annotations
@@ -24,48 +19,48 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, Net
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.engines.rewards import evaluate_reward
-from spn.simulation.estimators.absorption import chances, entries
+from spn.simulation.estimators.absorption import absorption_probabilities, entry_markings
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
     REPLICATIONS,
     STREAMS,
     Batches,
-    Ended,
-    Group,
-    Irregular,
+    ClassEstimate,
+    FinalState,
+    NotErgodicError,
     Sample,
 )
 from spn.simulation.estimators.intervals import (
     Function,
     Interval,
-    Part,
+    VarianceComponent,
     averages,
-    combined,
+    combine_variances,
     jackknife,
 )
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
-from spn.simulation.parallel import Runs
+from spn.simulation.parallel import ReplicationRunner
 from spn.simulation.streams import Simulator, Stream
 
-MAX_CLASSES = 16  # with long runs inside; more are left to replications
-# firings without a class, after which runs that times may keep out of all of them are left to
-# replications
+MAX_CLASSES = 16  # live classes; a net with more is estimated by replications
+# firings after which a run is assumed never to reach a closed class
 EVADED = 2**14
 
 
-class Evaded(Irregular):
-    """Times keep a run out of all closed classes."""
+class NoClassReachedError(NotErgodicError):
+    """Timing keeps a run out of all closed classes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Mixture:
-    """A :class:`spn.simulation.estimators.batch_means.Outcome`: ``chance`` of each class; ``ends``
-    counts the runs that ended in each, where the chances are estimated; ``inside`` is the sample of
-    each class with long runs, ``resting`` the averages of each where nothing happens.
+class ClassMixture:
+    """A sample that weights the recurrent classes by their probabilities.
+
+    ``ends`` counts the runs that reached each class, if the probabilities are estimated. ``inside``
+    holds the sample of each live class, and ``resting`` the values of each absorbing one.
     """
 
-    chance: Floats
+    probabilities: Floats
     ends: Floats | None
     inside: dict[int, Sample]
     resting: dict[int, Floats]
@@ -75,91 +70,93 @@ class Mixture:
     warm_up: float = 0.0
     warmed: bool = True
     halves: float = 0.0
-    still: frozenset[int] = field(default_factory=frozenset)
-    exposure: float = 0.0  # what was never seen was not looked for equally long in all classes
+    absorbed: frozenset[int] = field(default_factory=frozenset)
+    exposure: float = 0.0  # unknown, because it differs between classes
     streams: int = 1
     random: bool = True
     activity: tuple[tuple[Activity, ...], ...] = ()
     disagree: bool = False
 
     def averages(self) -> Floats:
-        return self._mixed(self.chance, self._known())
+        return self._mix(self.probabilities, self._class_means())
 
-    def _known(self) -> dict[int, Floats]:
+    def _class_means(self) -> dict[int, Floats]:
         return {**self.resting, **{c: averages(s.rows) for c, s in self.inside.items()}}
 
-    def _mixed(self, chance: Floats, known: dict[int, Floats]) -> Floats:
+    def _mix(self, probabilities: Floats, class_means: dict[int, Floats]) -> Floats:
         return np.asarray(
-            sum(chance[c] * x for c, x in known.items() if chance[c] > 0), dtype=np.float64
+            sum(probabilities[c] * x for c, x in class_means.items() if probabilities[c] > 0),
+            dtype=np.float64,
         )
 
     def interval(
         self, function: Function, confidence: float, magnitude: Function | None = None
     ) -> Interval:
-        known = self._known()
-        mixed = self._mixed(self.chance, known)
+        class_means = self._class_means()
+        mixed = self._mix(self.probabilities, class_means)
         centre = function(mixed)
-        parts = [self._of_chances(function, known)] if self.ends is not None else []
-        parts += [self._of_class(c, function, known, centre) for c in self.inside]
+        parts = [self._probability_variance(function, class_means)] if self.ends is not None else []
+        parts += [self._class_variance(c, function, class_means, centre) for c in self.inside]
         samples = sum(len(s.rows) for s in self.inside.values()) + (
             self.replications if self.ends is not None else 0
         )
         size = magnitude(mixed) if magnitude is not None else 0.0
-        return combined(centre, parts, confidence, samples=samples, magnitude=size)
+        return combine_variances(centre, parts, confidence, samples=samples, magnitude=size)
 
-    def _of_chances(self, function: Function, known: dict[int, Floats]) -> Part:
-        """Jackknife over the runs; all that ended in one class have one pseudo-value."""
+    def _probability_variance(
+        self, function: Function, class_means: dict[int, Floats]
+    ) -> VarianceComponent:
+        """Apply the jackknife to the class counts; runs in the same class share a pseudo-value."""
         assert self.ends is not None
         n, seen = float(self.ends.sum()), np.flatnonzero(self.ends)
-        without = []
+        leave_one_out = []
         for c in seen:
             left = self.ends.copy()
             left[c] -= 1
-            without.append(function(self._mixed(left / (n - 1), known)))
+            leave_one_out.append(function(self._mix(left / (n - 1), class_means)))
         weights = self.ends[seen]
-        mean = np.average(without, weights=weights)
-        variance = (n - 1) / n * float((weights * (np.array(without) - mean) ** 2).sum())
-        return Part(variance=variance, freedom=n - 1)
+        mean = np.average(leave_one_out, weights=weights)
+        variance = (n - 1) / n * float((weights * (np.array(leave_one_out) - mean) ** 2).sum())
+        return VarianceComponent(variance=variance, freedom=n - 1)
 
-    def _of_class(
-        self, c: int, function: Function, known: dict[int, Floats], centre: float
-    ) -> Part:
+    def _class_variance(
+        self, c: int, function: Function, class_means: dict[int, Floats], centre: float
+    ) -> VarianceComponent:
         sample = self.inside[c]
         return jackknife(
             sample.rows,
-            lambda x: function(self._mixed(self.chance, {**known, c: x})),
+            lambda x: function(self._mix(self.probabilities, {**class_means, c: x})),
             centre,
             streams=sample.streams,
             later=sample.later,
         )
 
     def constant(self, column: int) -> float | None:
-        """The value of a primitive that was the same in all rows and classes, None where it was
-        not.
-        """
+        """Return the value of a primitive if it is the same in all rows and classes, else None."""
         values = {s.constant(column) for s in self.inside.values()} | {
             float(x[column]) for x in self.resting.values()
         }
         return values.pop() if len(values) == 1 else None
 
-    def groups(self) -> list[Group]:
-        known = self._known()
-        shown = [c for c in known if self.chance[c] > 0]
+    def groups(self) -> list[ClassEstimate]:
+        class_means = self._class_means()
+        shown = [c for c in class_means if self.probabilities[c] > 0]
         return [
-            Group(
-                probability=float(self.chance[c]),
+            ClassEstimate(
+                probability=float(self.probabilities[c]),
                 marking=self.members[c][0],
-                still=c in self.still,
+                absorbed=c in self.absorbed,
                 size=self.members[c][1],
-                averages=known[c],
+                averages=class_means[c],
             )
-            for c in sorted(shown, key=lambda c: -self.chance[c])
+            for c in sorted(shown, key=lambda c: -self.probabilities[c])
         ]
 
 
-class ByClass:
-    """The collector of a :class:`Mixture`. Its sources of variance, in order: the chances where
-    they are estimated, then the classes.
+class MixtureCollector:
+    """Collects a :class:`ClassMixture`.
+
+    The sources of variance are the class probabilities, if estimated, and then each live class.
     """
 
     def __init__(self, simulator: Simulator, graph: MarkingGraph, warmup: float | None) -> None:
@@ -167,22 +164,22 @@ class ByClass:
         self.graph = graph
         self.warmup = warmup
         self.home = graph.class_of()
-        self.exact = chances(graph)
+        self.exact = absorption_probabilities(graph)
         self.ends: dict[int, int] = {}  # of each run, its class
-        self.arrivals = Runs(
+        self.arrivals = ReplicationRunner(
             simulator,
             partial(until_inside, home=self.home, most=EVADED if graph.evadable else None),
         )
         self.count = REPLICATIONS
         self.inside: dict[int, Batches] = {}
         self.resting = {
-            c: resting(simulator.net, simulator.primitives, next(iter(k.markings)))
+            c: absorbing_values(simulator.net, simulator.primitives, next(iter(k.markings)))
             for c, k in enumerate(graph.closed)
             if k.absorbing
         }
 
     def extend(self) -> None:
-        """Bring every part to the size that is planned for it."""
+        """Simulate the planned work of every source."""
         if self.exact is None:
             self._arrive()
         else:
@@ -191,9 +188,7 @@ class ByClass:
             batches.extend()
 
     def grow(self, factors: Sequence[float]) -> bool:
-        """Make each source larger by its factor (a single one is for all); False where the limit on
-        firings allows none.
-        """
+        """Plan more work for each source; return False if the limit on firings allows none."""
         sources = len(self.inside) + (self.exact is None)
         of_classes = list(factors) if len(factors) == sources else [max(factors)] * sources
         grown = False
@@ -206,8 +201,8 @@ class ByClass:
             grown |= factor > 1 and batches.grow([factor])
         return grown
 
-    def sample(self) -> Mixture | None:
-        found = {c: b.sample() for c, b in self.inside.items()}
+    def sample(self) -> ClassMixture | None:
+        samples = {c: b.sample() for c, b in self.inside.items()}
         done = next((k for k in range(len(self.ends) + 1) if k not in self.ends), 0)
         if self.exact is None and done < 2:
             return None
@@ -216,13 +211,15 @@ class ByClass:
             if self.exact is not None
             else np.bincount([self.ends[k] for k in range(done)], minlength=len(self.graph.closed))
         )
-        chance = self.exact if counts is None else counts / counts.sum()
-        assert chance is not None
-        inside = {c: s for c, s in found.items() if s is not None}
-        if any(p > 0 and c not in inside and c not in self.resting for c, p in enumerate(chance)):
+        probabilities = self.exact if counts is None else counts / counts.sum()
+        assert probabilities is not None
+        inside = {c: s for c, s in samples.items() if s is not None}
+        if any(
+            p > 0 and c not in inside and c not in self.resting for c, p in enumerate(probabilities)
+        ):
             return None
-        return Mixture(
-            chance=chance,
+        return ClassMixture(
+            probabilities=probabilities,
             ends=None if counts is None else counts.astype(np.float64),
             inside=inside,
             resting=self.resting,
@@ -236,27 +233,21 @@ class ByClass:
             warmed=all(s.warmed for s in inside.values()),
             activity=tuple(runs for s in inside.values() for runs in s.activity),
             disagree=any(s.disagree for s in inside.values()),
-            still=frozenset(self.resting),
+            absorbed=frozenset(self.resting),
         )
 
-    # --- exact chances: every class is entered afresh ---------------------------------------------
-
-    def _enter(self, chance: Floats) -> None:
-        """Long runs from the markings in which a class is entered. Nothing but memoryless clocks
-        ran before, so they all start there.
-        """
-        for c in np.flatnonzero(chance).tolist():
+    def _enter(self, probabilities: Floats) -> None:
+        """Start long runs in the entry markings of each class, where no clock has an age."""
+        for c in np.flatnonzero(probabilities).tolist():
             if c in self.inside or c in self.resting:
                 continue
-            doors = entries(self.graph, c)
-            simulators = [self.simulator.starting_in(m) for m in doors[:STREAMS]]
+            starts = entry_markings(self.graph, c)
+            simulators = [self.simulator.starting_in(m) for m in starts[:STREAMS]]
             streams = [
                 Stream(simulators[k % len(simulators)], c * STREAMS + k, FIRST_BATCH)
                 for k in range(STREAMS)
             ]
             self.inside[c] = Batches(self.simulator, self.warmup, streams)
-
-    # --- estimated chances: many runs into a class ------------------------------------------------
 
     def _arrive(self) -> None:
         if not self.ends:
@@ -267,7 +258,7 @@ class ByClass:
         for c in sorted(set(self.ends.values()) - set(self.inside) - set(self.resting)):
             first = [k for k in sorted(self.ends) if self.ends[k] == c][:STREAMS]
             streams = [
-                Stream(self.simulator, k, FIRST_BATCH, self._arrived(k, kernel=kernel))
+                Stream(self.simulator, k, FIRST_BATCH, self._replay_arrival(k, kernel=kernel))
                 for k in first
             ]
             self.inside[c] = Batches(self.simulator, self.warmup, streams)
@@ -276,8 +267,8 @@ class ByClass:
         self.arrivals.run(numbers, kernel=kernel)
         self.ends.update((k, int(f.row[0])) for k, f in self.arrivals.done.items())
 
-    def _arrived(self, k: int, *, kernel: bool) -> Engine:
-        """The trajectory of a run that has come to its class."""
+    def _replay_arrival(self, k: int, *, kernel: bool) -> Engine:
+        """Replay run ``k`` up to its arrival in a class."""
         engine = self.simulator.trajectory(k, kernel=kernel)
         engine.run(self.arrivals.done[k].firings, math.inf)
         return engine
@@ -285,32 +276,35 @@ class ByClass:
 
 def until_inside(
     simulator: Simulator, home: Mapping[Marking, int], most: int | None = None
-) -> Callable[[Engine], tuple[Floats, Ended]]:
-    """Runs until in a class: the row is its index in ``home``, which gives the class of markings.
-    They look ever more rarely whether they are: a class is never left. After more than ``most``
-    firings without one they are taken never to get there.
+) -> Callable[[Engine], tuple[Floats, FinalState]]:
+    """Return a task that runs until the marking is in ``home`` and reports its class.
+
+    A class is never left, so it is enough to check at doubling intervals. After ``most`` firings
+    the task raises :class:`NoClassReachedError`.
     """
 
-    def one(engine: Engine) -> tuple[Floats, Ended]:
+    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
         firings = 1
         while True:
-            still = simulator.run(engine, firings, math.inf) is StopReason.STILL
+            absorbed = simulator.run(engine, firings, math.inf) is StopReason.STILL
             c = home.get(engine.marking)
             if c is not None:
-                return np.array([float(c)]), Ended(
-                    key=c, marking=engine.marking, still=still, size=0
+                return np.array([float(c)]), FinalState(
+                    key=c, marking=engine.marking, absorbed=absorbed, size=0
                 )
-            if still:
-                raise Irregular("a run came to rest in a marking in which more could happen")
+            if absorbed:
+                raise NotErgodicError("a run came to rest in a marking in which more could happen")
             if most is not None and firings > most:
-                raise Evaded("a run does not get into the markings that are never left")
+                raise NoClassReachedError(
+                    "a run does not get into the markings that are never left"
+                )
             firings *= 2
 
-    return one
+    return replicate
 
 
-def resting(net: Net, primitives: Sequence[Primitive], m: Marking) -> Floats:
-    """The averages of the primitives in a marking in which nothing ever happens."""
+def absorbing_values(net: Net, primitives: Sequence[Primitive], m: Marking) -> Floats:
+    """Return the values of the primitives in an absorbing marking."""
     r = semantics.rules(net)
     index = {t.name: i for i, t in enumerate(net.transitions)}
 

@@ -1,12 +1,12 @@
-"""Quantiles with confidence intervals, by inversion of a band of the distribution function.
+"""Confidence intervals for quantiles.
 
-*Independent times*: order statistics, whose ranks are those of the binomial distribution (David and
-Nagaraja, Order Statistics, 3rd ed., 2003, section 7.1); the interval holds for every distribution,
-also one with atoms and one that is infinite with some probability.
+For independent times, the interval lies between two order statistics with binomial ranks. It is
+valid for any distribution, including atoms and infinite values. For long-run distributions, a
+confidence band of the distribution function at some cut points is inverted.
 
-*Long-run distributions*: the fraction of time (or of firings) at or below each of some *cuts*, each
-with its Student interval over batches or replications. The quantile is above every cut whose whole
-interval is below the level, and at most the first cut whose whole interval is not.
+References
+----------
+H. A. David and H. N. Nagaraja, Order Statistics, 3rd ed., 2003, section 7.1.
 """
 
 from __future__ import annotations
@@ -34,17 +34,18 @@ from spn.core.expr.nodes import (
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.intervals import Interval, student
 
-SLACK = 1e-12  # of a distribution function, which a quantile must not depend on
+SLACK = 1e-12  # rounding tolerance of a distribution function
 MAX_CUTS = 24  # of the distribution function of one expression in one run
 WHOLE = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.IDIV, *COMPARISONS, *LOGICAL})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuantileInterval(Interval):
-    """A quantile between ``low`` and ``high``; ``half_width`` is the longer of the two sides.
-    ``share``: where nothing but two neighbouring values is left, how well the distribution function
-    is known there, relative to the smaller of level and 1 - level (a quantile at which it hits the
-    level exactly is never told from the next value); else inf.
+    """An interval from ``low`` to ``high``; ``half_width`` is its longer side.
+
+    If the distribution function equals the level at a jump, no sample separates the two adjacent
+    values. ``share`` is then the error of the distribution function relative to min(level, 1 -
+    level). Otherwise it is infinite.
     """
 
     low: float
@@ -52,11 +53,11 @@ class QuantileInterval(Interval):
     share: float = math.inf
 
     def relative(self) -> float:
-        """As that of every interval, or ``share`` where that is less."""
+        """Return the smaller of the relative half-width and ``share``."""
         return min(Interval.relative(self), self.share)
 
 
-def between(
+def spanning_interval(
     value: float,
     ends: Iterable[float],
     *,
@@ -65,10 +66,12 @@ def between(
     share: float = math.inf,
     source: Interval | None = None,
 ) -> QuantileInterval:
-    """The interval that spans the ``ends``; ``source`` tells how the variance comes about."""
-    known = [*ends, value]
+    """Build the interval that spans ``ends``, with the variance components of ``source``."""
+    points = [*ends, value]
     low, high = (
-        (min(known), max(known)) if not any(math.isnan(x) for x in known) else (math.nan, math.nan)
+        (min(points), max(points))
+        if not any(math.isnan(x) for x in points)
+        else (math.nan, math.nan)
     )
     sides = [abs(value - x) if value != x else 0.0 for x in (low, high)]
     return QuantileInterval(
@@ -87,73 +90,78 @@ def between(
 
 
 def ranks(n: int, level: float, confidence: float) -> tuple[int, int, int]:
-    """Which order statistics (from 1 on) of ``n`` are the quantile and the ends of its interval; 0
-    and n + 1 where there is none.
+    """Return the 1-based ranks of the sample quantile and of its two confidence limits.
 
-    The interval from rank l to rank u misses the quantile below with probability P(B < l) and above
-    with P(B >= u), B binomial(n, level): each is at most half of what ``confidence`` leaves.
+    Ranks 0 and n + 1 mean that the interval is unbounded on that side. Each side misses the
+    quantile with probability at most (1 - confidence) / 2.
     """
     from scipy.special import bdtr
 
     below = bdtr(np.arange(n + 1), n, level)  # P(B <= k)
-    rest = (1 - confidence) / 2
-    low = int(np.searchsorted(below, rest, side="right"))
-    high = int(np.searchsorted(below, 1 - rest, side="left")) + 1
+    tail = (1 - confidence) / 2
+    low = int(np.searchsorted(below, tail, side="right"))
+    high = int(np.searchsorted(below, 1 - tail, side="left")) + 1
     return min(n, max(1, math.ceil(n * level * (1 - SLACK)))), low, high
 
 
-def of_times(
+def order_statistic_interval(
     times: Floats, level: float, confidence: float, function: Callable[[float], float]
 ) -> QuantileInterval:
-    """A function of a quantile of independent times, none below 0, infinite ones among them: an
-    interval for the values that it takes between the ends of the quantile's.
-    """
+    """Estimate a function of a quantile from independent times in [0, inf]."""
     n, ordered = len(times), np.sort(times)
     middle, low, high = ranks(n, level, confidence)
     inside = np.unique(ordered[max(low, 1) - 1 : min(high, n)]).tolist()
     outside = [0.0] * (low < 1) + [math.inf] * (high > n)
-    known = math.inf
+    relative_error = math.inf
     if len(inside) <= 2 and not outside:
-        known = (
+        relative_error = (
             student(confidence, math.inf)
             * math.sqrt(level * (1 - level) / n)
             / min(level, 1 - level)
         )
     ends = [function(x) for x in (*outside, *inside)]
-    return between(
-        function(float(ordered[middle - 1])), ends, confidence=confidence, samples=n, share=known
+    return spanning_interval(
+        function(float(ordered[middle - 1])),
+        ends,
+        confidence=confidence,
+        samples=n,
+        share=relative_error,
     )
 
 
 # --- long-run distributions -----------------------------------------------------------------------
 
 
-def integral(node: Node) -> bool:
-    """Whether an expression over markings certainly has whole values only."""
+def is_integer_valued(node: Node) -> bool:
+    """Return whether a marking expression provably takes only integer values."""
     match fold(node):
         case Number(value=v):
             return float(v).is_integer()
         case Tokens():
             return True
         case Unary(operand=x):
-            return integral(x)
+            return is_integer_valued(x)
         case Binary(op=op, left=a, right=b):
             return (
-                op in COMPARISONS or op in LOGICAL or (op in WHOLE and integral(a) and integral(b))
+                op in COMPARISONS
+                or op in LOGICAL
+                or (op in WHOLE and is_integer_valued(a) and is_integer_valued(b))
             )
         case Conditional(then=a, otherwise=b):
-            return integral(a) and integral(b)
+            return is_integer_valued(a) and is_integer_valued(b)
         case Call(function=f, arguments=args):
             return f in (Function.FLOOR, Function.CEIL) or (
-                f in (Function.ABS, Function.MIN, Function.MAX) and all(map(integral, args))
+                f in (Function.ABS, Function.MIN, Function.MAX)
+                and all(map(is_integer_valued, args))
             )
     return False
 
 
 @dataclass(frozen=True, slots=True)
 class Support:
-    """The values that an expression can have: ``values`` are all of them (``complete``), or those
-    seen so far; ``whole``: between and beyond those there may be any integer.
+    """The values of an expression: all of them if ``complete``, else those observed.
+
+    If ``whole`` is set, any other integer is considered possible too.
     """
 
     values: tuple[float, ...]
@@ -161,33 +169,31 @@ class Support:
     complete: bool
 
     def inside(self, low: float, high: float) -> list[float]:
-        """At most ``MAX_CUTS`` possible values above ``low`` and below ``high``, which may be
-        infinite; evenly spread if there are more, ever further apart where there is no end.
+        """Choose cuts in the open interval: evenly spaced, and geometric towards an infinite
+        end.
         """
         if self.complete or not self.whole:
-            return _thinned([x for x in self.values if low < x < high])
-        known = [x for x in self.values if low < x < high]
-        first = low + 1 if math.isfinite(low) else min(known, default=high)
-        last = high - 1 if math.isfinite(high) else max(known, default=low)
-        found = (
-            _thinned([float(x) for x in np.unique(np.round(np.linspace(first, last, MAX_CUTS)))])
+            return _thin([x for x in self.values if low < x < high])
+        observed = [x for x in self.values if low < x < high]
+        first = low + 1 if math.isfinite(low) else min(observed, default=high)
+        last = high - 1 if math.isfinite(high) else max(observed, default=low)
+        cuts = (
+            _thin([float(x) for x in np.unique(np.round(np.linspace(first, last, MAX_CUTS)))])
             if first <= last
             else []
         )
         steps = [math.ceil(max(1.0, last - first, abs(last) / 4) * 2**k) for k in range(4)]
         below = [first - s for s in reversed(steps)] if math.isinf(low) else []
-        return below + found + ([last + s for s in steps] if math.isinf(high) else [])
+        return below + cuts + ([last + s for s in steps] if math.isinf(high) else [])
 
     def after(self, x: float) -> float:
-        """The next possible value above ``x`` (``x`` itself where there is none); for -inf the
-        least.
-        """
+        """Return the next possible value above ``x``, or ``x`` if there is none."""
         if self.whole and not self.complete and math.isfinite(x):
             return x + 1
         return next((v for v in self.values if v > x), x)
 
 
-def _thinned(values: Sequence[float]) -> list[float]:
+def _thin(values: Sequence[float]) -> list[float]:
     if len(values) <= MAX_CUTS:
         return list(values)
     return [
@@ -196,10 +202,12 @@ def _thinned(values: Sequence[float]) -> list[float]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Crossing:
-    """Where a band of a distribution function crosses a level: the first cut at which the estimate
-    has reached it (inf: none), the last cut that is certainly below (-inf: none), the first that
-    certainly is not (inf: none).
+class LevelCrossing:
+    """Where a confidence band crosses a level.
+
+    ``at`` is the first cut whose estimate reaches the level, ``below`` the last that is
+    significantly below it, and ``reached`` the first that significantly reaches it. Missing cuts
+    are infinite.
     """
 
     at: float
@@ -208,17 +216,18 @@ class Crossing:
     reached: float
 
 
-def crossing(cuts: Sequence[float], shares: Sequence[Interval], level: float) -> Crossing:
-    """``shares``: of the distribution function at each of the rising ``cuts``."""
+def crossing(cuts: Sequence[float], shares: Sequence[Interval], level: float) -> LevelCrossing:
+    """Locate a level, given the distribution function ``shares`` at increasing ``cuts``."""
     pairs = list(zip(cuts, shares, strict=True))
-    wanted = level - SLACK
-    at = next((x for x, s in pairs if s.value >= wanted), math.inf)
-    reached = next((x for x, s in pairs if s.value - s.half_width >= wanted), math.inf)
-    return Crossing(
+    threshold = level - SLACK
+    at = next((x for x, s in pairs if s.value >= threshold), math.inf)
+    reached = next((x for x, s in pairs if s.value - s.half_width >= threshold), math.inf)
+    return LevelCrossing(
         at=at,
         before=max((x for x in cuts if x < at), default=-math.inf),
         below=max(
-            (x for x, s in pairs if s.value + s.half_width < wanted and x < at), default=-math.inf
+            (x for x, s in pairs if s.value + s.half_width < threshold and x < at),
+            default=-math.inf,
         ),
         reached=reached,
     )

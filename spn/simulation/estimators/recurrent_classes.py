@@ -1,11 +1,7 @@
-"""The closed classes of a net's markings, where the net is small enough to see all of them before a
-run.
+"""The closed classes of the untimed reachability graph of a small net.
 
-Only markings are looked at, not clocks: a transition that can fire in a marking is taken to fire
-there sooner or later. So more may look possible than the distributions allow, never less; a net
-with one closed class that is no single absorbing marking has one long run. Where two clocks of
-bounded times run at once on a circle outside of the closed classes, that need not be so: a run may
-go round there for ever.
+Clocks are ignored, so the graph contains every timed run and possibly more. If two clocks with
+bounded delays compete on a cycle outside the closed classes, a timed run may stay on it for ever.
 """
 
 from __future__ import annotations
@@ -18,14 +14,12 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, Transition, initial_marking
 from spn.core.net.semantics import Rules
 
-BUDGET = 20_000  # enablings looked at
+BUDGET = 20_000  # markings times transitions
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClosedClass:
-    """Markings that, once entered, are never left. ``absorbing``: a single marking in which nothing
-    ever fires.
-    """
+    """A set of markings that cannot be left. It is ``absorbing`` if nothing fires in it."""
 
     markings: frozenset[Marking]
     absorbing: bool
@@ -33,16 +27,16 @@ class ClosedClass:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MarkingGraph:
-    """All reachable markings, vanishing ones too, with their successors, and the closed classes."""
+    """All reachable markings, including vanishing ones, with their successors."""
 
     net: Net
     successors: Mapping[Marking, tuple[Marking, ...]]
     closed: tuple[ClosedClass, ...]
-    evadable: bool = False  # times may keep a run out of all closed classes for ever
+    evadable: bool = False  # timing may keep a run out of all closed classes
 
     @property
     def lasting(self) -> tuple[Marking, ...]:
-        """The markings that may count in the long run."""
+        """The markings that may have a positive long-run probability."""
         return (
             tuple(self.successors)
             if self.evadable
@@ -51,7 +45,7 @@ class MarkingGraph:
 
     @property
     def one_long_run(self) -> bool:
-        """Whether every run ends in one and the same class, in which things go on happening."""
+        """Whether there is exactly one closed class and it is not absorbing."""
         return len(self.closed) == 1 and not self.closed[0].absorbing
 
     @property
@@ -62,25 +56,23 @@ class MarkingGraph:
         return self.one_long_run and not any(map(_is_bounded, self.net.transitions))
 
     def class_of(self) -> dict[Marking, int]:
-        """The index of the closed class of every marking that is in one."""
+        """Map each marking in a closed class to the index of that class."""
         return {m: i for i, c in enumerate(self.closed) for m in c.markings}
 
 
 def marking_graph(net: Net) -> MarkingGraph | None:
-    """The markings reachable from the initial one; None where the net is too large, or means
-    nothing in some marking (which the run will report if it gets there).
-    """
+    """Build the graph, or return None if it is too large or contains an invalid marking."""
     r = semantics.rules(net)
     try:
-        graph = _graph(r)
+        graph = _explore(r)
         if graph is None:
             return None
         components = [frozenset(c) for c in _components(graph)]
         closed = [c for c in components if all(set(graph[m]) <= c for m in c)]
-        passing = [
+        transient = [
             c for c in components if c not in closed and any(s in c for m in c for s in graph[m])
         ]
-        evadable = any(_timed_apart(r, m) for c in passing for m in c)
+        evadable = any(_has_bounded_race(r, m) for c in transient for m in c)
     except SpnError:
         return None
     return MarkingGraph(
@@ -94,10 +86,8 @@ def marking_graph(net: Net) -> MarkingGraph | None:
     )
 
 
-def _timed_apart(r: Rules, m: Marking) -> bool:
-    """Whether two clocks whose times are bounded, below or above, run in a tangible marking, so
-    that one may always be first.
-    """
+def _has_bounded_race(r: Rules, m: Marking) -> bool:
+    """Return whether two clocks with bounded delays compete, so that one may always win."""
     if semantics.enabled_immediates(r, m):
         return False
     running = (
@@ -115,25 +105,25 @@ def _is_bounded(t: Transition) -> bool:
 
 
 def closed_classes(net: Net) -> tuple[ClosedClass, ...] | None:
-    """The closed classes alone, None as for :func:`marking_graph`."""
+    """Return the closed classes, or None if :func:`marking_graph` does."""
     graph = marking_graph(net)
     return None if graph is None else graph.closed
 
 
-def _graph(r: Rules) -> dict[Marking, tuple[Marking, ...]] | None:
-    """The reachable markings, vanishing ones too, with their successors; None beyond the budget."""
-    found: dict[Marking, tuple[Marking, ...]] = {}
+def _explore(r: Rules) -> dict[Marking, tuple[Marking, ...]] | None:
+    """Map each reachable marking to its successors; return None beyond the budget."""
+    successors: dict[Marking, tuple[Marking, ...]] = {}
     waiting = [initial_marking(r.net)]
-    most = BUDGET // max(1, len(r.transitions))
+    max_markings = BUDGET // max(1, len(r.transitions))
     while waiting:
         m = waiting.pop()
-        if m in found:
+        if m in successors:
             continue
-        if len(found) >= most:
+        if len(successors) >= max_markings:
             return None
-        found[m] = tuple(dict.fromkeys(_successors(r, m)))
-        waiting.extend(s for s in found[m] if s not in found)
-    return found
+        successors[m] = tuple(dict.fromkeys(_successors(r, m)))
+        waiting.extend(s for s in successors[m] if s not in successors)
+    return successors
 
 
 def _successors(r: Rules, m: Marking) -> Iterator[Marking]:

@@ -1,32 +1,28 @@
-"""Long runs cut where they regenerate: rows that are independent by proof.
+"""The regenerative method: long runs divided into provably independent cycles.
 
-*Regeneration.* After an event the state of a net is its tangible marking, the remaining work of
-every running clock and what is left of the suspended ones. An entry into a marking r is a
-*regeneration point* if every clock is then memoryless or new and no age is suspended: all that
-follows depends on r alone (Smith, Regenerative stochastic processes, Proc. R. Soc. A 232, 1955;
-Haas, Stochastic Petri Nets, 2002, chapter 6). :class:`Entries` proves it for one step, from a
-tangible marking to the next, or says no:
+Entering a marking is a regeneration point if every clock is then new or memoryless and no
+suspended clock has an age. :class:`RegenerationChecker` checks this for a step between tangible
+markings:
 
-* a transition is *memoryless* if its distribution is exponential, its scale constant, it does not
-  repeat drawn work, and no latency comes before a transfer. Its remaining works are exponential
-  whatever was before, running or suspended, at whatever speeds;
-* of any other transition u with memory restart nothing is carried over if no clock of it ran
-  before, if none runs after, if the only one that ran is the one that fired, or if the transition
-  that fired resets u;
-* the current row of a joint distribution is not shown by the marking: where draws depend on one
-  another (:mod:`spn.core.net.joint`) no step is proved;
-* of any other u with memory resume or repeat, whose suspended clocks the marking does not show,
-  only if u has a single server and is what fired, or if what fired resets u.
+- A transition is memoryless if it is exponential with a constant scale, does not repeat its work
+  and has no latency.
+- Any other transition with restart memory carries no age if it had no clock before, has none
+  after, had only the clock that fired, or is reset by the firing.
+- With resume or repeat memory, it must be a single server that just fired, or be reset.
+- Nets with correlated joint draws never regenerate, since the marking omits the current row.
 
-Which transition fired is not observed: all that lead from the one marking to the other, through
-whatever immediates, must do.
+The fired transition is not observed, so the conditions must hold for every candidate.
 
-*Blocks.* A stream runs at least so many firings, then on to the next entry into r that regenerates.
-That is a stopping time of the cycles between such entries, so the rows are independent, and by
-Wald's equation each has E[Y - a T] = 0, where Y is the integral of a primitive of average a and T
-the time: what ratio estimators need (Crane and Iglehart, Operations Research 23, 1975), without a
-warm-up and without a doubt about correlation. Intervals are those of the jackknife for ratios
-(Iglehart, Naval Research Logistics Quarterly 22, 1975).
+A block runs for a minimum number of firings and then to the next regeneration point. That is a
+stopping time, so blocks are independent and, by Wald's equation, give a valid ratio estimator
+without a warm-up.
+
+References
+----------
+W. L. Smith, "Regenerative stochastic processes", Proc. R. Soc. A 232, 1955.
+P. J. Haas, Stochastic Petri Nets, 2002, chapter 6.
+M. A. Crane and D. L. Iglehart, Operations Research 23, 1975.
+D. L. Iglehart, Naval Research Logistics Quarterly 22, 1975.
 """
 
 from __future__ import annotations
@@ -44,74 +40,70 @@ from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Marking, Memory, Net, Timed
 from spn.simulation.engines.protocol import Engine, StopReason
-from spn.simulation.estimators.absorption import memoryless
+from spn.simulation.estimators.absorption import memoryless_rate
 from spn.simulation.estimators.batch_means import FIRST_BATCH, STREAMS, Batches, Sample
 from spn.simulation.estimators.intervals import regroup
-from spn.simulation.executors import Signal
-from spn.simulation.record import Track
+from spn.simulation.executors import ControlFlowError
+from spn.simulation.record import RunLog
 from spn.simulation.streams import Simulator, Stream
 
 Estimator = Literal["auto", "batches", "regenerative"]
 REGENERATIVE = "regenerative"
-TRIAL = 3000  # firings of the trial run that looks for a marking to regenerate in
-TRIAL_WORK = 100_000  # at most so many firings times nodes of the net, unless it is asked for
+TRIAL = 3000  # firings of the pilot run
+TRIAL_WORK = 100_000  # limit on its firings times the size of the net
 MIN_TRIAL = 200
-# firings between two regeneration points, beyond which batches of equally many firings are taken
+# longest mean cycle, in firings, for which "auto" uses cycles
 FREQUENT = 50
-RARE = 1000  # the same, where regenerative estimates are asked for
-PATIENCE = 1000  # times the mean distance of regeneration points, without one
-GROUPS = 64  # rows of the sample a stream
-MAX_VANISHING = 1000  # markings looked at on the ways from one tangible marking to the next
+RARE = 1000  # the same if the user requests them
+PATIENCE = 1000  # longest cycle, relative to the mean
+GROUPS = 64  # rows of the sample per run
+MAX_VANISHING = 1000  # limit of the search through vanishing markings
 
 
-class Unregenerative(Signal):
-    """No marking is found in which the runs regenerate often enough. Internal."""
+class NoRegenerationError(ControlFlowError):
+    """The net does not regenerate often enough in any marking."""
 
     def __init__(self, why: str) -> None:
         super().__init__(why)
         self.why = why
 
 
-class Entries:
-    """Which steps from one tangible marking to the next enter it with nothing left of the past but
-    the marking.
-    """
+class RegenerationChecker:
+    """Decides which steps between tangible markings are regeneration points."""
 
     def __init__(self, net: Net) -> None:
         self.rules = semantics.rules(net)
         self.ageing = tuple(
-            i for i in self.rules.timed if memoryless(_timed(self.rules, i)) is None
+            i for i in self.rules.timed if memoryless_rate(_timed(self.rules, i)) is None
         )
         self.row = next((row.name for row in correlated_rows(net)), "")
-        self._enders = {u: self._resetting(u) for u in self.ageing}
+        self._resetters = {u: self._resetting(u) for u in self.ageing}
         self._running: dict[Marking, dict[int, int] | None] = {}
-        self._known: dict[tuple[Marking, Marking], bool] = {}
+        self._cache: dict[tuple[Marking, Marking], bool] = {}
 
     def _resetting(self, u: int) -> frozenset[int]:
-        """The timed transitions that end all clocks of u."""
+        """Return the timed transitions that reset the clocks of ``u``."""
         name = self.rules.transitions[u].transition.name
         return frozenset(
             t for t in self.rules.timed if name in self.rules.transitions[t].transition.resets
         )
 
     def clean(self, before: Marking, after: Marking) -> bool:
-        """Whether a step from ``before`` to ``after`` is a regeneration point, for certain."""
+        """Return whether the step from ``before`` to ``after`` provably regenerates."""
         if self.row:
             return False
         if not self.ageing:
             return self.tangible(after)
         step = before, after
-        if step not in self._known:
-            self._known[step] = self._proved(before, after)
-        return self._known[step]
+        if step not in self._cache:
+            self._cache[step] = self._prove(before, after)
+        return self._cache[step]
 
     def tangible(self, m: Marking) -> bool:
         return self._clocks(m) is not None
 
     def carrier(self, before: Marking, after: Marking) -> str:
-        """The name of a transition whose clocks carry age in this step, "" where there is none or
-        it is not known.
-        """
+        """Return the name of a transition that keeps an age across this step, or ""."""
         return next(
             (
                 self.rules.transitions[u].transition.name
@@ -121,7 +113,7 @@ class Entries:
             "",
         )
 
-    def _proved(self, before: Marking, after: Marking) -> bool:
+    def _prove(self, before: Marking, after: Marking) -> bool:
         if not self.tangible(before) or not self.tangible(after):
             return False
         needs = [need for u in self.ageing if (need := self._needs(u, before, after)) is not None]
@@ -132,18 +124,20 @@ class Entries:
         return fired is not None and fired <= able
 
     def _needs(self, u: int, before: Marking, after: Marking) -> frozenset[int] | None:
-        """The transitions of which one must have fired for u to carry nothing over; None where it
-        does not in any case.
+        """Return the transitions whose firing clears the age of ``u``; None if it has none
+        anyway.
         """
         t, ran, runs = _timed(self.rules, u), self._clocks(before), self._clocks(after)
         assert ran is not None and runs is not None
         if t.memory is Memory.RESTART and (ran[u] == 0 or runs[u] == 0):
             return None
         alone = t.servers == 1 if t.memory is not Memory.RESTART else ran[u] == 1
-        return self._enders[u] | {u} if alone else self._enders[u]
+        return self._resetters[u] | {u} if alone else self._resetters[u]
 
     def _clocks(self, m: Marking) -> dict[int, int] | None:
-        """The running clocks of the transitions that age; None in a vanishing marking."""
+        """Count the running clocks of the non-memoryless transitions; None in a vanishing
+        marking.
+        """
         if m not in self._running:
             r = self.rules
             self._running[m] = (
@@ -154,10 +148,10 @@ class Entries:
         return self._running[m]
 
     def _may_have_fired(self, before: Marking, after: Marking) -> set[int] | None:
-        """The timed transitions whose firing may lead from the one tangible marking to the other;
-        None where that is too much to see.
+        """Return the timed transitions that can cause this step; None if the search is too
+        large.
         """
-        r, found = self.rules, set()
+        r, candidates = self.rules, set()
         for t in r.timed:
             if semantics.enabling_degree(r, t, before) == 0:
                 continue
@@ -165,11 +159,11 @@ class Entries:
             if ends is None:
                 return None
             if after in ends:
-                found.add(t)
-        return found
+                candidates.add(t)
+        return candidates
 
     def _ends(self, m: Marking) -> set[Marking] | None:
-        """The tangible markings to which immediates may lead."""
+        """Return the tangible markings that immediate firings can reach from ``m``."""
         seen, waiting, ends = {m}, [m], set()
         while waiting:
             m = waiting.pop()
@@ -191,43 +185,47 @@ def _timed(r: semantics.Rules, t: int) -> Timed:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Point:
-    """A marking in which runs regenerate, and after about how many firings they do so again."""
+class RegenerationPoint:
+    """A regeneration marking and the mean number of firings between regenerations."""
 
     marking: Marking
     every: float
 
 
-def find_point(simulator: Simulator, entries: Entries, *, asked: bool = False) -> Point:
-    """The marking in which a trial run regenerates most often after its first quarter. Raises
-    :class:`Unregenerative` where that is less than once in ``FREQUENT`` firings (``RARE`` where it
-    is asked for).
+def find_point(
+    simulator: Simulator, entries: RegenerationChecker, *, required: bool = False
+) -> RegenerationPoint:
+    """Find the most frequent regeneration marking in a pilot run.
+
+    Raises :class:`NoRegenerationError` if its cycles are longer than ``FREQUENT`` firings, or
+    ``RARE`` firings if the user requested this method.
     """
     if entries.row:
-        raise Unregenerative(f"the current row of {entries.row} is not in the marking")
+        raise NoRegenerationError(f"the current row of {entries.row} is not in the marking")
     size = len(simulator.net.places) + len(simulator.net.transitions)
-    length = 10 * TRIAL if asked else min(TRIAL, TRIAL_WORK // max(1, size))
+    length = 10 * TRIAL if required else min(TRIAL, TRIAL_WORK // max(1, size))
     if length < MIN_TRIAL:
-        raise Unregenerative("the net is too large for a short trial run to tell")
-    counts, culprits = _trial(simulator, entries, length)
+        raise NoRegenerationError("the net is too large for a short trial run to tell")
+    counts, culprits = _run_pilot(simulator, entries, length)
     if not counts:
         why = f" (clocks of {culprits.most_common(1)[0][0]} carry their age on)" if culprits else ""
-        raise Unregenerative(
+        raise NoRegenerationError(
             f"no marking was seen to be entered with every clock new or memoryless{why}"
         )
     marking, count = min(counts.items(), key=lambda item: (-item[1], item[0]))
     every = (length - length // 4) / count
-    most = RARE if asked else FREQUENT
-    if every > most:
-        raise Unregenerative(
-            f"no marking regenerates more often than once in {every:.0f} firings; {most} is the "
+    max_cycle = RARE if required else FREQUENT
+    if every > max_cycle:
+        raise NoRegenerationError(
+            f"no marking regenerates more often than once in {every:.0f} firings; {max_cycle} is "
+            "the "
             "most"
         )
-    return Point(marking=marking, every=every)
+    return RegenerationPoint(marking=marking, every=every)
 
 
-def described(net: Net, point: Point) -> str:
-    """Where the runs regenerate, in words."""
+def describe_point(net: Net, point: RegenerationPoint) -> str:
+    """Describe a regeneration point for the result."""
     where = semantics.marking_text(net, point.marking)
     return (
         f"on the way into {where} all clocks are new or memoryless, about every "
@@ -235,8 +233,8 @@ def described(net: Net, point: Point) -> str:
     )
 
 
-def unregenerative(why: Unregenerative) -> SpnError:
-    """The error where regenerative estimates were asked for."""
+def regeneration_error(why: NoRegenerationError) -> SpnError:
+    """Build the error for a user who requested the regenerative method."""
     return make_error(
         AnalysisError,
         "E0708",
@@ -245,12 +243,10 @@ def unregenerative(why: Unregenerative) -> SpnError:
     )
 
 
-def _trial(
-    simulator: Simulator, entries: Entries, length: int
+def _run_pilot(
+    simulator: Simulator, entries: RegenerationChecker, length: int
 ) -> tuple[Counter[Marking], Counter[str]]:
-    """How often each marking was entered at a regeneration point after the first quarter of a run;
-    and whose clocks carried age else.
-    """
+    """Count regenerations by marking, and the transitions that prevented them, after a warm-up."""
     engine = simulator.trajectory(STREAMS, kernel=simulator.use_kernel(0))
     counts: Counter[Marking] = Counter()
     culprits: Counter[str] = Counter()
@@ -277,19 +273,17 @@ def _trial(
 
 
 class RegenerativeStream(Stream):
-    """A long run cut into blocks of whole cycles: at least so many firings, and on to the next
-    regeneration point.
-    """
+    """A long run divided into blocks of whole regenerative cycles."""
 
     def __init__(
         self,
         simulator: Simulator,
         number: int,
         batch: int,
-        entries: Entries,
-        point: Point,
+        entries: RegenerationChecker,
+        point: RegenerationPoint,
         engine: Engine | None = None,
-        track: Track | None = None,
+        track: RunLog | None = None,
     ) -> None:
         super().__init__(simulator, number, batch, engine, track)
         self.entries = entries
@@ -297,14 +291,12 @@ class RegenerativeStream(Stream):
         self.begun = 0.0  # time of the first regeneration point
 
     @property
-    def maker(self) -> Callable[[Simulator, int, Engine, Track], Stream]:
+    def maker(self) -> Callable[[Simulator, int, Engine, RunLog], Stream]:
         return partial(_regenerative, point=self.point)
 
     def extend(self, count: int, *, simulate: bool = True) -> None:
-        """Run until there are ``count`` blocks, or nothing happens any more. The way to the first
-        regeneration point is left out.
-        """
-        if not self.firings and not self.still:
+        """Run until there are ``count`` blocks, discarding the time to the first regeneration."""
+        if not self.firings and not self.absorbed:
             first = self.go(0, simulate=simulate)
             if first is None:
                 return
@@ -312,51 +304,55 @@ class RegenerativeStream(Stream):
         super().extend(count, simulate=simulate)
 
     def complete(self, engine: Engine) -> bool:
-        """Step by step to the next regeneration point."""
+        """Advance to the next regeneration point; return False if absorbed."""
         done = engine.firings
-        found = _reach(engine, self.entries, self.point)
+        regenerated = _run_to_regeneration(engine, self.entries, self.point)
         self.simulator.control.count(engine.firings - done)
-        return found
+        return regenerated
 
 
 def _regenerative(
-    simulator: Simulator, number: int, engine: Engine, track: Track, *, point: Point
+    simulator: Simulator, number: int, engine: Engine, track: RunLog, *, point: RegenerationPoint
 ) -> Stream:
-    return RegenerativeStream(simulator, number, 1, Entries(simulator.net), point, engine, track)
+    return RegenerativeStream(
+        simulator, number, 1, RegenerationChecker(simulator.net), point, engine, track
+    )
 
 
-def _reach(engine: Engine, entries: Entries, point: Point) -> bool:
-    """Step on to the next regeneration point; False where nothing happens any more."""
-    before, most = engine.marking, engine.firings + int(PATIENCE * point.every) + PATIENCE
-    while engine.firings < most:
+def _run_to_regeneration(
+    engine: Engine, entries: RegenerationChecker, point: RegenerationPoint
+) -> bool:
+    """Fire one transition at a time until the net regenerates; return False if absorbed."""
+    before, limit = engine.marking, engine.firings + int(PATIENCE * point.every) + PATIENCE
+    while engine.firings < limit:
         if engine.run(1, np.inf) is StopReason.STILL:
             return False
         after = engine.marking
         if after == point.marking and entries.clean(before, after):
             return True
         before = after
-    raise Unregenerative(
+    raise NoRegenerationError(
         f"a run did not regenerate again in {int(PATIENCE * point.every) + PATIENCE:,} firings"
     )
 
 
-class Regenerative(Batches):
-    """Long runs in blocks of whole cycles, that grow until the sample is good enough."""
+class RegenerativeBatches(Batches):
+    """Collects blocks of regenerative cycles from long runs."""
 
-    def __init__(self, simulator: Simulator, entries: Entries, point: Point) -> None:
+    def __init__(
+        self, simulator: Simulator, entries: RegenerationChecker, point: RegenerationPoint
+    ) -> None:
         self.blocks = [
             RegenerativeStream(simulator, k, FIRST_BATCH, entries, point) for k in range(STREAMS)
         ]
         super().__init__(simulator, None, self.blocks)
 
-    def planned(self) -> int:
-        """Firings of the runs once they have their blocks: what was made before, and the ways to
-        regeneration points, count too.
-        """
-        return max(super().planned(), int(1.02 * self.simulator.control.firings))
+    def planned_firings(self) -> int:
+        """Return the planned firings, including the pilot and the completion of cycles."""
+        return max(super().planned_firings(), int(1.02 * self.simulator.control.firings))
 
     def sample(self) -> Sample | None:
-        """The rows so far; None while there are too few."""
+        """Return the current sample, or None if there are too few blocks."""
         n = min(len(s.rows) for s in self.blocks)
         if n < GROUPS // 2:
             return None

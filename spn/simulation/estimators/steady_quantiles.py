@@ -1,10 +1,8 @@
-"""Quantiles of what an expression over markings is in the long run: a run that follows its
-distribution function at some cuts.
+"""Long-run quantiles of a marking expression.
 
-A short trial run shows which values occur. Where the band in which the quantile is found has become
-so narrow that few cuts are in it, with more possible values between, the run begins anew with cuts
-there. As a band narrows with the root of the work, all such beginnings together cost a small part
-of the run that counts.
+The distribution function is estimated at a few cut points, chosen by a pilot run. When the
+confidence band around a quantile contains few cuts but other possible values, the simulation
+restarts with finer cuts. Run lengths double between restarts, which bounds the wasted work.
 """
 
 from __future__ import annotations
@@ -30,94 +28,97 @@ from spn.core.net.model import Net
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.batch_means import Outcome
 from spn.simulation.estimators.intervals import Function, Interval
-from spn.simulation.estimators.quantiles import Crossing, QuantileInterval, between, crossing
-from spn.simulation.estimators.support import Trial
-from spn.simulation.estimators.value_ranges import FEW
-from spn.simulation.run import _Run, required_primitives
-from spn.simulation.streams import Choice, Simulator
+from spn.simulation.estimators.quantiles import (
+    LevelCrossing,
+    QuantileInterval,
+    crossing,
+    spanning_interval,
+)
+from spn.simulation.estimators.support import SupportFinder
+from spn.simulation.estimators.value_ranges import MIN_EFFORT
+from spn.simulation.run import Estimation, required_primitives
+from spn.simulation.streams import EngineChoice, Simulator
 
-ROUNDS = 40  # at most so many beginnings
-NEIGHBOURS = 6  # cuts kept on either side of those that are looked at more closely
-# in the band about a quantile, below which there should be more: a third of what was there at first
+ROUNDS = 40  # maximum number of restarts
+NEIGHBOURS = 6  # cuts kept on each side of a refined band
+# a band with fewer cuts is refined
 FEW_CUTS = 8
-CLOSE = 1e-9  # relative: values that are no integers are equal but for rounding
+CLOSE = 1e-9  # relative tolerance for non-integer values
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cuts:
-    """Where the distribution function is followed, and the measures that do it."""
+    """Cut points and the functions that estimate the distribution function at each."""
 
     at: tuple[float, ...]
     shares: tuple[Function, ...]
 
 
 def at_most(expression: Node, x: float, given: str | None) -> Average:
-    """The measure P(expression <= x), or P(expression <= x | given)."""
+    """Build the measure P(expression <= x), at the firings of ``given`` if that is set."""
     bound = x if x.is_integer() else x + CLOSE * abs(x)
     return Average(Binary(BinaryOp.LE, expression, Number(exact(bound))), given)
 
 
-def _share(body: Average, net: Net, wanted: Sequence[Primitive]) -> Function:
-    """The value of such a measure, from the averages of the primitives; nan where nothing was
-    seen.
-    """
+def _share(body: Average, net: Net, rewards: Sequence[Primitive]) -> Function:
+    """Return such a probability as a function of the averages; nan without observations."""
     r = ratio(body, net)
-    top = wanted.index(r.numerators[0])
+    top = rewards.index(r.numerators[0])
     if r.denominators is None:
-        return lambda known: float(known[top])
-    bottom = wanted.index(r.denominators[0])
-    return lambda known: float(known[top] / known[bottom]) if known[bottom] else math.nan
+        return lambda means: float(means[top])
+    bottom = rewards.index(r.denominators[0])
+    return lambda means: float(means[top] / means[bottom]) if means[bottom] else math.nan
 
 
-class SteadyStateQuantiles(_Run):
-    """Measures that are quantiles of one expression, over time or over the firings of one
-    transition.
-    """
+class SteadyStateQuantiles(Estimation):
+    """Estimates quantiles of one expression, over time or at the firings of one transition."""
 
-    def _simulator(self, engine: Choice) -> Simulator:
+    def _simulator(self, engine: EngineChoice) -> Simulator:
         self.quantiles = {
             m.name: q for m in self.model.measures for q in atoms(m.body) if isinstance(q, Quantile)
         }
         one = next(iter(self.quantiles.values()))
         self.expression, self.given = one.value, one.given
         o = self.options
-        self.trial = Trial(
+        self.trial = SupportFinder(
             self.model.net, self.expression, self.given, o.seed, o.horizon, self.control, engine
         )
         self.finer: set[float] = set()
-        self.enough = 0  # firings that a run must have made before the next may begin
+        self.min_firings = 0  # before the next restart
         self.support = self.trial.support(self.graph)
         return self._with_cuts(self._start())
 
     def _start(self) -> list[float]:
-        """All values; of unknown integers those seen, one below and a few beyond."""
+        """Return the initial cuts, which extend beyond the observed values if those are
+        integers.
+        """
         if self.support.complete or not self.support.whole:
             return self.support.inside(-math.inf, math.inf)
         least = self.support.values[0] - 1
         return [least, *self.support.inside(least, math.inf)]
 
     def _with_cuts(self, at: list[float]) -> Simulator:
-        """A simulator that follows the distribution function at these cuts; the measures are read
-        off it.
-        """
+        """Create a simulator that estimates the distribution function at these cuts."""
         net = self.model.net
         bodies = [at_most(self.expression, x, self.given) for x in at]
-        self.wanted = required_primitives(bodies, Model(name=self.model.name, net=net))
-        self.cuts = Cuts(at=tuple(at), shares=tuple(_share(b, net, self.wanted) for b in bodies))
+        self.primitives = required_primitives(bodies, Model(name=self.model.name, net=net))
+        self.cuts = Cuts(
+            at=tuple(at), shares=tuple(_share(b, net, self.primitives) for b in bodies)
+        )
         self.functions = {m.name: self._function(m) for m in self.model.measures}
         self.magnitudes = {}
-        return Simulator(net, self.wanted, self.options.seed, self.control, self.trial.engine)
+        return Simulator(net, self.primitives, self.options.seed, self.control, self.trial.engine)
 
-    def _of(self, m: Measure) -> Callable[[float], float]:
-        """A measure as a function of its quantile."""
+    def _transform(self, m: Measure) -> Callable[[float], float]:
+        """Return a measure as a function of its quantile."""
         q = self.quantiles[m.name]
         return lambda x: value(m.body, self.model.net, {q: x})
 
     def _function(self, m: Measure) -> Function:
-        level, of = float(self.quantiles[m.name].level), self._of(m)
+        level, of = float(self.quantiles[m.name].level), self._transform(m)
 
-        def function(known: Floats) -> float:
-            shares = [share(known) for share in self.cuts.shares]
+        def function(means: Floats) -> float:
+            shares = [share(means) for share in self.cuts.shares]
             return of(
                 next(
                     (x for x, s in zip(self.cuts.at, shares, strict=True) if s >= level - CLOSE),
@@ -143,21 +144,18 @@ class SteadyStateQuantiles(_Run):
         return outcome
 
     def _watched(self) -> list[list[int]]:
-        return [[k] for k in range(len(self.wanted))]
+        return [[k] for k in range(len(self.primitives))]
 
     def _judge(self, sample: Outcome) -> list[float]:
-        """A run that begins anew is first made as long as the last one, and twice as long before
-        the next beginning: a short one knows less of where to look than the one before it, and all
-        beginnings together cost no more than the run that counts.
-        """
+        """Allow a restart only when the run is twice as long as the previous one."""
         factors = list(super()._judge(sample))
         if not self.finer:
             return factors
         self.settled = False
-        made = self.control.firings - self.begun
-        if made >= self.enough:
-            self.enough = 2 * made
-            return [1.0]  # begin anew
+        firings = self.control.firings - self.begun
+        if firings >= self.min_firings:
+            self.min_firings = 2 * firings
+            return [1.0]  # restart
         self.finer = set()
         return [2.0]
 
@@ -167,18 +165,20 @@ class SteadyStateQuantiles(_Run):
         self.unseen, self.intervals = {}, {}
         for m in self.model.measures:
             self.intervals[m.name] = self._quantile(m, shares, sample)
-        self.finer = self._finer(shares)
+        self.finer = self._refine_cuts(shares)
 
     def _quantile(self, m: Measure, shares: list[Interval], sample: Outcome) -> QuantileInterval:
-        of, level = self._of(m), float(self.quantiles[m.name].level)
+        of, level = self._transform(m), float(self.quantiles[m.name].level)
         c, n = self.options.confidence, max(s.samples for s in shares)
         if any(math.isnan(s.value) for s in shares):
             if self.given is not None and self.proofs.unseen(FiringRate(self.given), 0.0):
                 self.unseen[m.name] = (FiringRate(self.given),)
-            return between(math.nan, [], confidence=c, samples=n)
+            return spanning_interval(math.nan, [], confidence=c, samples=n)
         at = crossing(self.cuts.at, shares, level)
         if math.isinf(at.at):
-            return between(math.inf, [of(self.support.after(at.below))], confidence=c, samples=n)
+            return spanning_interval(
+                math.inf, [of(self.support.after(at.below))], confidence=c, samples=n
+            )
         low = self.support.after(at.below)
         near = [x for x in self.cuts.at if low <= x <= at.reached]
         ends = [of(x) for x in (low, *near, at.reached)]
@@ -187,26 +187,26 @@ class SteadyStateQuantiles(_Run):
             key=lambda s: s.half_width,
             default=shares[0],
         )
-        two = math.isfinite(at.reached) and at.reached <= self.support.after(low)
-        known = source.half_width / min(level, 1 - level) if two else math.inf
+        adjacent = math.isfinite(at.reached) and at.reached <= self.support.after(low)
+        relative_error = source.half_width / min(level, 1 - level) if adjacent else math.inf
         if (
             sample.random
             and all(s.half_width == 0 and s.value in (0, 1) for s in shares)
-            and self._more()
+            and self._may_change()
         ):
             self.unseen[m.name] = (TimeAverage(self.expression),)
-        return between(of(at.at), ends, confidence=c, samples=n, share=known, source=source)
+        return spanning_interval(
+            of(at.at), ends, confidence=c, samples=n, share=relative_error, source=source
+        )
 
-    def _more(self) -> bool:
-        """Whether the expression may have another value than the one that it had all the time."""
-        return self.control.firings < FEW and (
+    def _may_change(self) -> bool:
+        """Return whether an expression that has been constant may still take another value."""
+        return self.control.firings < MIN_EFFORT and (
             not self.support.complete or len(self.support.values) > 1
         )
 
-    def _finer(self, shares: list[Interval]) -> set[float]:
-        """Other cuts, where the level is reached between two that have possible values between, or
-        beyond all; else none.
-        """
+    def _refine_cuts(self, shares: list[Interval]) -> set[float]:
+        """Return better cuts if the current ones are too coarse, else an empty set."""
         if any(math.isnan(s.value) for s in shares):
             return set()
         levels = {float(q.level) for q in self.quantiles.values()}
@@ -218,19 +218,19 @@ class SteadyStateQuantiles(_Run):
         ):
             self.support = self.trial.longer()
         return (
-            {x for c in at for x in self._around(c)} if any(self._coarse(c) for c in at) else set()
+            {x for c in at for x in self._cuts_around(c)}
+            if any(self._is_coarse(c) for c in at)
+            else set()
         )
 
-    def _coarse(self, c: Crossing) -> bool:
-        """Whether few cuts are in the band, with possible values between."""
+    def _is_coarse(self, c: LevelCrossing) -> bool:
+        """Return whether the band contains few cuts although there are values between them."""
         within = [x for x in self.cuts.at if c.below < x < c.reached]
         possible = set(self.support.inside(c.below, c.reached)) - set(within)
         return bool(possible) and (len(within) < FEW_CUTS or math.isinf(c.at))
 
-    def _around(self, c: Crossing) -> set[float]:
-        """Cuts all over the band and some of the present ones beside it; the largest of all values,
-        where that is known.
-        """
+    def _cuts_around(self, c: LevelCrossing) -> set[float]:
+        """Return cuts across the band, some existing ones around it, and the maximum if known."""
         before = [x for x in self.cuts.at if x <= c.below][-NEIGHBOURS:]
         after = [x for x in self.cuts.at if x >= c.reached][:NEIGHBOURS]
         last = self.support.values[-1:] if self.support.complete else ()

@@ -1,6 +1,4 @@
-"""Which values an expression over markings has: all of them where the markings are few, else those
-that a short trial run meets.
-"""
+"""The possible values of a marking expression, from the reachability graph or from pilot runs."""
 
 from __future__ import annotations
 
@@ -17,19 +15,19 @@ from spn.core.net.model import Net
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.engines.rewards import evaluate_reward
-from spn.simulation.estimators.quantiles import Support, integral
+from spn.simulation.estimators.quantiles import Support, is_integer_valued
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
-from spn.simulation.streams import Choice, Simulator
+from spn.simulation.streams import EngineChoice, Simulator
 
-TRIAL = 4_000  # firings of each trial run; twice as many when more values are looked for
+TRIAL = 4_000  # initial firings per pilot run
 TRIALS = 2
-FIRST = 2**40  # the number of the stream of the first trial: none of the runs'
+FIRST = 2**40  # first random stream of the pilots, far from those of the estimates
 
 
 @dataclass(slots=True)
-class Trial:
-    """Looks for the values of an expression, over time or (``given``) over the firings of a
-    transition.
+class SupportFinder:
+    """Finds the values of an expression over time, or at the firings of the transition
+    ``given``.
     """
 
     net: Net
@@ -38,49 +36,53 @@ class Trial:
     seed: int
     horizon: float | None
     control: Control
-    engine: Choice
+    engine: EngineChoice
     firings: int = TRIAL
     seen: set[float] = field(default_factory=set)
 
     def support(self, graph: MarkingGraph | None) -> Support:
-        """All values, where all markings are known (in the long run those of closed classes); else
-        those met in trial runs.
-        """
+        """Return all values if the graph is known, else those observed in pilot runs."""
         if graph is not None:
             r = semantics.rules(graph.net)
             inside = graph.lasting if self.horizon is None else graph.successors
             try:
-                every = {evaluate_reward(r, self.expression, m) for m in inside}
-                return Support(tuple(sorted(every)), integral(self.expression), complete=True)
+                values = {evaluate_reward(r, self.expression, m) for m in inside}
+                return Support(
+                    tuple(sorted(values)), is_integer_valued(self.expression), complete=True
+                )
             except SpnError:
-                pass  # undefined in a marking that may not count; what counts is met in the run
-        return self._met()
+                pass  # undefined in a marking that may be irrelevant, so use the pilot
+        return self._observe()
 
     def longer(self) -> Support:
-        """The values met in runs twice as long."""
+        """Double the length of the pilot runs and return the observed values."""
         self.firings *= 2
-        return self._met()
+        return self._observe()
 
-    def _met(self) -> Support:
-        """The values in trial runs, each with its own random numbers."""
-        of, given = self.expression, self.given
-        wanted: Sequence[Primitive] = (
-            (TimeAverage(of),) if given is None else (FiringRate(given), FiringRate(given, of))
+    def _observe(self) -> Support:
+        """Return the values observed in independent pilot runs."""
+        expression, transition = self.expression, self.given
+        rewards: Sequence[Primitive] = (
+            (TimeAverage(expression),)
+            if transition is None
+            else (FiringRate(transition), FiringRate(transition, expression))
         )
-        simulator = Simulator(self.net, wanted, self.seed, self.control, self.engine)
+        simulator = Simulator(self.net, rewards, self.seed, self.control, self.engine)
         kernel = simulator.use_kernel(TRIALS * self.firings)
         for k in range(TRIALS):
             engine = simulator.trajectory(FIRST + k, kernel=kernel)
-            last: Floats = np.zeros(len(wanted))
+            last: Floats = np.zeros(len(rewards))
             for _ in range(self.firings):
                 ending = simulator.run(engine, 1, self.horizon or np.inf)
                 self.seen |= self._read(engine.rates(), engine.totals() - last)
                 last = engine.totals()
                 if ending is not StopReason.FIRINGS:
                     break
-        return Support(tuple(sorted(self.seen)) or (0.0,), integral(of), complete=False)
+        return Support(
+            tuple(sorted(self.seen)) or (0.0,), is_integer_valued(expression), complete=False
+        )
 
-    def _read(self, rates: Floats, grown: Floats) -> set[float]:
+    def _read(self, rates: Floats, increments: Floats) -> set[float]:
         if self.given is None:
             return {float(rates[0])}
-        return {float(f"{grown[1]:.12g}")} if grown[0] == 1 else set()
+        return {float(f"{increments[1]:.12g}")} if increments[0] == 1 else set()

@@ -1,9 +1,8 @@
-"""Estimates of what is no long-run average: values at a time and over a time, and first passages,
-by independent replications.
+"""Classification of measures, and replications for transient and first-passage measures.
 
-A *sort* of question is answered by one kind of run: long-run averages; quantiles of one expression
-in the long run; values at times, all along one trajectory; the time until one condition holds,
-along a trajectory of the net stopped there. What mixes sorts cannot be estimated as a whole.
+Each kind of measure needs its own runs: long-run averages, the quantiles of one expression,
+transient values, the first passage to one condition, and the token delay between two transitions.
+A measure that mixes kinds cannot be simulated.
 """
 
 from __future__ import annotations
@@ -32,52 +31,50 @@ from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Net
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
-from spn.simulation.estimators.batch_means import Ended
+from spn.simulation.estimators.batch_means import FinalState
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.streams import Simulator
 from spn.structural.token_delay import check_token_delays as untold
 
 LONG_RUN = "long run"
 TIMES = "times"
-# What one kind of run answers: LONG_RUN, TIMES, the condition of a first passage, a quantile
-# whatever its level, a time of tokens.
-Sort = str | Node
-# firings before the first look whether the condition can still be met; twice as many before each
-# further one
-LOOK = 100
+# LONG_RUN, TIMES, a first-passage condition, a quantile without its level, or a token delay.
+MeasureKind = str | Node
+# firings before the first check for a trap; doubled after each check
+FIRST_CHECK = 100
 
 
-def sorts_of(body: Node) -> tuple[Sort, ...]:
-    """The sorts of questions in a measure; a constant has none."""
-    return tuple(dict.fromkeys(_sort(a) for a in atoms(body)))
+def measure_kinds(body: Node) -> tuple[MeasureKind, ...]:
+    """Return the kinds of the terms of a measure; a constant has none."""
+    return tuple(dict.fromkeys(_atom_kind(a) for a in atoms(body)))
 
 
-def _sort(atom: Node) -> Sort:
+def _atom_kind(atom: Node) -> MeasureKind:
     match atom:
         case Horizon():
             return TIMES
         case Passage(condition=c):
             return c
         case Quantile():
-            return replace(atom, level=0.5)  # one run answers all levels
+            return replace(atom, level=0.5)  # all levels share one run
         case Delay():
             return replace(atom, quantile=None, within=None)
     return LONG_RUN
 
 
-def by_sort(model: Model) -> dict[Sort, Model]:
-    """The model with the measures of each sort; constants go with the first."""
-    found: dict[Sort, list[Measure]] = {}
+def split_by_kind(model: Model) -> dict[MeasureKind, Model]:
+    """Split a model by kind of measure. Constants join the first kind."""
+    groups: dict[MeasureKind, list[Measure]] = {}
     for m in model.measures:
-        first = next(iter((*sorts_of(m.body), *found, LONG_RUN)))
-        found.setdefault(first, []).append(m)
-    return {sort: replace(model, measures=tuple(measures)) for sort, measures in found.items()}
+        first = next(iter((*measure_kinds(m.body), *groups, LONG_RUN)))
+        groups.setdefault(first, []).append(m)
+    return {kind: replace(model, measures=tuple(measures)) for kind, measures in groups.items()}
 
 
 def mean_of(model: Model, of: str | Operators) -> Operators:
-    """The mean of what a caller gives: a text in the model's language, a tree over markings, or a
-    mean itself. A text may turn out to be something else. AnalysisError E0705 where the model was
-    built by hand and reads no text.
+    """Return the measure ``E(of)`` for a text or an expression, or ``of`` if it is a mean already.
+
+    Raises AnalysisError E0705 for a text if the model was built in Python.
     """
     if not isinstance(of, str):
         return of if isinstance(of, Average) else Average(as_node(of))
@@ -93,11 +90,11 @@ def mean_of(model: Model, of: str | Operators) -> Operators:
 
 
 def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
-    """What the simulator does not estimate, each with its line."""
+    """Yield a diagnostic for each measure that simulation cannot estimate."""
     yield from untold(model)
     for m in model.measures:
         for atom in atoms(m.body):
-            yield from _refusal(atom)
+            yield from _check_atom(atom)
         others = len(atoms(m.body)) > 1
         for atom in filter(is_quantile, atoms(m.body)) if others else ():
             message = (
@@ -110,7 +107,7 @@ def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
                 span=getattr(atom, "span", None),
                 help="ask each in a measure of its own",
             )
-        if len(sorts_of(m.body)) > 1 and not any(map(is_quantile, atoms(m.body))):
+        if len(measure_kinds(m.body)) > 1 and not any(map(is_quantile, atoms(m.body))):
             yield Diagnostic(
                 code="E0624",
                 message=f"{f'measure {m.name}' if m.span else 'an expectation'} joins questions "
@@ -120,7 +117,7 @@ def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
             )
 
 
-def _refusal(atom: Node) -> Iterator[Diagnostic]:
+def _check_atom(atom: Node) -> Iterator[Diagnostic]:
     span = getattr(atom, "span", None)
     match atom:
         case Horizon(measure=Throughput(), start=None):
@@ -134,7 +131,7 @@ def _refusal(atom: Node) -> Iterator[Diagnostic]:
 
 
 def is_quantile(atom: Node) -> bool:
-    """Whether it asks for a quantile, of a time or of an expression."""
+    """Return whether an atom is a quantile of a time or of an expression."""
     return isinstance(atom, Quantile) or (
         isinstance(atom, Passage | Delay) and atom.quantile is not None
     )
@@ -143,8 +140,8 @@ def is_quantile(atom: Node) -> bool:
 # --- runs -----------------------------------------------------------------------------------------
 
 
-def read_along(questions: tuple[Primitive, ...], net: Net) -> tuple[Primitive, ...]:
-    """The primitives that a trajectory must carry for questions about times."""
+def transient_primitives(questions: tuple[Primitive, ...], net: Net) -> tuple[Primitive, ...]:
+    """Return the primitives that a trajectory must accumulate for transient measures."""
     inner = [
         p for q in questions if isinstance(q, Horizon) for p in ratio(q.measure, net).numerators
     ]
@@ -153,14 +150,14 @@ def read_along(questions: tuple[Primitive, ...], net: Net) -> tuple[Primitive, .
 
 def at_times(
     simulator: Simulator, questions: tuple[Primitive, ...], net: Net
-) -> Callable[[Engine], tuple[Floats, Ended]]:
-    """Replications that read the questions off one trajectory."""
-    asked = [q for q in questions if isinstance(q, Horizon)]
-    times = sorted({float(t) for q in asked for t in (q.start, q.end) if t is not None})
-    columns = [simulator.primitives.index(ratio(q.measure, net).numerators[0]) for q in asked]
-    integrates = any(q.start is not None for q in asked)
+) -> Callable[[Engine], tuple[Floats, FinalState]]:
+    """Return a task that reads all transient measures from one trajectory."""
+    selected = [q for q in questions if isinstance(q, Horizon)]
+    times = sorted({float(t) for q in selected for t in (q.start, q.end) if t is not None})
+    columns = [simulator.primitives.index(ratio(q.measure, net).numerators[0]) for q in selected]
+    integrates = any(q.start is not None for q in selected)
 
-    def one(engine: Engine) -> tuple[Floats, Ended]:
+    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
         totals: dict[float, Floats] = {}
         rates: dict[float, Floats] = {}
         ending = StopReason.HORIZON
@@ -169,16 +166,16 @@ def at_times(
             rates[time] = engine.rates()
             if integrates:
                 totals[time] = engine.totals()
-        row = [_read(q, totals, rates, column) for q, column in zip(asked, columns, strict=True)]
-        return np.array([1.0, *row]), Ended(
-            key=None, marking=engine.marking, still=ending is StopReason.STILL, size=0
+        row = [_read(q, totals, rates, column) for q, column in zip(selected, columns, strict=True)]
+        return np.array([1.0, *row]), FinalState(
+            key=None, marking=engine.marking, absorbed=ending is StopReason.STILL, size=0
         )
 
-    return one
+    return replicate
 
 
 def length(q: Horizon) -> float:
-    """The seconds that a question is about, 0 where it is an instant."""
+    """Return the length of a measure's time interval in seconds; 0 for an instant."""
     return float(q.end) - float(q.start) if q.start is not None else 0.0
 
 
@@ -188,29 +185,31 @@ def _read(
     end = float(q.end)
     if q.start is None:
         return float(rates[end][column])
-    grown = float(totals[end][column] - totals[float(q.start)][column])
-    return grown if q.total else grown / length(q)
+    increment = float(totals[end][column] - totals[float(q.start)][column])
+    return increment if q.total else increment / length(q)
 
 
 def until(
     simulator: Simulator, questions: tuple[Primitive, ...], condition: Node, stopped: Net
-) -> Callable[[Engine], tuple[Floats, Ended]]:
-    """Replications of the net stopped where the condition holds; a time is infinite where it can
-    hold no more.
+) -> Callable[[Engine], tuple[Floats, FinalState]]:
+    """Return a task that runs until ``condition`` holds; the time is infinite if it no longer
+    can.
     """
     r = semantics.rules(stopped)
-    lost = [c for c in closed_classes(stopped) or () if not c.absorbing]
-    asked = [q for q in questions if isinstance(q, Passage)]
+    traps = [c for c in closed_classes(stopped) or () if not c.absorbing]
+    selected = [q for q in questions if isinstance(q, Passage)]
 
-    def one(engine: Engine) -> tuple[Floats, Ended]:
-        look = LOOK
-        still = simulator.run(engine, look, np.inf) is StopReason.STILL
-        while not still and not any(engine.marking in c.markings for c in lost):
-            look *= 2
-            still = simulator.run(engine, look, np.inf) is StopReason.STILL
-        met = still and semantics.value(r, condition, engine.marking) != 0
-        time = engine.time if met else math.inf
-        row = [time if q.within is None else float(time <= float(q.within)) for q in asked]
-        return np.array([1.0, *row]), Ended(key=None, marking=engine.marking, still=still, size=0)
+    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
+        firings = FIRST_CHECK
+        absorbed = simulator.run(engine, firings, np.inf) is StopReason.STILL
+        while not absorbed and not any(engine.marking in c.markings for c in traps):
+            firings *= 2
+            absorbed = simulator.run(engine, firings, np.inf) is StopReason.STILL
+        reached = absorbed and semantics.value(r, condition, engine.marking) != 0
+        time = engine.time if reached else math.inf
+        row = [time if q.within is None else float(time <= float(q.within)) for q in selected]
+        return np.array([1.0, *row]), FinalState(
+            key=None, marking=engine.marking, absorbed=absorbed, size=0
+        )
 
-    return one
+    return replicate

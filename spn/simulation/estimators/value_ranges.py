@@ -1,8 +1,7 @@
-"""What a simulation has not seen: is it impossible, or only rare?
+"""Distinguishes impossible events from events that a simulation has merely not observed.
 
-A transition that never fired in a run gives a throughput of 0 in every batch, so no spread, and an
-interval of width 0 would be a claim that nothing supports. Where all markings are known it can
-often be proved that the quantity never varies; else there is no interval.
+A transition that never fired has throughput 0 in every batch and thus no sample variance. A
+half-width of 0 is only justified if the reachability graph shows that the value cannot vary.
 """
 
 from __future__ import annotations
@@ -17,14 +16,15 @@ from spn.core.net.model import Marking, Timed, transition_index
 from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 
-FEW = 1_000_000  # firings below which something may well not have been seen by chance
-CLOSE = 1e-9  # relative: equal but for the rounding of sums
+MIN_EFFORT = 1_000_000  # firings to wait for an unobserved event
+CLOSE = 1e-9  # relative rounding error of sums
 Range = tuple[float, float]
 
 
-class Proofs:
-    """Asks whether a primitive without spread is one that cannot vary. ``closed`` says that only
-    closed classes matter (long-run averages); without a graph nothing can be proved.
+class ValueRanges:
+    """The ranges of primitives over the reachable markings, if those are known.
+
+    With ``closed``, only the markings that matter in the long run are considered.
     """
 
     def __init__(self, graph: MarkingGraph | None, *, closed: bool) -> None:
@@ -35,24 +35,21 @@ class Proofs:
             self._markings = graph.lasting if closed else tuple(graph.successors)
 
     def unseen(self, p: Primitive, value: float) -> bool:
-        """Whether a primitive that had the same ``value`` in all batches may yet have others: a
-        firing rate of 0 though the transition can fire, a time average at the end of the range of
-        what it averages.
-        """
+        """Return whether a primitive that was always ``value`` could have taken other values."""
         if isinstance(p, FiringRate) and value != 0:
             return False
-        known = self.range(p)
-        if known is None:
+        limits = self.range(p)
+        if limits is None:
             return math.isclose(value, round(value), rel_tol=CLOSE)
-        low, high = known
-        return low < high and any(math.isclose(value, end, rel_tol=CLOSE) for end in known)
+        low, high = limits
+        return low < high and any(math.isclose(value, end, rel_tol=CLOSE) for end in limits)
 
     def range(self, p: Primitive) -> Range | None:
-        """The least and the largest value over the markings, None where they are not known."""
+        """Return the minimum and maximum of a primitive, or None if they are unknown."""
         if p not in self._ranges:
             try:
                 self._ranges[p] = (
-                    None if self._rules is None else _ends(self._values(self._rules, p))
+                    None if self._rules is None else _extremes(self._values(self._rules, p))
                 )
             except SpnError:
                 self._ranges[p] = None
@@ -73,9 +70,9 @@ class Proofs:
         raise TypeError(f"{p} is no primitive of one marking")
 
 
-def _ends(values: Iterable[float]) -> Range:
-    found = set(values)
-    return min(found, default=0.0), max(found, default=0.0)
+def _extremes(values: Iterable[float]) -> Range:
+    distinct = set(values)
+    return min(distinct, default=0.0), max(distinct, default=0.0)
 
 
 def _fires(r: semantics.Rules, t: int, m: Marking) -> bool:

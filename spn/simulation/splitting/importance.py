@@ -1,10 +1,8 @@
-"""Importance functions: how near a marking is to a rare condition. Given by the user, or derived
-from the condition.
+"""Importance functions, which measure how close a marking is to a rare event.
 
-The derived one is minus the *token deficit* of the condition: a distance that is 0 exactly where it
-holds. Of a comparison it is by how much it fails, of ``and`` the sum, of ``or`` the smallest of the
-parts; ``not`` is moved inwards. For the firings of a transition it is the deficit of its enabling:
-missing tokens of inputs and tests, tokens too many for inhibitors, the deficit of its guard.
+The default is minus the token deficit of the event's condition, which is 0 exactly where it holds.
+The deficit of a comparison is the amount by which it fails. Deficits add for ``and``, and the
+smaller one counts for ``or``. For a firing, the condition is that the transition is enabled.
 """
 
 from __future__ import annotations
@@ -57,18 +55,14 @@ _OPPOSITE = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Importance:
-    """``node``: the expression, larger where the rare event is nearer. ``how``: where it comes
-    from, in words.
-    """
+    """An expression that grows towards the rare event, and a description of its origin."""
 
     node: Node
     how: str
 
 
-def given(model: Model, of: str | Operators) -> Importance:
-    """The user's own: a text in the model's language, or a tree. AnalysisError where it is no
-    expression over markings.
-    """
+def parse_importance(model: Model, of: str | Operators) -> Importance:
+    """Build the user's importance; raise AnalysisError unless it is a marking expression."""
     body = mean_of(model, of)
     if not isinstance(body, Average) or body.given is not None:
         help = "for instance '#q', or '#q1 + 2*#q2'"
@@ -83,13 +77,13 @@ def given(model: Model, of: str | Operators) -> Importance:
     )
 
 
-def derived(measure: Measure, net: Net) -> Importance:
-    """Minus the token deficit of what a measure asks about; where it asks about several things, of
-    what is farthest from the initial marking. AnalysisError where it asks for no condition and no
-    firing (E0731).
+def derive_importance(measure: Measure, net: Net) -> Importance:
+    """Derive the importance from the condition in a measure that is initially farthest away.
+
+    Raises AnalysisError E0731 if the measure contains no condition and no throughput.
     """
-    found = [(c, d) for c in _conditions(measure, net) if (d := deficit(c)) is not None]
-    if not found:
+    candidates = [(c, d) for c in _conditions(measure, net) if (d := deficit(c)) is not None]
+    if not candidates:
         help = (
             "give an importance: an expression over markings that is larger the nearer the rare "
             "event is, such as '#q'"
@@ -99,7 +93,7 @@ def derived(measure: Measure, net: Net) -> Importance:
             "firing"
         )
         raise make_error(AnalysisError, "E0731", message, span=measure.span, help=help)
-    condition, distance = max(found, key=lambda pair: _initially(pair[1], net))
+    condition, distance = max(candidates, key=lambda pair: _initial_value(pair[1], net))
     how = (
         f"minus the distance {to_text(distance)} to {to_text(condition)}, derived from "
         f"{measure.name}"
@@ -107,7 +101,7 @@ def derived(measure: Measure, net: Net) -> Importance:
     return Importance(node=fold(Unary(UnaryOp.NEGATE, distance)), how=how)
 
 
-def _initially(distance: Node, net: Net) -> float:
+def _initial_value(distance: Node, net: Net) -> float:
     try:
         return float(semantics.value(semantics.rules(net), distance, initial_marking(net)))
     except (SpnError, ArithmeticError):
@@ -115,7 +109,7 @@ def _initially(distance: Node, net: Net) -> float:
 
 
 def _conditions(measure: Measure, net: Net) -> Iterator[Node]:
-    """What the measure's primitives wait for."""
+    """Yield the expressions under which the primitives of a measure are non-zero."""
     for p in primitives(measure.body, net):
         inner = ratio(p.measure, net).numerators if isinstance(p, Horizon) else (p,)
         for q in inner:
@@ -131,24 +125,22 @@ def _conditions(measure: Measure, net: Net) -> Iterator[Node]:
 
 
 def deficit(condition: Node) -> Node | None:
-    """A distance to a condition: 0 exactly where it holds; None where it is no condition (a number,
-    such as ``#q``).
-    """
+    """Return the token deficit of a condition, or None for a numeric expression."""
     match condition:
         case Binary(op=op) if op in COMPARISONS:
-            return fold(_of_comparison(condition))
+            return fold(_comparison_deficit(condition))
         case Binary(op=BinaryOp.AND | BinaryOp.OR as op, left=a, right=b):
             left, right = deficit(a), deficit(b)
             if left is None or right is None:
                 return None
             return fold(left + right if op is BinaryOp.AND else call("min", left, right))
         case Unary(op=UnaryOp.NOT, operand=x):
-            opposite = _negated(x)
+            opposite = _negate(x)
             return None if opposite is None else deficit(opposite)
     return None
 
 
-def _of_comparison(c: Binary) -> Node:
+def _comparison_deficit(c: Binary) -> Node:
     a, b = c.left, c.right
     match c.op:
         case BinaryOp.GE:
@@ -168,14 +160,14 @@ def _above_zero(x: Node) -> Node:
     return call("max", 0, x)
 
 
-def _negated(x: Node) -> Node | None:
+def _negate(x: Node) -> Node | None:
     match x:
         case Unary(op=UnaryOp.NOT, operand=inner):
             return inner
         case Binary(op=op, left=a, right=b) if op in _OPPOSITE:
             return Binary(_OPPOSITE[op], a, b)
         case Binary(op=BinaryOp.AND | BinaryOp.OR as op, left=a, right=b):
-            left, right = _negated(a), _negated(b)
+            left, right = _negate(a), _negate(b)
             if left is None or right is None:
                 return None
             return Binary(BinaryOp.OR if op is BinaryOp.AND else BinaryOp.AND, left, right)

@@ -1,6 +1,4 @@
-"""A trajectory that can be followed until its importance crosses a bound, kept, and gone back to
-with fresh random numbers.
-"""
+"""Trajectories that stop at importance thresholds and can restart from saved states."""
 
 from __future__ import annotations
 
@@ -36,8 +34,8 @@ _STOPS = {
 }
 
 
-class Kept(Protocol):
-    """A place on a path to go back to; opaque."""
+class SavedState(Protocol):
+    """An opaque saved state of a path."""
 
 
 class Path(Protocol):
@@ -52,22 +50,18 @@ class Path(Protocol):
         ...
 
     def advance(self, low: float, high: float, firings: int, horizon: float) -> Stop:
-        """Go on until the importance of a tangible marking is below ``low`` or at least ``high``,
-        for so many firings at most, and not beyond the horizon.
-        """
+        """Run until the importance of a tangible marking leaves [low, high), or to a limit."""
         ...
 
-    def keep(self) -> Kept: ...
+    def keep(self) -> SavedState: ...
 
-    def back(self, kept: Kept) -> None:
-        """Go back to where this was kept; clocks go on with what they had left, the random numbers
-        are fresh.
-        """
+    def back(self, state: SavedState) -> None:
+        """Return to a saved state, keeping its clocks but using new random numbers."""
         ...
 
 
-class Stepped:
-    """Any engine, looked at after every firing."""
+class SteppedPath:
+    """A path over any engine, which checks the importance after every firing."""
 
     def __init__(self, engine: Engine, seeds: np.random.SeedSequence) -> None:
         self.engine = engine
@@ -88,24 +82,24 @@ class Stepped:
                 return Stop.CROSSED
         return Stop.FIRINGS
 
-    def keep(self) -> Kept:
+    def keep(self) -> SavedState:
         return self.engine.snapshot()
 
-    def back(self, kept: Kept) -> None:
+    def back(self, state: SavedState) -> None:
         """See :meth:`Path.back`."""
-        assert isinstance(kept, Snapshot)
+        assert isinstance(state, Snapshot)
         engine = self.engine
         if isinstance(engine, DirectTrajectory):
             words = engine.random.words
-            engine.restore(kept)
+            engine.restore(state)
             engine.random.words = words
         else:
-            engine.restore(kept)
+            engine.restore(state)
             engine.reseed(np.random.default_rng(self._seeds.spawn(1)[0]))
 
 
-class Watched:
-    """The direct method's kernel, which looks itself."""
+class KernelPath:
+    """A path over the compiled direct method, which checks the importance in the kernel."""
 
     def __init__(self, engine: CompiledDirect) -> None:
         self.engine: CompiledDirect = engine
@@ -121,10 +115,10 @@ class Watched:
         return float(self.engine.state[self.at_value : self.at_value + 1].view(np.float64)[0])
 
     def places(self, count: int) -> NDArray[np.int64]:
-        """Where the first ``count`` primitives' integrals are, (kind, offset) each, for kernels."""
-        found = (self.engine.place(k) for k in range(count))
+        """Return the kind and offset of the first ``count`` totals, shape (count, 2)."""
+        locations = (self.engine.place(k) for k in range(count))
         return np.array(
-            [(KINDS.get(kind, SUM), offset) for kind, offset in found], dtype=np.int64
+            [(KINDS.get(kind, SUM), offset) for kind, offset in locations], dtype=np.int64
         ).reshape(count, 2)
 
     def advance(self, low: float, high: float, firings: int, horizon: float) -> Stop:
@@ -132,19 +126,17 @@ class Watched:
         self.engine.state[self.bounds].view(np.float64)[:] = (low, high)
         return _STOPS.get(self.engine.run(firings, horizon), Stop.CROSSED)
 
-    def keep(self) -> Kept:
+    def keep(self) -> SavedState:
         return self.engine.state.copy()
 
-    def back(self, kept: Kept) -> None:
+    def back(self, state: SavedState) -> None:
         """See :meth:`Path.back`."""
-        assert isinstance(kept, np.ndarray)
+        assert isinstance(state, np.ndarray)
         words = self.engine.state[self.generator].copy()
-        self.engine.state[:] = kept
+        self.engine.state[:] = state
         self.engine.state[self.generator] = words
 
 
-def path_of(engine: Engine, seeds: np.random.SeedSequence) -> Path:
-    """The fastest way to follow an engine; ``seeds`` gives the random numbers of copies, where they
-    take other streams.
-    """
-    return Watched(engine) if isinstance(engine, CompiledDirect) else Stepped(engine, seeds)
+def make_path(engine: Engine, seeds: np.random.SeedSequence) -> Path:
+    """Wrap an engine in the fastest path. ``seeds`` supplies the streams of retrials."""
+    return KernelPath(engine) if isinstance(engine, CompiledDirect) else SteppedPath(engine, seeds)

@@ -1,13 +1,15 @@
-"""Thresholds and factors from a pilot: fixed effort, stage by stage.
+"""Choice of thresholds and splitting factors by a fixed-effort pilot run.
 
-A stage has a number of *excursions*: paths from states in which others came up across the last
-threshold, until they fall below it again. The next threshold is the largest importance that a share
-``SHARE`` of them reaches, and the share that does gives the factor, 1 / share: about as many paths
-then come up across each threshold as across the one before, which is near the optimum whatever the
-model (M. J. J. Garvels and D. P. Kroese, A comparison of RESTART implementations, Proc. 1998 Winter
-Simulation Conference, doi:10.1109/WSC.1998.745040). The stages end where that share of the
-excursions meets what the measures ask for. A trial of RESTART then corrects the factors by what
-came up across each threshold. What the pilot draws takes no part in the estimates.
+Each stage follows excursions from entrance states of the last threshold until they fall below it.
+The next threshold is the largest importance that a fraction ``SHARE`` of them reaches, and the
+factor is the inverse of that fraction. All thresholds are then crossed about equally often, which
+is nearly optimal. The stages end when that fraction hits the rare event. Trial runs of RESTART then
+correct the factors. The estimates use none of the pilot's random numbers.
+
+References
+----------
+M. J. J. Garvels and D. P. Kroese, "A comparison of RESTART implementations", Winter Simulation
+Conference, 1998, doi:10.1109/WSC.1998.745040.
 """
 
 from __future__ import annotations
@@ -20,41 +22,39 @@ import numpy as np
 
 from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Floats
-from spn.simulation.splitting.path import Kept, Path, Stop
+from spn.simulation.splitting.path import Path, SavedState, Stop
 from spn.simulation.splitting.restart import Levels
 from spn.simulation.splitting.simulator import SplittingSimulator
 
 SHARE = 0.15  # of excursions that reach the next threshold
-FEWEST = 5  # excursions that must have, for a threshold to be set
-EFFORT = 200  # excursions of a stage at first; four times as many while too few get anywhere
+FEWEST = 5  # excursions that must reach a threshold
+EFFORT = 200  # initial excursions per stage, quadrupled while too few succeed
 MAX_EFFORT = 64 * EFFORT
 MAX_LEVELS = 100
 MAX_PATHS = 10_000  # that a threshold may split into
 WARM = 2_000  # firings before the first stage of a long run
-WINDOW = 50  # firings of what counts for an excursion in the first stage of a long run
+WINDOW = 50  # firings per excursion in the first stage of a long run
 ENTRANCES = 40  # states from which the excursions of a stage begin
 LONG = 20_000  # firings at which an excursion is taken to be over
 TRIAL = 200  # roots of a trial
 TRIAL_FIRINGS = 2_000_000
-FIRST = 2**41  # the number of the stream of the pilot: none of the runs'
+FIRST = 2**41  # first random stream of the pilot, far from those of the estimates
 
 
 @dataclass(frozen=True, slots=True)
 class Excursion:
-    """How far up a path came, and whether it met what is asked for."""
+    """The highest importance of an excursion, and whether it hit the rare event."""
 
     highest: float
     met: bool
 
 
-class _Enough(Exception):
+class _TrialFinishedError(Exception):
     """The trial has used up its firings."""
 
 
 class Pilot:
-    """Finds levels for a simulator. ``horizon`` is that of its runs, inf for the long run;
-    ``notes`` say what went wrong.
-    """
+    """Finds the levels for runs up to ``horizon``, which is infinite for long-run averages."""
 
     def __init__(self, simulator: SplittingSimulator, horizon: float) -> None:
         self.simulator, self.horizon = simulator, horizon
@@ -66,14 +66,14 @@ class Pilot:
         self._streams = FIRST
 
     def find(self, thresholds: Sequence[float] | None = None) -> Levels:
-        """Levels; at the thresholds given, with factors for those, where there are any."""
+        """Return thresholds and factors, keeping the thresholds if they are given."""
         levels = (
-            self._staged()
+            self._run_stages()
             if thresholds is None
             else Levels(thresholds=tuple(thresholds), factors=(4,) * len(thresholds))
         )
         for _ in range(2 if thresholds is None else 6):
-            levels = self.corrected(levels)
+            levels = self.correct_factors(levels)
         return levels
 
     def _path(self) -> Path:
@@ -82,14 +82,14 @@ class Pilot:
 
     # --- stages -----------------------------------------------------------------------------------
 
-    def _staged(self) -> Levels:
+    def _run_stages(self) -> Levels:
         thresholds: list[float] = []
         shares: list[float] = []
-        path, entrances = self._path(), list[Kept]()
+        path, entrances = self._path(), list[SavedState]()
         while len(thresholds) < MAX_LEVELS:
             low = thresholds[-1] if thresholds else -math.inf
-            found, met = self._stage(path, entrances, low)
-            if met >= SHARE or found is None:
+            threshold, met = self._stage(path, entrances, low)
+            if met >= SHARE or threshold is None:
                 if met == 0:
                     where = f"importance {low:g}" if thresholds else "where it starts"
                     self.notes.append(
@@ -97,7 +97,7 @@ class Pilot:
                     )
                 shares.append(met or SHARE)
                 break
-            value, share = found
+            value, share = threshold
             shares.append(share)
             entrances = self._entrances(path, entrances, low, value)
             thresholds.append(value)
@@ -112,40 +112,40 @@ class Pilot:
         )
 
     def _stage(
-        self, path: Path, entrances: list[Kept], low: float
+        self, path: Path, entrances: list[SavedState], low: float
     ) -> tuple[tuple[float, float] | None, float]:
-        """The next threshold with the share of excursions above ``low`` that reached it, and the
-        share that met what is asked for.
+        """Return the next (threshold, fraction reaching it), and the fraction that hit the
+        event.
         """
         effort, excursions = EFFORT, list[Excursion]()
         while True:
             while len(excursions) < effort:
                 excursions.append(self._excursion(path, entrances, low))
             met = sum(e.met for e in excursions) / len(excursions)
-            found = _next_threshold([e.highest for e in excursions], low)
-            if met >= SHARE or found is not None or effort >= MAX_EFFORT:
-                return found, met
+            threshold = _next_threshold([e.highest for e in excursions], low)
+            if met >= SHARE or threshold is not None or effort >= MAX_EFFORT:
+                return threshold, met
             effort *= 4
 
-    def _entrances(self, path: Path, entrances: list[Kept], low: float, value: float) -> list[Kept]:
-        """States in which paths from the entrances of ``low`` came up to ``value``."""
-        found: list[Kept] = []
+    def _entrances(
+        self, path: Path, entrances: list[SavedState], low: float, value: float
+    ) -> list[SavedState]:
+        """Collect states in which paths from the threshold ``low`` first reach ``value``."""
+        states: list[SavedState] = []
         for _ in range(MAX_EFFORT):
-            path, firings = self._begun(path, entrances)
+            path, firings = self._start_excursion(path, entrances)
             if not entrances and path.value >= value:
                 self._advance(path, value, math.inf, LONG)
             if path.value < value:
                 self._advance(path, low, value, firings)
             if path.value >= value:
-                found.append(path.keep())
-            if len(found) >= ENTRANCES:
+                states.append(path.keep())
+            if len(states) >= ENTRANCES:
                 break
-        return found
+        return states
 
-    def _begun(self, path: Path, entrances: list[Kept]) -> tuple[Path, int]:
-        """A path at the beginning of an excursion (an entrance; in the first stage the start, or
-        anywhere in a long run), and for how many firings to follow it at most.
-        """
+    def _start_excursion(self, path: Path, entrances: list[SavedState]) -> tuple[Path, int]:
+        """Position a path at the start of an excursion, and return it with its limit on firings."""
         if entrances:
             path.back(entrances[int(self.random.integers(len(entrances)))])
             return path, LONG
@@ -157,9 +157,9 @@ class Pilot:
         path.advance(-math.inf, math.inf, 0, self.horizon)
         return path, LONG
 
-    def _excursion(self, path: Path, entrances: list[Kept], low: float) -> Excursion:
-        """One path from a beginning until it falls below ``low``."""
-        path, firings = self._begun(path, entrances)
+    def _excursion(self, path: Path, entrances: list[SavedState], low: float) -> Excursion:
+        """Follow one path until its importance falls below ``low``."""
+        path, firings = self._start_excursion(path, entrances)
         highest = path.value
         before = path.engine.totals()[: self.simulator.width]
         until = path.engine.firings + firings
@@ -168,9 +168,9 @@ class Pilot:
             if stop is not Stop.CROSSED or path.value < low:
                 break
             highest = path.value
-        return Excursion(highest, self._met(path, before))
+        return Excursion(highest, self._hit_event(path, before))
 
-    def _met(self, path: Path, before: Floats) -> bool:
+    def _hit_event(self, path: Path, before: Floats) -> bool:
         return bool((path.engine.totals()[: self.simulator.width] != before).all())
 
     def _advance(self, path: Path, low: float, high: float, firings: int) -> Stop:
@@ -182,10 +182,8 @@ class Pilot:
 
     # --- trials -----------------------------------------------------------------------------------
 
-    def corrected(self, levels: Levels) -> Levels:
-        """The factors after a trial: as many paths should come up across each threshold as across
-        the one before.
-        """
+    def correct_factors(self, levels: Levels) -> Levels:
+        """Adjust the factors after a trial run so that all thresholds are crossed equally often."""
         if len(levels.thresholds) < 2:
             return levels
         hits = self._trial(levels)
@@ -198,26 +196,24 @@ class Pilot:
         )
 
     def _trial(self, levels: Levels) -> list[int]:
-        """How often each threshold was crossed upwards from ``TRIAL`` roots, or until the firings
-        are used up.
-        """
-        kept = self.simulator.levels
+        """Count the upward crossings of each threshold in a limited trial run."""
+        previous = self.simulator.levels
         self.simulator.set_levels(levels)
         tally, limit = (
             self.simulator.tally,
             TRIAL_FIRINGS // (100 if self.simulator.engine == "python" else 1),
         )
 
-        def watched(firings: int) -> None:
+        def count_firings(firings: int) -> None:
             self.simulator.made(firings)
             self.firings += firings
             if tally.made > limit or tally.roots[0] >= TRIAL:
-                raise _Enough
+                raise _TrialFinishedError
 
         try:
             while True:
                 self._streams += 1
-                engine = self.simulator.restart(self._streams, watched)
+                engine = self.simulator.restart(self._streams, count_firings)
                 if math.isinf(self.horizon):
                     engine.run(2**62, math.inf)
                 else:
@@ -225,26 +221,24 @@ class Pilot:
                     tally.root(np.zeros(self.simulator.width), engine.reached)
                     if tally.count >= 20 * TRIAL:
                         break
-        except _Enough:
+        except _TrialFinishedError:
             pass
         except SimulationStoppedError:
-            self.simulator.set_levels(kept)
+            self.simulator.set_levels(previous)
             raise
-        self.simulator.set_levels(kept)
+        self.simulator.set_levels(previous)
         return tally.hits.tolist()
 
 
 def _next_threshold(highest: Sequence[float], low: float) -> tuple[float, float] | None:
-    """The largest value above ``low`` that a share ``SHARE`` reached, or else the lowest that
-    enough reached; with the share that did.
-    """
+    """Return the next threshold above ``low`` and the fraction of excursions that reached it."""
     ranked = sorted((h for h in highest if h > low), reverse=True)
-    wanted = math.ceil(SHARE * len(highest))
+    required = math.ceil(SHARE * len(highest))
     lowest = min(highest)
-    if low == -math.inf:  # where there is no threshold yet what every path reaches is none
+    if low == -math.inf:  # a value that every path reaches is useless as the first threshold
         ranked = [h for h in ranked if h > lowest]
-    if len(ranked) >= wanted:
-        value = ranked[wanted - 1]
+    if len(ranked) >= required:
+        value = ranked[required - 1]
     elif len(ranked) >= FEWEST:
         value = ranked[-1]
     else:
@@ -253,14 +247,12 @@ def _next_threshold(highest: Sequence[float], low: float) -> tuple[float, float]
 
 
 def _factors(shares: Sequence[float]) -> tuple[int, ...]:
-    """Whole factors whose products stay as near as can be to those of 1 / share, so that rounding
-    does not build up.
-    """
-    found: list[int] = []
-    wanted, made = 1.0, 1.0
+    """Round the factors 1 / share to integers without accumulating error in their products."""
+    factors: list[int] = []
+    target, product = 1.0, 1.0
     for share in shares:
-        wanted /= share
-        factor = min(MAX_PATHS, max(1, round(wanted / made)))
-        found.append(factor)
-        made *= factor
-    return tuple(found)
+        target /= share
+        factor = min(MAX_PATHS, max(1, round(target / product)))
+        factors.append(factor)
+        product *= factor
+    return tuple(factors)

@@ -1,16 +1,15 @@
-"""RESTART: a trajectory that is split where it gets nearer to a rare event.
+"""RESTART: splitting of a trajectory as it approaches a rare event.
 
-Thresholds t_1 < … < t_m on the importance cut the markings into regions 0 … m. Where a path comes
-up across t_k it is replaced by ``r_k`` paths from there: all but one end when they fall below t_k
-again, one goes on. What is measured in region k counts 1 / (r_1 ⋯ r_k), for so many paths are there
-on average: every mean is what it would be without splitting, whatever the thresholds and factors
-(M. Villén-Altamirano and J. Villén-Altamirano, RESTART: a straightforward method for fast
-simulation of rare events, Proc. 1994 Winter Simulation Conference, doi:10.1109/WSC.1994.717150; the
-proof for splitting of any kind: M. J. J. Garvels, The splitting method in rare event simulation,
-thesis, Twente, 2000).
+Importance thresholds t_1 < ... < t_m divide the markings into regions 0 to m. A path that crosses
+t_k upwards is replaced by r_k paths, of which all but one end when they fall below t_k again.
+Rewards in region k are weighted by 1 / (r_1 ... r_k), so every mean is unbiased for any thresholds
+and factors. Retrials run depth first, which needs only one saved state per threshold.
 
-Paths are followed one at a time, the copies that are still to come waiting as a number: no more
-than one state a threshold is kept.
+References
+----------
+M. Villén-Altamirano and J. Villén-Altamirano, "RESTART: a straightforward method for fast
+simulation of rare events", Winter Simulation Conference, 1994, doi:10.1109/WSC.1994.717150.
+M. J. J. Garvels, The Splitting Method in Rare Event Simulation, thesis, Twente, 2000.
 """
 
 from __future__ import annotations
@@ -27,32 +26,39 @@ from spn.core.net.model import Marking
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.splitting import layout as at
-from spn.simulation.splitting.path import Kept, Path, Stop, Watched
+from spn.simulation.splitting.path import KernelPath, Path, SavedState, Stop
 
-LOT = 50_000  # firings of a path between two looks at the clock
+CHECK_INTERVAL = 50_000  # firings between checks of the limits
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Levels:
-    """Thresholds, rising, and into how many paths each splits."""
+    """Increasing thresholds and the splitting factor at each."""
 
     thresholds: tuple[float, ...] = ()
     factors: tuple[int, ...] = ()
 
     def weights(self) -> Floats:
-        """What a path counts in each region: m + 1 numbers."""
+        """Return the weight of a path in each region, shape (thresholds + 1,)."""
         return np.concatenate([[1.0], 1.0 / np.cumprod(np.array(self.factors, dtype=np.float64))])
 
 
 class Tally:
-    """What became of the roots of many runs: a *root* is a stay of an original path above the first
-    threshold, with all that it was split into (of a run to a horizon: the whole run).
+    """Statistics of the roots of a splitting run.
 
-    ``hits[k]``: times that any path came up across threshold k; ``roots[k]``: roots of which one
-    did. The rows of ``sums`` (:mod:`spn.simulation.splitting.layout`) have, by primitive, the sums
-    of what roots contributed, of its squares, the largest, the squares without splitting (estimated
-    from the stays of all copies in the last region), and the whole estimate; ``carrying`` counts
-    the roots that contributed at all. ``original`` firings of ``made`` were of original paths.
+    A root is one excursion of the main path above the first threshold, with all its retrials. With
+    a finite horizon, it is a whole replication.
+
+    Attributes
+    ----------
+    hits, roots : ndarray, shape (thresholds,)
+        Upward crossings of each threshold, and the number of roots that made any.
+    sums : ndarray, shape (statistics, primitives)
+        Totals of the roots' contributions; see :mod:`spn.simulation.splitting.layout`.
+    carrying : ndarray, shape (primitives,)
+        Number of roots with a positive contribution.
+    original, made : int
+        Firings of the main paths and of all paths.
     """
 
     def __init__(self, levels: Levels, width: int) -> None:
@@ -65,7 +71,7 @@ class Tally:
         self.made = 0
 
     def root(self, contribution: Floats, reached: int) -> None:
-        """A root is over."""
+        """Record a completed root."""
         self.count += 1
         self.sums[at.T_SUMS] += contribution
         self.sums[at.T_SQUARES] += contribution**2
@@ -76,24 +82,20 @@ class Tally:
 
 @dataclass(slots=True)
 class _Frame:
-    """A split: where, what was the floor of the path that came up, and how many copies are still to
-    be made.
-    """
+    """A split: the saved state, its region, the parent's lowest region and the retrials left."""
 
-    kept: Kept
+    state: SavedState
     region: int
     floor: int
     left: int
 
 
 class Restart(ABC):
-    """One trajectory with RESTART: an :class:`spn.simulation.engines.protocol.Engine` whose
-    ``time`` and ``firings`` are those of the original path, and whose ``totals`` and, at a horizon,
-    ``rates`` are weighted over all paths.
+    """An engine that applies RESTART to a path whose last primitive is the importance.
 
-    ``made(n)`` is told of firings of whatever path; it may raise to stop the run. The path's last
-    primitive is the importance, the others count. ``whole``: a root is the run, which its caller
-    then reports, not a stay above the first threshold.
+    ``time`` and ``firings`` refer to the main path, while ``totals`` and ``rates`` are weighted
+    over all paths. ``made`` is called with the firings of any path and may raise to stop. If
+    ``whole`` is set, the entire run is one root, which the caller records.
     """
 
     def __init__(
@@ -129,7 +131,7 @@ class Restart(ABC):
 
     @property
     def reached(self) -> int:
-        """How many thresholds the present root has come up across."""
+        """The number of thresholds that the current root has crossed."""
         return int(self.book[at.REACHED])
 
     @property
@@ -145,24 +147,21 @@ class Restart(ABC):
         return self.path.engine.counters()
 
     def rates(self) -> Floats:
-        """The weighted rates of all paths at the horizon that they came to."""
+        """Return the weighted reward rates of all paths at the horizon."""
         return np.array(self.sums[at.ENDS])
 
     def snapshot(self) -> Snapshot:
-        # which --checkpoint with --splitting is refused for
-        raise NotImplementedError("a run with splitting is not kept")
+        raise NotImplementedError("splitting does not support checkpoints")
 
     def restore(self, snapshot: Snapshot, *, draws: bool = True) -> None:
-        raise NotImplementedError("a run with splitting is not kept")
+        raise NotImplementedError("splitting does not support checkpoints")
 
     def reseed(self, rng: np.random.Generator) -> None:
         """See :meth:`spn.simulation.engines.protocol.Engine.reseed`."""
         self.path.engine.reseed(rng)
 
     def run(self, firings: int, horizon: float) -> StopReason:
-        """Go on for so many firings of the original path, with all that it is split into on the
-        way.
-        """
+        """Advance the main path by ``firings`` firings, including all retrials on the way."""
         self.sums[at.ENDS] = 0.0
         until = min(self.firings + firings, 2**62)
         if not self._begun:
@@ -173,15 +172,15 @@ class Restart(ABC):
 
     @abstractmethod
     def _run(self, until: int, horizon: float) -> StopReason:
-        """:meth:`run`, once it has begun."""
+        """Continue a started run."""
 
     @abstractmethod
     def _climb(self) -> None:
-        """Split the path as often as the thresholds ask for that it begins above."""
+        """Split the path at every threshold below its initial importance."""
 
 
 class PlainRestart(Restart):
-    """RESTART in plain Python, over any path: the definition."""
+    """The reference implementation of RESTART, for any path."""
 
     def __init__(
         self,
@@ -200,18 +199,21 @@ class PlainRestart(Restart):
 
     def _run(self, until: int, horizon: float) -> StopReason:
         while self.frames or self.firings < until:
-            stop = self._follow(LOT if self.frames else min(LOT, until - self.firings), horizon)
+            stop = self._follow(
+                CHECK_INTERVAL if self.frames else min(CHECK_INTERVAL, until - self.firings),
+                horizon,
+            )
             if stop is Stop.CROSSED:
-                self._crossed()
+                self._handle_crossing()
             elif stop is not Stop.FIRINGS:
                 if stop is Stop.STILL and math.isinf(horizon):
                     return StopReason.STILL
-                if self._over():
+                if self._finish_path():
                     return StopReason.STILL if stop is Stop.STILL else StopReason.HORIZON
         return StopReason.FIRINGS
 
     def _follow(self, firings: int, horizon: float) -> Stop:
-        """One stretch of the present path inside its region."""
+        """Advance the current path within its region."""
         k, thresholds = self.region, self.levels.thresholds
         low = thresholds[k - 1] if k else -math.inf
         high = thresholds[k] if k < self.top else math.inf
@@ -230,20 +232,20 @@ class PlainRestart(Restart):
         self.made(firings)
 
     def _measure(self) -> None:
-        """Add what the stretch contributed, at its region's weight."""
+        """Add the rewards since the last call, with the weight of the region."""
         now = self.path.engine.totals()[: self.width]
-        grown = now - self.sums[at.BEFORE]
+        increments = now - self.sums[at.BEFORE]
         self.sums[at.BEFORE] = now
-        if grown.any():
-            weighted = self.weights[self.region] * grown
+        if increments.any():
+            weighted = self.weights[self.region] * increments
             self.sums[at.SUMS] += weighted
             self.tally.sums[at.T_TOTAL] += weighted
             if self.region or self.whole:
                 self.sums[at.ROOT] += weighted
             if self.region == self.top:
-                self.sums[at.STAY] += grown
+                self.sums[at.STAY] += increments
 
-    def _crossed(self) -> None:
+    def _handle_crossing(self) -> None:
         v = self.path.value
         if self.region < self.top and v >= self.thresholds[self.region]:
             self._climb()
@@ -251,7 +253,7 @@ class PlainRestart(Restart):
         below = int(np.searchsorted(self.thresholds, v, side="right"))
         self._leave()
         if below < self.floor:
-            self._next()
+            self._next_retrial()
             return
         self.region = below
         if below == 0 and not self.frames and not self.whole:
@@ -260,7 +262,7 @@ class PlainRestart(Restart):
             self.book[at.REACHED] = 0
 
     def _climb(self) -> None:
-        """Split at every threshold that the present path has come up across."""
+        """Split at every threshold that the current path has crossed upwards."""
         while self.region < self.top and self.path.value >= self.thresholds[self.region]:
             self.tally.hits[self.region] += 1
             self.region += 1
@@ -271,13 +273,13 @@ class PlainRestart(Restart):
                 self.floor = self.region
 
     def _leave(self) -> None:
-        """A path leaves the last region, if it was there."""
+        """Record the end of a visit to the top region."""
         if self.region == self.top and not self.whole:
             self.tally.sums[at.T_PLAIN] += self.weights[self.top] * self.sums[at.STAY] ** 2
             self.sums[at.STAY] = 0.0
 
-    def _over(self) -> bool:
-        """A path has come to the horizon, or to rest for good; whether it was the original one."""
+    def _finish_path(self) -> bool:
+        """Finish a path at the horizon or on absorption; return whether it was the main path."""
         self._leave()
         rates = self.path.engine.rates()[: self.width]
         self.sums[at.ENDS] += self.weights[self.region] * rates
@@ -285,15 +287,13 @@ class PlainRestart(Restart):
             self.tally.sums[at.T_PLAIN] += self.weights[self.region] * rates**2
         if not self.frames:
             return True
-        self._next()
+        self._next_retrial()
         return False
 
-    def _next(self) -> None:
-        """The present path has ended: the next copy from the last split, or the path that was split
-        there.
-        """
+    def _next_retrial(self) -> None:
+        """Start the next retrial of the last split, or resume the path that was split."""
         frame = self.frames[-1]
-        self.path.back(frame.kept)
+        self.path.back(frame.state)
         self.sums[at.BEFORE] = self.path.engine.totals()[: self.width]
         self.region = frame.region
         if frame.left > 0:
@@ -306,13 +306,13 @@ class PlainRestart(Restart):
 
 
 class KernelRestart(Restart):
-    """The same in a kernel, over the direct method's."""
+    """Compiled RESTART for the direct method."""
 
-    path: Watched
+    path: KernelPath
 
     def __init__(
         self,
-        path: Watched,
+        path: KernelPath,
         levels: Levels,
         tally: Tally,
         made: Callable[[int], None],
@@ -326,7 +326,7 @@ class KernelRestart(Restart):
         self.stack = np.zeros((max(1, self.top), 3), dtype=np.int64)
 
     def _climb(self) -> None:
-        """The kernel climbs when it begins."""
+        """Do nothing: the kernel splits at the start by itself."""
 
     def _run(self, until: int, horizon: float) -> StopReason:
         from spn.simulation.splitting.kernels import restart
@@ -351,7 +351,7 @@ class KernelRestart(Restart):
                 tally.roots,
                 tally.carrying,
                 until,
-                made + LOT,
+                made + CHECK_INTERVAL,
                 horizon,
             )
             made = int(book[at.MADE]) - made
@@ -364,10 +364,10 @@ class KernelRestart(Restart):
                 return engine.ending(status, engine.firings, horizon)
 
 
-def restart_of(
+def make_restart(
     path: Path, levels: Levels, tally: Tally, made: Callable[[int], None], *, whole: bool
 ) -> Restart:
-    """The fastest there is for a path."""
-    if isinstance(path, Watched):
+    """Create the fastest implementation of RESTART for a path."""
+    if isinstance(path, KernelPath):
         return KernelRestart(path, levels, tally, made, whole=whole)
     return PlainRestart(path, levels, tally, made, whole=whole)

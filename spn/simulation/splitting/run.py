@@ -1,6 +1,4 @@
-"""Estimates of rare events: probabilities and rates in the long run, at a time and of first
-passages, by RESTART.
-"""
+"""Estimation of rare events by RESTART: long-run, transient and first-passage probabilities."""
 
 from __future__ import annotations
 
@@ -31,32 +29,43 @@ from spn.core.net.absorbing import make_absorbing
 from spn.core.result import Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats
-from spn.simulation.estimators.batch_means import Batches, Ended, Irregular, Outcome, Replications
-from spn.simulation.estimators.intervals import unseen_chance
-from spn.simulation.estimators.transient import check_measures_supported, length, read_along
-from spn.simulation.estimators.value_ranges import Proofs
+from spn.simulation.estimators.batch_means import (
+    Batches,
+    FinalState,
+    NotErgodicError,
+    Outcome,
+    Replications,
+)
+from spn.simulation.estimators.intervals import unobserved_probability_bound
+from spn.simulation.estimators.transient import (
+    check_measures_supported,
+    length,
+    transient_primitives,
+)
+from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.options import check_engine, check_types
-from spn.simulation.run import Options, _check, _Run
-from spn.simulation.run import _joined as joined
+from spn.simulation.run import Estimation, SimulationOptions, check_options
+from spn.simulation.run import merge_results as joined
 from spn.simulation.splitting import layout as at
-from spn.simulation.splitting.importance import Importance, derived, given
+from spn.simulation.splitting.importance import Importance, derive_importance, parse_importance
 from spn.simulation.splitting.pilot import MAX_LEVELS, Pilot
 from spn.simulation.splitting.restart import Restart, Tally
 from spn.simulation.splitting.simulator import SplittingSimulator
-from spn.simulation.streams import Choice, fresh_seed
+from spn.simulation.streams import EngineChoice, fresh_seed
 from spn.structural.token_delay import expand_mean_delays
 
-PRECISION = 0.1  # relative half-width, where nothing else is asked for
-FEW_ROOTS = 30  # independent roots that contribute, below which an estimate is not to be trusted
+PRECISION = 0.1  # default relative half-width
+FEW_ROOTS = 30  # minimum number of contributing roots
 HEAVY = 0.25  # share of an estimate that one root may carry
 # share of an estimate that has to come from above the first threshold for its roots to matter
 MOSTLY = 0.5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Sort:
-    """Questions that one run answers: ``horizon`` (inf in the long run), whether of the state at
-    it, the condition of a first passage.
+class _RunKind:
+    """What the measures of one run share: the horizon and any first-passage condition.
+
+    ``horizon`` is infinite for long-run averages. ``at_end`` selects the value at the horizon.
     """
 
     horizon: float = math.inf
@@ -78,32 +87,44 @@ def splitting(
     max_seconds: float = 60.0,
     max_firings: float = 1e9,
     progress: Callable[[Progress], None] | None = None,
-    engine: Choice = "auto",
+    engine: EngineChoice = "auto",
 ) -> Result:
-    """Estimate rare events by multilevel splitting (RESTART): long-run averages (``P(#q >= 30)``,
-    ``throughput(lose)``), values at a time or over one that begins at 0, and ``P(time until … <=
-    t)``.
+    """Estimate rare events by multilevel splitting (RESTART).
 
-    ``importance`` is an expression over markings, a text as the language has it or a tree, that
-    grows towards the rare event; without it minus the token deficit of each measure's condition is
-    taken. The thresholds are ``levels``, or found by a pilot run, which finds the splitting factors
-    too. Estimates are unbiased whatever these are; but with an importance that is not that of the
-    way to the event, few independent roots carry an estimate, or the event is not met at all.
-    ``details["levels"]`` has, for each threshold, the factor, how often a path came up across it
-    and from how many independent roots; a measure that few carry makes ``converged`` False and has
-    a note. ``details["gain"]`` estimates how many times more firings plain simulation takes for the
-    first measure.
+    Supported are long-run averages, values at a time, averages from time 0, and
+    ``P(time until ... <= t)``. Estimates are unbiased for any importance, but a poor one makes them
+    depend on few independent excursions. The result is then marked as not converged.
 
-    The run ends when every half-width is at most ``precision`` (0.1) times the value, or at a
-    limit. Other options are those of :func:`spn.simulate`. AnalysisError for what splitting does
-    not estimate (E0732): means and quantiles of first passages, shares and quantiles of times of
-    tokens, times that do not begin at 0, long runs that come to rest or end in different ways;
-    E0731 where no importance can be derived.
+    Parameters
+    ----------
+    model : Model
+        The model.
+    importance : str or expression, optional
+        A marking expression that grows towards the rare event. The default is minus the token
+        deficit of each measure's condition.
+    levels : sequence of float, optional
+        Increasing thresholds. By default a pilot run chooses them.
+    precision : float, default 0.1
+        Target half-width relative to the value.
+    seed, confidence, replications, warmup, max_seconds, max_firings, progress, engine
+        See :func:`spn.simulate`.
+
+    Returns
+    -------
+    Result
+        ``details["levels"]`` gives the factor, the crossings and the independent roots of each
+        threshold. ``details["gain"]`` estimates the saving in firings over plain simulation.
+
+    Raises
+    ------
+    AnalysisError
+        If no importance can be derived (E0731), or a measure is unsupported or the net has no
+        single live recurrent class (E0732).
     """
     model = expand_mean_delays(validate_model(model))
-    refused = [*check_measures_supported(model), *_refusals(model)]
-    if refused:
-        raise AnalysisError(*refused)
+    unsupported = [*check_measures_supported(model), *_check_supported(model)]
+    if unsupported:
+        raise AnalysisError(*unsupported)
     check_types(
         whole={"seed": seed, "replications": replications},
         real={
@@ -115,7 +136,7 @@ def splitting(
         },
     )
     check_engine(engine)
-    options = Options(
+    options = SimulationOptions(
         seed=fresh_seed() if seed is None else seed,
         precision=PRECISION if precision is None else precision,
         confidence=confidence,
@@ -123,11 +144,11 @@ def splitting(
         horizon=None,
         warmup=warmup,
     )
-    _check(options)
-    asked = _Asked(
-        given(model, importance) if importance is not None else None, _thresholds(levels)
+    check_options(options)
+    request = _Request(
+        parse_importance(model, importance) if importance is not None else None, _thresholds(levels)
     )
-    parts = _parts(model, asked.importance)
+    parts = _group_measures(model, request.importance)
     results = []
     for (sort, how), part in parts.items():
         control = Control(
@@ -137,14 +158,14 @@ def splitting(
             progress=progress,
         )
         run = _LongRun if math.isinf(sort.horizon) else _ToHorizon
-        results.append(run(part, options, control, engine, sort, how, asked.thresholds).result())
+        results.append(run(part, options, control, engine, sort, how, request.thresholds).result())
         if control.interrupted:
             break
-    return results[0] if len(results) == 1 else _joined(model, results)
+    return results[0] if len(results) == 1 else _merge_with_levels(model, results)
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _Request:
     importance: Importance | None
     thresholds: tuple[float, ...] | None
 
@@ -152,12 +173,12 @@ class _Asked:
 def _thresholds(levels: Sequence[float] | None) -> tuple[float, ...] | None:
     if levels is None:
         return None
-    found = tuple(float(x) if isinstance(x, Real) else math.nan for x in levels)
+    thresholds = tuple(float(x) if isinstance(x, Real) else math.nan for x in levels)
     if (
-        not found
-        or any(not math.isfinite(x) for x in found)
-        or list(found) != sorted(set(found))
-        or len(found) > MAX_LEVELS
+        not thresholds
+        or any(not math.isfinite(x) for x in thresholds)
+        or list(thresholds) != sorted(set(thresholds))
+        or len(thresholds) > MAX_LEVELS
     ):
         raise make_error(
             AnalysisError,
@@ -165,34 +186,38 @@ def _thresholds(levels: Sequence[float] | None) -> tuple[float, ...] | None:
             f"levels is {list(levels)}; they are rising values of the importance, {MAX_LEVELS} "
             "at most",
         )
-    return found
+    return thresholds
 
 
-def _parts(model: Model, importance: Importance | None) -> dict[tuple[_Sort, Importance], Model]:
-    """The measures by the sort of run and the importance that they take."""
-    found: dict[tuple[_Sort, Importance], list[Measure]] = {}
+def _group_measures(
+    model: Model, importance: Importance | None
+) -> dict[tuple[_RunKind, Importance], Model]:
+    """Group the measures by kind of run and importance."""
+    groups: dict[tuple[_RunKind, Importance], list[Measure]] = {}
     for m in model.measures:
-        key = _sorts(m, model)[0], importance or derived(m, model.net)
-        same = next((k for k in found if k[0] == key[0] and k[1].node == key[1].node), key)
-        found.setdefault(same, []).append(m)
-    return {key: replace(model, measures=tuple(measures)) for key, measures in found.items()}
+        key = _run_kinds(m, model)[0], importance or derive_importance(m, model.net)
+        same = next((k for k in groups if k[0] == key[0] and k[1].node == key[1].node), key)
+        groups.setdefault(same, []).append(m)
+    return {key: replace(model, measures=tuple(measures)) for key, measures in groups.items()}
 
 
-def _sorts(m: Measure, model: Model) -> tuple[_Sort, ...]:
-    return tuple(dict.fromkeys(_sort(p) for p in primitives(m.body, model.net))) or (_Sort(),)
+def _run_kinds(m: Measure, model: Model) -> tuple[_RunKind, ...]:
+    return tuple(dict.fromkeys(_run_kind(p) for p in primitives(m.body, model.net))) or (
+        _RunKind(),
+    )
 
 
-def _sort(p: Primitive) -> _Sort:
+def _run_kind(p: Primitive) -> _RunKind:
     match p:
         case Horizon(start=start, end=end):
-            return _Sort(horizon=float(end), at_end=start is None)
+            return _RunKind(horizon=float(end), at_end=start is None)
         case Passage(condition=c, within=t) if t is not None:
-            return _Sort(horizon=float(t), at_end=True, condition=c)
-    return _Sort()
+            return _RunKind(horizon=float(t), at_end=True, condition=c)
+    return _RunKind()
 
 
-def _refusals(model: Model) -> Iterable[Diagnostic]:
-    """What the simulator estimates, but not by splitting."""
+def _check_supported(model: Model) -> Iterable[Diagnostic]:
+    """Yield a diagnostic for each measure that only plain simulation supports."""
     if not model.measures:
         yield Diagnostic(
             code="E0732",
@@ -201,7 +226,7 @@ def _refusals(model: Model) -> Iterable[Diagnostic]:
         )
     for m in model.measures:
         for p in primitives(m.body, model.net):
-            if why := _refused(p):
+            if why := _unsupported_reason(p):
                 message = f"splitting does not estimate {m.name}: {why[0]}"
                 yield Diagnostic(
                     code="E0732",
@@ -209,7 +234,7 @@ def _refusals(model: Model) -> Iterable[Diagnostic]:
                     span=getattr(p, "span", None) or m.span,
                     help=why[1],
                 )
-        if len(_sorts(m, model)) > 1:
+        if len(_run_kinds(m, model)) > 1:
             message = (
                 f"splitting does not estimate {m.name}: it joins questions that different runs "
                 "answer"
@@ -219,7 +244,7 @@ def _refusals(model: Model) -> Iterable[Diagnostic]:
             )
 
 
-def _refused(p: Primitive) -> tuple[str, str] | None:
+def _unsupported_reason(p: Primitive) -> tuple[str, str] | None:
     match p:
         case Passage(within=None):
             return (
@@ -238,26 +263,26 @@ def _refused(p: Primitive) -> tuple[str, str] | None:
     return None
 
 
-def _joined(model: Model, results: Sequence[Result]) -> Result:
-    found = joined(model, results)
+def _merge_with_levels(model: Model, results: Sequence[Result]) -> Result:
+    merged = joined(model, results)
     return replace(
-        found,
-        details={**found.details, "levels": [row for r in results for row in r.details["levels"]]},
+        merged,
+        details={**merged.details, "levels": [row for r in results for row in r.details["levels"]]},
     )
 
 
-class _Split(_Run):
-    """A run with splitting: what long runs and runs to a horizon share."""
+class _Split(Estimation):
+    """Base class of the splitting estimators."""
 
     HOW: ClassVar[str] = ""
 
     def __init__(
         self,
         model: Model,
-        options: Options,
+        options: SimulationOptions,
         control: Control,
-        engine: Choice,
-        sort: _Sort,
+        engine: EngineChoice,
+        sort: _RunKind,
         importance: Importance,
         thresholds: tuple[float, ...] | None,
     ) -> None:
@@ -270,7 +295,7 @@ class _Split(_Run):
         return self.simulator
 
     def _prepare(self) -> bool:
-        """Find the levels; False where a limit was reached on the way."""
+        """Choose the levels; return False if a limit was reached first."""
         simulator = self._split_simulator()
         simulator.compile()
         pilot = Pilot(simulator, self.sort.horizon)
@@ -285,9 +310,7 @@ class _Split(_Run):
         return True
 
     def _judge(self, sample: Outcome) -> Sequence[float]:
-        """See :class:`spn.simulation.run._Run`; nor is it enough while few roots carry an
-        estimate.
-        """
+        """Extend the stopping rule to continue while few roots carry an estimate."""
         factors = super()._judge(sample)
         if max(factors) <= 1 and any(self._doubts()):
             self.settled = False
@@ -295,7 +318,7 @@ class _Split(_Run):
         return factors
 
     def _doubts(self) -> Iterable[str]:
-        """Why an estimate is not to be trusted, for each of which that is so."""
+        """Yield the reasons why estimates are unreliable."""
         for m in self.model.measures:
             if m.name in self._relevant():
                 columns = [k for k, p in enumerate(self._carried()) if p in self._behind(m)]
@@ -325,17 +348,15 @@ class _Split(_Run):
         return float(tally.sums[at.T_TOTAL, k])
 
     def _carried(self) -> tuple[Primitive, ...]:
-        """The primitives that the paths carry, in the order of the tally."""
-        return self.wanted
+        """Return the primitives that the paths accumulate, in the order of the tally."""
+        return self.primitives
 
     def _behind(self, m: Measure) -> tuple[Primitive, ...]:
-        """Of these those behind a measure."""
+        """Return the accumulated primitives that a measure depends on."""
         return primitives(m.body, self.model.net)
 
     def _gain(self) -> float | None:
-        """How many times more firings plain simulation takes for the first measure's first
-        primitive that splitting is for; None where that cannot be told.
-        """
+        """Estimate the saving in firings over plain simulation, or return None if unknown."""
         tally = self._split_simulator().tally
         plain = tally.sums[at.T_PLAIN]
         k = next(
@@ -377,22 +398,27 @@ class _Split(_Run):
                 "towards it: this is plain simulation"
             )
 
-    def _asked(self) -> dict[str, Any]:
+    def _recorded_options(self) -> dict[str, Any]:
         return {
-            **super()._asked(),
+            **super()._recorded_options(),
             "splitting": self.importance.how,
             "levels": list(self._split_simulator().levels.thresholds),
         }
 
 
 class _LongRun(_Split):
-    """Long-run averages."""
+    """Estimates long-run averages with splitting."""
 
     HOW: ClassVar[str] = "long-run averages, by batches of independent long runs"
 
-    def _simulator(self, engine: Choice) -> SplittingSimulator:
+    def _simulator(self, engine: EngineChoice) -> SplittingSimulator:
         return SplittingSimulator(
-            self.model.net, self.wanted, self.importance, self.options.seed, self.control, engine
+            self.model.net,
+            self.primitives,
+            self.importance,
+            self.options.seed,
+            self.control,
+            engine,
         )
 
     def _sample(self) -> Outcome | None:
@@ -402,7 +428,7 @@ class _LongRun(_Split):
             return None
         try:
             return self._collect(Batches(self.simulator, self.options.warmup))
-        except Irregular as why:
+        except NotErgodicError as why:
             raise self._no_long_run(why.why) from None
 
     def _no_long_run(self, why: str) -> Exception:
@@ -419,14 +445,12 @@ class _LongRun(_Split):
 
 
 class _ToHorizon(_Split):
-    """Values at a time and over one from 0 on, and first passages within one: by independent
-    replications, each a root.
-    """
+    """Estimates measures with a finite horizon from independent split replications."""
 
     HOW: ClassVar[str] = "up to a time, by independent replications"
 
-    def _simulator(self, engine: Choice) -> SplittingSimulator:
-        self.proofs = Proofs(self.graph, closed=False)
+    def _simulator(self, engine: EngineChoice) -> SplittingSimulator:
+        self.proofs = ValueRanges(self.graph, closed=False)
         c = self.sort.condition
         net = self.model.net if c is None else make_absorbing(self.model.net, c)
         return SplittingSimulator(
@@ -441,14 +465,18 @@ class _ToHorizon(_Split):
 
     def _carried(self) -> tuple[Primitive, ...]:
         c = self.sort.condition
-        return (TimeAverage(c),) if c is not None else read_along(self.wanted, self.model.net)
+        return (
+            (TimeAverage(c),)
+            if c is not None
+            else transient_primitives(self.primitives, self.model.net)
+        )
 
     def _behind(self, m: Measure) -> tuple[Primitive, ...]:
         c = self.sort.condition
         return (
             (TimeAverage(c),)
             if c is not None
-            else read_along(primitives(m.body, self.model.net), self.model.net)
+            else transient_primitives(primitives(m.body, self.model.net), self.model.net)
         )
 
     def _sample(self) -> Outcome | None:
@@ -458,13 +486,15 @@ class _ToHorizon(_Split):
             Replications(self.simulator, lambda _: self._one, self.options.replications)
         )
 
-    def _one(self, engine: Engine) -> tuple[Floats, Ended]:
+    def _one(self, engine: Engine) -> tuple[Floats, FinalState]:
         assert isinstance(engine, Restart)
         engine.run(2**62, self.sort.horizon)
         found = engine.rates() if self.sort.at_end else engine.totals()
         self._split_simulator().tally.root(found, engine.reached)
-        row = [self._read(p, found) for p in self.wanted]
-        return np.array([1.0, *row]), Ended(key=None, marking=engine.marking, still=False, size=0)
+        row = [self._read(p, found) for p in self.primitives]
+        return np.array([1.0, *row]), FinalState(
+            key=None, marking=engine.marking, absorbed=False, size=0
+        )
 
     def _read(self, p: Primitive, found: Floats) -> float:
         if not isinstance(p, Horizon):
@@ -479,7 +509,7 @@ class _ToHorizon(_Split):
         return value == 0
 
     def _unseen_rate(self, sample: Outcome, p: Primitive) -> float:
-        return unseen_chance(self.options.confidence, sample.replications)
+        return unobserved_probability_bound(self.options.confidence, sample.replications)
 
     def _classes(self, sample: Outcome) -> tuple[Any, ...]:
         return ()

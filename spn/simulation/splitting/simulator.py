@@ -1,4 +1,4 @@
-"""A simulator whose trajectories are split."""
+"""A simulator whose trajectories use RESTART."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from spn.core.net.model import Net
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.splitting.importance import Importance
-from spn.simulation.splitting.path import Path, path_of
-from spn.simulation.splitting.restart import Levels, Restart, Tally, restart_of
-from spn.simulation.streams import Choice, Simulator
+from spn.simulation.splitting.path import Path, make_path
+from spn.simulation.splitting.restart import Levels, Restart, Tally, make_restart
+from spn.simulation.streams import EngineChoice, Simulator
 
 COPIES = 1  # marks the seeds of copies' streams
 
 
 class SplittingSimulator(Simulator):
-    """Trajectories by RESTART, once the ``levels`` are set; ``tally`` counts what became of them.
-    With ``whole`` every trajectory is a root of its own. They run one after the other, by the
-    kernel unless plain Python is asked for.
+    """Creates split trajectories for the current ``levels`` and counts their roots in ``tally``.
+
+    If ``whole`` is set, each trajectory is one root. Trajectories run sequentially.
     """
 
     def __init__(
@@ -31,7 +31,7 @@ class SplittingSimulator(Simulator):
         importance: Importance,
         seed: int,
         control: Control,
-        engine: Choice,
+        engine: EngineChoice,
         *,
         whole: bool = False,
     ) -> None:
@@ -41,27 +41,27 @@ class SplittingSimulator(Simulator):
         self.set_levels(Levels())
 
     def set_levels(self, levels: Levels) -> None:
-        """Split so from now on; the tally begins anew."""
+        """Change the levels and reset the tally."""
         self.levels, self.tally = levels, Tally(levels, self.width)
 
     def path(self, stream: int) -> Path:
-        """A trajectory of that number without splitting."""
+        """Create the path for a random stream, without splitting."""
         kernel = self.engine != "python" and self.use_kernel(2**62)
         seeds = np.random.SeedSequence(self.seed, spawn_key=(stream, COPIES))
-        return path_of(super().trajectory(stream, kernel=kernel), seeds)
+        return make_path(super().trajectory(stream, kernel=kernel), seeds)
 
     def trajectory(self, stream: int, *, kernel: bool) -> Engine:
         """See :meth:`spn.simulation.streams.Simulator.trajectory`; ``kernel`` changes nothing."""
         return self.restart(stream, self.made)
 
     def restart(self, stream: int, made: Callable[[int], None]) -> Restart:
-        """The same with another listener to the firings made."""
-        return restart_of(self.path(stream), self.levels, self.tally, made, whole=self.whole)
+        """Create a split trajectory that reports its firings to ``made``."""
+        return make_restart(self.path(stream), self.levels, self.tally, made, whole=self.whole)
 
     def compile(self) -> None:
-        """Have the kernels ready: what that takes is none of the run's time."""
+        """Compile the kernels outside the time limit."""
         with self.control.uncounted():
-            restart_of(
+            make_restart(
                 self.path(0),
                 Levels(),
                 Tally(Levels(), self.width),
@@ -75,9 +75,9 @@ class SplittingSimulator(Simulator):
         self.control.check()
 
     def drew(self, engine: Engine, stream: int) -> bool:
-        """Whether anything was drawn: a run that is worth splitting draws."""
+        """Return True, because splitting only makes sense for random nets."""
         return True
 
     def run(self, engine: Engine, firings: int, horizon: float) -> StopReason:
-        """Run an engine, which counts and looks at the clock itself."""
+        """Run an engine, which checks the limits by itself."""
         return engine.run(firings, horizon)

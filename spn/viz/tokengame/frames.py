@@ -13,7 +13,7 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.engines.setup import prepare
-from spn.simulation.estimators.transient import LONG_RUN, sorts_of
+from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 
 DIGITS = 6  # of the estimates
 Moved = list[tuple[int, int]]  # places and how many tokens
@@ -52,7 +52,7 @@ class View:
         self.model = validate_model(model)
         self.net = model.net
         self.rules = semantics.rules(model.net)
-        self.measures = tuple(m for m in model.measures if sorts_of(m.body) == (LONG_RUN,))
+        self.measures = tuple(m for m in model.measures if measure_kinds(m.body) == (LONG_RUN,))
         self._tokens = tuple(TimeAverage(Tokens(p.name)) for p in self.net.places)
         self._firings = tuple(FiringRate(t.name) for t in self.net.transitions)
         asked = (p for m in self.measures for p in primitives(m.body, self.net))

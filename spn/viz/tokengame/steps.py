@@ -101,7 +101,7 @@ class Steps(Trajectory):
         if s.group is None or clock.entering:
             left = elapsed(self.now, clock.due) / self.ticks
             return left, 1.0 if clock.entering else _part(left, clock.total / self.ticks)
-        pace = self.paces[s.group]
+        pace = self.speed_groups[s.group]
         passed = pace.rate * elapsed(pace.since, self.now) / self.ticks
         work = max(0.0, elapsed(pace.attained, clock.due) / self.ticks - passed)
         return work / pace.rate if pace.rate else math.inf, _part(work, clock.total / self.ticks)

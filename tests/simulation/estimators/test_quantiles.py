@@ -17,7 +17,13 @@ from spn.core.result import Result
 from spn.io.loading import parse
 from spn.simulation import simulate
 from spn.simulation.estimators.intervals import Interval
-from spn.simulation.estimators.quantiles import Support, crossing, integral, of_times, ranks
+from spn.simulation.estimators.quantiles import (
+    Support,
+    crossing,
+    is_integer_valued,
+    order_statistic_interval,
+    ranks,
+)
 from spn.solvers import solve
 
 QUEUE = """
@@ -70,12 +76,12 @@ def test_known_ranks() -> None:
 
 def test_times_that_may_be_infinite() -> None:
     times = np.array([1.0] * 60 + [math.inf] * 40)
-    assert of_times(times, 0.2, 0.95, float).half_width == 0
-    middle = of_times(times, 0.55, 0.95, float)
+    assert order_statistic_interval(times, 0.2, 0.95, float).half_width == 0
+    middle = order_statistic_interval(times, 0.55, 0.95, float)
     assert (middle.value, middle.low, middle.high, middle.half_width) == (1, 1, math.inf, math.inf)
-    beyond = of_times(times, 0.9, 0.95, float)
+    beyond = order_statistic_interval(times, 0.9, 0.95, float)
     assert (beyond.value, beyond.half_width) == (math.inf, 0)
-    few = of_times(np.array([1.0, 2.0]), 0.99, 0.95, float)
+    few = order_statistic_interval(np.array([1.0, 2.0]), 0.99, 0.95, float)
     assert (few.value, few.low, few.high) == (2, 2, math.inf)  # both below the quantile but for 2 %
 
 
@@ -87,7 +93,7 @@ def test_coverage_of_times() -> None:
     right = -math.log(0.1)
     hits = 0
     for _ in range(400):
-        i = of_times(rng.exponential(size=200), 0.9, 0.95, float)
+        i = order_statistic_interval(rng.exponential(size=200), 0.9, 0.95, float)
         hits += i.low <= right <= i.high
     assert hits >= 365
 
@@ -124,14 +130,14 @@ def test_possible_values() -> None:
 def test_whole_expressions() -> None:
     q = Tokens("q")
     assert (
-        integral(q * 2 + 1)
-        and integral(conditional(q > 1, q, Number(4)))
-        and integral(q > Number(0.5))
+        is_integer_valued(q * 2 + 1)
+        and is_integer_valued(conditional(q > 1, q, Number(4)))
+        and is_integer_valued(q > Number(0.5))
     )
     assert (
-        not integral(q / 2)
-        and not integral(q * Number(0.5))
-        and not integral(conditional(q > 1, q, Number(0.5)))
+        not is_integer_valued(q / 2)
+        and not is_integer_valued(q * Number(0.5))
+        and not is_integer_valued(conditional(q > 1, q, Number(0.5)))
     )
 
 

@@ -18,7 +18,7 @@ from spn.simulation import simulate
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
-from spn.simulation.estimators.regenerative import Entries
+from spn.simulation.estimators.regenerative import RegenerationChecker
 from tests.simulation.nets import random_nets
 
 RESUMING = "place a = 1, b timed t : a -> b ~ det(1) memory resume timed v : b -> a ~ exp(rate = 1)"
@@ -108,7 +108,7 @@ STEPS = [  # net, marking before, marking after, is nothing but the marking left
 
 @pytest.mark.parametrize(("text", "before", "after", "clean"), STEPS)
 def test_steps(text: str, before: tuple[int, ...], after: tuple[int, ...], clean: bool) -> None:
-    assert Entries(spn.parse(f"units none {text}").net).clean(before, after) is clean
+    assert RegenerationChecker(spn.parse(f"units none {text}").net).clean(before, after) is clean
 
 
 def check_regenerations(net: Net, seed: int, firings: int) -> int:
@@ -116,7 +116,10 @@ def check_regenerations(net: Net, seed: int, firings: int) -> int:
     memoryless ones was there before, and none is suspended. How many there were.
     """
     compiled = prepare(net, ())
-    engine, entries = Trajectory(compiled, (), np.random.default_rng(seed)), Entries(net)
+    engine, entries = (
+        Trajectory(compiled, (), np.random.default_rng(seed)),
+        RegenerationChecker(net),
+    )
     found = 0
     ageing = [engine.stations[i] for i in entries.ageing]
     if engine.run(0, np.inf) is StopReason.STILL:

@@ -10,7 +10,7 @@ import spn
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.nodes import Node, tokens
-from spn.simulation.splitting.importance import deficit, derived
+from spn.simulation.splitting.importance import deficit, derive_importance
 
 NET = """
 units none
@@ -69,12 +69,12 @@ def test_an_importance_is_minus_the_distance_of_what_is_asked(
     measure: str, marking: dict[str, int], expected: int
 ) -> None:
     model = spn.parse(NET + f"measure m = {measure}")
-    found = derived(model.measures[0], model.net)
+    found = derive_importance(model.measures[0], model.net)
     assert evaluate(found.node, marking) == expected and "derived from m" in found.how
 
 
 def test_of_a_mean_none_is_derived() -> None:
     model = spn.parse(NET + "measure m = E(#a)")
     with pytest.raises(AnalysisError) as refused:
-        derived(model.measures[0], model.net)
+        derive_importance(model.measures[0], model.net)
     assert refused.value.diagnostics[0].code == "E0731"

@@ -16,7 +16,7 @@ from spn.core.errors import AnalysisError
 from spn.core.measure import TimeAverage
 from spn.simulation.control import Control
 from spn.simulation.splitting import splitting
-from spn.simulation.splitting.importance import given
+from spn.simulation.splitting.importance import parse_importance
 from spn.simulation.splitting.restart import KernelRestart, Levels, PlainRestart
 from spn.simulation.splitting.simulator import SplittingSimulator
 
@@ -113,7 +113,9 @@ def test_kernel_and_plain_python_agree_draw_for_draw() -> None:
     found = []
     for engine, kind in (("python", PlainRestart), ("compiled", KernelRestart)):
         control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
-        simulator = SplittingSimulator(model.net, wanted, given(model, "#q"), 7, control, engine)  # type: ignore[arg-type]
+        simulator = SplittingSimulator(
+            model.net, wanted, parse_importance(model, "#q"), 7, control, engine
+        )  # type: ignore[arg-type]
         simulator.set_levels(levels)
         run = simulator.restart(0, simulator.made)
         assert isinstance(run, kind)

@@ -1,4 +1,4 @@
-"""The direct method's compiled trajectory behind the same interface as the others."""
+"""The Python interface of the compiled direct method."""
 
 from __future__ import annotations
 
@@ -9,14 +9,16 @@ import numpy as np
 from spn.core.compiled import CompiledNet
 from spn.core.measure import Primitive
 from spn.simulation.engines import layout as z
-from spn.simulation.engines.compiled import CompiledTrajectory, Start, beginning
+from spn.simulation.engines.compiled import CompiledTrajectory, Start, initial_state
 from spn.simulation.engines.direct import layout as at
-from spn.simulation.engines.direct.plan import Plan
+from spn.simulation.engines.direct.plan import DirectPlan
 
 
-def direct_beginning(compiled: CompiledNet, primitives: Sequence[Primitive], plan: Plan) -> Start:
-    """The state block before anything has happened, the direct method's part included."""
-    start = beginning(compiled, primitives)
+def initial_direct_state(
+    compiled: CompiledNet, primitives: Sequence[Primitive], plan: DirectPlan
+) -> Start:
+    """Build the initial state block, extended by the data of the direct method."""
+    start = initial_state(compiled, primitives)
     state = np.concatenate([start.state, np.zeros(at.D_TREE + 2 * plan.leaves, dtype=np.int64)])
     state[z.Z_DIRECT] = state[z.Z_STREAM] = len(start.state)  # its first words are the stream
     stations = state[int(state[z.Z_STATIONS]) :][
@@ -27,20 +29,18 @@ def direct_beginning(compiled: CompiledNet, primitives: Sequence[Primitive], pla
 
 
 class CompiledDirect(CompiledTrajectory):
-    """One trajectory by the direct method's kernel: an
-    :class:`spn.simulation.engines.protocol.Engine`. ``start`` is a :func:`direct_beginning`.
-    """
+    """The compiled direct method. ``start`` comes from :func:`initial_direct_state`."""
 
     def __init__(
         self,
         compiled: CompiledNet,
         primitives: Sequence[Primitive],
-        plan: Plan,
+        plan: DirectPlan,
         rng: np.random.Generator,
         start: Start | None = None,
     ) -> None:
         super().__init__(
-            compiled, primitives, rng, start or direct_beginning(compiled, primitives, plan)
+            compiled, primitives, rng, start or initial_direct_state(compiled, primitives, plan)
         )
         self.plan = plan
 

@@ -25,10 +25,12 @@ MAX_RATES = 64  # of transitions that might as well run by clocks
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class Plan:
-    """``slots``: the timed transitions, by index. Per slot the rate of one of its clocks at speed
-    1, and whether its speed depends on the marking (else it is in the rate). ``leaves``: their
-    number rounded up to a power of two; ``words``: all of it for the kernel.
+class DirectPlan:
+    """The tables of the direct method, with one slot per timed transition.
+
+    ``rates`` is the rate of one clock. It includes the speed unless ``moving`` marks that as
+    marking-dependent. ``leaves`` is the number of slots rounded up to a power of two, and ``words``
+    is the encoding for the kernel.
     """
 
     rules: Rules
@@ -40,19 +42,18 @@ class Plan:
 
 
 def obstacle(net: Net) -> str:
-    """Why the direct method is not for this net; empty where it is.
+    """Return why the direct method does not apply, or "" if it does.
 
-    It needs what makes a clock's past irrelevant: every timed distribution exponential, its scale a
-    constant, no repetition of the same work (memory ``repeat``), no transfers.
+    It needs exponential distributions with constant scales, and no repeat memory or transfers.
     """
-    found = list(timed_transitions(net))
-    if not found:
+    transitions = list(timed_transitions(net))
+    if not transitions:
         return "nothing in it takes time"
-    return next(filter(None, map(obstacle_of, found)), "")
+    return next(filter(None, map(obstacle_of, transitions)), "")
 
 
 def obstacle_of(t: Timed) -> str:
-    """Why the direct method does not take a transition; empty where it does."""
+    """Return why the direct method does not support a transition, or "" if it does."""
     if _leaf(t) is None:
         return f"the distribution of {t.name} is not exponential"
     if t.transfer is not None:
@@ -65,26 +66,24 @@ def obstacle_of(t: Timed) -> str:
 
 
 def slower(net: Net) -> str:
-    """Why clocks are quicker than the direct method, where it is possible; empty where they are
-    not.
+    """Return why the event queue is faster for this net, or "" if it is not.
 
-    Measured: an indexed heap and a tree of sums cost the same at about fifty transitions; beyond,
-    fewer heap entries than rates move. Only for single clocks at constant speed: several servers
-    take a clock each, and moving speeds a group.
+    For single servers at constant speed, the heap was measured to overtake the tree of sums at
+    about fifty transitions.
     """
-    found = list(timed_transitions(net))
-    if len(found) > MAX_RATES and all(
-        t.servers == 1 and is_positive(constant(fold(t.speed))) for t in found
+    transitions = list(timed_transitions(net))
+    if len(transitions) > MAX_RATES and all(
+        t.servers == 1 and is_positive(constant(fold(t.speed))) for t in transitions
     ):
-        return f"{len(found)} transitions of one clock each, at constant speed"
+        return f"{len(transitions)} transitions of one clock each, at constant speed"
     return ""
 
 
 def _leaf(t: Timed) -> Leaf | None:
-    """The one leaf of an exponential distribution."""
-    found = leaves(t.distribution)
-    leaf = found[0]
-    plain = len(found) == 1 and leaf.shift == 0 and is_positive(leaf.scale)
+    """Return the only component of an exponential distribution, or None for any other."""
+    components = leaves(t.distribution)
+    leaf = components[0]
+    plain = len(components) == 1 and leaf.shift == 0 and is_positive(leaf.scale)
     return (
         leaf
         if plain
@@ -94,8 +93,8 @@ def _leaf(t: Timed) -> Leaf | None:
     )
 
 
-def plan(compiled: CompiledNet) -> Plan:
-    """The tables of a net without an :func:`obstacle`."""
+def plan(compiled: CompiledNet) -> DirectPlan:
+    """Build the tables for a net that has no :func:`obstacle`."""
     net = compiled.net
     slots = tuple(i for i, t in enumerate(net.transitions) if isinstance(t, Timed))
     grouped = {t for g in compiled.groups for t in g.members}
@@ -103,7 +102,7 @@ def plan(compiled: CompiledNet) -> Plan:
     moving = tuple(t in grouped for t in slots)
     leaf_count = 1 << max(0, len(slots) - 1).bit_length()
     words = _words(compiled, slots, rates, moving, leaf_count)
-    return Plan(
+    return DirectPlan(
         rules=rules(net), slots=slots, rates=rates, moving=moving, leaves=leaf_count, words=words
     )
 
@@ -127,20 +126,20 @@ def _words(
     words[n.N_SLOT] = len(words)
     for t, rate, moves in zip(slots, rates, moving, strict=True):
         words += [t, word(rate), int(moves), *_enabling(compiled, t), 0]
-    # equal lists once: where all depend on one place they would be as long as the net each
-    known: dict[tuple[int, ...], int] = {}
+    # Equal lists are shared; otherwise one common place would need quadratic memory.
+    offsets: dict[tuple[int, ...], int] = {}
     lists = []
     for affected in _affected(compiled, slots):
-        if affected not in known:
-            known[affected] = _listed(words, affected)
-        lists.append(known[affected])
+        if affected not in offsets:
+            offsets[affected] = _append_list(words, affected)
+        lists.append(offsets[affected])
     words[n.N_LISTS] = len(words)
     words += lists
     return np.array(words, dtype=np.int64)
 
 
 def _enabling(compiled: CompiledNet, t: int) -> list[int]:
-    """Servers, and what decides on the clocks, as in the compiled net."""
+    """Return the words for a transition's number of servers and enabling condition."""
     image, transition = compiled.image, compiled.net.transitions[t]
     assert isinstance(transition, Timed)
     record = int(image[at.H_RECORDS]) + t * at.F_SIZE
@@ -153,16 +152,14 @@ def _enabling(compiled: CompiledNet, t: int) -> list[int]:
     ]
 
 
-def _listed(words: list[int], items: Sequence[int]) -> int:
-    """Append a list; its offset."""
+def _append_list(words: list[int], items: Sequence[int]) -> int:
+    """Append a length-prefixed list and return its offset."""
     words += [len(items), *items]
     return len(words) - len(items) - 1
 
 
 def _affected(compiled: CompiledNet, slots: Sequence[int]) -> Iterable[tuple[int, ...]]:
-    """By transition, the slots whose rate its firing may change: through the number of clocks or
-    the speed.
-    """
+    """Yield, for each transition, the slots whose rate its firing can change."""
     slot = {t: k for k, t in enumerate(slots)}
     groups = compiled.groups
     reach = compiled.dependencies

@@ -1,13 +1,9 @@
-"""The direct method in plain Python: what :mod:`spn.simulation.engines.direct.kernels` is compared
-with, draw for draw.
+"""The direct method in Python, against which its kernel is tested draw for draw.
 
-*Order of draws.* In a tangible marking the time to the next firing is one exponential draw over the
-sum of all rates; it is drawn once, however often a run is stopped and resumed. When it is over one
-uniform draw chooses the transition, then each choice among two or more immediates one more. A
-transition's rate is that of one clock times the clocks that run, times the speed in that marking.
-
-*Order of sums.* The rates are summed in pairs, pairs of pairs and so on
-(:mod:`spn.simulation.engines.direct.layout`), anew in each marking.
+In a tangible marking, one exponential draw divided by the total rate gives the time to the next
+firing. It is kept if the run is paused. One uniform draw then selects the transition, and one more
+resolves each choice among immediate transitions. Rates are summed in a binary tree, as in the
+kernel.
 """
 
 from __future__ import annotations
@@ -22,28 +18,25 @@ from spn.core.distributions.random import Random, seeds_of
 from spn.core.measure import Primitive
 from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking
-from spn.simulation.engines.direct.plan import Plan
+from spn.simulation.engines.direct.plan import DirectPlan
 from spn.simulation.engines.errors import check_token_counts, explain
 from spn.simulation.engines.protocol import Floats, StopReason, zero_time_limit
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
 from spn.simulation.engines.zero_time import zero_time_loop
 
-ROOM = 2_000_000  # numbers kept about markings that may come again
-LAST = 1000  # firings looked back at to see who takes part in a zero-time loop
+ROOM = 2_000_000  # numbers in the cache by marking
+LAST = 1000  # firings inspected to identify a zero-time loop
 
 
 class DirectTrajectory:
-    """One trajectory by the direct method: an :class:`spn.simulation.engines.protocol.Engine` in
-    plain Python. The net has no :func:`spn.simulation.engines.direct.plan.obstacle`; ``rng`` gives
-    the seed of the method's own generator and is not drawn from.
-    """
+    """The direct method in Python, for purely exponential nets. ``rng`` only supplies the seed."""
 
     def __init__(
         self,
         compiled: CompiledNet,
         primitives: Sequence[Primitive],
-        plan: Plan,
+        plan: DirectPlan,
         rng: np.random.Generator,
     ) -> None:
         self.compiled = compiled
@@ -54,7 +47,7 @@ class DirectTrajectory:
         self.firings = 0
         self.marking: Marking = initial_marking(compiled.net)
         self.meter = RewardAccumulator(self.rules, primitives)
-        # told of counted firings: transition, marking after, time
+        # Receives the transition, the new marking and the time of each counted firing.
         self.on_firing: Callable[[int, Marking, float], None] | None = None
         self._due: float | None = None
         self._known: dict[Marking, tuple[list[float], dict[str, int]]] = {}
@@ -115,7 +108,7 @@ class DirectTrajectory:
             "begun": bool(self.sums),
             "limit": self._limit,
             "at_instant": list(self._at_instant),
-            "meter": self.meter.held(),
+            "meter": self.meter.get_state(),
         }
         return Snapshot(kind(self), self.firings, {}, rest)
 
@@ -133,20 +126,18 @@ class DirectTrajectory:
         self.marking = tuple(rest["marking"])
         self.sums = self._sums()[0] if rest["begun"] else []
         self._at_instant = list(rest["at_instant"])
-        self.meter.hold(rest["meter"])
+        self.meter.set_state(rest["meter"])
 
     def reseed(self, rng: np.random.Generator) -> None:
         """See :meth:`spn.simulation.engines.protocol.Engine.reseed`."""
         self.rng = rng
         self.random = Random(seeds_of(rng))
 
-    def forget(self, most: int) -> None:
-        """Drop what is remembered of markings, once it is of more than ``most``: it can be computed
-        anew.
-        """
-        for known in (self._known, self._choices):
-            if len(known) > most:
-                known.clear()
+    def forget(self, max_size: int) -> None:
+        """Clear the caches by marking that exceed ``max_size``."""
+        for cache in (self._known, self._choices):
+            if len(cache) > max_size:
+                cache.clear()
 
     def _hold(self, horizon: float) -> None:
         if math.isfinite(horizon) and horizon > self.time:
@@ -154,7 +145,7 @@ class DirectTrajectory:
             self.time = horizon
 
     def _draw(self) -> bool:
-        """Draw the instant of the next firing; False where nothing will ever fire."""
+        """Draw the time of the next firing; return False if the total rate is 0."""
         total = self.sums[1]
         if total == 0:
             return False
@@ -173,7 +164,7 @@ class DirectTrajectory:
         self._settle(counted=True)
 
     def _slot(self) -> int:
-        """A slot, with probability in proportion to its rate; never one of rate 0."""
+        """Choose a slot with probability proportional to its rate, and never one with rate 0."""
         r = self.random.random() * self.sums[1]
         node = 1
         while node < self.plan.leaves:
@@ -210,23 +201,23 @@ class DirectTrajectory:
         self.meter.changed(self.marking, running, dict.fromkeys(self.rules.links, 0.0), progressing)
 
     def _sums(self) -> tuple[list[float], dict[str, int]]:
-        """What :meth:`_read` finds in the present marking."""
+        """Return the cached result of :meth:`_read` for the current marking."""
         if self.marking not in self._known:
             self.forget(ROOM // self.plan.leaves)
             self._known[self.marking] = self._read()
         return self._known[self.marking]
 
     def _immediates(self) -> list[tuple[int, float]]:
-        found = self._choices.get(self.marking)
-        if found is None:
-            found = [
+        choices = self._choices.get(self.marking)
+        if choices is None:
+            choices = [
                 (t, float(w)) for t, w in semantics.enabled_immediates(self.rules, self.marking)
             ]
-            self._choices[self.marking] = found
-        return found
+            self._choices[self.marking] = choices
+        return choices
 
     def _choose(self, weighted: Sequence[tuple[int, float]]) -> int:
-        """One of several, with probability in proportion to its weight."""
+        """Choose a transition with probability proportional to its weight."""
         if len(weighted) == 1:
             return weighted[0][0]
         self.meter.record_choice(weighted)
@@ -242,7 +233,7 @@ class DirectTrajectory:
         return weighted[-1][0]
 
     def _read(self) -> tuple[list[float], dict[str, int]]:
-        """The tree of sums and the running clocks in the present marking."""
+        """Compute the tree of rate sums and the running clocks in the current marking."""
         plan, m = self.plan, self.marking
         sums = [0.0] * (2 * plan.leaves)
         running = {}
