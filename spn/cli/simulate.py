@@ -83,8 +83,7 @@ def _uncertain(arguments: argparse.Namespace) -> int:
 
 
 def _histogram(arguments: argparse.Namespace) -> int:
-    from spn.simulation.estimators.histogram import histogram
-    from spn.simulation.estimators.histogram_format import histogram_grid, histogram_lines
+    from spn.simulation.estimators.histogram import histogram, histogram_grid, histogram_lines
 
     forbid(arguments, _ALONE, "a histogram", "leave it out, or --histogram")
     if arguments.absolute is not None:

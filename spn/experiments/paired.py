@@ -26,8 +26,8 @@ from spn.simulation.common_random_numbers import (
 )
 from spn.simulation.control import Control, available_cores
 from spn.simulation.engines.protocol import Floats
+from spn.simulation.estimators.base import required_primitives
 from spn.simulation.estimators.intervals import Function, Interval, averages, interval
-from spn.simulation.run import required_primitives
 from spn.simulation.streams import fresh_seed
 
 REPLICATIONS = 32

@@ -24,8 +24,7 @@ from spn.core.errors import DataError, SpnError, make_error
 from spn.core.model import Model
 from spn.core.provenance import digest
 from spn.simulation.engines.snapshot import Snapshot
-from spn.simulation.estimators.batch_means import FinalState
-from spn.simulation.record import BatchBoundary, Record, Replication, RunLog
+from spn.simulation.record import BatchBoundary, FinalState, Record, Replication, RunLog
 
 FORMAT = b"spn checkpoint 2\n"
 

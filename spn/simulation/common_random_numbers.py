@@ -31,7 +31,7 @@ from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.engines.reference import Trajectory, TransitionClocks
 from spn.simulation.estimators.intervals import Function, measure_function
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
-from spn.simulation.options import check_types
+from spn.simulation.options import SimulationOptions, check_options, check_types
 from spn.simulation.recorded import DrawsExhaustedError, Recorded, Recorder, recordable
 from spn.simulation.streams import KERNELS, Simulator
 
@@ -313,13 +313,13 @@ def check_span(
         "max_seconds": max_seconds,
     }
     check_types(whole={"seed": seed, "replications": replications}, real=real)
-    wrong = [
-        (not 0 < horizon < math.inf, f"horizon is {horizon} s; it is a positive time"),
-        (not 0 <= warmup < horizon, f"warmup is {warmup} s; it lies between 0 and the horizon"),
-        (replications < 2, f"replications is {replications}; an interval needs at least 2"),
-        (not 0 < confidence < 1, f"confidence is {confidence:g}; it lies between 0 and 1"),
-        (seed < 0, f"seed is {seed}; it is an integer from 0"),
-    ]
-    for is_wrong, message in wrong:
-        if is_wrong:
-            raise make_error(AnalysisError, "E0705", message)
+    check_options(
+        SimulationOptions(
+            seed=seed,
+            precision=None,
+            confidence=confidence,
+            replications=replications,
+            horizon=horizon,
+            warmup=warmup,
+        )
+    )

@@ -250,11 +250,13 @@ def validate_run(model: Model, horizon: object, seed: object, engine: object) ->
         raise make_error(
             AnalysisError,
             "E0705",
-            f"horizon is {horizon!r}; it is a positive time in seconds",
+            f"horizon must be a positive time in seconds, got {horizon!r}",
             help="say how long to follow it (--horizon)",
         )
     if seed is not None and (isinstance(seed, bool) or not isinstance(seed, int) or seed < 0):
-        raise make_error(AnalysisError, "E0705", f"seed is {seed!r}; it is an integer from 0")
+        raise make_error(
+            AnalysisError, "E0705", f"seed must be a non-negative integer, got {seed!r}"
+        )
     check_engine(engine)
     return fresh_seed() if seed is None else seed
 

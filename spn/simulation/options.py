@@ -4,44 +4,89 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from dataclasses import dataclass
 from numbers import Integral, Real
 from typing import get_args
 
 from spn.core.errors import AnalysisError, make_error
+from spn.simulation.estimators.intervals import Interval
+from spn.simulation.estimators.regenerative import REGENERATIVE, Estimator
 from spn.simulation.streams import EngineChoice
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SimulationOptions:
+    """Validated statistical options of :func:`spn.simulate`."""
+
+    seed: int
+    precision: float | None
+    confidence: float
+    replications: int | None
+    horizon: float | None
+    warmup: float | None
+    absolute: float | None = None
+    precise_for: tuple[str, ...] | None = None
+    estimator: Estimator = "auto"
+    default_tolerance: bool = False  # neither precision nor absolute was given
+
+    def excess(self, interval: Interval, unit_factor: float) -> float:
+        """Return the ratio of a half-width to its target, for the weaker of the two targets."""
+        relative = math.inf if self.precision is None else interval.relative() / self.precision
+        size = interval.half_width / unit_factor
+        absolute = (
+            math.inf if self.absolute is None or not math.isfinite(size) else size / self.absolute
+        )
+        return 0.0 if interval.half_width == 0 else min(relative, absolute)
+
+
+def require(valid: bool, name: str, requirement: str, value: object) -> None:
+    """Raise AnalysisError E0705 unless an option is valid."""
+    if not valid:
+        raise make_error(AnalysisError, "E0705", f"{name} must be {requirement}, got {value!r}")
+
+
 def check_types(*, whole: Mapping[str, object], real: Mapping[str, object]) -> None:
-    """Raise AnalysisError E0705 unless the named options are integers or numbers, or None."""
+    """Check that the named options are integers or numbers, respectively, or None."""
     for name, value in whole.items():
-        if value is not None and (
-            isinstance(value, bool)
-            or not isinstance(value, Integral)
-            or (name == "n_jobs" and int(value) < 1)
-        ):
-            raise make_error(
-                AnalysisError,
-                "E0705",
-                f"{name} is {value!r}; it is an integer{' from 1 on' if name == 'n_jobs' else ''}",
+        if value is not None:
+            require(
+                isinstance(value, Integral) and not isinstance(value, bool),
+                name,
+                "an integer",
+                value,
             )
+        if name == "n_jobs" and isinstance(value, Integral):
+            require(int(value) > 0, name, "positive", value)
     for name, value in real.items():
-        if value is not None and (
-            isinstance(value, bool) or not isinstance(value, Real) or math.isnan(value)
-        ):
-            raise make_error(
-                AnalysisError, "E0705", f"{name} is {value!r}; it is a number" + _base_unit(name)
-            )
-
-
-def _base_unit(name: str) -> str:
-    return " of seconds" if name in ("horizon", "warmup", "max_seconds") else ""
+        is_number = (
+            isinstance(value, Real) and not isinstance(value, bool) and not math.isnan(value)
+        )
+        unit = " of seconds" if name in ("horizon", "warmup", "max_seconds") else ""
+        require(value is None or is_number, name, f"a number{unit}", value)
 
 
 def check_engine(engine: object) -> None:
-    """Raise AnalysisError E0705 for an unknown engine name."""
-    if engine not in get_args(EngineChoice):
-        raise make_error(
-            AnalysisError,
-            "E0705",
-            f"engine is {engine!r}; it is one of {', '.join(get_args(EngineChoice))}",
+    """Check the name of an engine."""
+    engines = get_args(EngineChoice)
+    require(engine in engines, "engine", f"one of {', '.join(engines)}", engine)
+
+
+def check_options(options: SimulationOptions) -> None:
+    """Check the ranges of the options and their combination."""
+    for name in ("precision", "absolute", "horizon"):
+        value = getattr(options, name)
+        require(value is None or 0 < value < math.inf, name, "positive and finite", value)
+    replications, warmup, estimator = options.replications, options.warmup, options.estimator
+    require(0 < options.confidence < 1, "confidence", "between 0 and 1", options.confidence)
+    require(options.seed >= 0, "seed", "a non-negative integer", options.seed)
+    require(replications is None or replications >= 2, "replications", "at least 2", replications)
+    end = options.horizon or math.inf
+    require(warmup is None or 0 <= warmup < end, "warmup", "between 0 and the horizon", warmup)
+    estimators = get_args(Estimator)
+    require(estimator in estimators, "estimator", f"one of {', '.join(estimators)}", estimator)
+    if options.horizon is not None or replications is not None:
+        require(
+            estimator == "auto", "estimator", "omitted with a horizon or replications", estimator
         )
+    if estimator == REGENERATIVE:
+        require(warmup is None, "warmup", "omitted with the regenerative estimator", warmup)

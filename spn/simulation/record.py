@@ -11,18 +11,25 @@ import sys
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import numpy as np
 
+from spn.core.net.model import Marking
 from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.engines.snapshot import Snapshot, kind
 
-if TYPE_CHECKING:
-    from spn.simulation.estimators.batch_means import FinalState
-
 EVERY = 5.0  # seconds
 MAX_SAVING_SHARE = 0.05  # of the run time
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FinalState:
+    """The final state of a replication. ``key`` identifies its recurrent class."""
+
+    key: object
+    marking: Marking
+    absorbed: bool
+    size: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

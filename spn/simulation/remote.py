@@ -13,22 +13,18 @@ from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING
 
 import numpy as np
 
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.engines.snapshot import Snapshot
-from spn.simulation.record import Replication, RunLog
+from spn.simulation.record import FinalState, Replication, RunLog
 from spn.simulation.streams import Simulator, Stream
-
-if TYPE_CHECKING:
-    pass
 
 OBSERVED = 64  # replications whose activity is kept for the convergence checks
 LONGEST = 2.0  # target duration of a unit in seconds
-Replicator = Callable[[Engine], "tuple[Floats, FinalState]"]
+Replicator = Callable[[Engine], tuple[Floats, FinalState]]
 # A picklable function that builds, for a simulator, the function that runs one replication.
 Task = Callable[[Simulator], Replicator]
 

@@ -14,7 +14,7 @@ from spn.core.files import write
 from spn.core.formatting import common_unit, number, percent, quantity
 from spn.core.result_format import Comparison, Point, over_text, unit_text
 from spn.experiments.tables.study import at_text
-from spn.simulation.estimators.histogram_format import histogram_grid
+from spn.simulation.estimators.histogram import histogram_grid
 from spn.viz.chart import Axis, Chart, Series, thinned
 from spn.viz.diagram.draw import chosen_format
 

@@ -14,7 +14,7 @@ from spn.core.model import Model
 from spn.simulation import load_kernels
 from spn.simulation.common_random_numbers import PairedRuns, TimeWindow
 from spn.simulation.control import Control
-from spn.simulation.run import required_primitives
+from spn.simulation.estimators.base import required_primitives
 from spn.simulation.streams import EngineChoice
 
 CASES = {

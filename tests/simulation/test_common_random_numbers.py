@@ -22,8 +22,8 @@ from spn.simulation.common_random_numbers import (
 )
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Floats
+from spn.simulation.estimators.base import required_primitives
 from spn.simulation.recorded import FIRST, recordable
-from spn.simulation.run import required_primitives
 
 MANY = """
 link line(capacity = 100 B/s)

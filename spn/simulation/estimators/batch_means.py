@@ -37,6 +37,7 @@ from spn.simulation.estimators.intervals import (
 from spn.simulation.estimators.recurrent_classes import ClosedClass
 from spn.simulation.executors import ControlFlowError
 from spn.simulation.parallel import ReplicationRunner, extend
+from spn.simulation.record import FinalState
 from spn.simulation.remote import Task
 from spn.simulation.streams import (
     Simulator,
@@ -58,16 +59,6 @@ SETTLE_PER_MARKING = 20
 NEVER_SETTLES = 100  # attempts of that length to reach a closed class
 CONSTANT = 1e-12  # relative difference attributed to rounding
 DISAGREE = 1e-6  # significance level for different means of the runs
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FinalState:
-    """The final state of a replication. ``key`` identifies its recurrent class."""
-
-    key: object
-    marking: Marking
-    absorbed: bool
-    size: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,6 +20,7 @@ from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
+from spn.simulation.estimators.base import Estimates, Estimation
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
     GROUPS,
@@ -36,8 +37,8 @@ from spn.simulation.estimators.intervals import (
     unobserved_probability_bound,
 )
 from spn.simulation.estimators.quantiles import QuantileInterval, spanning_interval
+from spn.simulation.options import SimulationOptions
 from spn.simulation.record import observe
-from spn.simulation.run import Estimates, Estimation, SimulationOptions
 from spn.simulation.streams import EngineChoice, Simulator, Stream
 from spn.structural.token_path import TokenPath, find_token_path
 

@@ -11,9 +11,11 @@ from typing import Any
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Number, Operators, exact
 from spn.core.expr.text import to_text
+from spn.core.formatting import count, duration, number, percent
 from spn.core.measure import Average, Measure
 from spn.core.model import Model, validate_model
 from spn.core.result import Provenance, record_to_json
+from spn.core.table import Align, Column, Table, format_table
 from spn.simulation.control import Control
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.support import SupportFinder
@@ -21,6 +23,7 @@ from spn.simulation.estimators.transient import mean_of
 from spn.simulation.run import resolve_seed, simulate
 
 DEFAULT_BINS = 40
+BAR_WIDTH = 40  # characters
 PRECISION = 0.002  # half-width of a share
 TOLERANCE = 1e-9  # relative tolerance for non-integer values
 
@@ -56,8 +59,6 @@ class Histogram:
     provenance: Provenance | None = None
 
     def __repr__(self) -> str:
-        from spn.simulation.estimators.histogram_format import histogram_text
-
         return histogram_text(self)
 
     def to_dict(self) -> dict[str, Any]:
@@ -149,7 +150,9 @@ def _check_bins(bins: object) -> None:
     numbers = all(isinstance(x, int | float) and math.isfinite(x) for x in edges)
     if not edges or not numbers or any(a >= b for a, b in pairwise(edges)):
         raise make_error(
-            AnalysisError, "E0705", f"bins is {bins!r}; it is an integer from 1 on, or rising edges"
+            AnalysisError,
+            "E0705",
+            f"bins must be a positive integer or increasing edges, got {bins!r}",
         )
 
 
@@ -243,3 +246,55 @@ def _trim(bins: list[Bin]) -> list[Bin]:
     """Drop the empty bins at both ends."""
     filled = [k for k, b in enumerate(bins) if b.share != 0]
     return bins[filled[0] : filled[-1] + 1] if filled else bins
+
+
+def histogram_grid(result: Histogram) -> Table:
+    """Build a table with the range, the probability, its interval and a bar for each bin."""
+    largest = max((b.share for b in result.bins if b.share > 0), default=1.0)
+    rows = tuple(_row(b, largest) for b in result.bins)
+    head = f"{percent(result.confidence)} interval"
+    share = "of time" if result.given is None else "of firings"
+    columns = (
+        Column(result.expression, Align.RIGHT),
+        Column(share, Align.POINT),
+        Column(head, Align.POINT),
+        Column(""),
+    )
+    return Table(columns, rows)
+
+
+def _row(b: Bin, largest: float) -> tuple[str, ...]:
+    bar = "█" * round(BAR_WIDTH * b.share / largest) if b.share > 0 else ""
+    return _values(b), _percent(b.share), f"± {_percent(b.half_width)}", bar
+
+
+def _percent(share: float) -> str:
+    return f"{100 * share:.2f} %" if math.isfinite(share) else number(share)
+
+
+def _values(b: Bin) -> str:
+    if b.single:
+        return number(b.low)
+    if math.isinf(b.low):
+        return f"< {number(b.high)}"
+    return f">= {number(b.low)}" if math.isinf(b.high) else f"{number(b.low)} to < {number(b.high)}"
+
+
+def histogram_lines(result: Histogram) -> tuple[str, ...]:
+    """Return the notes and the statistics of the run."""
+    notes = (
+        ()
+        if result.converged
+        else ("NOT CONVERGED: some shares did not reach the accuracy asked for",)
+    )
+    seed = result.provenance.seed if result.provenance is not None else None
+    run = (
+        f"{count(result.details.get('firings', 0), 'firing')}, seed {seed}, "
+        f"{duration(result.seconds)}"
+    )
+    return (*(f"note: {n}" for n in (*notes, *result.notes)), run)
+
+
+def histogram_text(result: Histogram) -> str:
+    """Format a histogram as plain text."""
+    return "\n\n".join([format_table(histogram_grid(result)), "\n".join(histogram_lines(result))])

@@ -27,7 +27,6 @@ from spn.simulation.estimators.batch_means import (
     STREAMS,
     Batches,
     ClassEstimate,
-    FinalState,
     NotErgodicError,
     Sample,
 )
@@ -41,6 +40,7 @@ from spn.simulation.estimators.intervals import (
 )
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.parallel import ReplicationRunner
+from spn.simulation.record import FinalState
 from spn.simulation.streams import Simulator, Stream
 
 MAX_CLASSES = 16  # live classes; a net with more is estimated by replications

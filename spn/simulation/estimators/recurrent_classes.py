@@ -9,10 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+import numpy as np
+
 from spn.core.errors import SpnError
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, Transition, initial_marking
 from spn.core.net.semantics import Rules
+from spn.statespace.components import strong_components
 
 BUDGET = 20_000  # markings times transitions
 
@@ -137,49 +140,15 @@ def _successors(r: Rules, m: Marking) -> Iterator[Marking]:
 
 
 def _components(graph: Mapping[Marking, tuple[Marking, ...]]) -> Iterator[set[Marking]]:
-    """Strongly connected components (Tarjan, SIAM J. Comput. 1, 1972), without recursion."""
-    number: dict[Marking, int] = {}
-    low: dict[Marking, int] = {}
-    open_: list[Marking] = []
-    inside: set[Marking] = set()
-    for root in graph:
-        if root in number:
-            continue
-        path: list[tuple[Marking, Iterator[Marking]]] = []
-        _enter(root, graph, number, low, open_, inside, path)
-        while path:
-            m, successors = path[-1]
-            step = next((s for s in successors if s not in number or s in inside), None)
-            if step is None:
-                path.pop()
-                if path:
-                    low[path[-1][0]] = min(low[path[-1][0]], low[m])
-                if low[m] == number[m]:
-                    yield _close(m, open_, inside)
-            elif step in number:
-                low[m] = min(low[m], number[step])
-            else:
-                _enter(step, graph, number, low, open_, inside, path)
-
-
-def _enter(
-    m: Marking,
-    graph: Mapping[Marking, tuple[Marking, ...]],
-    number: dict[Marking, int],
-    low: dict[Marking, int],
-    open_: list[Marking],
-    inside: set[Marking],
-    path: list[tuple[Marking, Iterator[Marking]]],
-) -> None:
-    number[m] = low[m] = len(number)
-    open_.append(m)
-    inside.add(m)
-    path.append((m, iter(graph[m])))
-
-
-def _close(m: Marking, open_: list[Marking], inside: set[Marking]) -> set[Marking]:
-    component: set[Marking] = set()
-    while m not in component:
-        component.add(open_.pop())
-    inside -= component
-    return component
+    """Yield the strongly connected components of a graph of markings."""
+    markings = list(graph)
+    index = {m: i for i, m in enumerate(markings)}
+    starts = np.cumsum([0, *map(len, graph.values())])
+    targets = np.array(
+        [index[s] for successors in graph.values() for s in successors], dtype=np.int64
+    )
+    count, labels = strong_components(starts, targets)
+    components: list[set[Marking]] = [set() for _ in range(count)]
+    for marking, label in zip(markings, labels.tolist(), strict=True):
+        components[label].add(marking)
+    yield from components

@@ -26,6 +26,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.simulation.engines.protocol import Floats
+from spn.simulation.estimators.base import Estimation, required_primitives
 from spn.simulation.estimators.batch_means import Outcome
 from spn.simulation.estimators.intervals import Function, Interval
 from spn.simulation.estimators.quantiles import (
@@ -36,7 +37,6 @@ from spn.simulation.estimators.quantiles import (
 )
 from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
-from spn.simulation.run import Estimation, required_primitives
 from spn.simulation.streams import EngineChoice, Simulator
 
 ROUNDS = 40  # maximum number of restarts

@@ -31,8 +31,8 @@ from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Net
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
-from spn.simulation.estimators.batch_means import FinalState
 from spn.simulation.estimators.recurrent_classes import closed_classes
+from spn.simulation.record import FinalState
 from spn.simulation.streams import Simulator
 from spn.structural.token_delay import check_token_delays as untold
 

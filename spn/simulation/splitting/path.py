@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from enum import Enum
 from typing import Protocol
 
 import numpy as np
@@ -16,22 +15,7 @@ from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.splitting.layout import CLOCKS, COUNT, SUM, TRACK
 
-
-class Stop(Enum):
-    """Why a path stopped."""
-
-    FIRINGS = 0
-    HORIZON = 1
-    STILL = 2
-    CROSSED = 3
-
-
 KINDS = {"track": TRACK, "clocks": CLOCKS, "count": COUNT}
-_STOPS = {
-    StopReason.FIRINGS: Stop.FIRINGS,
-    StopReason.HORIZON: Stop.HORIZON,
-    StopReason.STILL: Stop.STILL,
-}
 
 
 class SavedState(Protocol):
@@ -49,7 +33,7 @@ class Path(Protocol):
         """The importance of the present marking."""
         ...
 
-    def advance(self, low: float, high: float, firings: int, horizon: float) -> Stop:
+    def advance(self, low: float, high: float, firings: int, horizon: float) -> StopReason:
         """Run until the importance of a tangible marking leaves [low, high), or to a limit."""
         ...
 
@@ -71,16 +55,16 @@ class SteppedPath:
     def value(self) -> float:
         return float(self.engine.rates()[-1])
 
-    def advance(self, low: float, high: float, firings: int, horizon: float) -> Stop:
+    def advance(self, low: float, high: float, firings: int, horizon: float) -> StopReason:
         """See :meth:`Path.advance`."""
         until = self.engine.firings + firings
         while self.engine.firings < until:
             ending = self.engine.run(1, horizon)
             if ending is not StopReason.FIRINGS:
-                return _STOPS[ending]
+                return ending
             if not low <= self.value < high:
-                return Stop.CROSSED
-        return Stop.FIRINGS
+                return StopReason.CROSSED
+        return StopReason.FIRINGS
 
     def keep(self) -> SavedState:
         return self.engine.snapshot()
@@ -121,10 +105,10 @@ class KernelPath:
             [(KINDS.get(kind, SUM), offset) for kind, offset in locations], dtype=np.int64
         ).reshape(count, 2)
 
-    def advance(self, low: float, high: float, firings: int, horizon: float) -> Stop:
+    def advance(self, low: float, high: float, firings: int, horizon: float) -> StopReason:
         """See :meth:`Path.advance`."""
         self.engine.state[self.bounds].view(np.float64)[:] = (low, high)
-        return _STOPS.get(self.engine.run(firings, horizon), Stop.CROSSED)
+        return self.engine.run(firings, horizon)
 
     def keep(self) -> SavedState:
         return self.engine.state.copy()

@@ -21,8 +21,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from spn.simulation.control import SimulationStoppedError
-from spn.simulation.engines.protocol import Floats
-from spn.simulation.splitting.path import Path, SavedState, Stop
+from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.splitting.path import Path, SavedState
 from spn.simulation.splitting.restart import Levels
 from spn.simulation.splitting.simulator import SplittingSimulator
 
@@ -165,7 +165,7 @@ class Pilot:
         until = path.engine.firings + firings
         while (left := until - path.engine.firings) > 0:
             stop = self._advance(path, low, float(np.nextafter(highest, math.inf)), left)
-            if stop is not Stop.CROSSED or path.value < low:
+            if stop is not StopReason.CROSSED or path.value < low:
                 break
             highest = path.value
         return Excursion(highest, self._hit_event(path, before))
@@ -173,7 +173,7 @@ class Pilot:
     def _hit_event(self, path: Path, before: Floats) -> bool:
         return bool((path.engine.totals()[: self.simulator.width] != before).all())
 
-    def _advance(self, path: Path, low: float, high: float, firings: int) -> Stop:
+    def _advance(self, path: Path, low: float, high: float, firings: int) -> StopReason:
         before = path.engine.firings
         stop = path.advance(low, high, firings, self.horizon)
         self.firings += path.engine.firings - before

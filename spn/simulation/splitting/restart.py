@@ -26,7 +26,7 @@ from spn.core.net.model import Marking
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.splitting import layout as at
-from spn.simulation.splitting.path import KernelPath, Path, SavedState, Stop
+from spn.simulation.splitting.path import KernelPath, Path, SavedState
 
 CHECK_INTERVAL = 50_000  # firings between checks of the limits
 
@@ -203,16 +203,16 @@ class PlainRestart(Restart):
                 CHECK_INTERVAL if self.frames else min(CHECK_INTERVAL, until - self.firings),
                 horizon,
             )
-            if stop is Stop.CROSSED:
+            if stop is StopReason.CROSSED:
                 self._handle_crossing()
-            elif stop is not Stop.FIRINGS:
-                if stop is Stop.STILL and math.isinf(horizon):
+            elif stop is not StopReason.FIRINGS:
+                if stop is StopReason.STILL and math.isinf(horizon):
                     return StopReason.STILL
                 if self._finish_path():
-                    return StopReason.STILL if stop is Stop.STILL else StopReason.HORIZON
+                    return stop
         return StopReason.FIRINGS
 
-    def _follow(self, firings: int, horizon: float) -> Stop:
+    def _follow(self, firings: int, horizon: float) -> StopReason:
         """Advance the current path within its region."""
         k, thresholds = self.region, self.levels.thresholds
         low = thresholds[k - 1] if k else -math.inf

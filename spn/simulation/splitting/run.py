@@ -29,13 +29,8 @@ from spn.core.net.absorbing import make_absorbing
 from spn.core.result import Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats
-from spn.simulation.estimators.batch_means import (
-    Batches,
-    FinalState,
-    NotErgodicError,
-    Outcome,
-    Replications,
-)
+from spn.simulation.estimators.base import Estimation
+from spn.simulation.estimators.batch_means import Batches, NotErgodicError, Outcome, Replications
 from spn.simulation.estimators.intervals import unobserved_probability_bound
 from spn.simulation.estimators.transient import (
     check_measures_supported,
@@ -43,9 +38,9 @@ from spn.simulation.estimators.transient import (
     transient_primitives,
 )
 from spn.simulation.estimators.value_ranges import ValueRanges
-from spn.simulation.options import check_engine, check_types
-from spn.simulation.run import Estimation, SimulationOptions, check_options
-from spn.simulation.run import merge_results as joined
+from spn.simulation.options import SimulationOptions, check_engine, check_options, check_types
+from spn.simulation.record import FinalState
+from spn.simulation.run import merge_results
 from spn.simulation.splitting import layout as at
 from spn.simulation.splitting.importance import Importance, derive_importance, parse_importance
 from spn.simulation.splitting.pilot import MAX_LEVELS, Pilot
@@ -264,7 +259,7 @@ def _unsupported_reason(p: Primitive) -> tuple[str, str] | None:
 
 
 def _merge_with_levels(model: Model, results: Sequence[Result]) -> Result:
-    merged = joined(model, results)
+    merged = merge_results(model, results)
     return replace(
         merged,
         details={**merged.details, "levels": [row for r in results for row in r.details["levels"]]},

@@ -1,0 +1,768 @@
+"""The sequential procedure shared by all estimators: sample, estimate, check, continue."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property, partial
+from typing import Any
+
+import numpy as np
+
+from spn.core.errors import AnalysisError, make_error
+from spn.core.expr.dimensions import NUMBER
+from spn.core.expr.nodes import Node, constant
+from spn.core.measure import (
+    Average,
+    Delay,
+    FiringRate,
+    Horizon,
+    Measure,
+    Passage,
+    Primitive,
+    Utilisation,
+    atoms,
+    primitives,
+)
+from spn.core.model import Model
+from spn.core.net import semantics
+from spn.core.provenance import provenance
+from spn.core.result import Estimate, RecurrentClass, Result
+from spn.simulation.control import Control, Progress
+from spn.simulation.engines.protocol import Counter
+from spn.simulation.estimators.batch_means import (
+    FIRST_BATCH,
+    STREAMS,
+    Batches,
+    ClassEstimate,
+    Collector,
+    NotErgodicError,
+    Outcome,
+    Replications,
+    Sample,
+    collect,
+    over_horizon,
+    settling_length,
+    until_settled,
+)
+from spn.simulation.estimators.convergence import (
+    PATIENCE,
+    RULE_OF_THREE,
+    ConvergenceChecker,
+    Problem,
+    Severity,
+    family_labels,
+)
+from spn.simulation.estimators.intervals import (
+    Interval,
+    measure_function,
+    unobserved_rate_bound,
+)
+from spn.simulation.estimators.magnitude import magnitude
+from spn.simulation.estimators.mixture import (
+    MAX_CLASSES,
+    ClassMixture,
+    MixtureCollector,
+    NoClassReachedError,
+)
+from spn.simulation.estimators.quantiles import QuantileInterval
+from spn.simulation.estimators.recurrent_classes import marking_graph
+from spn.simulation.estimators.regenerative import (
+    REGENERATIVE,
+    NoRegenerationError,
+    RegenerationChecker,
+    RegenerativeBatches,
+    describe_point,
+    find_point,
+    regeneration_error,
+)
+from spn.simulation.estimators.value_ranges import MIN_EFFORT, ValueRanges
+from spn.simulation.options import SimulationOptions
+from spn.simulation.streams import EngineChoice, Simulator, Stream
+
+PRECISION = 0.01  # default relative half-width
+# default absolute half-width of probabilities, utilisations and mean token counts
+NEAR_ZERO = 0.001
+MAX_REPORTED = 3  # convergence problems listed in a result
+MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
+MARGIN = 1.1  # safety factor on the estimated sample size
+
+Estimates = Mapping[str, Estimate]
+
+
+def no_estimate_error(control: Control) -> Exception:
+    message = f"{control.exhausted() or 'stopped'} before there was anything to estimate from"
+    return make_error(
+        AnalysisError, "E0706", message, help="allow more seconds or firings, or a shorter horizon"
+    )
+
+
+def required_primitives(bodies: Iterable[Node], model: Model) -> tuple[Primitive, ...]:
+    """Return the distinct primitives of some measure bodies, in order of appearance."""
+    return tuple(dict.fromkeys(p for body in bodies for p in primitives(body, model.net)))
+
+
+def _is_fraction(atom: Node) -> bool:
+    """Return whether an atom is a probability, a utilisation or the mean of a marking
+    expression.
+    """
+    if isinstance(atom, Horizon):
+        return not atom.total and _is_fraction(atom.measure)
+    return isinstance(atom, Average | Utilisation) or (
+        isinstance(atom, Passage | Delay) and atom.within is not None
+    )
+
+
+class Estimation:
+    """Collects a sample, estimates the measures and decides when to stop.
+
+    This class handles long-run averages and averages over a horizon. Subclasses override
+    ``_simulator``, ``_sample`` and ``_estimate`` for the other kinds of measures.
+    """
+
+    def __init__(
+        self,
+        model: Model,
+        options: SimulationOptions,
+        control: Control,
+        until: Callable[[Estimates], bool] | None,
+        engine: EngineChoice,
+    ) -> None:
+        self.model = model
+        self.options = options
+        self.control = control
+        self.until = until
+        terms = {m.name: size for m in model.measures if (size := magnitude(m.body)) is not None}
+        self.primitives = required_primitives(
+            [m.body for m in model.measures] + list(terms.values()), model
+        )
+        self.functions = {
+            m.name: measure_function(m.body, model.net, self.primitives) for m in model.measures
+        }
+        self.magnitudes = {
+            name: measure_function(body, model.net, self.primitives) for name, body in terms.items()
+        }
+        self.units = {m.name: float(m.unit_factor) for m in model.measures}
+        self.fractions = {
+            m.name
+            for m in model.measures
+            if m.dimension == NUMBER and all(map(_is_fraction, atoms(m.body)))
+        }
+        self.intervals: dict[str, Interval] = {}
+        self.problems: list[Problem] = []
+        # why replications are too short for long-run averages
+        self.settling_problems: list[Problem] = []
+        self.min_replications = 0
+        self.effort = 0  # firings, plus an allowance for setting up each replication
+        self.settled = False
+        self.reason = ""
+        self.graph = marking_graph(model.net)
+        self.proofs = ValueRanges(self.graph, closed=options.horizon is None)
+        self.simulator = self._simulator(engine)
+        # By measure: the primitives that were constant in the sample but need not be.
+        self.unseen: dict[str, tuple[Primitive, ...]] = {}
+
+    def _simulator(self, engine: EngineChoice) -> Simulator:
+        return Simulator(self.model.net, self.primitives, self.options.seed, self.control, engine)
+
+    @cached_property
+    def checker(self) -> ConvergenceChecker:
+        return ConvergenceChecker(
+            self.simulator.compiled, self.model.measures, self.options.precision or PRECISION
+        )
+
+    def result(self) -> Result:
+        started = time.monotonic()
+        sample = self._sample()
+        if sample is None:
+            raise no_estimate_error(self.control)
+        self._assess(sample)
+        return Result(
+            method="simulate",
+            reason=self.reason,
+            measures=self._values(),
+            converged=self.settled
+            and not self.control.interrupted
+            and not self._blocked(Severity.UNSAMPLED),
+            classes=self._classes(sample),
+            details=self._details(sample),
+            notes=tuple(self._notes(sample)),
+            seconds=time.monotonic() - started,
+            provenance=provenance(self.model, self._recorded_options(), self.options.seed),
+        )
+
+    # --- the sample -------------------------------------------------------------------------------
+
+    def _sample(self) -> Outcome | None:
+        options = self.options
+        if options.horizon is not None:
+            self.reason = (
+                f"averages over {options.warmup or 0:g} s to {options.horizon:g} s, by "
+                "independent replications"
+            )
+            span = options.horizon - (options.warmup or 0.0)
+            task = partial(over_horizon, horizon=options.horizon, start=options.warmup or 0.0)
+            return self._collect(
+                Replications(self.simulator, task, options.replications, span=span)
+            )
+        one_long_run = self.graph is None or self.graph.one_long_run
+        if options.replications is None:
+            try:
+                return self._long_runs()
+            except NotErgodicError as error:
+                self.reason = f"long-run averages, by independent replications, since {error.why}"
+        else:
+            self.reason = "long-run averages, by independent replications" + (
+                "" if one_long_run else f", since {self._ends()}"
+            )
+        sample = self._replicate_long_runs()
+        if (
+            one_long_run
+            and sample is not None
+            and not sample.random
+            and not all(g.absorbed for g in sample.groups())
+        ):
+            return self._sample_deterministic(sample)
+        return sample
+
+    def _replicate_long_runs(self) -> Outcome | None:
+        """Run replications, and repeat them with a greater length until they reach their steady
+        state.
+        """
+        classes = (
+            self.graph.closed if self.graph is not None and not self.graph.one_long_run else None
+        )
+        length = required = settling_length(classes)
+        verified: list[int] = []
+
+        def judge(sample: Outcome) -> Sequence[float]:
+            nonlocal required, verified
+            assert isinstance(sample, Sample)
+            survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:STREAMS]
+            self.settling_problems = []
+            if survivors and survivors != verified:
+                required, verified = self._required_length(survivors, length), survivors
+            return [1.0] if self.settling_problems else self._judge(sample)
+
+        sample = None
+        while True:
+            task = partial(
+                until_settled, classes=classes, warmup=self.options.warmup, length=length
+            )
+            sample = (
+                collect(
+                    Replications(self.simulator, task, self.options.replications),
+                    judge,
+                    self.control,
+                )
+                or sample
+            )
+            if required <= length or self.control.exhausted():
+                return sample
+            length, verified = required, []
+
+    def _required_length(self, numbers: Sequence[int], length: int) -> int:
+        """Follow some replications until they pass the convergence checks, and return the firings
+        that each needs.
+
+        Sets ``settling_problems`` unless ``length`` is enough.
+        """
+        streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
+        too_short = Problem(
+            Severity.UNSAMPLED,
+            "the replications end before they reach a steady state",
+            frozenset(self.functions),
+        )
+        self.settling_problems = [too_short]
+        required = length
+
+        def judge(sample: Outcome) -> Sequence[float]:
+            nonlocal required
+            self.problems = self._diagnose_long_runs(sample)
+            if self._blocked(Severity.UNSAMPLED):
+                self.settling_problems = self.problems
+                # The margin keeps the bias of each replication's ratio estimate small.
+                required = max(length, 4 * streams[0].firings)
+                return [1.0 if self._blocked(Severity.HOPELESS) else 2.0]
+            if streams[0].firings < 4 * length and required == length:
+                return [4.0]  # look beyond the end of the replications
+            self.settling_problems = [too_short] if required > length else []
+            return [1.0]
+
+        try:
+            collect(
+                Batches(self.simulator, self.options.warmup, streams, self._watched),
+                judge,
+                self.control,
+            )
+        except NotErgodicError:  # one of them is absorbed later
+            return 4 * max(length, *(s.firings for s in streams if s.absorbed))
+        return length if self._blocked(Severity.UNSAMPLED) else required
+
+    def _sample_deterministic(self, sample: Outcome) -> Outcome | None:
+        """Estimate a deterministic net from one long run.
+
+        Its replications are identical, so they would hide the error of ending in mid-period.
+        """
+        previous_reason = self.reason
+        try:
+            long_run = self._one_long_run()
+        except NotErgodicError:
+            long_run = None
+        if long_run is None:
+            self.reason = previous_reason
+            return sample
+        self.reason += "; nothing is drawn, so that replications are all the same"
+        return long_run
+
+    def _long_runs(self) -> Outcome | None:
+        """Sample long runs, separately for each recurrent class if there are several."""
+        if self.graph is None or self.graph.one_long_run:
+            return self._one_long_run()
+        if sum(not c.absorbing for c in self.graph.closed) > MAX_CLASSES:
+            raise NotErgodicError(self._ends())
+        collector = MixtureCollector(self.simulator, self.graph, self.options.warmup)
+        weighting = (
+            "the exact chances of ending in each"
+            if collector.exact is not None
+            else "the chances of ending in each by many short runs"
+        )
+        description = (
+            "by long runs in each class, " + weighting
+            if len(self.graph.closed) > 1
+            else "in the marking in which every run comes to rest"
+        )
+        self.reason = f"long-run averages, {description}"
+        try:
+            return self._collect(collector)
+        except NoClassReachedError:
+            return self._one_long_run()
+
+    def _one_long_run(self) -> Outcome | None:
+        """Sample regenerative cycles if the net regenerates often enough, else batches."""
+        required = self.options.estimator == REGENERATIVE
+        if required or (self.options.estimator == "auto" and self.options.warmup is None):
+            try:
+                entries = RegenerationChecker(self.model.net)
+                point = find_point(self.simulator, entries, required=required)
+                self.reason = (
+                    "long-run averages, by regenerative cycles: "
+                    f"{describe_point(self.model.net, point)}"
+                )
+                return self._collect(RegenerativeBatches(self.simulator, entries, point))
+            except NoRegenerationError as error:
+                if required:
+                    raise regeneration_error(error) from None
+        self.reason = "long-run averages, by batches of independent long runs"
+        return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
+
+    def _watched(self) -> list[list[int]]:
+        """Return the groups of primitives whose sums must be stationary."""
+        names = [
+            name
+            for name in self.options.precise_for or self.functions
+            if not self._is_negligible(name)
+        ]
+        return [group for name in names for group in self._primitive_groups.get(name, ())]
+
+    @cached_property
+    def _primitive_groups(self) -> dict[str, list[list[int]]]:
+        """Each measure's primitives, with replicas pooled: among hundreds of separate series, one
+        always looks transient.
+        """
+        index = {p: k for k, p in enumerate(self.primitives)}
+        groups = {}
+        for m in self.model.measures:
+            own = primitives(m.body, self.model.net)
+            columns, labels = np.array([index[p] for p in own]), family_labels(map(repr, own))
+            groups[m.name] = [columns[labels == label].tolist() for label in np.unique(labels)]
+        return groups
+
+    def _is_negligible(self, name: str) -> bool:
+        """Return whether a measure's whole interval is within the default absolute tolerance of
+        0.
+        """
+        interval = self.intervals.get(name)
+        return (
+            interval is not None
+            and self._has_absolute_tolerance(name)
+            and abs(interval.value) + interval.half_width <= NEAR_ZERO
+        )
+
+    def _has_absolute_tolerance(self, name: str) -> bool:
+        # Small values keep their relative precision as long as that is cheap.
+        return (
+            self.options.default_tolerance and self.effort >= MIN_EFFORT and name in self.fractions
+        )
+
+    def _ends(self) -> str:
+        return (
+            "runs may end in different ways"
+            if self.graph is None or len(self.graph.closed) > 1
+            else "every run comes to rest"
+        )
+
+    def _collect(self, collector: Collector) -> Outcome | None:
+        return collect(collector, self._judge, self.control)
+
+    def _judge(self, sample: Outcome) -> Sequence[float]:
+        """Return the growth factor for each source of variance; at most 1 means stop."""
+        self._assess(sample)
+        if self.control.progress is not None:
+            self.control.reporter.update(self._progress())
+        hopeless = self._blocked(Severity.HOPELESS) if self.effort >= MIN_EFFORT else set()
+        if (
+            self._blocked(Severity.SUSPICION if self.effort < PATIENCE else Severity.UNSAMPLED)
+            - hopeless
+        ):
+            self.settled = (
+                not self._blocked(Severity.UNSAMPLED)
+                and self.until is None
+                and not sample.batches
+                and self._worst() <= 1
+            )
+            return [2.0]
+        if hopeless:
+            self.settled = False
+            return [
+                2.0
+                if any(
+                    self._excess(name) > 1
+                    for name in self._relevant().keys() - hopeless - self._unobserved_measures()
+                )
+                else 1.0
+            ]
+        self._check_ergodicity(sample)
+        independent = all(
+            i.correlation < MAX_BATCH_CORRELATION or i.half_width == 0 or self._is_negligible(name)
+            for name, i in self._relevant().items()
+        )
+        steady = independent and sample.warmed
+        if self.until is not None:
+            self.settled = steady and self.until(self._values())
+            return [1.0 if self.settled else 1.6]
+        enough = (
+            not self._unobserved_measures() & set(self._relevant()) or self.effort >= MIN_EFFORT
+        )
+        self.settled = self._worst() <= 1 and steady and enough
+        if self.settled:
+            return [1.0]
+        min_growth = 1.2 if steady and enough else 2.0
+        return self._needs(min_growth)
+
+    def _check_ergodicity(self, sample: Outcome) -> None:
+        """Raise Irregular if runs may end in different recurrent classes, which a few long runs
+        cannot weight.
+        """
+        if (
+            self.graph is None
+            and sample.random
+            and any(map(self.checker.made_irreversible_choice, sample.activity))
+        ):
+            self.min_replications = self._rule_of_three()
+            raise NotErgodicError("runs make an irreversible choice")
+        if sample.disagree and not (self.graph is not None and self.graph.ergodic):
+            raise NotErgodicError("independent runs settle at different values")
+
+    def _rule_of_three(self) -> int:
+        """Return the replications after which an unobserved outcome is well below the precision."""
+        return math.ceil(3 * RULE_OF_THREE / (self.options.precision or PRECISION))
+
+    def _assess(self, sample: Outcome) -> None:
+        """Update the intervals and the convergence problems."""
+        self.effort = self.control.firings + 10 * sample.replications
+        self._estimate(sample)
+        self.problems = [*self.settling_problems, *self._diagnose_long_runs(sample)]
+        # Behaviour that a long run has not sampled can move its averages by any amount.
+        for name in {
+            name for p in self.problems if p.severity >= Severity.UNSAMPLED for name in p.measures
+        }:
+            self.intervals[name] = self.intervals[name].with_width(math.inf)
+        self.problems += self._diagnose_replications(sample)
+
+    def _diagnose_long_runs(self, sample: Outcome) -> list[Problem]:
+        max_growth = self.control.max_firings / max(1, self.control.firings)
+        return [
+            problem
+            for runs in sample.activity
+            for problem in self.checker.check_long_runs(runs, max_growth)
+        ]
+
+    def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
+        missed_class = (
+            isinstance(sample, ClassMixture) and sample.ends is not None and not sample.ends.all()
+        )
+        if sample.random and sample.replications < (
+            self._rule_of_three() if missed_class else self.min_replications
+        ):
+            message = (
+                f"{sample.replications} replications are too few to find the unlikely recurrent "
+                "classes"
+            )
+            return [Problem(Severity.UNSAMPLED, message, frozenset(self.functions))]
+        if not isinstance(sample, Sample) or sample.mean_activity is None or not sample.random:
+            return []
+        duration, counters = (
+            float(sample.mean_activity[0]),
+            sample.mean_activity[1:].reshape(len(Counter), len(self.simulator.net.transitions)),
+        )
+        mean_time = any(
+            isinstance(p, Passage) and p.within is None and p.quantile is None
+            for p in self.primitives
+        )
+        return self.checker.check_replications(
+            counters, duration, sample.replications, open_ended=mean_time
+        )
+
+    def _blocked(self, severity: Severity) -> set[str]:
+        """Return the measures that must be precise and have a problem of at least this severity."""
+        names = {
+            name
+            for problem in self.problems
+            if problem.severity >= severity
+            for name in problem.measures
+        }
+        return (
+            names
+            if self.options.precise_for is None
+            else names.intersection(self.options.precise_for)
+        )
+
+    def _needs(self, min_growth: float) -> list[float]:
+        """Allocate further work to the sources in proportion to their share of the variance."""
+        factors: list[float] = []
+        for name, i in self._relevant().items():
+            excess = self._excess(name)
+            if not math.isfinite(excess) or not i.parts:
+                continue
+            total = math.fsum(p.variance for p in i.parts)
+            shares = [
+                len(i.parts) * p.variance / total if 0 < total < math.inf else 1.0 for p in i.parts
+            ]
+            required = [excess**2 * MARGIN * share for share in shares]
+            factors = [max(a, b) for a, b in zip(factors or required, required, strict=True)]
+        if not factors or any(
+            not math.isfinite(self._excess(name))
+            for name in self._relevant()
+            if name not in self._unobserved_measures()
+        ):
+            return [4.0]
+        return [max(n, min_growth) if n == max(factors) else max(n, 1.0) for n in factors]
+
+    def _unobserved_measures(self) -> set[str]:
+        """Return the measures that depend on an event that was never observed."""
+        return set(self.unseen)
+
+    def _estimate(self, sample: Outcome) -> None:
+        confidence = self.options.confidence
+        self.intervals = {
+            name: sample.interval(f, confidence, self.magnitudes.get(name))
+            for name, f in self.functions.items()
+        }
+        constants = {
+            p: v for k, p in enumerate(self.primitives) if (v := sample.constant(k)) is not None
+        }
+        self.unseen = {}
+        for m in self.model.measures:
+            i = self.intervals[m.name]
+            if sample.random and (i.half_width == 0 or math.isnan(i.value)):
+                unobserved = tuple(
+                    p
+                    for p in primitives(m.body, self.model.net)
+                    if p in constants and self._may_vary(p, constants[p])
+                )
+                if unobserved:
+                    self.unseen[m.name] = unobserved
+                    self.intervals[m.name] = i.with_width(
+                        self._unseen_width(sample, m.name, unobserved)
+                    )
+            if math.isnan(i.value) and m.name not in self.unseen:
+                self.intervals[m.name] = i.with_width(0.0)
+
+    def _unseen_width(self, sample: Outcome, name: str, unobserved: Sequence[Primitive]) -> float:
+        """Bound the error due to firings that were never observed; infinite if there is no
+        bound.
+        """
+        rates = np.array(
+            [self._unseen_rate(sample, p) if p in unobserved else 0.0 for p in self.primitives]
+        )
+        if not np.isfinite(rates).all():
+            return math.inf
+        means = sample.averages()
+        error = abs(self.functions[name](means + rates) - self.functions[name](means))
+        return error if math.isfinite(error) else math.inf
+
+    def _may_vary(self, p: Primitive, value: float) -> bool:
+        """Return whether a primitive that was constant in the sample can take other values."""
+        return self.proofs.unseen(p, value)
+
+    def _unseen_rate(self, sample: Outcome, p: Primitive) -> float:
+        """Bound the error of a primitive that was constant in the sample."""
+        counts = isinstance(p, FiringRate) and constant(p.value) == 1
+        return (
+            unobserved_rate_bound(self.options.confidence, sample.exposure, sample.streams)
+            if counts
+            else math.inf
+        )
+
+    def _worst(self) -> float:
+        """Return the largest ratio of a half-width to its target."""
+        doubtful = self._unobserved_measures()
+        return max(
+            (self._excess(name) for name in self._relevant() if name not in doubtful), default=0.0
+        )
+
+    def _relevant(self) -> dict[str, Interval]:
+        """Return the intervals of the measures that must meet the precision target."""
+        chosen = self.options.precise_for
+        return {name: i for name, i in self.intervals.items() if chosen is None or name in chosen}
+
+    def _excess(self, name: str) -> float:
+        """Return the ratio of a measure's half-width to its target."""
+        interval = self.intervals[name]
+        excess = self.options.excess(interval, self.units[name])
+        if self._has_absolute_tolerance(name):
+            return min(excess, interval.half_width / NEAR_ZERO)
+        return excess
+
+    def _progress(self) -> Progress:
+        return Progress(
+            firings=self.control.firings,
+            seconds=self.control.seconds(),
+            measures=self._values(),
+            worst=self._worst() * (self.options.precision or 1.0),
+            precision=self.options.precision or 1.0,
+            relative=self.options.precision is not None,
+            measure=max(self._relevant(), key=self._excess, default=""),
+        )
+
+    # --- the result -------------------------------------------------------------------------------
+
+    def _values(self) -> dict[str, Estimate]:
+        return {m.name: self._value(m, self.intervals[m.name]) for m in self.model.measures}
+
+    def _value(self, m: Measure, i: Interval) -> Estimate:
+        return Estimate(
+            value=i.value,
+            half_width=math.nan if math.isnan(i.value) else i.half_width,
+            confidence=i.confidence,
+            unit=m.unit,
+            unit_factor=float(m.unit_factor),
+            samples=i.samples,
+            note=self._note(m.name, i),
+        )
+
+    def _note(self, name: str, i: Interval) -> str:
+        if any(p.severity >= Severity.UNSAMPLED and name in p.measures for p in self.problems):
+            return "not converged"
+        if name in self.unseen:
+            return "never seen to vary"
+        if isinstance(i, QuantileInterval) and i.half_width > 0:
+            return f"from {i.low / self.units[name]:.6g} to {i.high / self.units[name]:.6g}"
+        if (
+            i.near_zero
+            and i.half_width > (self.options.precision or 0.0) * abs(i.value)
+            and self._by_value(name)
+        ):
+            return "not told from 0"
+        return ""
+
+    def _by_value(self, name: str) -> bool:
+        """Return whether a measure has to meet the relative target, having missed the absolute
+        one.
+        """
+        absolute = self.options.absolute
+        return absolute is None or self.intervals[name].half_width / self.units[name] > absolute
+
+    def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:
+        """Return the recurrent classes by decreasing probability, unless there is only a live
+        one.
+        """
+        groups = sample.groups()
+        if self.options.horizon is not None or (
+            len(groups) < 2 and not any(g.absorbed for g in groups)
+        ):
+            return ()
+        return tuple(self._class(g) for g in groups)
+
+    def _class(self, group: ClassEstimate) -> RecurrentClass:
+        net = self.model.net
+        kind = "recurrent"
+        if group.absorbed:
+            kind = "dead" if semantics.is_dead(semantics.rules(net), group.marking) else "stuck"
+        return RecurrentClass(
+            probability=group.probability,
+            size=group.size,
+            kind=kind,
+            marking={p.name: k for p, k in zip(net.places, group.marking, strict=True) if k},
+            measures={name: f(group.averages) for name, f in self.functions.items()},
+        )
+
+    def _details(self, sample: Outcome) -> dict[str, Any]:
+        return {
+            "firings": self.control.firings,
+            "replications": sample.replications,
+            "batches": sample.batches,
+            "warm_up": sample.warm_up,
+            "halves": sample.halves,
+            "n_jobs": self.control.n_jobs,
+            "method": self.simulator.method,
+            "interrupted": self.control.interrupted,
+        }
+
+    def _notes(self, sample: Outcome) -> Iterable[str]:
+        if stopped := self.control.exhausted():
+            yield stopped
+        messages = list(
+            dict.fromkeys(p.message for p in sorted(self.problems, key=lambda p: -p.severity))
+        )
+        yield from messages[:MAX_REPORTED]
+        if len(messages) > MAX_REPORTED:
+            yield (
+                f"{len(messages) - MAX_REPORTED} more places or transitions have convergence "
+                "warnings"
+            )
+        if not self.settled and sample.batches and not messages:
+            correlated = any(
+                i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0
+                for i in self.intervals.values()
+            )
+            if correlated or not sample.warmed:
+                yield (
+                    "the estimates still drift: there is no steady state, or reaching it takes "
+                    "a longer run"
+                )
+        if undefined := [name for name, i in self.intervals.items() if math.isnan(i.value)]:
+            yield f"{', '.join(undefined)}: undefined, a division by 0 or the like"
+        if self.unseen:
+            yield (
+                f"{', '.join(self.unseen)}: never seen to vary in {self.control.firings:,} "
+                "firings, though it may be possible; "
+                "the interval is that of events at random, inf where there is none"
+            )
+        if self.simulator.compiled.inexact:
+            names = ", ".join(self.simulator.compiled.inexact)
+            yield (
+                f"the discrete delays of {names} have no common tick with the others; ties "
+                "between them are up to rounding"
+            )
+        if len(self._classes(sample)) > 1:
+            yield (
+                "runs end in different classes; the values are mixed with the probabilities of "
+                "ending in each"
+            )
+
+    def _recorded_options(self) -> dict[str, Any]:
+        options = self.options
+        recorded = {
+            "precision": options.precision,
+            "absolute": options.absolute,
+            "precise_for": options.precise_for,
+            "confidence": options.confidence,
+            "replications": options.replications,
+            "horizon": options.horizon,
+            "warmup": options.warmup,
+            "estimator": None if options.estimator == "auto" else options.estimator,
+        }
+        return {name: value for name, value in recorded.items() if value is not None}
