@@ -1,4 +1,4 @@
-"""The shared cases with known right answers: exponential and phase-type nets by the exact solver,
+"""Cases with known values: exponential and phase-type nets by the exact solver,
 all of them by the simulator.
 
 The exact values must agree to 1e-8, and so must the number of tangible markings where no phases
@@ -22,18 +22,11 @@ from spn.core.model import Model
 from spn.core.net.model import Net, timed_transitions
 from tests.cases.net_json import expression, load
 
-SHARED = Path(__file__).resolve().parents[2].parent / "shared" / "cases"
-CASES = (
-    sorted(f.parent for group in ("analytic", "bench") for f in (SHARED / group).glob("*/net.json"))
-    if SHARED.is_dir()
-    else []
-)
+CASES = sorted((Path(__file__).resolve().parents[1] / "data/cases").iterdir())
 LARGE = {"kanban4"}  # 454,475 markings: checked in tests/verify
 FOUR_SIGMA = 0.99993666  # P(|Z| < 4)
 PRECISION = 0.008  # of that interval, relative: 0.2 % a standard error
 ROUNDING = 1e-9  # of a deterministic cycle, whose interval has no width
-
-needs_cases = pytest.mark.skipif(not CASES, reason="the shared cases are not beside this checkout")
 
 
 def questions(net: Net, expected: dict[str, Any]) -> dict[str, tuple[Node, float]]:
@@ -59,7 +52,6 @@ def model(folder: Path) -> tuple[Model, dict[str, float], dict[str, Any]]:
     )
 
 
-@needs_cases
 def test_by_other_exact_methods() -> None:
     """Those that are no Markov chains and yet solved exactly: constant delays, repeated work. There
     are some, and all are right.
@@ -78,7 +70,6 @@ def test_by_other_exact_methods() -> None:
     assert {"marked-graph-ring3", "two-deterministic-clocks"} <= set(solved)
 
 
-@needs_cases
 @pytest.mark.parametrize(
     "name",
     ["md1k-4", "md1k10", "fork-join-det-exp", "rejuvenation-det-clock", "preempt-repeat-det"],
@@ -95,7 +86,6 @@ def test_by_phases(name: str) -> None:
         assert abs(v.value - value) <= min(1e-6 * max(1.0, abs(value)), v.half_width + 1e-9)
 
 
-@needs_cases
 @pytest.mark.parametrize("folder", CASES, ids=lambda f: f.name)
 def test_exact(folder: Path) -> None:
     from spn.solvers import may_solve, solve
@@ -115,7 +105,6 @@ def test_exact(folder: Path) -> None:
         assert result.details["states"] == expected["tangible_states"]
 
 
-@needs_cases
 @pytest.mark.parametrize("folder", [f for f in CASES if f.name not in LARGE], ids=lambda f: f.name)
 def test_simulated(folder: Path) -> None:
     from spn.simulation import simulate
@@ -153,7 +142,6 @@ EXACTLY = {
 }
 
 
-@needs_cases
 @pytest.mark.parametrize("name", EXACTLY)
 def test_no_distribution_is_left_to_the_simulator(name: str) -> None:
     """What `auto` takes is exact: every case with distributions that are not phase-type, to

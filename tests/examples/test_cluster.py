@@ -14,8 +14,8 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 CLUSTER = ROOT / "examples/cluster"
-SHARED = ROOT.parent / "shared"
-TRACES, MEASURED = SHARED / "traces/own_cluster", SHARED / "data/own_cluster.csv"
+DATA = ROOT / "tests/data"
+TRACES, MEASURED = DATA / "traces/own_cluster", DATA / "own_cluster.csv"
 
 
 def script(name: str) -> ModuleType:
@@ -27,7 +27,6 @@ def script(name: str) -> ModuleType:
     return module
 
 
-@pytest.mark.skipif(not MEASURED.exists(), reason="the measurements are not beside the checkout")
 @pytest.mark.parametrize(
     ("mechanism", "workers"),
     [("async-ps", (2, 4, 6)), ("sync-ps", (2, 4, 8)), ("ssp", (2, 4)), ("allreduce", (2, 4, 6))],

@@ -22,8 +22,7 @@ from tests.bench.resnet_trace import Layer, write_trace
 from tests.oracles.clusters import Cluster
 from tests.sgd.graphs import as_step, random_graph
 
-SHARED = Path(__file__).resolve().parents[3] / "shared/traces"
-needs_shared = pytest.mark.skipif(not SHARED.is_dir(), reason="the recorded traces are not here")
+TRACES = Path(__file__).resolve().parents[1] / "data/traces"
 DOWN, UP = 5e7, 4e7
 UNTIL = 3.0
 LAYERS = [
@@ -583,19 +582,17 @@ def test_one_rank_alone_tells_the_least_capacity_with_a_doubt(tmp_path, start, r
     )
 
 
-@needs_shared
 @pytest.mark.parametrize("mechanism", ["async-ps", "sync-ps", "ssp"])
 def test_the_recorded_cluster_takes_the_steps_that_were_traced(mechanism):
     """Over a link of 200 Mbit/s, of which 3 % are headers."""
-    found = build_model(SHARED / f"own_cluster/{mechanism}-n1.json", mechanism, workers=1)
+    found = build_model(TRACES / f"own_cluster/{mechanism}-n1.json", mechanism, workers=1)
     assert found.plan.bandwidth == found.plan.bandwidth_up == pytest.approx(25e6, rel=0.05)
     assert found.alone.end == pytest.approx(found.recorded.steps.mean(), rel=0.002)
 
 
-@needs_shared
 def test_a_recorded_job_with_one_worker():
     """Traced: 737.4 ms, with a standard error of 1.8 ms."""
-    found = build_model(SHARED / "tf1_ps/n1_200mbit_runmetadata.tar.gz", workers=1)
+    found = build_model(TRACES / "tf1_ps/n1_200mbit_runmetadata.tar.gz", workers=1)
     value, half = steps_of(found)
     assert found.plan.order == "random"
     assert abs(1 / value - 0.73737) <= 3.3 * 0.0018 + 1.5 * half * 0.737**2

@@ -22,7 +22,7 @@ from spn.traces import read, steps
 from spn.traces.fitting import fit
 
 ROOT = Path(__file__).resolve().parents[2]
-TRACES = ROOT.parent / "shared/traces"
+TRACES = ROOT / "tests/data/traces"
 PS = TRACES / "tf1_ps"
 TF1 = PS / "n1_200mbit_runmetadata.tar.gz"
 OWN = TRACES / "own_cluster"
@@ -31,7 +31,6 @@ OPERATIONS = {
     "bw0": "gradients/IdentityN_grad/bw0",
     **{f"bw{i}": f"gradients/IdentityN_{i}_grad/bw{i}" for i in range(1, 4)},
 }
-recorded = pytest.mark.skipif(not TF1.exists(), reason="the recorded job is not there")
 cluster = pytest.mark.skipif(not OWN.exists(), reason="the recorded cluster is not there")
 
 
@@ -67,7 +66,6 @@ def training(
 # --- the recorded parameter server: what was slept is known ---
 
 
-@recorded
 def test_bytes_of_the_recorded_job():
     found = job()
     ways = {(d.source, d.target): d for d in found.directions}
@@ -80,7 +78,6 @@ def test_bytes_of_the_recorded_job():
     ]
 
 
-@recorded
 def test_the_rate_of_the_recorded_link():
     found = job()
     assert found.link is not None and found.link.capacity == pytest.approx(25e6, rel=0.05)
@@ -90,7 +87,6 @@ def test_the_rate_of_the_recorded_link():
     assert low < found.link.capacity < high and high - low < 0.002 * high
 
 
-@recorded
 def test_operations_of_the_recorded_job():
     """Traced means of the same steps are above those that were to be slept by what sleeping too
     long (0.09 to 0.6 ms) and dispatching (0.25 to 0.47 ms) take. The distribution that was drawn

@@ -13,7 +13,7 @@ from spn.sgd.calibrate import calibrate
 from spn.sgd.parameters import settings, written
 
 ROOT = Path(__file__).resolve().parents[2]
-TF1 = ROOT.parent / "shared/traces/tf1_ps/n1_200mbit_runmetadata.tar.gz"
+TF1 = ROOT / "tests/data/traces/tf1_ps/n1_200mbit_runmetadata.tar.gz"
 
 
 def test_a_file_gives_the_model_the_very_distributions(tmp_path: Path):
@@ -28,7 +28,6 @@ def test_a_file_gives_the_model_the_very_distributions(tmp_path: Path):
     assert distributions["push"].mean() == found.size
 
 
-@pytest.mark.skipif(not TF1.exists(), reason="the recorded job is not there")
 def test_a_recorded_job():
     found = calibrate(TF1)
     assert found.size is not None and 8_388_608 <= found.size <= 8_388_612
