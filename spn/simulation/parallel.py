@@ -121,7 +121,7 @@ class ReplicationRunner:
         self.simulator.each(
             lambda k: self._store(
                 k,
-                run_replication(self.simulator, replicate, k, kernel=kernel, repeats=self.repeats),
+                run_replication(self.simulator, replicate, k, kernel=kernel),
             ),
             missing,
             kernel=threaded,
@@ -146,7 +146,6 @@ class ReplicationRunner:
                     self.task,
                     tuple(groups[k]),
                     remaining_budget(control),
-                    self.repeats,
                 ),
             )
 

@@ -30,6 +30,7 @@ class FinalState:
     marking: Marking
     absorbed: bool
     size: int
+    earlier_firings: int = 0  # of other trajectories that the replication averages over
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -108,7 +108,7 @@ def run_segment(payload: bytes, segment: Segment, remaining: RemainingBudget) ->
 
 
 def run_replication_group(
-    payload: bytes, task: Task, numbers: Sequence[int], remaining: RemainingBudget, repeats: int = 1
+    payload: bytes, task: Task, numbers: Sequence[int], remaining: RemainingBudget
 ) -> dict[int, Replication]:
     """Run as many of the replications as fit into the duration of a unit."""
     simulator = restore_simulator(payload, remaining)
@@ -116,27 +116,22 @@ def run_replication_group(
     done: dict[int, Replication] = {}
     with suppress(SimulationStoppedError):
         for k in numbers:
-            done[k] = run_replication(simulator, replicate, k, kernel=True, repeats=repeats)
+            done[k] = run_replication(simulator, replicate, k, kernel=True)
             if simulator.control.seconds() > LONGEST:
                 break
     return done
 
 
 def run_replication(
-    simulator: Simulator, replicate: Replicator, number: int, *, kernel: bool, repeats: int = 1
+    simulator: Simulator, replicate: Replicator, number: int, *, kernel: bool
 ) -> Replication:
-    """Run ``repeats`` consecutive trajectories from one random stream and average their rows."""
+    """Run the replication with the given number."""
     engine = simulator.trajectory(number, kernel=kernel)
-    restarts = [engine.snapshot()] * (repeats - 1) if repeats > 1 else []
     row, end = replicate(engine)
-    firings = engine.firings
+    firings = engine.firings + end.earlier_firings
     activity = np.append(engine.time, engine.counters()) if number < OBSERVED else None
-    for start in restarts:
-        engine.restore(start, draws=False)
-        row = row + replicate(engine)[0]
-        firings += engine.firings
     return Replication(
-        row=row / repeats,
+        row=row,
         end=end,
         firings=firings,
         drew=simulator.drew(engine, number),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -30,6 +31,8 @@ ENDINGS = {
     z.STILL: StopReason.STILL,
     z.CROSSED: StopReason.CROSSED,
 }
+SHORT_RUN = 10_000  # firings that may pass without a check of the limits
+MAX_STORED_WORDS = 2**22
 LOOP_FIRINGS = 1000  # firings observed to identify a zero-time loop
 FIRST_ROOM = 4  # initial clock capacity of a multi-server transition
 
@@ -52,6 +55,26 @@ class _RewardLocation:
 
     kind: str
     offset: int
+
+    def total(self, words: Words) -> Any:
+        """Read the total from a state block, or from each column of an array of them."""
+        floats, at = words.view(np.float64), self.offset
+        match self.kind:
+            case "track":
+                return floats[at + z.X_INTEGRAL] + floats[at + z.X_VALUE] * (
+                    floats[z.Z_TIME] - floats[at + z.X_SINCE]
+                )
+            case "clocks":
+                return floats[at + z.S_INTEGRAL] + words[at + z.S_RUNNING] * (
+                    floats[z.Z_TIME] - floats[at + z.S_SINCE]
+                )
+        return words[at] if self.kind == "count" else floats[at]
+
+    def rate(self, words: Words) -> Any:
+        """Read the growth per second of the total, like :meth:`total`."""
+        if self.kind == "track":
+            return words.view(np.float64)[self.offset + z.X_VALUE]
+        return words[self.offset + z.S_RUNNING] if self.kind == "clocks" else 0.0
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -151,6 +174,28 @@ class CompiledTrajectory:
             self._grow(int(self.state[z.Z_PROBLEM]))
         return self.ending(status, until, horizon)
 
+    def sum_short_runs(self, times: Sequence[float], count: int) -> tuple[Floats, int] | None:
+        """Run ``count`` times from the current state, with minimal work in Python between runs.
+
+        Returns the sums of the totals and rates, shape (2, times, primitives), and the firings.
+        Returns None, leaving the state undefined, if a run is long, fails or needs more memory.
+        """
+        state, start = self.state, self.state.copy()
+        if count * len(times) * len(state) > MAX_STORED_WORDS:
+            return None
+        stream, next_stream = (block[self._generator :][:4] for block in (state, start))
+        states = np.empty((len(times), count, len(state)), dtype=np.int64)
+        for run in range(count):
+            next_stream[:] = stream
+            state[:] = start
+            for k, time in enumerate(times):
+                if self._call(SHORT_RUN, time) not in (z.HORIZON, z.STILL):
+                    return None
+                states[k, run] = state
+        totals = [[np.sum(p.total(block.T)) for p in self._places] for block in states]
+        rates = [[np.sum(p.rate(block.T)) for p in self._places] for block in states]
+        return np.array([totals, rates], dtype=np.float64), int(states[-1, :, z.Z_FIRINGS].sum())
+
     def ending(self, status: int, until: int, horizon: float) -> StopReason:
         """Translate a kernel status into a stop reason, or raise the error that it stands for."""
         if status == z.LOOP:
@@ -183,24 +228,7 @@ class CompiledTrajectory:
 
     def totals(self) -> Floats:
         """See :meth:`spn.simulation.engines.protocol.Engine.totals`."""
-        return np.array([self._total(p) for p in self._places], dtype=np.float64)
-
-    def _total(self, place: _RewardLocation) -> float:
-        words, floats, o = self.state, self.state.view(np.float64), place.offset
-        match place.kind:
-            case "track":
-                return float(
-                    floats[o + z.X_INTEGRAL]
-                    + floats[o + z.X_VALUE] * (self.time - floats[o + z.X_SINCE])
-                )
-            case "clocks":
-                return float(
-                    floats[o + z.S_INTEGRAL]
-                    + words[o + z.S_RUNNING] * (self.time - floats[o + z.S_SINCE])
-                )
-            case "count":
-                return float(words[o])
-        return float(floats[o])
+        return np.array([p.total(self.state) for p in self._places], dtype=np.float64)
 
     def place(self, k: int) -> tuple[str, int]:
         """Return the kind and the offset of the total of primitive ``k``."""
@@ -244,12 +272,7 @@ class CompiledTrajectory:
 
     def rates(self) -> Floats:
         """See :meth:`spn.simulation.engines.protocol.Engine.rates`."""
-        return np.array([self._rate(p) for p in self._places], dtype=np.float64)
-
-    def _rate(self, place: _RewardLocation) -> float:
-        if place.kind == "track":
-            return float(self.state.view(np.float64)[place.offset + z.X_VALUE])
-        return float(self.state[place.offset + z.S_RUNNING]) if place.kind == "clocks" else 0.0
+        return np.array([p.rate(self.state) for p in self._places], dtype=np.float64)
 
     def snapshot(self) -> Snapshot:
         """See :meth:`spn.simulation.engines.protocol.Engine.snapshot`."""

@@ -63,17 +63,16 @@ class TransientEstimation(Estimation):
 
     def _sample(self) -> Outcome | None:
         self.reason = "values at times, by independent replications"
-        task = partial(at_times, questions=self.primitives, net=self.model.net)
         end = max(float(p.end) for p in self.primitives if isinstance(p, Horizon))
         trial = self.simulator.trajectory(0, kernel=self.simulator.use_kernel(0))
         short = (
             self.options.replications is None
             and trial.run(SHORT_TRAJECTORY, end) is not StopReason.FIRINGS
         )
+        repeats = REPEATS if short else 1
+        task = partial(at_times, questions=self.primitives, net=self.model.net, repeats=repeats)
         return self._collect(
-            Replications(
-                self.simulator, task, self.options.replications, repeats=REPEATS if short else 1
-            )
+            Replications(self.simulator, task, self.options.replications, repeats=repeats)
         )
 
     def _may_vary(self, p: Primitive, value: float) -> bool:

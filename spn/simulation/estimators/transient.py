@@ -30,6 +30,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Net
+from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.record import FinalState
@@ -149,29 +150,51 @@ def transient_primitives(questions: tuple[Primitive, ...], net: Net) -> tuple[Pr
 
 
 def at_times(
-    simulator: Simulator, questions: tuple[Primitive, ...], net: Net
+    simulator: Simulator, questions: tuple[Primitive, ...], net: Net, repeats: int = 1
 ) -> Callable[[Engine], tuple[Floats, FinalState]]:
-    """Return a task that reads all transient measures from one trajectory."""
+    """Return a task that averages the transient measures over ``repeats`` trajectories."""
     selected = [q for q in questions if isinstance(q, Horizon)]
     times = sorted({float(t) for q in selected for t in (q.start, q.end) if t is not None})
     columns = [simulator.primitives.index(ratio(q.measure, net).numerators[0]) for q in selected]
-    integrates = any(q.start is not None for q in selected)
 
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
-        totals: dict[float, Floats] = {}
-        rates: dict[float, Floats] = {}
-        ending = StopReason.HORIZON
-        for time in times:
-            ending = simulator.run(engine, 2**62, time)
-            rates[time] = engine.rates()
-            if integrates:
-                totals[time] = engine.totals()
+        sums, firings = _sum_trajectories(simulator, engine, times, repeats)
+        totals, rates = (dict(zip(times, part / repeats, strict=True)) for part in sums)
         row = [_read(q, totals, rates, column) for q, column in zip(selected, columns, strict=True)]
-        return np.array([1.0, *row]), FinalState(
-            key=None, marking=engine.marking, absorbed=ending is StopReason.STILL, size=0
+        final = FinalState(
+            key=None,
+            marking=engine.marking,
+            absorbed=False,
+            size=0,
+            earlier_firings=firings - engine.firings,
         )
+        return np.array([1.0, *row]), final
 
     return replicate
+
+
+def _sum_trajectories(
+    simulator: Simulator, engine: Engine, times: list[float], count: int
+) -> tuple[Floats, int]:
+    """Run consecutive trajectories from one random stream.
+
+    Returns the sums of their totals and rates, shape (2, times, primitives), and their firings.
+    """
+    start = engine.snapshot()
+    if count > 1 and isinstance(engine, CompiledTrajectory):
+        simulator.control.check()
+        if (outcome := engine.sum_short_runs(times, count)) is not None:
+            simulator.control.count(outcome[1])
+            return outcome
+        engine.restore(start)
+    sums, firings = np.zeros((2, len(times), len(simulator.primitives))), 0
+    for _ in range(count):
+        engine.restore(start, draws=False)
+        for k, time in enumerate(times):
+            simulator.run(engine, 2**62, time)
+            sums[:, k] += engine.totals(), engine.rates()
+        firings += engine.firings
+    return sums, firings
 
 
 def length(q: Horizon) -> float:
