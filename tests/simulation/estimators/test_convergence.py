@@ -265,3 +265,15 @@ def test_improbable_deadlock_has_a_witness() -> None:
     )
     verdict = spn.solve(model).properties["alive"]
     assert (verdict.holds, verdict.firings[-1]) == (False, "u")
+
+
+def test_short_replications_are_the_same_in_both_engines() -> None:
+    model = parse(
+        "place a = 2, b  timed t : a -> b ~ uniform(0, 2)  measure x = E(#b) at 1  measure y = E(#b) over 0.5..2"
+    )
+    python, compiled = (
+        spn.simulate(model, seed=1, precision=0.5, engine=engine)
+        for engine in ("python", "compiled")
+    )
+    assert [python["x"], python["y"]] == pytest.approx([compiled["x"], compiled["y"]], rel=1e-12)
+    assert python.details["firings"] == compiled.details["firings"]
