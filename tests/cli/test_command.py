@@ -447,7 +447,7 @@ def test_draw_to_standard_output(tmp_path: Path) -> None:
     (tmp_path / "mm1k.spn").write_text(MM1K)
     done = _spawn("draw", "mm1k.spn", "-o", "-", "--format", "dot", folder=tmp_path)
     assert done.returncode == 0
-    assert done.stdout.startswith('digraph "mm1k" {')
+    assert done.stdout.startswith("digraph mm1k {")
 
 
 def test_an_option_that_there_is_not_points_at_the_command(spn: Run) -> None:

@@ -17,9 +17,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from html import escape
-from itertools import count
 from textwrap import wrap
 from typing import Final
+
+import graphviz
 
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.fold import columns
@@ -40,13 +41,7 @@ FRAME_LENGTH: Final = 36  # characters in a line of a frame's title
 
 DOT_ROWS: Final = {1: (1,), 2: (2,), 3: (1, 2), 4: (2, 2), 5: (2, 1, 2)}
 _TABLE: Final = '<TABLE BORDER="0" CELLBORDER="0" CELLSPACING="0" CELLPADDING="0">'
-_ARC_STYLE: Final = {
-    ArcKind.INPUT: "",
-    ArcKind.OUTPUT: "",
-    ArcKind.TEST: "style=dashed",
-    ArcKind.INHIBITOR: "arrowhead=odot",
-    ArcKind.FLUSH: "arrowhead=normalnormal",
-}
+_ARROWS: Final = {ArcKind.INHIBITOR: "odot", ArcKind.FLUSH: "normalnormal"}
 _FRAME_STYLE: Final = {
     FrameKind.PLATE: ("plate", "paper", "note"),
     FrameKind.COMPONENT: ("component_edge", "component", "note"),
@@ -56,11 +51,26 @@ _FRAME_STYLE: Final = {
 Frames = tuple[Frame, ...]
 
 
+def to_graphviz(diagram: Diagram, theme: Theme = LIGHT, *, blank: bool = False) -> graphviz.Digraph:
+    """Build the Graphviz graph; ``blank`` replaces text by empty cells of the same size."""
+    return _GraphBuilder(diagram, theme, blank).build()
+
+
 def to_dot(diagram: Diagram, theme: Theme = LIGHT, *, blank: bool = False) -> str:
-    """The DOT text of a diagram; with ``blank`` only what a layout needs, with the texts' room in
-    place of the texts.
-    """
-    return "\n".join(_Writer(diagram, theme, blank).lines()) + "\n"
+    """Return the DOT source of :func:`to_graphviz`."""
+    return str(to_graphviz(diagram, theme, blank=blank).source)
+
+
+def themed_graph(title: str, theme: Theme) -> graphviz.Digraph:
+    """Create an empty graph with the font and colours shared by all diagrams."""
+    ink = theme.colour("ink")
+    style = {"fontname": "Helvetica", "color": ink, "fontcolor": ink}
+    return graphviz.Digraph(
+        graphviz.escape(title),
+        graph_attr={"bgcolor": theme.colour("paper")},
+        node_attr=style,
+        edge_attr={**style, "arrowsize": "0.7"},
+    )
 
 
 def frame_title(frame: Frame) -> list[str]:
@@ -115,69 +125,62 @@ def box_width(look: Look) -> int:
     return BAR if look is Look.IMMEDIATE else BOX
 
 
-class _Writer:
+class _GraphBuilder:
     def __init__(self, diagram: Diagram, theme: Theme, blank: bool) -> None:
         self.diagram, self.theme, self.blank = diagram, theme, blank
         self.column = columns(diagram)
         self.number = {frames: n for n, frames in enumerate(clusters(diagram))}
 
-    def lines(self) -> Iterator[str]:
-        ink, paper = self.theme.colour("ink"), self.theme.colour("paper")
-        yield f"digraph {quoted(self.diagram.title)} {{"
-        yield (
-            f'rankdir=LR; bgcolor="{paper}"; outputorder=edgesfirst; nodesep=0.2; ranksep=0.4; '
-            "pad=0.1; forcelabels=true;"
-        )
+    def build(self) -> graphviz.Digraph:
+        graph = themed_graph(self.diagram.title, self.theme)
+        graph.graph_attr.update(rankdir="LR", nodesep="0.2", ranksep="0.4", pad="0.1")
+        graph.graph_attr.update(outputorder="edgesfirst", forcelabels="true")
+        graph.node_attr["fontsize"], graph.edge_attr["fontsize"] = "10", "9"
         if self.blank and len(self.diagram.nodes) > LARGE:
-            # fewer rounds against crossings: half of the time
-            yield "mclimit=0.2; nslimit=1; nslimit1=1; searchsize=10;"
-        # which would stay behind
-        if (
-            self.blank
-            and len(self.diagram.nodes) > MANY
-            and not any(line.label for line in self.diagram.lines)
-        ):
-            yield "pack=20; packmode=array;"
-        yield f'node [fontname="Helvetica", fontsize=10, color="{ink}", fontcolor="{ink}"];'
-        yield (
-            f'edge [fontname="Helvetica", fontsize=9, color="{ink}", fontcolor="{ink}", '
-            "arrowsize=0.7];"
-        )
-        yield from self._inside(())
-        yield from map(self._arc, self.diagram.lines, count())
-        yield "}"
+            # Fewer rounds of crossing minimisation halve the layout time.
+            graph.graph_attr.update(mclimit="0.2", nslimit="1", nslimit1="1", searchsize="10")
+        # Packing moves connected components but leaves their arc labels behind.
+        has_labels = any(line.label for line in self.diagram.lines)
+        if self.blank and len(self.diagram.nodes) > MANY and not has_labels:
+            graph.graph_attr.update(pack="20", packmode="array")
+        self._add_nodes(graph, ())
+        for n, line in enumerate(self.diagram.lines):
+            self._add_arc(graph, line, n)
+        return graph
 
-    def _inside(self, frames: Frames) -> Iterator[str]:
-        """The nodes right inside a frame, and the frames in it."""
+    def _add_nodes(self, graph: graphviz.Digraph, frames: Frames) -> None:
+        """Add the nodes directly inside a frame, then its nested frames."""
         for n, node in enumerate(self.diagram.nodes):
             if node.frames == frames:
-                yield (
-                    f"{self._id(n)} "
-                    f"{self._place(node) if node.look is Look.PLACE else self._transition(node)};"
+                attributes = (
+                    self._place(node) if node.look is Look.PLACE else self._transition(node)
                 )
+                graph.node(self._id(n), **attributes)
         for inner, n in self.number.items():
             if inner[:-1] == frames:
-                yield f"subgraph cluster_{n} {{"
-                yield self._frame(inner[-1])
-                yield from self._inside(inner)
-                yield "}"
+                cluster = graphviz.Digraph(f"cluster_{n}", graph_attr=self._frame(inner[-1]))
+                self._add_nodes(cluster, inner)
+                graph.subgraph(cluster)
 
     def _id(self, n: int) -> str:
-        """Places and transitions may share a name, so the kind is part of the identity; viewers
-        show it as the tooltip.
-        """
+        """Return a node ID that distinguishes a place from a transition of the same name."""
         node = self.diagram.nodes[n]
-        return f"n{n}" if self.blank else quoted(f"{node.kind} {node.name}")
+        # Digraph.edge would read a colon as the start of a port name.
+        name = node.name.replace("%", "%25").replace(":", "%3A")
+        return f"n{n}" if self.blank else str(graphviz.escape(f"{node.kind} {name}"))
 
-    def _frame(self, frame: Frame) -> str:
+    def _frame(self, frame: Frame) -> dict[str, str]:
         edge, ground, text = (self.theme.colour(role) for role in _FRAME_STYLE[frame.kind])
-        look = (
-            f'style="rounded,filled", color="{edge}", fillcolor="{ground}", fontcolor="{text}", '
-            "fontsize=8, margin=8, labeljust=l"
-        )
-        return (
-            f"graph [{look}, label=<{_rows(self._label(frame_title(frame), NOTE, text, ground))}>];"
-        )
+        return {
+            "style": "rounded,filled",
+            "color": edge,
+            "fillcolor": ground,
+            "fontcolor": text,
+            "fontsize": "8",
+            "margin": "8",
+            "labeljust": "l",
+            "label": f"<{_rows(self._label(frame_title(frame), NOTE, text, ground))}>",
+        }
 
     def _label(
         self, lines: Sequence[str], point: float, color: str, ground: str | None = None
@@ -195,7 +198,7 @@ class _Writer:
             f'BGCOLOR="{ground}">{text}</TABLE></TD>'
         )
 
-    def _place(self, node: Node) -> str:
+    def _place(self, node: Node) -> dict[str, str]:
         ink, note, veil = (
             self.theme.colour("ink"),
             self.theme.colour("note"),
@@ -208,12 +211,12 @@ class _Writer:
             else _room(1, size([""], NAME)[1])
         )
         marks = _room(2 * RADIUS, 2 * RADIUS) if self.blank else _marks(node.tokens, ink)
-        look = f"shape=circle, fixedsize=shape, width={2 * RADIUS / 72:g}"
+        attributes = {"shape": "circle", "fixedsize": "shape", "width": f"{2 * RADIUS / 72:g}"}
         if not self.blank:
-            look += f', style=filled, fillcolor="{self.theme.colour(place_fill(node))}"'
-        return f"[{look}, label=<{_rows(above, marks, below)}>]"
+            attributes.update(style="filled", fillcolor=self.theme.colour(place_fill(node)))
+        return {**attributes, "label": f"<{_rows(above, marks, below)}>"}
 
-    def _transition(self, node: Node) -> str:
+    def _transition(self, node: Node) -> dict[str, str]:
         ink, note, paper = (self.theme.colour(role) for role in ("ink", "note", "paper"))
         fill = self.theme.colour(
             "ink" if node.look in (Look.IMMEDIATE, Look.DETERMINISTIC) else node.look.value
@@ -227,44 +230,30 @@ class _Writer:
         ]
         if node.notes:
             rows += [_room(1, GAP), self._label(node.notes, NOTE, note, paper)]
-        return f"[shape=plain, label=<{_rows(*rows)}>]"
+        return {"shape": "plain", "label": f"<{_rows(*rows)}>"}
 
-    def _arc(self, line: Line, n: int) -> str:
-        """An arc that leads to the left is written from its head to its tail, so that the layout
-        keeps its direction.
-        """
+    def _add_arc(self, graph: graphviz.Digraph, line: Line, n: int) -> None:
+        """Add an arc, reversed if it points left so that Graphviz preserves the column order."""
         place, transition = self._id(line.place), f"{self._id(line.transition)}:t"
         tail, head = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
-        attributes = [
-            a for a in ("" if self.blank else _ARC_STYLE[line.kind], self._arc_label(line)) if a
-        ]
-        if self.blank:
-            attributes += ["arrowhead=none", f"id={n}"]
-        elif line.flow is not None:
-            attributes.append(f"penwidth={flow_width(line):.2f}")
+        arrow = "none" if self.blank else _ARROWS.get(line.kind)
+        attributes = {"arrowhead": arrow}
         if backwards(line, self.column):
             tail, head = head, tail
-            attributes = ["dir=back", *(a.replace("arrowhead", "arrowtail") for a in attributes)]
-        return f"{tail} -> {head}{' [' + ', '.join(attributes) + ']' if attributes else ''};"
-
-    def _arc_label(self, line: Line) -> str:
-        if not line.label:
-            return ""
-        return (
-            f"label=<{_rows(self._label([line.label], ARC, '', ''))}>"
-            if self.blank
-            else f"label={quoted(line.label)}"
-        )
+            attributes = {"dir": "back", "arrowtail": arrow}
+        if self.blank:
+            label = f"<{_rows(_room(*size([line.label], ARC)))}>"
+            attributes["id"] = str(n)
+        else:
+            label = graphviz.escape(line.label)
+            attributes["style"] = "dashed" if line.kind is ArcKind.TEST else None
+            attributes["penwidth"] = None if line.flow is None else f"{flow_width(line):.2f}"
+        graph.edge(tail, head, label if line.label else None, **attributes)
 
 
 def backwards(line: Line, column: Mapping[int, int]) -> bool:
     """Whether an arc leads to the left, so that the layout gets it the other way round."""
     return (column[line.place] < column[line.transition]) == (line.kind is ArcKind.OUTPUT)
-
-
-def quoted(text: str) -> str:
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
-    return f'"{escaped}"'
 
 
 def _rows(*cells: str) -> str:

@@ -15,12 +15,14 @@ from spn.core.files import write
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
 from spn.core.net.model import Net
-from spn.viz.diagram.dot import to_dot
+from spn.viz.diagram.dot import to_graphviz
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS
 from spn.viz.diagram.model import Diagram, diagram
 from spn.viz.theme import theme_named
 
 if TYPE_CHECKING:
+    import graphviz
+
     from spn.statespace.states import States
     from spn.viz.diagram.overlay import Solver
     from spn.viz.diagram.scene import Scene
@@ -56,12 +58,16 @@ class Drawing:
 
     @property
     def dot(self) -> str:
-        """The DOT text, for Graphviz and what else reads it."""
-        if not isinstance(self.diagram, Diagram):
-            from spn.viz.diagram.stategraph import states_dot
+        """The DOT source. It is available even if Graphviz is not installed."""
+        return str(self.to_graphviz().source)
 
-            return states_dot(self.diagram, theme_named(self.theme))
-        return to_dot(self.diagram, theme_named(self.theme))
+    def to_graphviz(self) -> graphviz.Digraph:
+        """Return the diagram as a new ``graphviz.Digraph`` that the caller may modify."""
+        if not isinstance(self.diagram, Diagram):
+            from spn.viz.diagram.stategraph import states_graphviz
+
+            return states_graphviz(self.diagram, theme_named(self.theme))
+        return to_graphviz(self.diagram, theme_named(self.theme))
 
     @property
     def mermaid(self) -> str:

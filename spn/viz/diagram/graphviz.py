@@ -1,65 +1,76 @@
-"""Running a Graphviz engine: the one that the package graphviz-pure brings along, so that layouts
-are the same everywhere, or another.
-"""
+"""Graph layout with the Graphviz library in ``pygraphviz``, or the ``dot`` program as a fallback."""
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
-import sysconfig
-from pathlib import Path
+import sys
+import threading
 from typing import Final
 
 from spn.core.errors import AnalysisError, make_error
 
-BUNDLED: Final = "graphviz-pure"
-OVERRIDE: Final = "SPN_DOT"
 TIMEOUT: Final = 60  # seconds
+# A library call cannot be interrupted, so graphs with more DOT statements use a child process.
+MAX_IN_PROCESS: Final = 200
+_CHILD_SCRIPT: Final = """\
+import sys, pygraphviz
+graph = pygraphviz.AGraph(string=sys.stdin.buffer.read().decode())
+sys.stdout.buffer.write(graph.draw(format=sys.argv[1], prog="dot"))
+"""
+_LOCK: Final = threading.Lock()  # Graphviz has global state
+_FAILED: Final = "Graphviz failed to lay out the diagram"
 
 
-def engine() -> str:
-    """The path of a Graphviz engine: that of ``$SPN_DOT``, else graphviz-pure, else ``dot`` on the
-    path. E0910 where there is none.
+def render(source: str, output: str) -> bytes:
+    """Lay out a graph with the ``dot`` algorithm.
+
+    Parameters
+    ----------
+    source : str
+        DOT source with one statement per line.
+    output : str
+        Graphviz output format, such as ``"json"``.
+
+    Raises
+    ------
+    AnalysisError
+        If Graphviz is unavailable (E0910), exceeds ``TIMEOUT`` (E0911) or fails (E0912).
     """
-    wanted = os.environ.get(OVERRIDE)
-    if wanted:
-        found = shutil.which(wanted) or _beside_python(wanted)
-        if found is None:
-            raise make_error(
-                AnalysisError,
-                "E0910",
-                f"{OVERRIDE} names {wanted}, which is not a program",
-                help=f"unset {OVERRIDE} or correct it",
-            )
-        return found
-    found = shutil.which(BUNDLED) or _beside_python(BUNDLED) or shutil.which("dot")
-    if found is None:
+    try:
+        import pygraphviz
+    except ImportError as error:
+        # graphviz.pipe runs the same command, but has no timeout.
+        return _run([_find_dot(error), f"-T{output}"], source)
+    if source.count("\n") > MAX_IN_PROCESS:
+        # -P prevents imports from the working directory.
+        return _run([sys.executable, "-P", "-c", _CHILD_SCRIPT, output], source)
+    try:
+        with _LOCK:
+            return bytes(pygraphviz.AGraph(string=source).draw(format=output, prog="dot"))
+    # pygraphviz raises TypeError when rendering produces no output.
+    except (ValueError, TypeError, OSError) as error:
+        raise make_error(AnalysisError, "E0912", _FAILED, notes=[str(error)]) from None
+
+
+def _find_dot(import_error: ImportError) -> str:
+    program = shutil.which("dot")
+    if program is None:
         raise make_error(
             AnalysisError,
             "E0910",
-            "there is no Graphviz on this machine, so no picture can be laid out",
-            help="install it with `pip install graphviz-pure`, or write DOT: `spn draw MODEL -o "
-            "net.dot`",
+            "Graphviz is not available: pygraphviz cannot be imported and dot is not on the PATH",
+            notes=[str(import_error)],
+            help="install Graphviz (`apt install graphviz`, `brew install graphviz`), or write "
+            "DOT: `spn draw MODEL -o net.dot`",
         )
-    return found
+    return program
 
 
-def _beside_python(program: str) -> str | None:
-    """A program in the folder of this environment's scripts, which need not be on the path."""
-    return shutil.which(program, path=str(Path(sysconfig.get_path("scripts"))))
-
-
-def render(dot: str, output: str) -> bytes:
-    """The DOT text laid out and written in a format of the engine (``json``, ``svg``)."""
-    program = engine()
+def _run(command: list[str], source: str) -> bytes:
     try:
-        done = subprocess.run(
-            [program, f"-T{output}"],
-            input=dot.encode(),
-            capture_output=True,
-            timeout=TIMEOUT,
-            check=False,
+        process = subprocess.run(
+            command, input=source.encode(), capture_output=True, timeout=TIMEOUT, check=False
         )
     except subprocess.TimeoutExpired:
         raise make_error(
@@ -70,11 +81,9 @@ def render(dot: str, output: str) -> bytes:
         ) from None
     except OSError as error:
         raise make_error(
-            AnalysisError, "E0910", f"{program} cannot be run: {error.strerror}"
+            AnalysisError, "E0910", f"cannot run {command[0]}: {error.strerror}"
         ) from None
-    if done.returncode != 0 or not done.stdout:
-        said = done.stderr.decode(errors="replace").strip().splitlines()
-        raise make_error(
-            AnalysisError, "E0912", f"{Path(program).name} failed to draw the net", notes=said[-3:]
-        )
-    return done.stdout
+    if process.returncode != 0 or not process.stdout:
+        messages = process.stderr.decode(errors="replace").strip().splitlines()
+        raise make_error(AnalysisError, "E0912", _FAILED, notes=messages[-3:])
+    return process.stdout

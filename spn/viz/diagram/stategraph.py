@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from textwrap import wrap
 from typing import Final
 
+import graphviz
 import numpy as np
 
 from spn.core.formatting import count
@@ -20,7 +21,7 @@ from spn.core.result_format import marking_text
 from spn.statespace.components import closed, strong_components
 from spn.statespace.space import Ints
 from spn.statespace.states import States
-from spn.viz.diagram.dot import NOTE, quoted, size
+from spn.viz.diagram.dot import NOTE, size, themed_graph
 from spn.viz.diagram.layout import Plan, read
 from spn.viz.diagram.mermaid import escaped
 from spn.viz.diagram.metrics import LINE
@@ -150,40 +151,34 @@ def _arcs(found: States, number: Ints, *, loops: bool) -> Iterator[StateArc]:
 # --- writing --------------------------------------------------------------------------------------
 
 
-def states_dot(
+def states_graphviz(
     graph: StateGraph, theme: Theme = LIGHT, *, blank: bool = False, direction: str = "LR"
-) -> str:
-    """The DOT text; with ``blank`` what a layout needs."""
-    ink, paper = theme.colour("ink"), theme.colour("paper")
-    lines = [
-        f"digraph {quoted(graph.title)} {{",
-        f'rankdir={direction}; bgcolor="{paper}"; nodesep=0.25; ranksep=0.45;',
-    ]
-    lines.append(
-        'node [shape=box, style="rounded,filled", fontname="Helvetica", fontsize=8, '
-        f'color="{ink}", fontcolor="{ink}"];'
-    )
-    lines.append(
-        f'edge [fontname="Helvetica", fontsize=8, color="{ink}", fontcolor="{ink}", arrowsize=0.7];'
-    )
+) -> graphviz.Digraph:
+    """Build the Graphviz graph; ``blank`` replaces text by empty cells of the same size."""
+    dot = themed_graph(graph.title, theme)
+    dot.graph_attr.update(rankdir=direction, nodesep="0.25", ranksep="0.45")
+    dot.node_attr.update(shape="box", style="rounded,filled", fontsize="8")
+    dot.edge_attr.update(fontsize="8")
     for n, node in enumerate(graph.nodes):
-        wide, high = _size(node)
-        look = f'label="", fixedsize=true, width={wide / 72:.4f}, height={high / 72:.4f}'
-        if not blank:
-            label = "\\n".join(quoted(line)[1:-1] for line in (*node.notes, *node.lines))
-            look = f'label="{label}", fillcolor="{theme.colour(_fill(node))}"' + (
-                ", penwidth=2" if node.initial else ""
-            )
-        lines.append(f"n{n} [{look}];")
+        if blank:
+            inches = [f"{points / 72:.4f}" for points in _size(node)]
+            dot.node(f"n{n}", "", fixedsize="true", width=inches[0], height=inches[1])
+        else:
+            label = graphviz.nohtml("\\n".join(map(graphviz.escape, (*node.notes, *node.lines))))
+            fill = theme.colour(_fill(node))
+            dot.node(f"n{n}", label, fillcolor=fill, penwidth="2" if node.initial else None)
     for n, arc in enumerate(graph.arcs):
-        wide, high = size([arc.label], NOTE)
-        room = (
-            f'<<TABLE BORDER="0" CELLSPACING="0"><TR><TD FIXEDSIZE="TRUE" WIDTH="{wide + ASIDE}" '
-            f'HEIGHT="{high}"></TD></TR></TABLE>>'
-        )
-        look = f"label={room}, arrowhead=none, id={n}" if blank else f"label={quoted(arc.label)}"
-        lines.append(f"n{arc.source} -> n{arc.target} [{look}];")
-    return "\n".join([*lines, "}"]) + "\n"
+        tail, head = f"n{arc.source}", f"n{arc.target}"
+        if blank:
+            width, height = size([arc.label], NOTE)
+            spacer = (
+                '<<TABLE BORDER="0" CELLSPACING="0"><TR><TD FIXEDSIZE="TRUE" '
+                f'WIDTH="{width + ASIDE}" HEIGHT="{height}"></TD></TR></TABLE>>'
+            )
+            dot.edge(tail, head, spacer, arrowhead="none", id=str(n))
+        else:
+            dot.edge(tail, head, graphviz.escape(arc.label))
+    return dot
 
 
 def states_mermaid(graph: StateGraph) -> str:
@@ -225,10 +220,10 @@ def states_scene(graph: StateGraph) -> Scene:
 
 def _plan(graph: StateGraph) -> Plan:
     """From left to right; from top to bottom where that fits a page better."""
-    across = read(states_dot(graph, blank=True))
+    across = read(states_graphviz(graph, blank=True).source)
     if across.width <= max(PAGE, WIDEST * across.height):
         return across
-    down = read(states_dot(graph, blank=True, direction="TB"))
+    down = read(states_graphviz(graph, blank=True, direction="TB").source)
     return min(across, down, key=lambda plan: max(plan.width, plan.height))
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import os
-import subprocess
+import sys
 import xml.etree.ElementTree as ET
 from fractions import Fraction
 from pathlib import Path
@@ -60,7 +61,7 @@ def server() -> Net:
 
 
 def _dot(net: Net) -> str:
-    return to_dot(diagram(net))
+    return to_dot(diagram(net)).replace("\t", "")
 
 
 def _edges(dot: str, place: str, transition: str) -> list[str]:
@@ -96,22 +97,20 @@ def test_transitions_look_as_their_timing_says() -> None:
 def test_arcs_look_as_their_kind_says() -> None:
     dot = _dot(server())
     strange = STRANGE.replace("\\", "\\\\").replace('"', '\\"')
-    assert _edges(dot, "idle", "pull") == ['"place idle" -> "transition pull":t;']
+    assert _edges(dot, "idle", "pull") == ['"place idle" -> "transition pull":t']
     assert _edges(dot, strange, "compute") == [
-        f'"place {strange}" -> "transition compute":t [label="2"];'
+        f'"place {strange}" -> "transition compute":t [label=2]'
     ]
     assert _edges(dot, "idle", "compute") == [
-        '"place idle" -> "transition compute":t [style=dashed];'
+        '"place idle" -> "transition compute":t [style=dashed]'
     ]
-    assert '"place idle" -> "transition tick":t [arrowhead=odot, label="3"];' in _edges(
+    assert '"place idle" -> "transition tick":t [label=3 arrowhead=odot]' in _edges(
         dot, "idle", "tick"
     )
     # leads to the left
-    assert '"transition go":t -> "place full" [dir=back, label="#idle"];' in _edges(
-        dot, "full", "go"
-    )
+    assert '"transition go":t -> "place full" [label="#idle" dir=back]' in _edges(dot, "full", "go")
     assert _edges(dot, strange, "go") == [
-        f'"place {strange}" -> "transition go":t [arrowhead=normalnormal];'
+        f'"place {strange}" -> "transition go":t [arrowhead=normalnormal]'
     ]
 
 
@@ -281,52 +280,54 @@ def test_a_file_that_cannot_be_written_is_named(tmp_path: Path) -> None:
         draw(server(), tmp_path / "no/such/net.dot")
 
 
-def test_without_graphviz_the_error_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_graphviz_is_reported_and_dot_output_still_works(monkeypatch) -> None:
     monkeypatch.setenv("PATH", os.devnull)
-    monkeypatch.delenv("SPN_DOT", raising=False)
-    monkeypatch.setattr(graphviz, "_beside_python", lambda program: None)
-    with pytest.raises(AnalysisError, match="pip install graphviz-pure"):
+    monkeypatch.setitem(sys.modules, "pygraphviz", None)
+    with pytest.raises(AnalysisError, match="E0910"):
         draw(server()).render("svg")
+    assert draw(server()).render("dot").startswith(b"digraph")
 
 
-def test_an_engine_that_is_no_program_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("SPN_DOT", "no-such-engine")
-    with pytest.raises(AnalysisError, match="no-such-engine"):
-        draw(server()).render("svg")
+def test_the_dot_program_is_used_only_as_a_fallback(monkeypatch, tmp_path: Path) -> None:
+    program = tmp_path / "dot"
+    program.write_text('#!/bin/sh\necho "called with $1"\n')
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    assert json.loads(graphviz.render("digraph {a}", "json"))["directed"]
+    monkeypatch.setitem(sys.modules, "pygraphviz", None)
+    assert graphviz.render("digraph {a}", "json") == b"called with -Tjson\n"
 
 
-def test_an_engine_that_fails_is_an_error_with_its_words(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    broken = tmp_path / "dot"
-    broken.write_text("#!/bin/sh\necho it hurts >&2\nexit 3\n")
-    broken.chmod(0o755)
-    monkeypatch.setenv("SPN_DOT", str(broken))
-    with pytest.raises(AnalysisError, match="it hurts"):
-        draw(server()).render("svg")
+@pytest.mark.parametrize("limit", [0, 100])
+def test_graphviz_failures_are_reported(monkeypatch, limit: int) -> None:
+    monkeypatch.setattr(graphviz, "MAX_IN_PROCESS", limit)
+    with pytest.raises(AnalysisError, match="E0912"):
+        graphviz.render("digraph {a}\n", "no-such-format")
 
 
-def test_the_engine_lays_out_without_complaint() -> None:
-    """No warning of labels that do not fit their cells."""
+def test_a_child_process_gives_the_same_layout_and_can_time_out(monkeypatch) -> None:
+    expected = draw(server()).svg()
+    monkeypatch.setattr(graphviz, "MAX_IN_PROCESS", 0)
+    assert draw(server()).svg() == expected
+    monkeypatch.setattr(graphviz, "TIMEOUT", 0)
+    with pytest.raises(AnalysisError, match="E0911"):
+        draw(server()).svg()
+
+
+def test_labels_fit_their_cells(capfd) -> None:
     net = NetBuilder()
     for n in range(7):
         net.place(f"p{n}", n, capacity=n + 1)
     net.timed("t", "p1", "p0", rate=call("min", tokens("p1"), 3))
-    done = subprocess.run(
-        [graphviz.engine(), "-Tsvg"],
-        input=_dot(net.build()).encode(),
-        capture_output=True,
-        check=True,
-    )
-    assert b"too small" not in done.stderr
+    graphviz.render(_dot(net.build()), "svg")
+    assert "too small" not in capfd.readouterr().err
 
 
-def test_layouts_come_from_the_same_engine_everywhere(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    system = tmp_path / "dot"
-    system.write_text("#!/bin/sh\nexit 3\n")
-    system.chmod(0o755)
-    monkeypatch.delenv("SPN_DOT", raising=False)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    assert Path(graphviz.engine()).name == "graphviz-pure"
+def test_to_graphviz_keeps_names_with_special_characters_distinct() -> None:
+    names = ["a:b", "a%3Ab", "a\\", "<b>", STRANGE]
+    net = NetBuilder("<title>")
+    for name in names:
+        net.place(name)
+        net.timed(f"t{name}", {name: 1}, {names[0]: 1}, rate=1)
+    layout = json.loads(graphviz.render(draw(net.build()).to_graphviz().source, "json"))
+    assert len(layout["objects"]) == len(layout["edges"]) == 2 * len(names)

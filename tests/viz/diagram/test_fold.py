@@ -65,10 +65,10 @@ def test_an_open_net_begins_with_its_source() -> None:
 
 
 def test_the_way_back_is_written_from_right_to_left() -> None:
-    lines = to_dot(diagram(ring(2))).splitlines()
-    assert '"place p0" -> "transition t0":t;' in lines
-    assert '"transition t1":t -> "place p1" [dir=back];' in lines
-    assert '"place p0" -> "transition t1":t [dir=back];' in lines
+    lines = [line.strip() for line in to_dot(diagram(ring(2))).splitlines()]
+    assert '"place p0" -> "transition t0":t' in lines
+    assert '"transition t1":t -> "place p1" [dir=back]' in lines
+    assert '"place p0" -> "transition t1":t [dir=back]' in lines
 
 
 @given(st.lists(st.tuples(st.integers(0, 5), st.integers(0, 5)), max_size=12))
