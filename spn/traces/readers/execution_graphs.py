@@ -14,24 +14,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
+from google.protobuf.message import DecodeError
+from google.protobuf.unknown_fields import UnknownFieldSet
 
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
-from spn.traces.readers.wire import (
-    FIXED32,
-    FIXED64,
-    Value,
-    WireError,
-    double,
-    fields,
-    numbers,
-    signed,
-    text,
-    varint,
-    view,
-    whole,
-)
+from spn.traces.readers.protobuf import Schema, decode_text, record_bounds
 from spn.traces.records import NO_TIME, Collective, Ints, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Table, finish
 
@@ -50,6 +39,36 @@ _PATTERNS = {
     5: Collective.BROADCAST, 6: Collective.ALL_TO_ALL, 7: Collective.REDUCE_SCATTER, 8: Collective.REDUCE_SCATTER, 9: Collective.BARRIER,
 }  # fmt: skip
 _LARGEST = 2**62
+_SCHEMA = Schema(
+    GlobalMetadata=["bytes version = 1", "repeated bytes attr = 2"],
+    Node=[
+        "uint64 id = 1",
+        "bytes name = 2",
+        "uint64 type = 3",
+        "repeated uint64 ctrl_deps = 4",
+        "repeated uint64 data_deps = 5",
+        "uint64 start_time_micros = 6",
+        "uint64 duration_micros = 7",
+        "repeated Attribute attr = 10",
+    ],
+    Attribute=[
+        "bytes name = 1",
+        "double double_val = 3",
+        "float float_val = 5",
+        "int32 int32_val = 7",
+        "int64 int64_val = 9",
+        "uint32 uint32_val = 11",
+        "uint64 uint64_val = 13",
+        "sint32 sint32_val = 15",
+        "sint64 sint64_val = 17",
+        "fixed32 fixed32_val = 19",
+        "fixed64 fixed64_val = 21",
+        "sfixed32 sfixed32_val = 23",
+        "sfixed64 sfixed64_val = 25",
+        "bool bool_val = 27",
+        "bytes string_val = 29",
+    ],
+)
 
 
 @dataclass(slots=True)
@@ -377,18 +396,13 @@ def recognises(head: bytes) -> bool:
     attributes).
     """
     try:
-        size, at = varint(memoryview(head), 0)
-        first = list(fields(memoryview(head)[at : at + size]))
-    except WireError:
+        start, end = record_bounds(head, 0)
+        metadata = _SCHEMA.parse("GlobalMetadata", head[start:end])
+    except DecodeError:
         return False
-    if at + size > len(head) or not first or any(number not in (1, 2) for number, _, _ in first):
-        return False
-    number, _, value = first[0]
+    version: bytes = metadata.version
     return (
-        number == 1
-        and not isinstance(value, int)
-        and 0 < len(value) < 64
-        and bytes(value).replace(b".", b"").isalnum()
+        not UnknownFieldSet(metadata) and len(version) < 64 and version.replace(b".", b"").isalnum()
     )
 
 
@@ -396,20 +410,18 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     """Chakra as protocol buffers; what follows a cut is left out and reported. DataError E0802
     where the first node is broken.
     """
-    graph, data, at = Graph(), memoryview(source.all()), 0
+    graph, data, at = Graph(), source.all(), 0
     about: dict[str, Any] = {}
     try:
         while at < len(data):
-            size, begin = varint(data, at)
-            if begin + size > len(data):
-                raise WireError("a message is cut off", at)
-            message = data[begin : begin + size]
+            start, end = record_bounds(data, at)
             if at == 0:
-                about["version"] = next((text(v) for n, _, v in fields(message) if n == 1), "")
+                metadata = _SCHEMA.parse("GlobalMetadata", data[start:end])
+                about["version"] = decode_text(metadata.version)
             else:
-                _add_chakra(graph, _from_wire(message))
-            at = begin + size
-    except WireError as error:
+                _add_chakra(graph, _from_protobuf(_SCHEMA.parse("Node", data[start:end])))
+            at = end
+    except DecodeError as error:
         if not graph.nodes:
             raise make_error(
                 DataError,
@@ -421,44 +433,19 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     return graph.trace(source, "Chakra", about)
 
 
-def _from_wire(message: memoryview) -> Node:
-    node = Node(identity=0)  # a field of the value 0 is not sent
-    for number, kind, value in fields(message):
-        if number == 1:
-            node.identity = whole(value)
-        elif number == 2:
-            node.name = text(value)
-        elif number == 3:
-            node.type = whole(value)
-        elif number in (4, 5):
-            node.waits += numbers(kind, value)
-        elif number == 6:
-            node.start_us = whole(value)
-        elif number == 7:
-            node.duration_us = whole(value)
-        elif number == 10:
-            name, told = _attribute(view(value))
-            node.attributes[name] = told
-    return node
-
-
-def _attribute(message: memoryview) -> tuple[str, Any]:
-    name, told = "", None
-    for number, kind, value in fields(message):
-        if number == 1:
-            name = text(value)
-        elif number > 2:
-            told = _attribute_value(number, kind, value)
-    return name, told
-
-
-def _attribute_value(number: int, kind: int, value: Value) -> Any:
-    if number == 27:
-        return bool(whole(value))
-    if number in (3, 5):
-        return double(value)
-    if kind in (FIXED32, FIXED64):
-        return int.from_bytes(view(value), "little")
-    if isinstance(value, int):
-        return (value >> 1) ^ -(value & 1) if number in (15, 17) else signed(value)
-    return text(value) if number == 29 else None
+def _from_protobuf(node: Any) -> Node:
+    attributes = {
+        decode_text(attribute.name): decode_text(value) if isinstance(value, bytes) else value
+        for attribute in node.attr
+        for descriptor, value in attribute.ListFields()
+        if descriptor.name != "name"
+    }
+    return Node(
+        identity=node.id,
+        name=decode_text(node.name),
+        type=node.type,
+        waits=[*node.ctrl_deps, *node.data_deps],
+        start_us=node.start_time_micros,
+        duration_us=node.duration_micros,
+        attributes=attributes,
+    )

@@ -17,11 +17,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
+from google.protobuf.message import DecodeError
 
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
-from spn.traces.readers.wire import BYTES, Value, WireError, fields, text, view, whole
+from spn.traces.readers.protobuf import Schema, decode_text
 from spn.traces.records import Collective, Ints, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Marks, Table, finish
 
@@ -32,6 +33,27 @@ _RECEIVED = re.compile(
 _TASK = re.compile(r"/job:(?P<job>[^/]+)(?:/replica:\d+)?/task:(?P<task>\d+)")
 _LATEST = 2**61  # nanoseconds, and bytes
 _CLIENT = re.compile(r"_S\d+$|/_\d+$")  # how a partition's graph calls a tensor that it received
+# Times and sizes are read as unsigned, so that negative values fail the range checks.
+_SCHEMA = Schema(
+    RunMetadata=["StepStats step_stats = 1"],
+    StepStats=["repeated DeviceStepStats dev_stats = 1"],
+    DeviceStepStats=["bytes device = 1", "repeated NodeExecStats node_stats = 2"],
+    NodeExecStats=[
+        "bytes node_name = 1",
+        "uint64 all_start_micros = 2",
+        "uint64 op_end_rel_micros = 4",
+        "uint64 all_end_rel_micros = 5",
+        "repeated NodeOutput output = 7",
+        "bytes timeline_label = 8",
+        "uint64 thread_id = 10",
+        "uint64 all_start_nanos = 13",
+        "uint64 op_end_rel_nanos = 15",
+        "uint64 all_end_rel_nanos = 16",
+    ],
+    NodeOutput=["TensorDescription tensor_description = 3"],
+    TensorDescription=["AllocationDescription allocation_description = 4"],
+    AllocationDescription=["uint64 requested_bytes = 1"],
+)
 
 
 @dataclass(slots=True)
@@ -131,10 +153,11 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     """
     run = Run()
     try:
-        for number, kind, value in fields(memoryview(source.all())):
-            if number == 1 and kind == BYTES:
-                _step_stats(run, view(value))
-    except WireError as error:
+        for part in _SCHEMA.parse_incrementally("RunMetadata", source.all()):
+            for device in part.step_stats.dev_stats:
+                for stats in device.node_stats:
+                    run.add(decode_text(device.device), _from_protobuf(stats))
+    except DecodeError as error:
         if run.entry < 0:
             raise make_error(
                 DataError,
@@ -146,58 +169,23 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     return trace(run, source)
 
 
-def _step_stats(run: Run, data: memoryview) -> None:
-    for number, kind, value in fields(data):
-        if number == 1 and kind == BYTES:
-            _device(run, view(value))
-
-
-def _device(run: Run, data: memoryview) -> None:
-    device = ""
-    for number, _, value in fields(data):
-        if number == 1:
-            device = text(value)
-        elif number == 2:
-            run.add(device, _node(view(value)))
-
-
-def _node(data: memoryview) -> Node:
-    node, end_us, end_ns = Node(), [0, 0], [0, 0]
-    size = -1
-    for number, _, value in fields(data):
-        if number == 1:
-            node.name = text(value)
-        elif number == 2:
-            node.start_us = whole(value)
-        elif number in (4, 5):
-            end_us[number - 4] = whole(value)
-        elif number == 7:
-            size = _sum(size, _output(view(value)))
-        elif number == 8:
-            node.label = text(value)
-        elif number == 10:
-            node.thread = whole(value)
-        elif number == 13:
-            node.start_ns = whole(value)
-        elif number in (15, 16):
-            end_ns[number - 15] = whole(value)
-    node.end_us, node.end_ns, node.size = max(end_us), max(end_ns), size
-    return node
+def _from_protobuf(stats: Any) -> Node:
+    allocations = (output.tensor_description.allocation_description for output in stats.output)
+    sizes = [a.requested_bytes for a in allocations if a.HasField("requested_bytes")]
+    return Node(
+        name=decode_text(stats.node_name),
+        label=decode_text(stats.timeline_label),
+        start_us=stats.all_start_micros,
+        end_us=max(stats.op_end_rel_micros, stats.all_end_rel_micros),
+        start_ns=stats.all_start_nanos,
+        end_ns=max(stats.op_end_rel_nanos, stats.all_end_rel_nanos),
+        thread=stats.thread_id,
+        size=sum(sizes) if sizes else -1,
+    )
 
 
 def _sum(size: int, more: int) -> int:
     return size if more < 0 else more + max(size, 0)
-
-
-def _output(data: memoryview) -> int:
-    """Bytes that the tensor of a NodeOutput asked for, or -1."""
-    found: Value = data
-    for wanted in (3, 4, 1):  # tensor_description, allocation_description, requested_bytes
-        inner = next((v for n, _, v in fields(view(found)) if n == wanted), None)
-        if inner is None:
-            return -1
-        found = inner
-    return whole(found)
 
 
 def _time(node: Node) -> tuple[int, int]:

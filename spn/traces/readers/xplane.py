@@ -12,35 +12,54 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from google.protobuf.message import DecodeError
+
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
-from spn.traces.readers.wire import (
-    Value,
-    WireError,
-    double,
-    fields,
-    signed,
-    text,
-    varint,
-    view,
-    whole,
-)
+from spn.traces.readers.protobuf import Schema, decode_text, read_varint
 from spn.traces.records import Collective, Kind, Layer, Origin, Trace
 from spn.traces.table import Table, finish, marks_of
 
 _STEP = "step_num"
 _LATEST = 2**62
+_SCHEMA = Schema(
+    XSpace=[
+        "repeated XPlane planes = 1",
+        "repeated bytes errors = 2",
+        "repeated bytes warnings = 3",
+    ],
+    XPlane=[
+        "bytes name = 2",
+        "repeated XLine lines = 3",
+        "repeated MetadataEntry event_metadata = 4",
+        "repeated MetadataEntry stat_metadata = 5",
+    ],
+    MetadataEntry=["uint64 key = 1", "Metadata value = 2"],
+    Metadata=["bytes name = 2"],
+    XLine=[
+        "uint64 id = 1",
+        "bytes name = 2",
+        "int64 timestamp_ns = 3",
+        "repeated XEvent events = 4",
+    ],
+    XEvent=[
+        "uint64 metadata_id = 1",
+        "int64 offset_ps = 2",
+        "int64 duration_ps = 3",
+        "repeated XStat stats = 4",
+    ],
+    XStat=["uint64 metadata_id = 1", "uint64 uint64_value = 3", "int64 int64_value = 4"],
+)
 
 
 @dataclass(slots=True)
 class Plane:
-    """A plane with its names, read before its lines, which come first in the file."""
+    """The name of a plane, and the names of its events and statistics by metadata ID."""
 
-    name: str = ""
-    lines: list[memoryview] = field(default_factory=list)
-    events: dict[int, str] = field(default_factory=dict)
-    stats: dict[int, str] = field(default_factory=dict)
+    name: str
+    events: dict[int, str]
+    stats: dict[int, str]
 
 
 @dataclass(slots=True)
@@ -56,13 +75,13 @@ def recognises(head: bytes) -> bool:
     if head[:1] != b"\x0a":
         return False
     try:
-        _, at = varint(memoryview(head), 1)
+        _, at = read_varint(head, 1)
         if head[at : at + 1] == b"\x08":
-            _, at = varint(memoryview(head), at + 1)
+            _, at = read_varint(head, at + 1)
         if head[at : at + 1] != b"\x12":
             return False
-        size, at = varint(memoryview(head), at + 1)
-    except WireError:
+        size, at = read_varint(head, at + 1)
+    except DecodeError:
         return False
     name = head[at : at + size]
     return 0 < size < 256 and (
@@ -79,15 +98,14 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     """
     space = Space()
     try:
-        for number, _, value in fields(memoryview(source.all())):
-            if number == 1:
-                _plane(space, view(value))
-            elif number in (2, 3):
-                space.table.problem(
-                    "error told by the profiler" if number == 2 else "warning told by the profiler",
-                    text(value),
-                )
-    except WireError as error:
+        for part in _SCHEMA.parse_incrementally("XSpace", source.all()):
+            for plane in part.planes:
+                _add_plane(space, plane)
+            for text in part.errors:
+                space.table.problem("error reported by the profiler", decode_text(text))
+            for text in part.warnings:
+                space.table.problem("warning reported by the profiler", decode_text(text))
+    except DecodeError as error:
         if space.entry < 0:
             raise make_error(
                 DataError,
@@ -110,66 +128,32 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     return finish(space.table, columns, origin, marks=marks_of(space.marks))
 
 
-def _plane(space: Space, data: memoryview) -> None:
-    plane = Plane()
-    for number, _, value in fields(data):
-        if number == 2:
-            plane.name = text(value)
-        elif number == 3:
-            plane.lines.append(view(value))
-        elif number in (4, 5):
-            key, name = _map_entry(view(value))
-            (plane.events if number == 4 else plane.stats)[key] = name
+def _add_plane(space: Space, message: Any) -> None:
+    plane = Plane(
+        decode_text(message.name),
+        {entry.key: decode_text(entry.value.name) for entry in message.event_metadata},
+        {entry.key: decode_text(entry.value.name) for entry in message.stat_metadata},
+    )
     space.planes.append(plane.name)
-    for line in plane.lines:
-        _line(space, plane, line)
+    for line in message.lines:
+        name = decode_text(line.name)
+        thread = space.table.thread(plane.name, f"{name} ({line.id})" if name else str(line.id))
+        for event in line.events:
+            space.entry += 1
+            _add_event(space, plane, name, thread, line.timestamp_ns, event)
 
 
-def _map_entry(data: memoryview) -> tuple[int, str]:
-    """Key and name of an entry of a map to metadata."""
-    key, name = 0, ""
-    for number, _, value in fields(data):
-        if number == 1:
-            key = whole(value)
-        elif number == 2:
-            name = next((text(v) for n, _, v in fields(view(value)) if n == 2), "")
-    return key, name
-
-
-def _line(space: Space, plane: Plane, data: memoryview) -> None:
-    start, name, identity, events = 0, "", 0, []
-    for number, _, value in fields(data):
-        if number == 1:
-            identity = whole(value)
-        elif number == 2:
-            name = text(value)
-        elif number == 3:
-            start = signed(value)
-        elif number == 4:
-            events.append(view(value))
-    thread = space.table.thread(plane.name, f"{name} ({identity})" if name else str(identity))
-    for event in events:
-        space.entry += 1
-        _event(space, plane, name, thread, start, event)
-
-
-def _event(
-    space: Space, plane: Plane, line: str, thread: int, line_start: int, data: memoryview
+def _add_event(
+    space: Space, plane: Plane, line: str, thread: int, line_start: int, event: Any
 ) -> None:
-    offset = duration = metadata = 0
-    stats: dict[str, Any] = {}
-    for number, _, value in fields(data):
-        if number == 1:
-            metadata = whole(value)
-        elif number == 2:
-            offset = signed(value)
-        elif number == 3:
-            duration = signed(value)
-        elif number == 4:
-            key, told = _stat(view(value), plane.stats)
-            stats[key] = told
-    name = plane.events.get(metadata, f"event {metadata}")
-    start_ns, duration_ns = line_start + round(offset / 1000), round(duration / 1000)
+    stats = {
+        plane.stats.get(stat.metadata_id): stat.int64_value or stat.uint64_value
+        for stat in event.stats
+        if stat.HasField("int64_value") or stat.HasField("uint64_value")
+    }
+    name = plane.events.get(event.metadata_id, f"event {event.metadata_id}")
+    duration = event.duration_ps
+    start_ns, duration_ns = line_start + round(event.offset_ps / 1000), round(duration / 1000)
     if duration < 0 or not abs(start_ns) < _LATEST:
         space.table.problem(
             "negative duration" if duration < 0 else "event without a time or duration", name
@@ -177,7 +161,7 @@ def _event(
     elif duration == 0:
         space.table.problem("duration of 0", name)
         space.table.zeros[name] += 1
-    elif isinstance(stats.get(_STEP), int) and stats[_STEP] < _LATEST:
+    elif _STEP in stats and stats[_STEP] < _LATEST:
         space.marks.append((start_ns, max(0, stats[_STEP]), max(1, duration_ns)))
     else:
         size = stats.get("bytes_accessed", stats.get("bytes", -1)) if "Memcpy" in name else -1
@@ -187,7 +171,7 @@ def _event(
             thread,
             start_ns,
             max(1, duration_ns),
-            size if isinstance(size, int) and 0 <= size < _LATEST else -1,
+            size if 0 <= size < _LATEST else -1,
             -1,
             -1,
             space.entry,
@@ -221,21 +205,3 @@ def _host_kind(name: str) -> Kind:
     if kind is Kind.COMPUTE and ("::" in name or " " in op or not op[:1].isupper()):
         return classify.by_name(name)
     return kind
-
-
-def _stat(data: memoryview, names: Mapping[int, str]) -> tuple[str, Any]:
-    key, told = "", None
-    for number, _, value in fields(data):
-        if number == 1:
-            key = names.get(whole(value), "")
-        else:
-            told = _stat_value(number, value)
-    return key, told
-
-
-def _stat_value(number: int, value: Value) -> Any:
-    if number == 2:
-        return double(value)
-    if number in (3, 4):
-        return whole(value) if number == 3 else signed(value)
-    return text(value) if number == 5 else None

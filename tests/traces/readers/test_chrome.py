@@ -12,8 +12,7 @@ from hypothesis import strategies as st
 
 from spn.core.errors import DataError
 from spn.traces import Kind, Layer, Trace, busy, read, steps
-
-from .writing import Event, event, mark, write
+from tests.traces.writing import Event, event, mark, write
 
 TWO_STEPS = [
     mark(1, 1000, 1000),

@@ -16,8 +16,7 @@ from hypothesis import strategies as st
 
 from spn.core.errors import DataError
 from spn.traces import NO_TIME, Collective, Kind, Layer, read, sound, steps
-
-from .writing import event, field, message, varint, write
+from tests.traces.writing import event, field, message, varint, write
 
 
 def put(folder: Path, content: bytes | str) -> Path:
@@ -69,6 +68,27 @@ def test_xspace(tmp_path: Path) -> None:
     assert trace.duration_ns.tolist() == [400_500, 420_000]
     assert trace.zeros == {"MatMul:MatMul": 1}
     assert steps(trace).compute.tolist() == [400_500, 420_000]
+
+
+def test_truncated_xspace_keeps_complete_planes(tmp_path: Path) -> None:
+    trace = read(put(tmp_path, space() + space()[:-5]))
+    assert trace.duration_ns.tolist() == [400_500, 420_000]
+    assert "event cut off at the end of the file" in [p.what for p in trace.problems]
+
+
+def test_invalid_utf8_in_a_name_is_replaced(tmp_path: Path) -> None:
+    trace = read(put(tmp_path, space().replace(b"MatMul:", b"Mat\xfful:")))
+    assert "Mat\ufffdul:MatMul" in trace.operations
+
+
+@pytest.mark.parametrize(
+    "node",
+    [field(7, "30"), field(10, field(1, 5)), b"\x12" + varint(2**62), b"\x7b" * 100_000],
+    ids=["wrong type", "nested wrong type", "huge length", "deep nesting"],
+)
+def test_malformed_protobuf_is_rejected(tmp_path: Path, node: bytes) -> None:
+    with pytest.raises(DataError, match="E0802"):
+        read(put(tmp_path, chakra(node)))
 
 
 def chakra(*nodes: bytes) -> bytes:

@@ -14,8 +14,7 @@ import pytest
 
 from spn.core.errors import DataError
 from spn.traces import Collective, Kind, phases, read, steps
-
-from .writing import field, message
+from tests.traces.writing import field, message
 
 WORKER, SERVER = (
     "/job:worker/replica:0/task:3/device:CPU:0",
