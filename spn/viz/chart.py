@@ -89,11 +89,6 @@ class Chart:
             "series": [_series(s) for s in self.series],
         }
 
-    def _repr_svg_(self) -> str:
-        from spn.viz.render_chart import painted
-
-        return painted((self,), "svg").decode()
-
 
 def _series(s: Series) -> dict[str, Any]:
     numbers = {name: _finite(getattr(s, name)) for name in ("x", "y", "low", "high")}
