@@ -1,4 +1,4 @@
-"""Profiling traces: one table of records from every format, and the training steps in it."""
+"""Reading profiler traces into a common record table, and detecting training steps."""
 
 from spn.traces.collectives import Collectives, collectives
 from spn.traces.export import write_records

@@ -1,4 +1,4 @@
-"""What a record's category and name say about it."""
+"""Classification of trace records by category and name."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from typing import Any
 from spn.traces.records import Collective, Kind, Layer
 
 STEP_MARK = re.compile(r"ProfilerStep#(\d+)$")
-LARGEST = 2**62  # bytes, or any other integer of a record
-TIMELINE = "spn simulated timeline"  # what wrote a file of a simulated run
-# the categories of timelines of simulated runs (spn.simulation.timeline)
+MAX_INTEGER = 2**62  # bound on sizes and other integer fields
+TIMELINE = "spn simulated timeline"  # format name of exported simulation runs
+# Event categories written by spn.simulation.timeline.
 SIMULATED, SENT = "simulated work", "simulated transfer"
-DEVICE_COPIES = "gpu_user_annotation"  # a range of the host told once more on the device
+DEVICE_COPIES = "gpu_user_annotation"  # duplicate of a host range on the device
 
 _DEVICE = {
     "kernel": Kind.COMPUTE,
@@ -76,9 +76,7 @@ _SIZES = {
 
 @lru_cache(maxsize=1 << 16)
 def classify(category: str, name: str) -> tuple[Kind, Layer]:
-    """Kind and layer of a record from the category that its profiler gave (in any case) and its
-    name.
-    """
+    """Return the kind and layer of a record. The category is case-insensitive."""
     category = category.lower()
     if category in _DEVICE:
         collective = category == "kernel" and _COLLECTIVE_KERNEL.search(name)
@@ -91,9 +89,9 @@ def classify(category: str, name: str) -> tuple[Kind, Layer]:
         return Kind.OTHER, Layer.HOST
     if category == SENT:
         return Kind.COMMUNICATION, Layer.RANGE
-    if category == SIMULATED:  # work unless its name tells of something else
+    if category == SIMULATED:  # computation unless the name suggests another kind
         return by_name(name) or Kind.COMPUTE, Layer.RANGE
-    # the old profiler of autograd gives no category
+    # The legacy autograd profiler records no category.
     if name.startswith("aten::") and category not in ("cpu_op", "operator"):
         return Kind.COMPUTE, Layer.HOST
     if _COLLECTIVE_RANGE.search(name):
@@ -104,7 +102,7 @@ def classify(category: str, name: str) -> tuple[Kind, Layer]:
 
 
 def by_name(name: str) -> Kind:
-    """The kind of a named range, from the words people use."""
+    """Infer the kind of a user-defined range from keywords in its name."""
     for pattern, kind in (
         (_WAIT, Kind.WAIT),
         (_COMMUNICATION, Kind.COMMUNICATION),
@@ -118,20 +116,21 @@ def by_name(name: str) -> Kind:
 
 @lru_cache(maxsize=1 << 12)
 def collective(name: str) -> Collective:
-    """The pattern of communication that a name tells of, longest words first. NCCL does an
-    all-to-all in one kernel SendRecv.
+    """Infer the communication pattern from a name, trying the most specific first.
+
+    NCCL implements all-to-all as a single kernel named SendRecv.
     """
-    return next((found for pattern, found in _COLLECTIVES if pattern.search(name)), Collective.NONE)
+    return next((kind for pattern, kind in _COLLECTIVES if pattern.search(name)), Collective.NONE)
 
 
 def group_size(arguments: Mapping[str, Any]) -> int:
-    """Members of the collective's group, or -1."""
-    given = arguments.get("Group size", arguments.get("group_size"))
-    return given if isinstance(given, int) and 0 < given < 2**31 else -1
+    """Return the size of the collective's process group, or -1 if unknown."""
+    value = arguments.get("Group size", arguments.get("group_size"))
+    return value if isinstance(value, int) and 0 < value < 2**31 else -1
 
 
 def tensorflow_kind(op: str) -> Kind:
-    """The kind of a dataflow operation from its type."""
+    """Classify a TensorFlow operation by its type."""
     if op in ("RecvTensor", "_Recv", "_Send", "_HostRecv", "_HostSend") or op.startswith(
         ("Collective", "Horovod", "Nccl")
     ):
@@ -150,20 +149,22 @@ def tensorflow_kind(op: str) -> Kind:
 
 
 def size(arguments: Mapping[str, Any]) -> int:
-    """Bytes that a record says it moves, or -1: an explicit count, elements of a type, or the
-    shapes and types of its inputs.
+    """Return the bytes that a record transfers, or -1 if unknown.
+
+    An explicit byte count takes precedence, then the element count and dtype, then the input
+    shapes.
     """
-    given = arguments.get("bytes")
-    if isinstance(given, int | float) and 0 <= given < LARGEST:
-        return int(given)
+    value = arguments.get("bytes")
+    if isinstance(value, int | float) and 0 <= value < MAX_INTEGER:
+        return int(value)
     elements, kind = arguments.get("In msg nelems"), arguments.get("dtype")
     if isinstance(elements, int) and elements >= 0 and str(kind).lower() in _SIZES:
-        return _possible(elements * _SIZES[str(kind).lower()])
-    return _possible(_input_size(arguments.get("Input Dims"), arguments.get("Input type")))
+        return _size_or_unknown(elements * _SIZES[str(kind).lower()])
+    return _size_or_unknown(_input_size(arguments.get("Input Dims"), arguments.get("Input type")))
 
 
-def _possible(size: int) -> int:
-    return size if 0 <= size < LARGEST else -1
+def _size_or_unknown(size: int) -> int:
+    return size if 0 <= size < MAX_INTEGER else -1
 
 
 def _input_size(dims: object, types: object) -> int:
@@ -174,20 +175,20 @@ def _input_size(dims: object, types: object) -> int:
         for d, t in zip(dims, types, strict=False)
         if str(t).lower() in _SIZES
     ]
-    known = [s for s in sizes if s >= 0]
-    return sum(known) if known else -1
+    known_sizes = [s for s in sizes if s >= 0]
+    return sum(known_sizes) if known_sizes else -1
 
 
 def _elements(dims: object) -> int:
-    """Elements of a shape, or the sum over a list of shapes; negative where it is neither."""
+    """Count the elements of a shape or list of shapes; negative for invalid input."""
     if not isinstance(dims, list):
         return -1
     if dims and all(isinstance(d, list) for d in dims):
         return sum(max(0, _elements(d)) for d in dims)
-    whole = [d for d in dims if isinstance(d, int)]
-    return math.prod(whole) if len(whole) == len(dims) else -1
+    extents = [d for d in dims if isinstance(d, int)]
+    return math.prod(extents) if len(extents) == len(dims) else -1
 
 
-def width(kind: str) -> int:
-    """Bytes of one element of a type by its lower-case name, or 0."""
-    return _SIZES.get(kind, 0)
+def width(dtype: str) -> int:
+    """Return the item size in bytes of a lower-case dtype name, or 0 if unknown."""
+    return _SIZES.get(dtype, 0)

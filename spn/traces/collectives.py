@@ -1,9 +1,7 @@
-"""Collectives over all ranks: what the transfer took, and how long each rank waited inside it for
-the others.
+"""Separation of transfer time from waiting time in collective operations.
 
-A collective kernel runs from when its rank arrives until all are done, so its duration is waiting
-plus transfer. Where every rank's trace is at hand the rank that came last waited least, and the
-least duration is the service time; the rest is waiting.
+A collective kernel runs from the arrival of its rank until all ranks have finished. The last rank
+to arrive waits least, so the minimum duration over ranks is taken as the service time.
 """
 
 from __future__ import annotations
@@ -17,10 +15,22 @@ from spn.traces.records import Collective, Flags, Ints, Kind, Layer, Problem, Tr
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Collectives:
-    """Per collective that all ranks took part in, in order: ``operation`` (index into the trace's),
-    ``step`` (number of the mark, or -1), ``bytes`` (-1 unknown), ``service_ns`` (the least
-    duration), and of every rank in ``ranks`` its ``duration_ns`` and ``wait_ns`` (rows:
-    collectives, columns: ranks). ``problems`` names what could not be matched.
+    """Collective operations matched across all ranks, in execution order.
+
+    Attributes
+    ----------
+    ranks : tuple of int
+        Participating ranks.
+    operation : ndarray, shape (n,)
+        Index into ``Trace.operations``.
+    step, bytes : ndarray, shape (n,)
+        Step number and message size, or -1 if unknown.
+    service_ns : ndarray, shape (n,)
+        Minimum duration over ranks.
+    duration_ns, wait_ns : ndarray, shape (n, len(ranks))
+        Duration on each rank, and its excess over the service time.
+    problems : tuple of Problem
+        Records that could not be matched.
     """
 
     ranks: tuple[int, ...]
@@ -40,23 +50,30 @@ class Collectives:
 
 
 def collectives(trace: Trace) -> Collectives:
-    """The collectives that every rank at hand took part in: the same pattern, size and place in the
-    order of the step.
+    """Match collectives across ranks by pattern, size and position in the step.
 
-    Ranks are at hand if the trace was read from all their files. With fewer than two ranks, or
-    where their orders differ in a step, nothing is matched and ``problems`` says so.
+    Parameters
+    ----------
+    trace : Trace
+        Trace read from the files of all ranks.
+
+    Returns
+    -------
+    Collectives
+        Empty if there are fewer than two ranks. Steps whose order of collectives differs between
+        ranks are omitted. Both cases are reported in ``problems``.
     """
     ranks = tuple(np.unique(trace.rank[trace.rank >= 0]).tolist())
-    chosen = np.flatnonzero(_members(trace))
+    chosen = np.flatnonzero(_collective_mask(trace))
     number = np.where(
         trace.step >= 0, trace.mark_number[trace.step] if len(trace.mark_number) else -1, -1
     )
     if len(ranks) < 2 or not len(chosen):
-        return _none(
+        return _empty_result(
             ranks, "collective of one rank only, of which waiting cannot be told apart", len(chosen)
         )
     rows: list[list[int]] = []
-    lost = 0
+    unmatched = 0
     for step in np.unique(number[chosen]).tolist():
         inside = chosen[number[chosen] == step]
         lists = [inside[trace.rank[inside] == rank] for rank in ranks]
@@ -71,12 +88,16 @@ def collectives(trace: Trace) -> Collectives:
         ):
             rows += [list(row) for row in zip(*(i.tolist() for i in lists), strict=True)]
         else:
-            lost += len(inside)
+            unmatched += len(inside)
     if not rows:
-        return _none(ranks, "collective whose order differs between the ranks, left out", lost)
+        return _empty_result(
+            ranks, "collective whose order differs between the ranks, left out", unmatched
+        )
     records = np.array(rows, dtype=np.int64)
     duration = trace.duration_ns[records]
-    problem = Problem(what="collective whose order differs between the ranks, left out", count=lost)
+    problem = Problem(
+        what="collective whose order differs between the ranks, left out", count=unmatched
+    )
     return Collectives(
         ranks=ranks,
         operation=trace.operation[records[:, 0]],
@@ -84,30 +105,30 @@ def collectives(trace: Trace) -> Collectives:
         bytes=trace.bytes[records[:, 0]],
         service_ns=duration.min(axis=1),
         duration_ns=duration,
-        problems=(problem,) if lost else (),
+        problems=(problem,) if unmatched else (),
     )
 
 
-def _members(trace: Trace) -> Flags:
-    """Collectives as kernels of a device, else as ranges: each is told once."""
-    found = (
+def _collective_mask(trace: Trace) -> Flags:
+    """Select each collective once: as a kernel if there is a device, otherwise as a range."""
+    mask = (
         (trace.kind == Kind.COMMUNICATION) & (trace.collective != Collective.NONE) & trace.timed()
     )
-    found &= (trace.collective != Collective.SEND) & (trace.collective != Collective.RECV)
+    mask &= (trace.collective != Collective.SEND) & (trace.collective != Collective.RECV)
     on_device = (trace.layer == Layer.DEVICE).any()
-    return np.asarray(found & (trace.layer == (Layer.DEVICE if on_device else Layer.RANGE)))
+    return np.asarray(mask & (trace.layer == (Layer.DEVICE if on_device else Layer.RANGE)))
 
 
-def _none(ranks: tuple[int, ...], why: str, count: int) -> Collectives:
-    nothing = np.zeros(0, dtype=np.int64)
+def _empty_result(ranks: tuple[int, ...], reason: str, count: int) -> Collectives:
+    empty = np.zeros(0, dtype=np.int64)
     table = np.zeros((0, len(ranks)), dtype=np.int64)
-    problems = (Problem(what=why, count=count),) if count else ()
+    problems = (Problem(what=reason, count=count),) if count else ()
     return Collectives(
         ranks=ranks,
-        operation=nothing,
-        step=nothing,
-        bytes=nothing,
-        service_ns=nothing,
+        operation=empty,
+        step=empty,
+        bytes=empty,
+        service_ns=empty,
         duration_ns=table,
         problems=problems,
     )

@@ -1,4 +1,4 @@
-"""One table from several files: the ranks of a job, or the steps of one worker."""
+"""Merging of traces stored as one file per rank or per step."""
 
 from __future__ import annotations
 
@@ -24,64 +24,65 @@ _COLUMNS = (
 
 
 def combine(traces: Sequence[Trace], path: str) -> Trace:
-    """All records in order of start, with ``part`` telling the file. Marks without a number (-1:
-    one file a step) are counted through in order of start.
+    """Merge traces, sorting records by start time and storing the file index in ``part``.
+
+    Unnumbered step marks (-1, from files that hold one step each) are numbered chronologically.
     """
     if len(traces) == 1:
-        return _numbered(traces[0])
-    traces = _told_apart(traces)
-    operations, of_operation = _renumbered([t.operations for t in traces])
-    threads, of_thread = _renumbered([t.threads for t in traces])
-    nodes, of_node = _renumbered([t.nodes for t in traces])
+        return _number_marks(traces[0])
+    traces = _disambiguate_nodes(traces)
+    operations, of_operation = _merge_names([t.operations for t in traces])
+    threads, of_thread = _merge_names([t.threads for t in traces])
+    nodes, of_node = _merge_names([t.nodes for t in traces])
     thread_node = np.zeros(len(threads), dtype=np.int32)
     for i, t in enumerate(traces):
         thread_node[of_thread[i]] = of_node[i][t.thread_node]
     start = np.concatenate([t.start_ns for t in traces])
     order = np.argsort(start, kind="stable")
-    place = np.empty(len(order), dtype=np.int64)
-    place[order] = np.arange(len(order))
+    position = np.empty(len(order), dtype=np.int64)
+    position[order] = np.arange(len(order))
     first = np.cumsum([0] + [len(t) for t in traces])
     first_mark = np.cumsum([0] + [len(t.mark_number) for t in traces])
 
-    def joined(of: Callable[[int, Trace], Ints]) -> Ints:
+    def concatenate(of: Callable[[int, Trace], Ints]) -> Ints:
         return np.concatenate([of(i, t) for i, t in enumerate(traces)])
 
     zeros: Counter[str] = Counter()
     for t in traces:
         zeros.update(t.zeros)
-    return _numbered(
+    return _number_marks(
         Trace(
             operations=operations,
-            types=_types(traces, operations),
+            types=_merge_types(traces, operations),
             threads=threads,
             nodes=nodes,
             thread_node=thread_node,
-            operation=joined(lambda i, t: of_operation[i][t.operation])[order],
-            thread=joined(lambda i, t: of_thread[i][t.thread])[order],
-            part=joined(lambda i, t: np.full(len(t), i, dtype=np.int32))[order],
-            step=joined(
+            operation=concatenate(lambda i, t: of_operation[i][t.operation])[order],
+            thread=concatenate(lambda i, t: of_thread[i][t.thread])[order],
+            part=concatenate(lambda i, t: np.full(len(t), i, dtype=np.int32))[order],
+            step=concatenate(
                 lambda i, t: np.where(t.step >= 0, t.step + first_mark[i], -1).astype(np.int32)
             )[order],
             **{
                 name: np.concatenate([getattr(t, name) for t in traces])[order] for name in _COLUMNS
             },
-            dependencies=place[joined(lambda i, t: t.dependencies + first[i])],
-            mark_number=joined(lambda _, t: t.mark_number),
-            mark_start_ns=joined(lambda _, t: t.mark_start_ns),
-            mark_duration_ns=joined(lambda _, t: t.mark_duration_ns),
-            mark_part=joined(lambda i, t: np.full(len(t.mark_number), i, dtype=np.int32)),
+            dependencies=position[concatenate(lambda i, t: t.dependencies + first[i])],
+            mark_number=concatenate(lambda _, t: t.mark_number),
+            mark_start_ns=concatenate(lambda _, t: t.mark_start_ns),
+            mark_duration_ns=concatenate(lambda _, t: t.mark_duration_ns),
+            mark_part=concatenate(lambda i, t: np.full(len(t.mark_number), i, dtype=np.int32)),
             zeros=zeros,
-            problems=_problems(traces),
+            problems=_merge_problems(traces),
             origin=_origin(traces, path),
             parts=tuple(t.origin for t in traces),
         )
     )
 
 
-def _told_apart(traces: Sequence[Trace]) -> list[Trace]:
-    """The traces with the rank before names of nodes that several ranks use: process 1 of one host
-    is not that of another. What begins with a slash is a device of the whole job (TensorFlow) and
-    stays.
+def _disambiguate_nodes(traces: Sequence[Trace]) -> list[Trace]:
+    """Prefix the rank to node names, such as process IDs, that occur on several ranks.
+
+    Names that start with a slash are job-wide TensorFlow devices and are left unchanged.
     """
     ranks = [int(_rank_of_part(t)[0]) for t in traces]
     users: dict[str, set[int]] = {}
@@ -95,18 +96,18 @@ def _told_apart(traces: Sequence[Trace]) -> list[Trace]:
 
 
 def _with_rank(trace: Trace, rank: int, shared: set[str]) -> Trace:
-    before = f"rank {rank} " if rank >= 0 else ""
+    prefix = f"rank {rank} " if rank >= 0 else ""
     node_of = [trace.nodes[n] for n in trace.thread_node.tolist()]
     return replace(
         trace,
-        nodes=tuple(before + n if n in shared else n for n in trace.nodes),
+        nodes=tuple(prefix + n if n in shared else n for n in trace.nodes),
         threads=tuple(
-            before + t if n in shared else t for n, t in zip(node_of, trace.threads, strict=True)
+            prefix + t if n in shared else t for n, t in zip(node_of, trace.threads, strict=True)
         ),
     )
 
 
-def _types(traces: Sequence[Trace], operations: tuple[str, ...]) -> tuple[str, ...]:
+def _merge_types(traces: Sequence[Trace], operations: tuple[str, ...]) -> tuple[str, ...]:
     types = dict.fromkeys(operations, "")
     for t in traces:
         types.update(
@@ -115,40 +116,40 @@ def _types(traces: Sequence[Trace], operations: tuple[str, ...]) -> tuple[str, .
     return tuple(types.values())
 
 
-def _numbered(trace: Trace) -> Trace:
-    """The trace with marks that had no number counted through, per rank, in order of start."""
-    bare = np.flatnonzero(trace.mark_number < 0)
-    if not len(bare):
+def _number_marks(trace: Trace) -> Trace:
+    """Number the unnumbered step marks of each rank chronologically."""
+    unnumbered = np.flatnonzero(trace.mark_number < 0)
+    if not len(unnumbered):
         return trace
     number = trace.mark_number.copy()
     ranks = _rank_of_part(trace)[trace.mark_part]
-    for rank in np.unique(ranks[bare]):
-        own = bare[ranks[bare] == rank]
+    for rank in np.unique(ranks[unnumbered]):
+        own = unnumbered[ranks[unnumbered] == rank]
         number[own[np.argsort(trace.mark_start_ns[own], kind="stable")]] = np.arange(len(own))
     return replace(trace, mark_number=number)
 
 
 def _rank_of_part(trace: Trace) -> Ints:
-    """The rank that the records of each file tell, -1 where they tell none or several."""
+    """Return the rank of each file, or -1 if it has none or several."""
     ranks = np.full(len(trace.parts), -1, dtype=np.int64)
     for part in range(len(trace.parts)):
-        told = trace.rank[(trace.part == part) & (trace.rank >= 0)]
-        if len(told) and told.min() == told.max():
-            ranks[part] = told[0]
+        record_ranks = trace.rank[(trace.part == part) & (trace.rank >= 0)]
+        if len(record_ranks) and record_ranks.min() == record_ranks.max():
+            ranks[part] = record_ranks[0]
     return ranks
 
 
-def _renumbered(lists: Sequence[tuple[str, ...]]) -> tuple[tuple[str, ...], list[Ints]]:
-    """All names, and for each list the places of its names among them."""
-    places: dict[str, int] = {}
-    found = [
-        np.array([places.setdefault(name, len(places)) for name in names], dtype=np.int32)
+def _merge_names(lists: Sequence[tuple[str, ...]]) -> tuple[tuple[str, ...], list[Ints]]:
+    """Return the union of the names and, for each list, its indices into the union."""
+    positions: dict[str, int] = {}
+    indices = [
+        np.array([positions.setdefault(name, len(positions)) for name in names], dtype=np.int32)
         for names in lists
     ]
-    return tuple(places), found
+    return tuple(positions), indices
 
 
-def _problems(traces: Sequence[Trace]) -> tuple[Problem, ...]:
+def _merge_problems(traces: Sequence[Trace]) -> tuple[Problem, ...]:
     counts: Counter[str] = Counter()
     examples: dict[str, str] = {}
     for trace in traces:

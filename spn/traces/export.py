@@ -1,6 +1,4 @@
-"""Records out: CSV, or Parquet where the name ends in .parquet. What is unknown is an empty cell
-(null).
-"""
+"""Export of trace records to CSV and Parquet."""
 
 from __future__ import annotations
 
@@ -18,17 +16,43 @@ COLUMNS: Final = (
     "record", "operation", "type", "kind", "layer", "node", "thread", "rank", "step", "start_ns", "duration_ns", "bytes", "collective",
     "group", "depends_on", "file", "entry",
 )  # fmt: skip
-_WHOLE: Final = ("record", "rank", "step", "start_ns", "duration_ns", "bytes", "group", "entry")
+_INTEGER_COLUMNS: Final = (
+    "record",
+    "rank",
+    "step",
+    "start_ns",
+    "duration_ns",
+    "bytes",
+    "group",
+    "entry",
+)
 _BLOCK: Final = 1 << 14
 
 
 def write_records(trace: Trace, path: str | Path) -> int:
-    """Write every record and return how many there are; ``depends_on`` lists the numbers of records
-    between blanks. DataError E0914 where the file cannot be written, E0916 for Parquet without
-    pyarrow.
+    """Write all records to a file.
+
+    Unknown values are empty or null. ``depends_on`` holds space-separated record numbers.
+
+    Parameters
+    ----------
+    trace : Trace
+        Records to write.
+    path : str or Path
+        Output file: Parquet if the suffix is ``.parquet``, otherwise CSV.
+
+    Returns
+    -------
+    int
+        Number of records written.
+
+    Raises
+    ------
+    DataError
+        If the file cannot be written (E0914) or Parquet is requested without pyarrow (E0916).
     """
     target = Path(path)
-    write = _parquet if target.suffix.lower() == ".parquet" else _csv
+    write = _write_parquet if target.suffix.lower() == ".parquet" else _write_csv
     try:
         write(trace, target)
     except OSError as error:
@@ -41,7 +65,7 @@ def write_records(trace: Trace, path: str | Path) -> int:
     return len(trace)
 
 
-def _csv(trace: Trace, target: Path) -> None:
+def _write_csv(trace: Trace, target: Path) -> None:
     with target.open("w", encoding="utf-8", newline="") as stream:
         writer = csv.writer(stream)
         writer.writerow(COLUMNS)
@@ -49,7 +73,7 @@ def _csv(trace: Trace, target: Path) -> None:
             writer.writerows(zip(*(block[name] for name in COLUMNS), strict=True))
 
 
-def _parquet(trace: Trace, target: Path) -> None:
+def _write_parquet(trace: Trace, target: Path) -> None:
     try:
         import pyarrow
         import pyarrow.parquet
@@ -62,7 +86,10 @@ def _parquet(trace: Trace, target: Path) -> None:
             help=help,
         ) from None
     schema = pyarrow.schema(
-        [(name, pyarrow.int64() if name in _WHOLE else pyarrow.string()) for name in COLUMNS]
+        [
+            (name, pyarrow.int64() if name in _INTEGER_COLUMNS else pyarrow.string())
+            for name in COLUMNS
+        ]
     )
     with pyarrow.parquet.ParquetWriter(str(target), schema) as writer:
         for block in _blocks(trace):
@@ -85,20 +112,20 @@ def _blocks(trace: Trace) -> Iterator[dict[str, list[Any]]]:
             "layer": [Layer(k).name.lower() for k in trace.layer[part].tolist()],
             "node": _names(trace.nodes, node[part]),
             "thread": _names(trace.threads, trace.thread[part]),
-            "rank": _known(trace.rank[part]),
-            "step": _known(numbers[trace.step[part]]),
-            "start_ns": _known(trace.start_ns[part], NO_TIME),
-            "duration_ns": _known(trace.duration_ns[part]),
-            "bytes": _known(trace.bytes[part]),
+            "rank": _to_nullable(trace.rank[part]),
+            "step": _to_nullable(numbers[trace.step[part]]),
+            "start_ns": _to_nullable(trace.start_ns[part], NO_TIME),
+            "duration_ns": _to_nullable(trace.duration_ns[part]),
+            "bytes": _to_nullable(trace.bytes[part]),
             "collective": [
                 Collective(k).name.lower() if k else None for k in trace.collective[part].tolist()
             ],
-            "group": _known(trace.group[part]),
+            "group": _to_nullable(trace.group[part]),
             "depends_on": [
                 " ".join(map(str, first[bounds[i] : bounds[i + 1], 1].tolist())) or None for i in at
             ],
             "file": [trace.parts[p].path for p in trace.part[part].tolist()],
-            "entry": _known(trace.entry[part]),
+            "entry": _to_nullable(trace.entry[part]),
         }
 
 
@@ -106,5 +133,5 @@ def _names(names: tuple[str, ...], index: Ints) -> list[str | None]:
     return [names[i] or None for i in index.tolist()]
 
 
-def _known(values: Ints, unknown: int = -1) -> list[int | None]:
+def _to_nullable(values: Ints, unknown: int = -1) -> list[int | None]:
     return [None if v == unknown else v for v in values.tolist()]

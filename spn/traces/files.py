@@ -1,8 +1,6 @@
-"""Files in: bytes in chunks, unpacked by what they are and not by what they are called, and text,
-decoded leniently.
+"""Streaming file input, with compression detected from the content.
 
-Nothing is read whole before a reader asks for it, so that neither a large trace nor a gzip bomb
-fills the memory.
+Files are read in chunks, so that neither a large trace nor a gzip bomb exhausts memory.
 """
 
 from __future__ import annotations
@@ -20,9 +18,9 @@ from spn.core.errors import DataError, SpnError, make_error
 
 GZIP = b"\x1f\x8b"
 CHUNK = 1 << 20
-HEAD = 1 << 16  # bytes by which a format is recognised
-WHOLE = 1 << 29  # the most that a reader which needs all bytes at once is given
-MEMBERS = 10_000  # files in one archive
+HEAD = 1 << 16  # bytes used for format detection
+MAX_BUFFER_BYTES = 1 << 29  # limit for readers that load a file into memory
+MAX_MEMBERS = 10_000  # files in one archive
 UTF16 = (b"\xff\xfe", b"\xfe\xff")
 SQLITE = b"SQLite format 3\0"
 PARQUET = b"PAR1"
@@ -38,46 +36,52 @@ ARCHIVES = {
 
 @dataclass(slots=True)
 class Source:
-    """One file, or one member of an archive, to be read once.
+    """A file or archive member that can be read once.
 
-    ``head`` holds its first bytes, ``whole`` whether these are all; ``replaced`` counts characters
-    that were not valid UTF-8, and ``sha256`` is the digest of the bytes on disk: both hold what has
-    been read so far. ``plain`` is the path on disk of a file that is not packed, for readers that
-    open it themselves.
+    Attributes
+    ----------
+    head : bytes
+        The first bytes of the content, or all of it if ``head_is_complete``.
+    replaced : int
+        Number of undecodable characters read so far.
+    sha256 : str
+        Digest of the raw bytes read so far.
+    plain : Path or None
+        Path of an uncompressed file, for readers that open it themselves.
     """
 
     path: str
     chunks: Iterator[bytes]
     digest: hashlib._Hash
     head: bytes = b""
-    whole: bool = False
+    head_is_complete: bool = False
     replaced: int = 0
     plain: Path | None = None
     _ahead: list[bytes] = field(default_factory=list)
 
-    def look(self) -> Source:
-        """Read the head; DataError E0803 for a file without anything in it."""
+    def read_head(self) -> Source:
+        """Fill ``head``. Raise DataError (E0803) if the file is empty."""
         parts: list[bytes] = []
         while sum(map(len, parts)) < HEAD:
             chunk = next(self.chunks, None)
             if chunk is None:
-                self.whole = True
+                self.head_is_complete = True
                 break
             parts.append(chunk)
         self.head = b"".join(parts)
         self._ahead = [self.head]
-        if self.whole and not self.head.strip():
+        if self.head_is_complete and not self.head.strip():
             raise make_error(DataError, "E0803", f"{self.path} is empty")
         return self
 
     def unpacked(self) -> Iterator[bytes]:
-        """The unpacked content in chunks; once."""
+        """Yield the decompressed content in chunks, consuming the source."""
         while self._ahead:
             yield self._ahead.pop()
         yield from self.chunks
 
     def text(self) -> Iterator[str]:
-        """The content as text in chunks; undecodable bytes become U+FFFD and are counted."""
+        """Yield chunks of text. Undecodable bytes become U+FFFD and are counted."""
         encoding = "utf-16" if self.head[:2] in UTF16 else "utf-8-sig"
         decoder = codecs.getincrementaldecoder(encoding)(errors="replace")
         for chunk in self.unpacked():
@@ -89,31 +93,31 @@ class Source:
         yield text
 
     def lines(self) -> Iterator[str]:
-        """The lines of the text, without their ends."""
+        """Yield lines without their terminators."""
         rest = ""
         for chunk in self.text():
             lines = (rest + chunk).splitlines(keepends=True)
             rest = lines.pop() if lines and not lines[-1].endswith("\n") else ""
-            if len(rest) > WHOLE:
+            if len(rest) > MAX_BUFFER_BYTES:
                 raise make_error(
-                    DataError, "E0802", f"{self.path} has a line of more than {WHOLE >> 20} MiB"
+                    DataError,
+                    "E0802",
+                    f"{self.path} has a line of more than {MAX_BUFFER_BYTES >> 20} MiB",
                 )
             yield from (line.rstrip("\r\n") for line in lines)
         if rest:
             yield rest.rstrip("\r\n")
 
     def all(self) -> bytearray:
-        """All bytes at once; DataError E0802 where these are more than a reader that needs them all
-        can take.
-        """
+        """Read the entire content. Raise DataError (E0802) beyond ``MAX_BUFFER_BYTES``."""
         data = bytearray()
         for chunk in self.unpacked():
             data += chunk
-            if len(data) > WHOLE:
+            if len(data) > MAX_BUFFER_BYTES:
                 raise make_error(
                     DataError,
                     "E0802",
-                    f"{self.path} holds more than {WHOLE >> 20} MiB",
+                    f"{self.path} holds more than {MAX_BUFFER_BYTES >> 20} MiB",
                     help="record fewer steps",
                 )
         return data
@@ -124,99 +128,108 @@ class Source:
 
 
 def open_sources(path: str | Path) -> Iterator[Source]:
-    """The file, unpacked where it is gzipped; the files in it where it is a tar archive. DataError
-    E0801, E0802 or E0803.
+    """Yield a file, or each member of a tar archive, decompressing gzip as needed.
+
+    Raises DataError if the file is unreadable (E0801), damaged (E0802) or empty (E0803).
     """
-    source = _opened(Path(path), str(path)).look()
+    source = _open_file(Path(path), str(path)).read_head()
     if source.head[257:262] == b"ustar":
         yield from _members(source)
         return
-    _refuse_binary(source.head, str(path))
+    _reject_unsupported(source.head, str(path))
     yield source
 
 
 def digest_of(path: Path) -> hashlib._Hash:
     """SHA-256 of a file."""
     digest = hashlib.sha256()
-    for chunk in _raw(path, str(path), digest):
+    for chunk in _read_chunks(path, str(path), digest):
         del chunk
     return digest
 
 
-def _opened(path: Path, shown: str) -> Source:
+def _open_file(path: Path, display_path: str) -> Source:
     digest = hashlib.sha256()
-    raw = _raw(path, shown, digest)
+    raw = _read_chunks(path, display_path, digest)
     first = next(raw, b"")
-    chunks = _joined(first, raw)
+    chunks = _prepend(first, raw)
     if first[:2] == GZIP:
-        return Source(path=shown, chunks=_unpacked(chunks, shown), digest=digest)
-    return Source(path=shown, chunks=chunks, digest=digest, plain=path)
+        return Source(path=display_path, chunks=_decompress(chunks, display_path), digest=digest)
+    return Source(path=display_path, chunks=chunks, digest=digest, plain=path)
 
 
-def _joined(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
+def _prepend(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
     if first:
         yield first
     yield from rest
 
 
-def _raw(path: Path, shown: str, digest: hashlib._Hash) -> Iterator[bytes]:
+def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterator[bytes]:
     try:
         with path.open("rb") as file:
             while chunk := file.read(CHUNK):
                 digest.update(chunk)
                 yield chunk
     except FileNotFoundError:
-        near = (
+        siblings = (
             sorted(p.name for p in path.parent.glob("*") if p.suffix in (".json", ".gz", ".csv"))[
                 :5
             ]
             if path.parent.is_dir()
             else []
         )
-        help = f"in that folder: {', '.join(near)}" if near else ""
-        raise make_error(DataError, "E0801", f"there is no file {shown}", help=help) from None
+        help = f"in that folder: {', '.join(siblings)}" if siblings else ""
+        raise make_error(
+            DataError, "E0801", f"there is no file {display_path}", help=help
+        ) from None
     except IsADirectoryError:
         raise make_error(
-            DataError, "E0801", f"{shown} is a folder, not a trace", help="name the files in it"
+            DataError,
+            "E0801",
+            f"{display_path} is a folder, not a trace",
+            help="name the files in it",
         ) from None
     except (OSError, ValueError) as error:
         raise make_error(
             DataError,
             "E0801",
-            f"{shown} cannot be read: {getattr(error, 'strerror', None) or error}",
+            f"{display_path} cannot be read: {getattr(error, 'strerror', None) or error}",
         ) from None
 
 
-def _unpacked(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
-    """gzip, several members too, at most a chunk at a time whatever the ratio; what follows the
-    last member must be zeros.
-    """
-    unpacker, begun = zlib.decompressobj(31), False
+def _decompress(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
+    """Decompress gzip members in bounded chunks, allowing only zeros as padding."""
+    decompressor, begun = zlib.decompressobj(31), False
     try:
         for chunk in chunks:
             data = chunk
             while data:
-                if unpacker.eof:
+                if decompressor.eof:
                     data = data.lstrip(b"\0")
-                    unpacker, begun = zlib.decompressobj(31), False
+                    decompressor, begun = zlib.decompressobj(31), False
                     continue
                 begun = True
-                yield unpacker.decompress(data, CHUNK)
-                data = unpacker.unused_data if unpacker.eof else unpacker.unconsumed_tail
+                yield decompressor.decompress(data, CHUNK)
+                data = (
+                    decompressor.unused_data if decompressor.eof else decompressor.unconsumed_tail
+                )
     except zlib.error as error:
-        raise _damaged(path, str(error)) from None
-    if begun and not unpacker.eof:
-        raise _damaged(path, "it ends before its end mark")
+        raise _gzip_error(path, str(error)) from None
+    if begun and not decompressor.eof:
+        raise _gzip_error(path, "it ends before its end mark")
 
 
-def _damaged(path: str, why: str) -> SpnError:
+def _gzip_error(path: str, reason: str) -> SpnError:
     return make_error(
-        DataError, "E0802", f"{path} is a damaged gzip file: {why}", help="copy or record it again"
+        DataError,
+        "E0802",
+        f"{path} is a damaged gzip file: {reason}",
+        help="copy or record it again",
     )
 
 
 class _Stream:
-    """What tarfile needs of a file that is read forwards."""
+    """Minimal forward-only file object for ``tarfile``."""
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
         self._chunks, self._rest = chunks, b""
@@ -232,20 +245,20 @@ class _Stream:
 
 
 def _members(archive: Source) -> Iterator[Source]:
-    """The plain files of a tar archive; each is to be read before the next is asked for."""
+    """Yield the regular files of a tar archive. Consume each before requesting the next."""
     count = 0
     try:
-        with tarfile.open(fileobj=_Stream(archive.unpacked()), mode="r|") as files:  # type: ignore[call-overload]  # reading is all that a stream is asked for
+        with tarfile.open(fileobj=_Stream(archive.unpacked()), mode="r|") as files:  # type: ignore[call-overload]  # only read() is used
             for member in files:
                 data = files.extractfile(member) if member.isfile() else None
                 if data is None or Path(member.name).name.startswith("."):
                     continue
                 count += 1
-                if count > MEMBERS:
+                if count > MAX_MEMBERS:
                     raise make_error(
-                        DataError, "E0802", f"{archive.path} holds more than {MEMBERS:,} files"
+                        DataError, "E0802", f"{archive.path} holds more than {MAX_MEMBERS:,} files"
                     )
-                yield _member(archive.path, member.name, data)
+                yield _open_member(archive.path, member.name, data)
     except tarfile.TarError as error:
         raise make_error(
             DataError,
@@ -257,9 +270,9 @@ def _members(archive: Source) -> Iterator[Source]:
         raise make_error(DataError, "E0803", f"{archive.path} is an archive without files")
 
 
-def _member(archive: str, name: str, file: IO[bytes]) -> Source:
+def _open_member(archive: str, name: str, file: IO[bytes]) -> Source:
     digest = hashlib.sha256()
-    shown = f"{archive}:{name}"
+    display_path = f"{archive}:{name}"
 
     def chunks() -> Iterator[bytes]:
         while chunk := file.read(CHUNK):
@@ -268,20 +281,22 @@ def _member(archive: str, name: str, file: IO[bytes]) -> Source:
 
     raw = chunks()
     first = next(raw, b"")
-    joined = _joined(first, raw)
+    joined = _prepend(first, raw)
     source = Source(
-        path=shown, chunks=_unpacked(joined, shown) if first[:2] == GZIP else joined, digest=digest
-    ).look()
-    _refuse_binary(source.head, shown)
+        path=display_path,
+        chunks=_decompress(joined, display_path) if first[:2] == GZIP else joined,
+        digest=digest,
+    ).read_head()
+    _reject_unsupported(source.head, display_path)
     return source
 
 
-def _refuse_binary(data: bytes, path: str) -> None:
-    found = next((what for magic, what in ARCHIVES.items() if data.startswith(magic)), None)
-    if found:
+def _reject_unsupported(data: bytes, path: str) -> None:
+    file_type = next((what for magic, what in ARCHIVES.items() if data.startswith(magic)), None)
+    if file_type:
         raise make_error(
             DataError,
             "E0802",
-            f"{path} is {found}",
+            f"{path} is {file_type}",
             help="what is read unpacked: gzip, and tar archives of traces",
         )

@@ -1,6 +1,4 @@
-"""What lies around what: the record that a flow leaves or enters, and records that overlap without
-one holding the other.
-"""
+"""Dependencies from Chrome flow events, and detection of improperly nested records."""
 
 from __future__ import annotations
 
@@ -10,14 +8,15 @@ from spn.traces.records import Flags, Ints
 from spn.traces.table import NO_DEPENDENCIES, Columns
 
 _BLOCK = 1 << 16
-_BACK = 64  # records looked through for one that encloses a flow's end
+_MAX_LOOKBACK = 64  # records searched for one that encloses a flow event
 
 
 def dependencies_of_flows(flows: Ints, columns: Columns) -> Ints:
-    """Pairs (record, record it waited for) from rows (flow, phase 0 to 2, thread, time, enclosing).
+    """Convert flow events to (record, predecessor) pairs.
 
-    An end binds to the innermost record of its thread around its time; an end ``f`` without
-    "enclosing" to the next record that begins.
+    Rows of ``flows`` are (flow, phase 0 to 2, thread, time, enclosing). An event binds to the
+    innermost enclosing record of its thread or, if ``enclosing`` is false, to the next one to
+    start.
     """
     if not len(flows) or not len(columns.label):
         return NO_DEPENDENCIES
@@ -25,14 +24,16 @@ def dependencies_of_flows(flows: Ints, columns: Columns) -> Ints:
     bounds = np.searchsorted(columns.thread[order], np.arange(int(columns.thread.max()) + 2))
     last: dict[int, int] = {}
     pairs = []
-    for flow, _, thread, moment, enclosing in flows[
+    for flow, _, thread, timestamp, enclosing in flows[
         np.lexsort((flows[:, 3], flows[:, 1], flows[:, 0]))
     ].tolist():
         if thread + 1 >= len(bounds):
             continue
         on_thread = order[bounds[thread] : bounds[thread + 1]]
         record = (
-            _around(on_thread, columns, moment) if enclosing else _next(on_thread, columns, moment)
+            _enclosing_record(on_thread, columns, timestamp)
+            if enclosing
+            else _next_record(on_thread, columns, timestamp)
         )
         if record < 0:
             continue
@@ -42,28 +43,31 @@ def dependencies_of_flows(flows: Ints, columns: Columns) -> Ints:
     return np.array(pairs, dtype=np.int64).reshape(-1, 2)
 
 
-def _around(on_thread: Ints, columns: Columns, moment: int) -> int:
-    at = int(np.searchsorted(columns.start_ns[on_thread], moment, side="right")) - 1
-    for i in range(at, max(-1, at - _BACK), -1):
+def _enclosing_record(on_thread: Ints, columns: Columns, timestamp: int) -> int:
+    at = int(np.searchsorted(columns.start_ns[on_thread], timestamp, side="right")) - 1
+    for i in range(at, max(-1, at - _MAX_LOOKBACK), -1):
         record = int(on_thread[i])
-        if columns.start_ns[record] + columns.duration_ns[record] >= moment:
+        if columns.start_ns[record] + columns.duration_ns[record] >= timestamp:
             return record
     return -1
 
 
-def _next(on_thread: Ints, columns: Columns, moment: int) -> int:
-    at = int(np.searchsorted(columns.start_ns[on_thread], moment, side="left"))
+def _next_record(on_thread: Ints, columns: Columns, timestamp: int) -> int:
+    at = int(np.searchsorted(columns.start_ns[on_thread], timestamp, side="left"))
     return int(on_thread[at]) if at < len(on_thread) else -1
 
 
-def nesting(thread: Ints, among: Flags, start: Ints, duration: Ints, slack: int) -> int:
-    """How many records of a thread overlap an earlier one by more than ``slack`` at either end,
-    neither holding the other.
+def count_partial_overlaps(
+    thread: Ints, among: Flags, start: Ints, duration: Ints, slack: int
+) -> int:
+    """Count records that straddle the end of an earlier one on the same thread.
+
+    A record must extend more than ``slack`` to both sides of that end.
     """
     chosen = np.flatnonzero(among)
     order = chosen[np.lexsort((-duration[chosen], start[chosen], thread[chosen]))]
-    found, current, stack = 0, -1, [0]
-    for block in range(0, len(order), _BLOCK):  # lists of Python's integers are large
+    count, current, stack = 0, -1, [0]
+    for block in range(0, len(order), _BLOCK):  # limits the memory used by Python integers
         part = order[block : block + _BLOCK]
         rows = zip(
             thread[part].tolist(),
@@ -77,6 +81,6 @@ def nesting(thread: Ints, among: Flags, start: Ints, duration: Ints, slack: int)
             while stack and stack[-1] <= begin:
                 stack.pop()
             if stack and end > stack[-1] + slack and begin < stack[-1] - slack:
-                found += 1
+                count += 1
             stack.append(end)
-    return found
+    return count

@@ -1,6 +1,4 @@
-"""Sets of time as sorted, disjoint intervals: unions, differences, lengths. All times are
-integers.
-"""
+"""Set operations on sorted, disjoint time intervals with integer endpoints."""
 
 from __future__ import annotations
 
@@ -22,24 +20,24 @@ class Intervals(NamedTuple):
 
 
 def union(start: Ints, end: Ints) -> Intervals:
-    """The time covered by at least one of the intervals [start, end)."""
+    """Return the union of the intervals [start, end)."""
     if len(start) == 0:
         return Intervals(start, end)
     order = np.argsort(start, kind="stable")
-    start, reach = start[order], np.maximum.accumulate(end[order])
-    first = np.concatenate(([True], start[1:] > reach[:-1]))
+    start, latest_end = start[order], np.maximum.accumulate(end[order])
+    first = np.concatenate(([True], start[1:] > latest_end[:-1]))
     last = np.concatenate((first[1:], [True]))
-    return Intervals(start[first], reach[last])
+    return Intervals(start[first], latest_end[last])
 
 
 def overlap(a: Intervals, b: Intervals) -> int:
-    """How much time lies in both: |a| + |b| - |a or b|."""
+    """Return the length of the intersection of ``a`` and ``b``."""
     both = union(np.concatenate((a.start, b.start)), np.concatenate((a.end, b.end)))
     return a.length() + b.length() - both.length()
 
 
 def beyond(a: Intervals, b: Intervals) -> int:
-    """How much of ``a`` lies outside ``b``."""
+    """Return the length of the part of ``a`` outside ``b``."""
     return a.length() - overlap(a, b)
 
 
@@ -48,13 +46,13 @@ def merge(a: Intervals, b: Intervals) -> Intervals:
 
 
 def clip(a: Intervals, start: int, end: int) -> Intervals:
-    """The part of ``a`` inside [start, end)."""
+    """Intersect ``a`` with [start, end)."""
     inside = (a.end > start) & (a.start < end)
     return Intervals(np.maximum(a.start[inside], start), np.minimum(a.end[inside], end))
 
 
 def without(a: Intervals, b: Intervals) -> Intervals:
-    """The part of ``a`` outside ``b``, cut at the edges of both."""
+    """Return the set difference of ``a`` and ``b``."""
     if len(b.start) == 0 or len(a.start) == 0:
         return a
     edges = np.unique(np.concatenate((a.start, a.end, b.start, b.end)))

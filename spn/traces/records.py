@@ -1,6 +1,4 @@
-"""The one table that every reader fills: what ran, where, from when, for how long, and how many
-bytes it moved.
-"""
+"""The record table that all trace readers produce."""
 
 from __future__ import annotations
 
@@ -12,13 +10,13 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-Ints = NDArray[Any]  # integers; of 8, 32 or 64 bits, since tables may have millions of rows
+Ints = NDArray[Any]  # 8, 32 or 64 bits, to keep large tables small
 Flags = NDArray[np.bool_]
-NO_TIME = -(2**63)  # a start that is not known
+NO_TIME = -(2**63)  # unknown start time
 
 
 class Kind(IntEnum):
-    """What a record spends its time on."""
+    """Type of activity that a record represents."""
 
     OTHER = 0
     COMPUTE = 1
@@ -29,7 +27,7 @@ class Kind(IntEnum):
 
 
 class Collective(IntEnum):
-    """Which pattern of communication a record belongs to; NONE where it is none or not told."""
+    """Communication pattern of a record; NONE if absent or unknown."""
 
     NONE = 0
     ALL_REDUCE = 1
@@ -46,9 +44,7 @@ class Collective(IntEnum):
 
 
 class Layer(IntEnum):
-    """Who tells of it: a named range of the program, an operator or call on the host, or a kernel
-    or copy on a device.
-    """
+    """Level of a record: user-defined range, host operator or call, or device activity."""
 
     RANGE = 0
     HOST = 1
@@ -57,7 +53,7 @@ class Layer(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Problem:
-    """A finding about the data that did not stop the reading: how often, and the first case."""
+    """A non-fatal defect in the data, with its count and first example."""
 
     what: str
     count: int
@@ -71,7 +67,7 @@ class Problem:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """Where a trace came from. ``events``: all entries of the file, records or not."""
+    """Provenance of a trace. ``events`` counts all entries, including discarded ones."""
 
     path: str
     format: str
@@ -82,23 +78,39 @@ class Origin:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Trace:
-    """Records as columns of one length, in order of start.
+    """Profiler records stored as read-only columns and sorted by start time.
 
-    ``operation`` and ``thread`` index into ``operations`` and ``threads``; ``types`` has for every
-    operation the type of it that the format tells ("MatMul"), or ""; ``thread_node`` gives for
-    every thread its index into ``nodes`` (a process, a host or a device), see :meth:`node`.
-    ``kind``, ``layer`` and ``collective`` hold :class:`Kind`, :class:`Layer` and
-    :class:`Collective`. ``rank``, ``step``, ``bytes`` and ``group`` (members of the collective) are
-    -1 where unknown. ``start_ns`` is in whole nanoseconds from the trace's own epoch,
-    :data:`NO_TIME` where unknown. ``duration_ns`` is positive, or -1 where the format tells none
-    (an execution graph), or 0 in formats of graphs, where other records depend on it; :meth:`timed`
-    picks the positive ones. What a timeline tells with a duration of 0 is in no record but counted
-    per operation in ``zeros``.
-
-    The marks say where steps begin and how long they take (``mark_number`` is the number in the
-    mark's name, ``mark_part`` the file); ``step`` is an index into them. ``dependencies`` has rows
-    (record, record that it waited for). Provenance: ``part`` is an index into ``parts``, the files,
-    and ``entry`` the running number of the entry of that file.
+    Attributes
+    ----------
+    operations, threads, nodes : tuple of str
+        Names. A node is a process, host or device.
+    types : tuple of str
+        Type of each operation, such as "MatMul", or "" if unknown.
+    thread_node : ndarray, shape (len(threads),)
+        Index into ``nodes`` for each thread.
+    operation, thread, part : ndarray, shape (n,)
+        Indices into ``operations``, ``threads`` and ``parts``.
+    kind, layer, collective : ndarray, shape (n,)
+        Values of :class:`Kind`, :class:`Layer` and :class:`Collective`.
+    rank, step, bytes, group : ndarray, shape (n,)
+        Rank, index of the step mark, message size and process group size; -1 if unknown.
+    start_ns : ndarray, shape (n,)
+        Nanoseconds since the trace's epoch, or :data:`NO_TIME`.
+    duration_ns : ndarray, shape (n,)
+        Nanoseconds, or -1 if unknown. Only graph formats keep zero durations, because other records
+        may depend on them.
+    entry : ndarray, shape (n,)
+        Position of the record in its file.
+    dependencies : ndarray, shape (k, 2)
+        (record, predecessor) pairs.
+    mark_number, mark_start_ns, mark_duration_ns, mark_part : ndarray, shape (m,)
+        Step number, start, duration and file index of each step mark.
+    zeros : mapping of str to int
+        Number of discarded zero-duration events per operation.
+    problems : tuple of Problem
+        Defects detected while reading.
+    parts : tuple of Origin
+        Provenance of each file.
     """
 
     operations: tuple[str, ...]
@@ -140,43 +152,39 @@ class Trace:
 
     def __repr__(self) -> str:
         span = f"{self.span_ns() / 1e9:.6g} s" if len(self) else "empty"
-        found = f", {sum(p.count for p in self.problems)} problems" if self.problems else ""
+        problems = f", {sum(p.count for p in self.problems)} problems" if self.problems else ""
         return (
             f"Trace({self.origin.path!r}: {self.origin.format}, {len(self)} records of "
             f"{len(self.operations)} operations, "
-            f"{len(self.mark_number)} steps, {span}{found})"
+            f"{len(self.mark_number)} steps, {span}{problems})"
         )
 
     def timed(self) -> Flags:
-        """Which records have a start and a positive duration."""
+        """Return a mask of the records with a start time and a positive duration."""
         return np.asarray((self.duration_ns > 0) & (self.start_ns != NO_TIME))
 
     def span_ns(self) -> int:
-        """From the first start to the last end of what is timed; 0 where nothing is."""
+        """Return the time from the first start to the last end, or 0 if nothing is timed."""
         timed = self.timed()
         start = self.start_ns[timed]
         return int((start + self.duration_ns[timed]).max() - start.min()) if len(start) else 0
 
     def node(self) -> Ints:
-        """The node of every record, an index into ``nodes``."""
+        """Return each record's index into ``nodes``."""
         return np.asarray(self.thread_node[self.thread])
 
     def named(self, operation: str) -> Flags:
-        """Which records are of the operation with exactly this name; none if there is no such
-        name.
-        """
+        """Return a mask of an operation's records; all false for an unknown name."""
         if operation not in self.operations:
             return np.zeros(len(self), dtype=bool)
         return np.asarray(self.operation == self.operations.index(operation))
 
     def select(self, operation: str) -> Flags:
-        """As :meth:`named`, of these only the ones with a positive duration: what a distribution
-        can be fitted to.
-        """
+        """Return a mask of an operation's records that have a positive duration."""
         return np.asarray(self.named(operation) & (self.duration_ns > 0))
 
     def counts(self) -> dict[str, int]:
-        """Records per operation, most frequent first."""
+        """Count the records of each operation, most frequent first."""
         counts = np.bincount(self.operation, minlength=len(self.operations))
         order = sorted(range(len(counts)), key=lambda i: (-counts[i], self.operations[i]))
         return {self.operations[i]: int(counts[i]) for i in order}

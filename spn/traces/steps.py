@@ -1,6 +1,4 @@
-"""Training steps: what each spent on compute, communication, update and waiting, and how many bytes
-it sent.
-"""
+"""Detection of training steps and their breakdown into phases."""
 
 from __future__ import annotations
 
@@ -19,29 +17,43 @@ from spn.traces.records import NO_TIME, Collective, Flags, Ints, Kind, Layer, Pr
 
 PHASES = ("step", "compute", "communication", "exposed", "update", "local", "wait")
 MARKS = "marks"
-FEW = 5  # steps: with fewer none is left out for its bytes
-ALIKE = 0.8  # share of the steps that send exactly as many bytes, which makes them the usual number
-# times the median of the steps that follow: a first step that took longer was a warm-up
-SLOW_START = 2.0
+MIN_STEPS = 5  # steps needed before any is dropped for missing transfers
+MIN_AGREEMENT = 0.8  # fraction of steps that must transfer the same number of bytes
+# An initial step is warm-up if it exceeds this multiple of the median of later steps.
+WARMUP_RATIO = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Steps:
-    """Per complete step, times in nanoseconds; columns of one length.
+    """Measurements of complete steps, as arrays of shape (n_steps,) with times in ns.
 
-    ``step`` the marked duration; ``compute`` the time in which at least one compute operation ran
-    (kernels where there is a device, else operators, else ranges named so), update left out;
-    ``communication`` likewise for collectives; ``exposed`` the part of it in which neither compute
-    nor update ran; ``update`` the time in the optimizer; ``local`` step minus exposed: what the
-    step would take with free communication, update included; ``wait`` the time in ranges that wait
-    while nothing else ran (inside a collective of one rank waiting and transfer cannot be told
-    apart, see :func:`spn.traces.collectives`). ``bytes`` moved by collectives and messages, -1
-    where none tells a size. ``start`` is when the host began the step (:data:`NO_TIME` unknown);
-    ``device_start`` and ``device_end`` when the first record that it launched began on the device
-    and the last one ended (unknown without a device): a host that runs ahead has other steps than
-    its device. ``on_device`` whether compute and communication are those of a device. ``marked_by``
-    says what told the steps, and
-    ``problems`` name the steps left out.
+    Attributes
+    ----------
+    step : ndarray
+        Total duration.
+    compute : ndarray
+        Time with at least one active computation, excluding the update. It is measured from kernels
+        if there is a device, otherwise from operators, otherwise from named ranges.
+    communication, exposed : ndarray
+        Time with active communication, and the part that overlaps neither compute nor update.
+    update : ndarray
+        Time in the optimizer.
+    local : ndarray
+        ``step - exposed``: the duration if communication were free.
+    wait : ndarray
+        Time in waiting ranges while nothing else runs. For waiting inside collectives, see
+        :func:`spn.traces.collectives`.
+    bytes : ndarray
+        Bytes transferred, or -1 if unknown.
+    start, device_start, device_end : ndarray
+        Start on the host, and extent of the work launched on the device, which may lag behind the
+        host. :data:`NO_TIME` if unknown.
+    on_device : bool
+        Whether compute and communication were measured on a device.
+    marked_by : str
+        How the step boundaries were determined.
+    problems : tuple of Problem
+        Steps that were dropped.
     """
 
     number: Ints
@@ -66,17 +78,15 @@ class Steps:
         return len(self.number)
 
     def phase(self, name: str) -> Ints:
-        """The column of a phase by name, one of :data:`PHASES`."""
+        """Return the durations of one of :data:`PHASES`."""
         column: Ints = getattr(self, name)
         return column
 
     def device_periods(self) -> Ints:
-        """From the end of a step on the device to the end of the next one of the same file; empty
-        without a device.
-        """
-        known = np.flatnonzero(self.device_end != NO_TIME)
-        same = self.part[known][1:] == self.part[known][:-1]
-        return np.asarray(np.diff(self.device_end[known])[same])
+        """Return the times between consecutive step completions on the device, per file."""
+        indices = np.flatnonzero(self.device_end != NO_TIME)
+        same = self.part[indices][1:] == self.part[indices][:-1]
+        return np.asarray(np.diff(self.device_end[indices])[same])
 
     def __repr__(self) -> str:
         if not len(self):
@@ -95,7 +105,7 @@ class Steps:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Busy:
-    """Unions of time by kind."""
+    """Busy intervals for each kind of activity."""
 
     compute: Intervals
     communication: Intervals
@@ -121,8 +131,8 @@ class _View(NamedTuple):
     node: Ints
 
 
-class _Marked(NamedTuple):
-    """Steps before any is left out, and which of them each record belongs to."""
+class _Boundaries(NamedTuple):
+    """Unfiltered step boundaries and the step index of each record."""
 
     number: Ints
     start: Ints
@@ -133,94 +143,122 @@ class _Marked(NamedTuple):
 
 
 def steps(trace: Trace, mark: str | None = None, warmup: int | None = None) -> Steps:
-    """The complete steps of a trace.
+    """Detect the complete training steps of a trace.
 
-    ``mark`` names an operation each of whose records begins a step (a step then lasts until the
-    next one begins); without it the profiler's own marks (ProfilerStep#N, one file a step, a column
-    of steps) are used, and where there are none the repetition of the same operations. A last step
-    that holds less than half of the usual records and of the usual time was cut off by the end of
-    the recording; a first one that took more than twice the usual time, and longer than any other,
-    was a warm-up (with ``warmup`` exactly so many of the first of every file and rank are); and
-    where at least four fifths of the steps send exactly the same number of bytes, one that sends
-    fewer lacks transfers: all these are left out and reported. A simulated run
-    (:mod:`spn.simulation.timeline`) has neither: all of its steps are kept.
+    Parameters
+    ----------
+    trace : Trace
+        Profiler records.
+    mark : str, optional
+        Operation that starts each step. By default the profiler's marks are used (ProfilerStep#N,
+        one file per step, or a step column) or, failing that, the periodicity of the operations.
+    warmup : int, optional
+        Number of initial steps to drop per file and rank. By default an initial step is dropped if
+        it is longer than all later steps and more than twice their median.
 
-    DataError E0805 where nothing tells the steps.
+    Returns
+    -------
+    Steps
+        Measurements per step. Dropped steps are reported in ``problems``.
+
+    Raises
+    ------
+    DataError
+        If no step boundaries can be determined (E0805).
+
+    Notes
+    -----
+    The last step is dropped as truncated if its duration and record count are both below half the
+    median. If at least 80 % of steps transfer the same number of bytes, steps that transfer fewer
+    are dropped too. Simulated timelines are not filtered unless ``warmup`` is given.
     """
-    marked = _marks(trace, mark)
-    ranks = _ranks(trace, marked)
+    boundaries = _find_boundaries(trace, mark)
+    ranks = _ranks(trace, boundaries)
     simulated = trace.origin.format == TIMELINE
     keep, problems = (
-        (marked.duration > 0, ())
+        (boundaries.duration > 0, ())
         if simulated and warmup is None
-        else _complete(marked, ranks, warmup)
+        else _select_complete(boundaries, ranks, warmup)
     )
     on_device = bool((trace.layer == Layer.DEVICE).any())
     at = np.flatnonzero(keep)
-    views = _views(trace, marked.step_of, len(marked.number))
+    views = _views(trace, boundaries.step_of, len(boundaries.number))
     rows = np.array(
         [
-            _step(views[i], int(marked.start[i]), int(marked.duration[i]), on_device)
+            _measure_step(
+                views[i], int(boundaries.start[i]), int(boundaries.duration[i]), on_device
+            )
             for i in at.tolist()
         ],
         dtype=np.int64,
     ).reshape(-1, 8)
     if not simulated:
-        whole, short = _whole(rows[:, 5], marked.number[at])
-        at, rows, problems = at[whole], rows[whole], problems + short
+        complete, transfer_problems = _check_transfers(rows[:, 5], boundaries.number[at])
+        at, rows, problems = at[complete], rows[complete], problems + transfer_problems
     compute, communication, exposed, update, wait, sent, device_start, device_end = rows.T
     return Steps(
-        number=marked.number[at],
+        number=boundaries.number[at],
         rank=ranks[at],
-        part=marked.part[at],
-        start=marked.start[at],
-        step=marked.duration[at],
+        part=boundaries.part[at],
+        start=boundaries.start[at],
+        step=boundaries.duration[at],
         compute=compute,
         communication=communication,
         exposed=exposed,
         update=update,
-        local=marked.duration[at] - exposed,
+        local=boundaries.duration[at] - exposed,
         wait=wait,
         bytes=sent,
         device_start=device_start,
         device_end=device_end,
         on_device=on_device,
-        marked_by=marked.by,
+        marked_by=boundaries.by,
         problems=problems,
     )
 
 
-def members(trace: Trace, found: Steps, mark: str | None = None) -> Ints:
-    """For every record the step that it belongs to, an index into ``found``, which :func:`steps`
-    gave for the same mark; -1 for none.
+def members(trace: Trace, complete_steps: Steps, mark: str | None = None) -> Ints:
+    """Return each record's index into ``steps(trace, mark)``, or -1 if it is in no step."""
+    boundaries = _find_boundaries(trace, mark)
+    # Index -1 selects the appended sentinel.
+    return np.append(_step_indices(trace, boundaries, complete_steps), -1)[boundaries.step_of]
+
+
+def retained_marks(trace: Trace, complete_steps: Steps) -> Flags:
+    """Return a mask of the profiler's marks that correspond to complete steps."""
+    return np.asarray(_step_indices(trace, _profiler_boundaries(trace), complete_steps) >= 0)
+
+
+def _step_indices(trace: Trace, boundaries: _Boundaries, complete_steps: Steps) -> Ints:
+    """Map each boundary to its complete step, or to -1 if the step was dropped.
+
+    The start time alone is not a key, because ranks may start simultaneously.
     """
-    marked = _marks(trace, mark)
-    # a step of -1 takes the last
-    return np.append(_places(trace, marked, found), -1)[marked.step_of]
-
-
-def kept(trace: Trace, found: Steps) -> Flags:
-    """Which of the trace's own marks are of steps that ``found`` kept."""
-    return np.asarray(_places(trace, _own(trace), found) >= 0)
-
-
-def _places(trace: Trace, marked: _Marked, found: Steps) -> Ints:
-    """The index in ``found`` of every step marked, -1 for one that was left out; those of two ranks
-    may begin together.
-    """
-    own = (found.part, found.rank, found.start, found.number)  # the start may be unknown
-    index = {key: i for i, key in enumerate(zip(*(c.tolist() for c in own), strict=True))}
+    # the start may be unknown
+    key_columns = (
+        complete_steps.part,
+        complete_steps.rank,
+        complete_steps.start,
+        complete_steps.number,
+    )
+    index = {key: i for i, key in enumerate(zip(*(c.tolist() for c in key_columns), strict=True))}
     keys = zip(
-        *(c.tolist() for c in (marked.part, _ranks(trace, marked), marked.start, marked.number)),
+        *(
+            c.tolist()
+            for c in (
+                boundaries.part,
+                _ranks(trace, boundaries),
+                boundaries.start,
+                boundaries.number,
+            )
+        ),
         strict=True,
     )
     return np.array([index.get(key, -1) for key in keys], dtype=np.int64)
 
 
 def busy(trace: Trace, among: Flags | None = None) -> Busy:
-    """Unions of compute, communication, update and waiting over the whole trace, or over some of
-    its records.
-    """
+    """Compute the busy intervals of all records, or of those selected by ``among``."""
     timed = trace.timed()
     chosen = np.flatnonzero(timed if among is None else timed & among)
     return _busy(_view(trace, chosen), bool((trace.layer == Layer.DEVICE).any()))
@@ -240,7 +278,7 @@ def _view(trace: Trace, chosen: Ints) -> _View:
 
 
 def _views(trace: Trace, index: Ints, steps: int) -> list[_View]:
-    """The records of every step."""
+    """Group the records by step."""
     chosen = np.flatnonzero(trace.timed() & (index >= 0))
     chosen = chosen[np.argsort(index[chosen], kind="stable")]
     bounds = np.searchsorted(index[chosen], np.arange(steps + 1))
@@ -261,22 +299,23 @@ def _busy(view: _View, on_device: bool) -> Busy:
 
 
 def _of_layer(view: _View, kind: Kind, layer: Layer, on_device: bool) -> Flags:
-    """Records of a kind on the device; without one those of a layer, else of any: operators
-    compute, ranges named compute or forward do where there are none; and a collective is its range,
-    for what the host's operator shows is the call.
+    """Select records of one kind from the device or, without a device, from ``layer``.
+
+    If ``layer`` has none, all layers are used. Computation is best measured by operators, but
+    communication by ranges, because a host operator covers only the call.
     """
     of_kind = view.kind == kind
-    found = np.asarray(of_kind & (view.layer == (Layer.DEVICE if on_device else layer)))
-    return found if on_device or found.any() else of_kind
+    mask = np.asarray(of_kind & (view.layer == (Layer.DEVICE if on_device else layer)))
+    return mask if on_device or mask.any() else of_kind
 
 
-def _step(view: _View, start: int, duration: int, on_device: bool) -> tuple[int, ...]:
-    found = _busy(view, on_device)
+def _measure_step(view: _View, start: int, duration: int, on_device: bool) -> tuple[int, ...]:
+    intervals = _busy(view, on_device)
     if not on_device:
         end = start + duration
-        found = Busy(
+        intervals = Busy(
             **{
-                name: clip(getattr(found, name), start, end)
+                name: clip(getattr(intervals, name), start, end)
                 for name in ("compute", "communication", "update", "wait")
             }
         )
@@ -287,67 +326,64 @@ def _step(view: _View, start: int, duration: int, on_device: bool) -> tuple[int,
         else (NO_TIME, NO_TIME)
     )
     times = (
-        found.compute.length(),
-        found.communication.length(),
-        found.exposed(),
-        found.update.length(),
-        found.only_waiting(),
+        intervals.compute.length(),
+        intervals.communication.length(),
+        intervals.exposed(),
+        intervals.update.length(),
+        intervals.only_waiting(),
     )
     return (*times, _bytes(view), first, last)
 
 
-def moved(trace: Trace, among: Flags | None = None) -> tuple[int, int]:
-    """Bytes that the collectives and messages of a trace, or of some of its records, move, each
-    counted once (-1 where none tells a size), and how many of these records tell none.
-    """
+def transferred_bytes(trace: Trace, among: Flags | None = None) -> tuple[int, int]:
+    """Return the bytes transferred (-1 if unknown) and the number of records without a size."""
     chosen = np.flatnonzero(
         trace.kind == Kind.COMMUNICATION
         if among is None
         else (trace.kind == Kind.COMMUNICATION) & among
     )
     view = _view(trace, chosen)
-    told = _telling(view)
+    sized = _sized_transfers(view)
     return _bytes(view), int(
-        (view.size[view.layer == view.layer[told][0]] < 0).sum()
-    ) if told.any() else len(chosen)
+        (view.size[view.layer == view.layer[sized][0]] < 0).sum()
+    ) if sized.any() else len(chosen)
 
 
-def _telling(view: _View) -> Flags:
-    """The communication that tells its bytes, of one layer only, since each tells of the same
-    transfers: kernels, ranges or operators.
-    """
-    told = (view.kind == Kind.COMMUNICATION) & (view.size >= 0)
+def _sized_transfers(view: _View) -> Flags:
+    """Select transfers of known size from one layer, since the layers duplicate each other."""
+    sized = (view.kind == Kind.COMMUNICATION) & (view.size >= 0)
     for layer in (Layer.DEVICE, Layer.RANGE, Layer.HOST):
-        at = told & (view.layer == layer)
+        at = sized & (view.layer == layer)
         if at.any():
             return np.asarray(at)
-    return np.asarray(told)
+    return np.asarray(sized)
 
 
 def _bytes(view: _View) -> int:
-    """Bytes of the collectives and messages of a step; a message that both its sender and its
-    receiver tell of counts once.
-    """
-    told = _telling(view)
-    if not told.any():
+    """Sum the bytes transferred, counting once a message recorded at both ends."""
+    sized = _sized_transfers(view)
+    if not sized.any():
         return -1
     sent, received = (
-        told & (view.collective == Collective.SEND),
-        told & (view.collective == Collective.RECV),
+        sized & (view.collective == Collective.SEND),
+        sized & (view.collective == Collective.RECV),
     )
-    total = int(view.size[told].sum())
+    total = int(view.size[sized].sum())
     if not sent.any() or not received.any():
         return total
     for size in np.intersect1d(view.size[sent], view.size[received]).tolist():
-        alike = view.size == size
-        total -= size * _twice(view.node[sent & alike], view.node[received & alike])
+        same_size = view.size == size
+        total -= size * _count_duplicates(
+            view.node[sent & same_size], view.node[received & same_size]
+        )
     return total
 
 
-def _twice(senders: Ints, receivers: Ints) -> int:
-    """How many messages of one size can have been told of by two nodes at most: the largest
-    matching of sendings with receptions elsewhere. By the theorem of Koenig it is the least cover:
-    all of one side, or all that is not of one node.
+def _count_duplicates(senders: Ints, receivers: Ints) -> int:
+    """Return the maximum number of equal-sized messages that were recorded at both ends.
+
+    This is a maximum matching of sends to receives on other nodes. By Koenig's theorem its size is
+    that of a minimum vertex cover: all sends, all receives, or everything outside one node.
     """
     nodes = np.unique(np.concatenate([senders, receivers]))
     others = min(int((senders != n).sum() + (receivers != n).sum()) for n in nodes.tolist())
@@ -357,11 +393,11 @@ def _twice(senders: Ints, receivers: Ints) -> int:
 # --- where steps begin and end --------------------------------------------------------------------
 
 
-def _marks(trace: Trace, mark: str | None) -> _Marked:
+def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
     if mark is not None:
         return _from_operation(trace, mark, f"the operation {mark}")
     if (trace.mark_duration_ns > 0).any():
-        return _own(trace)
+        return _profiler_boundaries(trace)
     if not trace.timed().any():
         help = (
             "a graph of execution tells no times: record a profile; a table takes a column of "
@@ -373,8 +409,8 @@ def _marks(trace: Trace, mark: str | None) -> _Marked:
             f"{trace.origin.path} does not tell when anything ran, so that nothing tells its steps",
             help=help,
         )
-    found = first_of_period(trace)
-    if found is None:
+    operation = first_of_period(trace)
+    if operation is None:
         raise make_error(
             DataError,
             "E0805",
@@ -383,11 +419,11 @@ def _marks(trace: Trace, mark: str | None) -> _Marked:
             help="call profiler.step() once a step when recording, or give mark=, an operation "
             "with which every step begins",
         )
-    return _from_operation(trace, found, f"repeated structure, each beginning with {found}")
+    return _from_operation(trace, operation, f"repeated structure, each beginning with {operation}")
 
 
-def _own(trace: Trace) -> _Marked:
-    return _Marked(
+def _profiler_boundaries(trace: Trace) -> _Boundaries:
+    return _Boundaries(
         trace.mark_number,
         trace.mark_start_ns,
         trace.mark_duration_ns,
@@ -397,142 +433,142 @@ def _own(trace: Trace) -> _Marked:
     )
 
 
-def _from_operation(trace: Trace, mark: str, by: str) -> _Marked:
-    """Steps that begin with a record of an operation; per file and rank, and the last lasts to the
-    end of it.
-    """
+def _from_operation(trace: Trace, mark: str, by: str) -> _Boundaries:
+    """Split each file and rank at every record of ``mark``; the last step runs to the end."""
     chosen = trace.named(mark) & trace.timed()
     if not chosen.any():
         raise unknown_operation(trace, mark)
     index = np.full(len(trace), -1, dtype=np.int64)
     starts, ends, parts = [], [], []
     count = 0
-    for part, own in _processes(trace):
-        start = trace.start_ns[own & chosen]
+    for part, in_process in _processes(trace):
+        start = trace.start_ns[in_process & chosen]
         if not len(start):
             continue
-        last = int((trace.start_ns + trace.duration_ns)[own & trace.timed()].max())
-        at = np.searchsorted(start, trace.start_ns[own], side="right") - 1
-        index[own] = np.where(at >= 0, at + count, -1)
+        last = int((trace.start_ns + trace.duration_ns)[in_process & trace.timed()].max())
+        at = np.searchsorted(start, trace.start_ns[in_process], side="right") - 1
+        index[in_process] = np.where(at >= 0, at + count, -1)
         starts.append(start)
         ends.append(np.append(start[1:], last))
         parts.append(np.full(len(start), part))
         count += len(start)
     start = np.concatenate(starts)
     number = np.concatenate([np.arange(len(s)) for s in starts])
-    return _Marked(number, start, np.concatenate(ends) - start, np.concatenate(parts), index, by)
+    return _Boundaries(
+        number, start, np.concatenate(ends) - start, np.concatenate(parts), index, by
+    )
 
 
 def _processes(trace: Trace) -> Iterator[tuple[int, Flags]]:
-    """Each file, and in it each rank."""
+    """Yield the file index and record mask of each (file, rank) pair."""
     for part in range(len(trace.parts)):
         in_part = trace.part == part
         for rank in np.unique(trace.rank[in_part]).tolist():
             yield part, np.asarray(in_part & (trace.rank == rank))
 
 
-def _ranks(trace: Trace, marked: _Marked) -> Ints:
-    """The rank whose records a step holds, -1 where it holds those of several or of none."""
-    lowest, highest = np.full(len(marked.number), 2**31), np.full(len(marked.number), -1)
-    inside = marked.step_of >= 0
-    np.minimum.at(lowest, marked.step_of[inside], trace.rank[inside])
-    np.maximum.at(highest, marked.step_of[inside], trace.rank[inside])
+def _ranks(trace: Trace, boundaries: _Boundaries) -> Ints:
+    """Return the rank of each step, or -1 if it has none or several."""
+    lowest, highest = np.full(len(boundaries.number), 2**31), np.full(len(boundaries.number), -1)
+    inside = boundaries.step_of >= 0
+    np.minimum.at(lowest, boundaries.step_of[inside], trace.rank[inside])
+    np.maximum.at(highest, boundaries.step_of[inside], trace.rank[inside])
     return np.where(lowest == highest, highest, -1)
 
 
-def _complete(
-    marked: _Marked, ranks: Ints, warmup: int | None
+def _select_complete(
+    boundaries: _Boundaries, ranks: Ints, warmup: int | None
 ) -> tuple[Flags, tuple[Problem, ...]]:
-    """Which steps are kept: of every file and rank all but a warm-up and a step that was cut
-    off.
-    """
-    keep = marked.duration > 0
-    records = np.bincount(marked.step_of[marked.step_of >= 0], minlength=len(marked.number))
+    """Mask out the warm-up and truncated steps of each recording."""
+    keep = boundaries.duration > 0
+    records = np.bincount(
+        boundaries.step_of[boundaries.step_of >= 0], minlength=len(boundaries.number)
+    )
     warm: list[int] = []
-    cut: list[int] = []
-    for run in _runs(marked, ranks):
-        duration, held = marked.duration[run], records[run]
+    truncated: list[int] = []
+    for run in _runs(boundaries, ranks):
+        duration, record_counts = boundaries.duration[run], records[run]
         if (
             len(run) > 1
-            and held[-1] < np.median(held[:-1]) / 2
+            and record_counts[-1] < np.median(record_counts[:-1]) / 2
             and duration[-1] < np.median(duration[:-1]) / 2
         ):
-            cut.append(int(run[-1]))
+            truncated.append(int(run[-1]))
             duration = duration[:-1]
         warm += run[
-            : _slow_start(duration) if warmup is None else min(warmup, len(duration))
+            : _count_warmup(duration) if warmup is None else min(warmup, len(duration))
         ].tolist()
-    keep[warm + cut] = False
+    keep[warm + truncated] = False
     problems = []
     if warm:
-        example = f"step {int(marked.number[warm[0]])}, of {marked.duration[warm[0]] / 1000:g} us"
+        example = (
+            f"step {int(boundaries.number[warm[0]])}, of {boundaries.duration[warm[0]] / 1000:g} us"
+        )
         problems.append(Problem(what="warm-up step, left out", count=len(warm), example=example))
-    if cut:
-        example = f"the last, of {marked.duration[cut[0]] / 1000:g} us"
+    if truncated:
+        example = f"the last, of {boundaries.duration[truncated[0]] / 1000:g} us"
         problems.append(
             Problem(
                 what="step cut off by the end of the recording, left out",
-                count=len(cut),
+                count=len(truncated),
                 example=example,
             )
         )
     return keep, tuple(problems)
 
 
-def _runs(marked: _Marked, ranks: Ints) -> list[Ints]:
-    """Indices of the steps of each recording, in order: those of one file and rank, or of one rank
-    where every file is a step.
-    """
-    several = len(np.unique(marked.part)) < len(marked.part)
-    part = marked.part if several else np.zeros(len(marked.part), dtype=np.int64)
-    order = np.lexsort((marked.start, ranks, part)) if len(part) else np.zeros(0, dtype=np.int64)
+def _runs(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
+    """Group step indices by file and rank, or by rank alone if each file is one step."""
+    several = len(np.unique(boundaries.part)) < len(boundaries.part)
+    part = boundaries.part if several else np.zeros(len(boundaries.part), dtype=np.int64)
+    order = (
+        np.lexsort((boundaries.start, ranks, part)) if len(part) else np.zeros(0, dtype=np.int64)
+    )
     new = np.flatnonzero((np.diff(part[order]) != 0) | (np.diff(ranks[order]) != 0)) + 1
     return [run for run in np.split(order, new) if len(run)]
 
 
-def _slow_start(duration: Ints) -> int:
-    """How many of the first steps were a warm-up: each took over twice the median of those after
-    it, and longer than any of them.
-    """
+def _count_warmup(duration: Ints) -> int:
+    """Count initial steps longer than all later steps and than twice their median."""
     for i in range(max(0, len(duration) - 3)):
         rest = duration[i + 1 :]
-        if not (duration[i] > SLOW_START * np.median(rest) and duration[i] > rest.max()):
+        if not (duration[i] > WARMUP_RATIO * np.median(rest) and duration[i] > rest.max()):
             return i
     return max(0, len(duration) - 3)
 
 
-def _whole(sent: Ints, number: Ints) -> tuple[Flags, tuple[Problem, ...]]:
-    """Which steps sent what nearly all send, to the byte, or more; the others lack transfers that
-    were under way when recording ended.
-    """
+def _check_transfers(sent: Ints, number: Ints) -> tuple[Flags, tuple[Problem, ...]]:
+    """Mask out steps that lack transfers because recording stopped too early."""
     every = np.ones(len(sent), dtype=bool)
     values, counts = np.unique(sent, return_counts=True)
-    if len(sent) < FEW or counts.max() < ALIKE * len(sent) or values[counts.argmax()] <= 0:
+    if (
+        len(sent) < MIN_STEPS
+        or counts.max() < MIN_AGREEMENT * len(sent)
+        or values[counts.argmax()] <= 0
+    ):
         return every, ()
-    usual = int(values[counts.argmax()])
-    less = sent < usual
+    typical = int(values[counts.argmax()])
+    less = sent < typical
     if not less.any():
         return every, ()
-    example = f"step {int(number[less][0])}, {int(sent[less][0])} of {usual} bytes"
+    example = f"step {int(number[less][0])}, {int(sent[less][0])} of {typical} bytes"
     return ~less, (
         Problem(what="step that lacks transfers, left out", count=int(less.sum()), example=example),
     )
 
 
 def unknown_operation(trace: Trace, name: str) -> SpnError:
-    """The DataError for a name that the trace does not hold: the nearest name, and what there
-    is.
-    """
+    """Build the error for a missing or untimed operation, with suggestions."""
     counts = trace.counts()
     if name in counts:
         help = "graphs of execution tell what ran and in which order, not for how long"
         return make_error(
             DataError, "E0804", f"{trace.origin.path} tells no duration of {name!r}", help=help
         )
-    near = closest_match(name, counts)
+    suggestion = closest_match(name, counts)
     listed = ", ".join(f"{op} ({n})" for op, n in list(counts.items())[:8]) or "nothing"
     more = f" and {len(counts) - 8} more" if len(counts) > 8 else ""
-    help = f"did you mean {near} ({counts[near]})? " if near else ""
+    help = f"did you mean {suggestion} ({counts[suggestion]})? " if suggestion else ""
     return make_error(
         DataError,
         "E0804",

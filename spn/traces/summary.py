@@ -1,6 +1,4 @@
-"""What a trace holds, as plain figures: for tables on a screen and for JSON. All times are
-seconds.
-"""
+"""JSON-compatible summaries of traces. Times are in seconds."""
 
 from __future__ import annotations
 
@@ -12,20 +10,33 @@ from spn.core.errors import DataError
 from spn.traces.collectives import collectives
 from spn.traces.intervals import union
 from spn.traces.records import NO_TIME, Flags, Ints, Kind, Layer, Trace
-from spn.traces.steps import PHASES, Steps, busy, moved, steps
+from spn.traces.steps import PHASES, Steps, busy, steps, transferred_bytes
 from spn.traces.transfers import Phases, phases, receptions
 
 NS = 1e9
 
 
 def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
-    """Files, nodes, ranks, records by kind, steps with their phases, collectives over all ranks,
-    phases of links, and problems.
+    """Summarise the files, records, steps, collectives, links and problems of a trace.
 
-    Steps that nothing tells are an empty table with the reason under ``why``; with ``mark`` that is
-    an error (E0804).
+    Parameters
+    ----------
+    trace : Trace
+        Profiler records.
+    mark : str, optional
+        Operation that starts each step.
+
+    Returns
+    -------
+    dict
+        Times are in seconds. If no steps are detected, ``["steps"]["why"]`` gives the reason.
+
+    Raises
+    ------
+    DataError
+        If ``mark`` is not a timed operation of the trace (E0804).
     """
-    found, why = _found(trace, mark)
+    complete_steps, reason = _try_steps(trace, mark)
     return {
         "format": trace.origin.format,
         "files": [
@@ -40,10 +51,10 @@ def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
         "span": trace.span_ns() / NS,
         "durations": bool((trace.duration_ns > 0).any()),
         "kinds": _kinds(trace),
-        "steps": _steps(found, why),
+        "steps": _steps(complete_steps, reason),
         "exposed": busy(trace).exposed() / NS,
         "collectives": _collectives(trace),
-        "links": _links(trace, found),
+        "links": _links(trace, complete_steps),
         "problems": [
             {"what": p.what, "count": p.count, "example": p.example} for p in trace.problems
         ],
@@ -57,14 +68,16 @@ def _kinds(trace: Trace) -> list[dict[str, Any]]:
         if chosen.any():
             device = chosen & (trace.layer == Layer.DEVICE)
             size, unknown = (
-                moved(trace) if kind is Kind.COMMUNICATION else _sizes(trace.bytes[chosen])
+                transferred_bytes(trace)
+                if kind is Kind.COMMUNICATION
+                else _sizes(trace.bytes[chosen])
             )
             rows.append(
                 {
                     "kind": kind.name.lower(),
                     "records": int(chosen.sum()),
-                    "host": _covered(trace, chosen & ~device) / NS,
-                    "device": _covered(trace, device) / NS,
+                    "host": _busy_time(trace, chosen & ~device) / NS,
+                    "device": _busy_time(trace, device) / NS,
                     "without_size": unknown,
                     "bytes": None if size < 0 else size,
                 }
@@ -73,14 +86,15 @@ def _kinds(trace: Trace) -> list[dict[str, Any]]:
 
 
 def _sizes(size: Ints) -> tuple[int, int]:
-    """The sum of the bytes known, -1 without any, and how many are not."""
-    known = size >= 0
-    return int(size[known].sum()) if known.any() else -1, int((~known).sum())
+    """Return the sum of the known sizes (-1 if none) and the number of unknown sizes."""
+    has_size = size >= 0
+    return int(size[has_size].sum()) if has_size.any() else -1, int((~has_size).sum())
 
 
-def _covered(trace: Trace, among: Flags) -> int:
-    """Nanoseconds in which at least one of the records ran, added over ranks and nodes: operators
-    hold others, and threads run side by side. Durations without a start are added as they are.
+def _busy_time(trace: Trace, among: Flags) -> int:
+    """Sum the busy nanoseconds over ranks and nodes, counting overlapping records once.
+
+    Records without a start time contribute their full duration.
     """
     timed = among & trace.timed()
     place = (trace.rank.astype(np.int64) + 1) * len(trace.nodes) + trace.node()
@@ -93,7 +107,7 @@ def _covered(trace: Trace, among: Flags) -> int:
     return total
 
 
-def _found(trace: Trace, mark: str | None) -> tuple[Steps | None, str]:
+def _try_steps(trace: Trace, mark: str | None) -> tuple[Steps | None, str]:
     try:
         return steps(trace, mark), ""
     except DataError as error:
@@ -102,33 +116,36 @@ def _found(trace: Trace, mark: str | None) -> tuple[Steps | None, str]:
         return None, error.diagnostics[0].message
 
 
-def _steps(found: Steps | None, why: str) -> dict[str, Any]:
-    if found is None:
+def _steps(complete_steps: Steps | None, reason: str) -> dict[str, Any]:
+    if complete_steps is None:
         return {
             "count": 0,
-            "why": why,
+            "why": reason,
             "phases": [],
             "device_period": None,
             "bytes": None,
             "left_out": [],
         }
-    size = found.bytes[found.bytes >= 0]
+    size = complete_steps.bytes[complete_steps.bytes >= 0]
     return {
-        "count": len(found),
-        "marked_by": found.marked_by,
-        "on_device": found.on_device,
-        "numbers": [int(found.number.min()), int(found.number.max())] if len(found) else [],
+        "count": len(complete_steps),
+        "marked_by": complete_steps.marked_by,
+        "on_device": complete_steps.on_device,
+        "numbers": [int(complete_steps.number.min()), int(complete_steps.number.max())]
+        if len(complete_steps)
+        else [],
         "phases": [
-            _phase(name, found.phase(name))
+            _phase(name, complete_steps.phase(name))
             for name in PHASES
-            if len(found) and found.phase(name).any()
+            if len(complete_steps) and complete_steps.phase(name).any()
         ],
-        "device_period": _mean(found.device_periods()),
+        "device_period": _mean(complete_steps.device_periods()),
         "bytes": {"mean": float(size.mean()), "least": int(size.min()), "most": int(size.max())}
         if len(size)
         else None,
         "left_out": [
-            {"what": p.what, "count": p.count, "example": p.example} for p in found.problems
+            {"what": p.what, "count": p.count, "example": p.example}
+            for p in complete_steps.problems
         ],
     }
 
@@ -149,43 +166,46 @@ def _mean(values: Ints) -> float | None:
 
 
 def _collectives(trace: Trace) -> dict[str, Any]:
-    found = collectives(trace)
+    matched = collectives(trace)
     return {
-        "matched": len(found),
-        "ranks": list(found.ranks),
-        "service": float(found.service_ns.sum()) / NS,
-        "wait": [float(w) / NS for w in found.wait_ns.sum(axis=0)] if len(found) else [],
-        "problems": [{"what": p.what, "count": p.count} for p in found.problems],
+        "matched": len(matched),
+        "ranks": list(matched.ranks),
+        "service": float(matched.service_ns.sum()) / NS,
+        "wait": [float(w) / NS for w in matched.wait_ns.sum(axis=0)] if len(matched) else [],
+        "problems": [{"what": p.what, "count": p.count} for p in matched.problems],
     }
 
 
-def _links(trace: Trace, found: Steps | None) -> list[dict[str, Any]]:
-    """Per direction: phases, messages, and bytes over time of the phases whose sizes are known. A
-    rate is that of the receiver: a sender's call returns once a buffer has taken the message.
+def _links(trace: Trace, complete_steps: Steps | None) -> list[dict[str, Any]]:
+    """Summarise the traffic in each direction.
+
+    Rates are measured at the receiver, because a send returns as soon as the message is buffered.
     """
-    told = receptions(trace)
-    received = _directions(trace, phases(trace, found, among=told), True)
-    sent = _directions(trace, phases(trace, found, among=~told), False)
-    # without a place they are the same messages
+    is_reception = receptions(trace)
+    received = _directions(trace, phases(trace, complete_steps, among=is_reception), True)
+    sent = _directions(trace, phases(trace, complete_steps, among=~is_reception), False)
+    # Sends without a source node duplicate the receptions.
     return received + [row for row in sent if row["source"] is not None or not received]
 
 
-def _directions(trace: Trace, found: Phases, received: bool) -> list[dict[str, Any]]:
+def _directions(trace: Trace, link_phases: Phases, received: bool) -> list[dict[str, Any]]:
     rows = []
     for source, target in sorted(
-        set(zip(found.source.tolist(), found.target.tolist(), strict=True))
+        set(zip(link_phases.source.tolist(), link_phases.target.tolist(), strict=True))
     ):
-        chosen = (found.source == source) & (found.target == target)
-        sized = chosen & (found.bytes >= 0)
-        length = float(found.length_ns[sized].sum()) / NS
+        chosen = (link_phases.source == source) & (link_phases.target == target)
+        sized = chosen & (link_phases.bytes >= 0)
+        length = float(link_phases.length_ns[sized].sum()) / NS
         rows.append(
             {
                 "source": trace.nodes[source] if source >= 0 else None,
                 "target": trace.nodes[target] if target >= 0 else None,
                 "phases": int(chosen.sum()),
-                "messages": int(found.messages[chosen].sum()),
-                "bytes": int(found.bytes[sized].sum()) if sized.any() else None,
-                "rate": float(found.bytes[sized].sum()) / length if length and received else None,
+                "messages": int(link_phases.messages[chosen].sum()),
+                "bytes": int(link_phases.bytes[sized].sum()) if sized.any() else None,
+                "rate": float(link_phases.bytes[sized].sum()) / length
+                if length and received
+                else None,
             }
         )
     return rows

@@ -1,8 +1,7 @@
-"""A table of records under construction: names become numbers at once, and rows become narrow
-columns block by block.
+"""Incremental construction of record tables.
 
-A trace of a gigabyte has some millions of records, so a row costs about 50 bytes and never a Python
-object.
+Names are interned and rows are converted to narrow integer columns in blocks. A row takes about
+50 bytes and no Python object, which matters for traces with millions of records.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ import numpy as np
 from spn.traces.records import NO_TIME, Collective, Ints, Kind, Layer, Origin, Problem, Trace
 
 BLOCK = 1 << 16  # rows
-YEARS = 5 * 365 * 86400 * 10**9  # nanoseconds that no recording pauses for
+MAX_GAP_NS = 5 * 365 * 86400 * 10**9  # longer than any pause in a recording
 _ROW = ("label", "thread", "start_ns", "duration_ns", "bytes", "group", "key", "entry")
 _NARROW = {"label": np.int32, "thread": np.int32, "group": np.int32, "entry": np.int32}
 
@@ -27,15 +26,13 @@ Thread = tuple[str, str]  # node, thread
 
 @dataclass(slots=True)
 class Table:
-    """Rows under construction; ``key`` is a number of the reader's own (a correlation, an
-    identity), gone from the finished trace.
-    """
+    """Record buffer. ``key`` is a reader-specific ID that is not kept in the final trace."""
 
     labels: dict[Label, int] = field(default_factory=dict)
     threads: dict[Thread, int] = field(default_factory=dict)
     flat: array[int] = field(default_factory=lambda: array("q"))
     blocks: dict[str, list[Ints]] = field(default_factory=lambda: {name: [] for name in _ROW})
-    # operation -> its type, where the format tells it
+    # operation -> type, if recorded
     types: dict[str, str] = field(default_factory=dict)
     zeros: Counter[str] = field(default_factory=Counter)
     problems: Counter[str] = field(default_factory=Counter)
@@ -66,15 +63,15 @@ class Table:
             self.flush()
 
     def extend(self, label: int, thread: int, durations_ns: Ints, first: int) -> None:
-        """Records that tell nothing but how long they took; their keys and entries count from
-        ``first``.
-        """
+        """Append records that have only a duration, numbering them from ``first``."""
         self.flush()
         numbers = np.arange(first, first + len(durations_ns))
-        same = {"label": label, "thread": thread, "start_ns": NO_TIME, "bytes": -1, "group": -1}
-        told = {"duration_ns": durations_ns, "key": numbers, "entry": numbers}
+        constant = {"label": label, "thread": thread, "start_ns": NO_TIME, "bytes": -1, "group": -1}
+        varying = {"duration_ns": durations_ns, "key": numbers, "entry": numbers}
         for name in _ROW:
-            column = told[name] if name in told else np.full(len(durations_ns), same[name])
+            column = (
+                varying[name] if name in varying else np.full(len(durations_ns), constant[name])
+            )
             self.blocks[name].append(column.astype(_NARROW.get(name, np.int64)))
 
     def flush(self) -> None:
@@ -87,25 +84,28 @@ class Table:
         self.problems[what] += count
         self.examples.setdefault(what, example)
 
-    def found(self) -> tuple[Problem, ...]:
+    def collect_problems(self) -> tuple[Problem, ...]:
         return tuple(
             Problem(what=what, count=n, example=self.examples[what])
             for what, n in self.problems.most_common()
         )
 
     def columns(self) -> Columns:
-        """All rows as columns, in order of start; the table is empty afterwards."""
+        """Return the columns sorted by start time, emptying the table."""
         self.flush()
-        taken = {name: _joined(self.blocks.pop(name), _NARROW.get(name, np.int64)) for name in _ROW}
-        order = np.argsort(taken["start_ns"], kind="stable").astype(np.int32)
+        arrays = {
+            name: _concatenate_blocks(self.blocks.pop(name), _NARROW.get(name, np.int64))
+            for name in _ROW
+        }
+        order = np.argsort(arrays["start_ns"], kind="stable").astype(np.int32)
         for name in _ROW:
-            taken[name] = taken[name][order]
-        return Columns(**taken)
+            arrays[name] = arrays[name][order]
+        return Columns(**arrays)
 
 
 @dataclass(slots=True)
 class Columns:
-    """What every record says, in order of start."""
+    """Record fields, sorted by start time."""
 
     label: Ints
     thread: Ints
@@ -119,7 +119,7 @@ class Columns:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Marks:
-    """Marks of steps, in order of start."""
+    """Step marks, sorted by start time."""
 
     number: Ints
     start_ns: Ints
@@ -135,22 +135,22 @@ NO_DEPENDENCIES: Ints = np.zeros((0, 2), dtype=np.int64)
 
 
 def marks_of(rows: Sequence[tuple[int, int, int]]) -> Marks:
-    """Marks from (start, number, duration)."""
+    """Build step marks from (start, number, duration) tuples."""
     start, number, duration = np.array(sorted(rows), dtype=np.int64).reshape(-1, 3).T
     return Marks(number=number, start_ns=start, duration_ns=duration)
 
 
-def step_of(moment: Ints, marks: Marks) -> Ints:
-    """Index of the mark in whose time each moment lies, or -1."""
+def step_of(timestamp: Ints, marks: Marks) -> Ints:
+    """Return the index of the mark that contains each timestamp, or -1."""
     if len(marks.number) == 0:
-        return np.full(len(moment), -1, dtype=np.int32)
-    index = np.searchsorted(marks.start_ns, moment, side="right") - 1
-    inside = (index >= 0) & (moment < (marks.start_ns + marks.duration_ns)[index])
+        return np.full(len(timestamp), -1, dtype=np.int32)
+    index = np.searchsorted(marks.start_ns, timestamp, side="right") - 1
+    inside = (index >= 0) & (timestamp < (marks.start_ns + marks.duration_ns)[index])
     return np.where(inside, index, -1).astype(np.int32)
 
 
 def by_label(table: Table, column: int) -> Ints:
-    """For each label: its name's number (0), kind (1), layer (2) or collective (3)."""
+    """Return one field of every label: name index (0), kind (1), layer (2) or pattern (3)."""
     if column == 0:
         names = {
             name: i for i, name in enumerate(dict.fromkeys(label[0] for label in table.labels))
@@ -159,13 +159,11 @@ def by_label(table: Table, column: int) -> Ints:
     return np.array([label[column] for label in table.labels], dtype=np.int8)
 
 
-def _one_clock(table: Table, columns: Columns) -> None:
-    """A problem where the starts, in order, leave a gap of years: some count from 1970, some from
-    when a machine or a process began.
-    """
+def _check_single_clock(table: Table, columns: Columns) -> None:
+    """Report a gap of years between start times, which indicates mixed clock epochs."""
     first = int(np.searchsorted(columns.start_ns, NO_TIME, side="right"))
     gaps = np.diff(columns.start_ns[first:])
-    if not len(gaps) or gaps.max() < YEARS:
+    if not len(gaps) or gaps.max() < MAX_GAP_NS:
         return
     at = int(gaps.argmax())
     count, example = min((at + 1, first + at), (len(gaps) - at, first + at + 1))
@@ -188,12 +186,13 @@ def finish(
     kind: Ints | None = None,
     dependencies: Ints = NO_DEPENDENCIES,
 ) -> Trace:
-    """The trace of one file. ``kind`` replaces the kinds of the labels; ``step`` is by default told
-    by the start.
+    """Build the trace of one file.
+
+    By default ``kind`` is taken from the labels and ``step`` is inferred from the start times.
     """
     n = len(columns.label)
-    _one_clock(table, columns)
-    operation, names = _used(
+    _check_single_clock(table, columns)
+    operation, names = _drop_unused_names(
         by_label(table, 0)[columns.label], tuple(dict.fromkeys(label[0] for label in table.labels))
     )
     nodes = {name: i for i, name in enumerate(dict.fromkeys(node for node, _ in table.threads))}
@@ -222,23 +221,23 @@ def finish(
         mark_duration_ns=marks.duration_ns,
         mark_part=np.zeros(len(marks.number), dtype=np.int32),
         zeros=dict(table.zeros),
-        problems=table.found(),
+        problems=table.collect_problems(),
         origin=origin,
         parts=(origin,),
     )
 
 
-def _used(operation: Ints, names: tuple[str, ...]) -> tuple[Ints, tuple[str, ...]]:
-    """Only the names that some record has, and the operations numbered among these."""
+def _drop_unused_names(operation: Ints, names: tuple[str, ...]) -> tuple[Ints, tuple[str, ...]]:
+    """Remove names without records and renumber the operations."""
     used = np.zeros(len(names), dtype=bool)
     used[operation] = True
-    place = np.cumsum(used, dtype=np.int32) - 1
-    return place[operation].astype(np.int32), tuple(
+    position = np.cumsum(used, dtype=np.int32) - 1
+    return position[operation].astype(np.int32), tuple(
         name for name, one in zip(names, used.tolist(), strict=True) if one
     )
 
 
-def _joined(blocks: list[Ints], dtype: type) -> Ints:
+def _concatenate_blocks(blocks: list[Ints], dtype: type) -> Ints:
     joined = np.concatenate(blocks) if blocks else np.zeros(0, dtype=dtype)
     blocks.clear()
     return joined

@@ -1,10 +1,8 @@
-"""What a link carried: phases in which at least one transfer from one node to another was under
-way, with their bytes and lengths.
+"""Busy periods ("phases") of network links.
 
-The duration of a received tensor is no service time. Many tensors share a connection, so that each
-waits while others are sent, and the receiver asks before the sender has anything. Sound is only
-what all of them together took: a phase begins with the first and ends with the last of the
-transfers that overlap, and capacity is fitted to (bytes, length) of phases.
+The recorded duration of a transfer is not a service time: tensors share a connection, and the
+receiver posts its request before the data is ready. Overlapping transfers are therefore merged,
+and link capacity is fitted to the size and length of the resulting busy periods.
 """
 
 from __future__ import annotations
@@ -14,18 +12,25 @@ from dataclasses import dataclass
 import numpy as np
 
 from spn.traces.records import Collective, Flags, Ints, Kind, Trace
-from spn.traces.steps import MARKS, Steps, kept
+from spn.traces.steps import MARKS, Steps, retained_marks
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Phases:
-    """Per phase of one direction within one step, in order of start; columns of one length.
+    """Busy periods per direction and step, as arrays of shape (n,) sorted by start time.
 
-    ``source`` and ``target`` are indices into the trace's nodes (-1 unknown: a sender's record does
-    not tell the receiver), ``mark`` into its marks (-1: in no step). ``bytes`` is
-    -1 where a transfer of unknown size took part. ``messages`` counts the transfers, ``start_ns``
-    and ``length_ns`` say when. Since the requests of a step are made at once, ``length_ns`` counts
-    from the first request.
+    Attributes
+    ----------
+    source, target : ndarray
+        Indices into ``Trace.nodes``, or -1 if unknown. Send records do not identify the receiver.
+    mark : ndarray
+        Index of the step mark, or -1 outside any step.
+    start_ns, length_ns : ndarray
+        Time of the first request, and time from then to the last completion.
+    bytes : ndarray
+        Total size, or -1 if any size is unknown.
+    messages : ndarray
+        Number of transfers.
     """
 
     source: Ints
@@ -41,42 +46,55 @@ class Phases:
 
 
 def transfers(trace: Trace) -> Flags:
-    """Which records are messages from one node to another: receptions of tensors, and pulls,
-    pushes, sends and receptions by name.
-    """
+    """Return a mask of the timed point-to-point messages."""
     between = (trace.collective == Collective.SEND) | (trace.collective == Collective.RECV)
     return np.asarray((trace.kind == Kind.COMMUNICATION) & between & trace.timed())
 
 
 def receptions(trace: Trace) -> Flags:
-    """Which of the :func:`transfers` are told by the side that receives. They end with the last
-    byte; a sender's call returns once a buffer has taken the message, so that its record is shorter
-    than the transfer.
+    """Return a mask of the transfers recorded by the receiver.
+
+    These end with the last byte, whereas a send returns as soon as the message is buffered.
     """
     return np.asarray(transfers(trace) & (trace.collective == Collective.RECV))
 
 
 def phases(
     trace: Trace,
-    found: Steps | None = None,
+    complete_steps: Steps | None = None,
     *,
     among: Flags | None = None,
     step: Ints | None = None,
 ) -> Phases:
-    """The phases of all transfers of a trace, or only of those in the steps that ``found`` kept;
-    transfers of one direction and step that overlap are one phase. ``among`` picks some of the
-    transfers; ``step`` tells the step of every record (-1: none) where it is not that of the
-    trace's own marks, and ``mark`` of the result is that step.
+    """Merge overlapping transfers of the same direction and step into busy periods.
+
+    Parameters
+    ----------
+    trace : Trace
+        Profiler records.
+    complete_steps : Steps, optional
+        If derived from the profiler's marks, only transfers in these steps are used.
+    among : ndarray of bool, shape (len(trace),), optional
+        Records to include.
+    step : ndarray of int, shape (len(trace),), optional
+        Step of each record (-1 for none), overriding ``trace.step``.
+
+    Returns
+    -------
+    Phases
+        One entry per busy period.
     """
     chosen_flags = transfers(trace) if among is None else transfers(trace) & among
-    if found is not None and found.marked_by == MARKS:
-        chosen_flags = chosen_flags & np.append(kept(trace, found), False)[trace.step]
+    if complete_steps is not None and complete_steps.marked_by == MARKS:
+        chosen_flags = (
+            chosen_flags & np.append(retained_marks(trace, complete_steps), False)[trace.step]
+        )
     chosen = np.flatnonzero(chosen_flags)
     if not len(chosen):
-        nothing = np.zeros(0, dtype=np.int64)
-        return Phases(**dict.fromkeys(Phases.__slots__, nothing))
+        empty = np.zeros(0, dtype=np.int64)
+        return Phases(**dict.fromkeys(Phases.__slots__, empty))
     node, source = trace.node()[chosen].astype(np.int64), _sources(trace)[chosen]
-    # what came from elsewhere runs on a link, or at its receiver
+    # A record with a remote source runs on a link or at the receiver.
     sender = (trace.collective[chosen] == Collective.SEND) & (source < 0)
     source, target = np.where(sender, node, source), np.where(sender, -1, node)
     mark, start = (
@@ -87,7 +105,7 @@ def phases(
     keys = np.stack([source, target, mark, trace.part[chosen]])
     order = np.lexsort((start, *keys))
     keys, start, end, size = keys[:, order], start[order], end[order], size[order]
-    new = _beginnings(np.append(True, (keys[:, 1:] != keys[:, :-1]).any(axis=0)), start, end)
+    new = _phase_starts(np.append(True, (keys[:, 1:] != keys[:, :-1]).any(axis=0)), start, end)
     first = np.flatnonzero(new)
     unknown = np.logical_or.reduceat(size < 0, first)
     joined = Phases(
@@ -103,23 +121,19 @@ def phases(
     return Phases(**{name: getattr(joined, name)[by_start] for name in Phases.__slots__})
 
 
-def _beginnings(first: Flags, start: Ints, end: Ints) -> Flags:
-    """Where a phase begins: with the first transfer of a direction, and with each that starts after
-    all before it have ended.
-    """
-    new, reach = first.copy(), 0
+def _phase_starts(first: Flags, start: Ints, end: Ints) -> Flags:
+    """Mark transfers that are first in their group or start after all earlier ones end."""
+    new, latest_end = first.copy(), 0
     for i, (begins, at, until) in enumerate(
         zip(first.tolist(), start.tolist(), end.tolist(), strict=True)
     ):
-        new[i] = begins or at > reach
-        reach = until if new[i] else max(reach, until)
+        new[i] = begins or at > latest_end
+        latest_end = until if new[i] else max(latest_end, until)
     return new
 
 
 def _sources(trace: Trace) -> Ints:
-    """The node that a record's message came from: where the record that it waited for ran, or
-    -1.
-    """
+    """Return the node of each record's remote predecessor, or -1."""
     node = trace.node()
     source = np.full(len(trace), -1, dtype=np.int64)
     if len(trace.dependencies):

@@ -30,7 +30,7 @@ from spn.core.distributions.families import (
     Weibull,
 )
 from spn.traces.fitting import fit
-from spn.traces.fitting.goodness_of_fit import draws, rounded
+from spn.traces.fitting.goodness_of_fit import draws, round_to_grid
 
 DISTRIBUTIONS = (
     Exponential(rate=5),
@@ -68,7 +68,7 @@ def main() -> None:
             *((distribution, 0.0) for distribution in DISTRIBUTIONS),
             (Erlang(k=4, rate=2e4), 1e-6),
         ):
-            durations = rounded(draws(distribution, n, np.random.default_rng(1)), clock)
+            durations = round_to_grid(draws(distribution, n, np.random.default_rng(1)), clock)
             begin = time.process_time()
             found = fit(durations)
             middle = time.process_time()

@@ -9,7 +9,7 @@ import pytest
 
 from spn.core.errors import DataError
 from spn.traces import Kind, collectives, phases, read, steps
-from spn.traces.steps import kept, members, moved
+from spn.traces.steps import members, retained_marks, transferred_bytes
 
 from .writing import Event, event, mark, write
 
@@ -189,7 +189,7 @@ def test_steps_of_two_ranks_that_begin_together_are_told_apart(tmp_path: Path) -
     of = members(trace, found)
     assert sorted(of.tolist()) == list(range(10))
     assert np.array_equal(found.rank[of], trace.rank)
-    assert kept(trace, found).all()
+    assert retained_marks(trace, found).all()
 
 
 def send(name: str, pid: str, ts: float, size: int) -> Event:
@@ -212,8 +212,8 @@ def test_a_message_told_by_both_ends_counts_once(tmp_path: Path) -> None:
     ]
     trace = read(write(tmp_path, events))
     assert steps(trace).bytes.tolist() == [200] * 4
-    assert moved(trace) == (800, 0)
-    assert moved(trace, trace.named("send")) == (400, 0)
+    assert transferred_bytes(trace) == (800, 0)
+    assert transferred_bytes(trace, trace.named("send")) == (400, 0)
     found, node = phases(trace), {name: i for i, name in enumerate(trace.nodes)}
     ways = set(zip(found.source.tolist(), found.target.tolist(), strict=True))
     # a sender does not know the receiver

@@ -1,6 +1,4 @@
-"""Distributions from data: maximum-likelihood fits, choice of the family, and how good the fit
-is.
-"""
+"""Distribution fitting, model selection and goodness-of-fit tests."""
 
 from spn.traces.fitting.files import durations, fit_file
 from spn.traces.fitting.moments import Matched, match_moments

@@ -1,4 +1,4 @@
-"""Arrays besides :data:`spn.core.distributions.base.Floats`."""
+"""Type aliases for boolean and integer arrays."""
 
 from typing import Any
 

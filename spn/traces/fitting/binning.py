@@ -1,11 +1,8 @@
-"""Durations gathered into groups with weights: what an iterative estimate runs on before it is
-polished on all of them.
+"""Weighted binning of durations to speed up iterative estimators.
 
-Ties become one group without any loss. Where there are more distinct values than groups asked for,
-neighbours of the sorted sample go together: quantiles in the middle, and the extremes one by one,
-for the tails decide much of a likelihood; and no group is wider than a cell of a logarithmic grid,
-so that none lies across a gap. Each group stands at its mean, so that the mean of the sample is
-kept.
+Ties are merged without loss. Bins become smaller towards the tails, which strongly affect the
+likelihood, and are split on a logarithmic grid so that none spans a gap in the data. Each bin is
+represented by its mean, which preserves the sample mean.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ from spn.traces.fitting.arrays import Ints
 
 @dataclass(frozen=True, slots=True)
 class Groups:
-    """``values`` ascending, each standing for ``weights`` durations."""
+    """Representative ``values`` and the number of observations in each bin."""
 
     values: Floats
     weights: Floats
@@ -30,34 +27,34 @@ class Groups:
         return float(self.weights.sum())
 
 
-def grouped(x: Floats, most: int) -> Groups:
-    """At most about ``most`` groups of the durations."""
+def bin_durations(x: Floats, max_bins: int) -> Groups:
+    """Reduce a sample to at most about ``max_bins`` bins in ascending order."""
     values, counts = np.unique(x, return_counts=True)
     weights = counts.astype(float)
-    if len(values) <= most:
+    if len(values) <= max_bins:
         return Groups(values, weights)
-    edges = np.union1d(_cuts(len(values), most // 2), _cells(values, most // 2))
+    edges = np.union1d(
+        _quantile_edges(len(values), max_bins // 2), _log_grid_edges(values, max_bins // 2)
+    )
     total = np.add.reduceat(weights, edges)
     return Groups(np.add.reduceat(weights * values, edges) / total, total)
 
 
-def everything(x: Floats, most: int = 200_000) -> Groups:
-    """Every duration with weight one, without sorting; of more than ``most``, so many groups."""
-    return Groups(x, np.ones(len(x))) if len(x) <= most else grouped(x, most)
+def full_sample(x: Floats, max_bins: int = 200_000) -> Groups:
+    """Return the unsorted sample with unit weights, binning it only beyond ``max_bins``."""
+    return Groups(x, np.ones(len(x))) if len(x) <= max_bins else bin_durations(x, max_bins)
 
 
-def _cuts(n: int, most: int) -> Ints:
-    """Where groups begin among ``n`` sorted values: sizes grow with the distance from the nearer
-    end.
-    """
-    u = np.linspace(-1, 1, most, endpoint=False)
+def _quantile_edges(n: int, max_bins: int) -> Ints:
+    """Return bin start indices for ``n`` sorted values, with smaller bins in the tails."""
+    u = np.linspace(-1, 1, max_bins, endpoint=False)
     logistic = 1 / (1 + np.exp(-np.log(n) * u))
     low, high = logistic[0], 1 - logistic[0]
     return np.asarray(np.clip((n * (logistic - low) / (high - low)).astype(np.int64), 0, n - 1))
 
 
-def _cells(values: Floats, most: int) -> Ints:
-    """Where the occupied cells of a logarithmic grid begin."""
+def _log_grid_edges(values: Floats, max_bins: int) -> Ints:
+    """Return the start indices of the occupied cells of a logarithmic grid."""
     log = np.log(values)
-    cell = ((log - log[0]) * (most / (log[-1] - log[0]))).astype(np.int64)
+    cell = ((log - log[0]) * (max_bins / (log[-1] - log[0]))).astype(np.int64)
     return np.flatnonzero(np.diff(cell, prepend=-1))

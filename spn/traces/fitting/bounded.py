@@ -1,12 +1,10 @@
-"""Maximum likelihood for the families of the language whose support has an end to be estimated, and
-for the normal distribution cut at 0.
+"""Maximum-likelihood estimators for families with bounded or truncated support.
 
-Uniform: the least and the largest duration. Pareto: the least, then the mean of the logarithms.
-Triangular: given its ends the mode is one of the durations (Oliver, American Statistician 26 (1972)
-35; Kotz and van Dorp, Beyond Beta (2004), section 1.4), the ends by simplex search. Beta: the
-likelihood of four parameters has no maximum, so its ends lie outside the durations by range / (n -
-1), the mean gap of a uniform sample, and its two shapes are by Newton's method on the two means of
-logarithms.
+The uniform and Pareto estimates have closed forms. The triangular endpoints are found by
+Nelder-Mead search; for fixed endpoints the mode is an observation (Oliver, American Statistician
+26 (1972) 35; Kotz and van Dorp, Beyond Beta (2004), section 1.4). The four-parameter beta
+likelihood is unbounded, so the support is the sample range extended by range / (n - 1) on each
+side, and the shapes are found by Newton's method.
 """
 
 from __future__ import annotations
@@ -21,44 +19,40 @@ from spn.core.distributions.normal import TruncatedNormal
 from spn.core.distributions.pareto import Pareto
 from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
-from spn.traces.fitting.binning import Groups, grouped
-from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.binning import Groups, bin_durations
+from spn.traces.fitting.errors import FitError
 
 GROUPS = 2000
 MAX_SHAPE = 1e6  # of a beta distribution
 
 
 def uniform(x: Floats) -> Uniform:
-    _varying(x)
+    _require_variation(x)
     return Uniform(low=float(x.min()), high=float(x.max()))
 
 
 def pareto(x: Floats) -> Pareto:
-    _varying(x)
+    _require_variation(x)
     scale = float(x.min())
     return Pareto(alpha=1 / float(np.log(x / scale).mean()), scale=scale)
 
 
 def normal(x: Floats) -> TruncatedNormal:
-    """Its two moments are sufficient: mean and deviation of the durations are those of the
-    distribution after the cut.
-    """
-    _varying(x)
-    return cut_normal(float(x.mean()), float(x.std()))
+    """Fit a normal distribution truncated at 0, whose first two moments are sufficient."""
+    _require_variation(x)
+    return truncated_normal_from_moments(float(x.mean()), float(x.std()))
 
 
-def cut_normal(mean: float, sd: float) -> TruncatedNormal:
-    """The normal distribution whose mean and deviation after the cut at 0 are these (cv below 1,
-    the exponential distribution's, its limit).
-    """
+def truncated_normal_from_moments(mean: float, sd: float) -> TruncatedNormal:
+    """Find the normal distribution with these moments after truncation at 0 (cv < 1)."""
     from scipy.optimize import brentq
 
     cv = sd / mean
-    if cv < 0.1:  # cut ten deviations away: nothing is missing in double precision
+    if cv < 0.1:  # truncation at ten standard deviations is below rounding error
         return TruncatedNormal(mu=mean, sigma=sd)
     low, high = -3.0, 12.0
     if _cv_of(low) < cv:
-        raise Unfit(f"a normal distribution cut at 0 varies less (cv {cv:.4g})")
+        raise FitError(f"a normal distribution cut at 0 varies less (cv {cv:.4g})")
     z = float(brentq(lambda t: _cv_of(t) - cv, low, high, xtol=1e-14))
     sigma = mean / (z + _hazard(z))
     return TruncatedNormal(mu=z * sigma, sigma=sigma)
@@ -69,17 +63,17 @@ def _hazard(z: float) -> float:
 
 
 def _cv_of(z: float) -> float:
-    """Of a normal distribution of mean z and deviation 1 cut at 0."""
+    """Return the coefficient of variation of N(z, 1) truncated at 0."""
     h = _hazard(z)
     return math.sqrt(max(1 - h * (h + z), 0.0)) / (z + h)
 
 
 def triangular(x: Floats, precision: float = 1e-7) -> Triangular:
-    """``precision``: of the log-likelihood."""
+    """Fit a triangular distribution to within ``precision`` in log-likelihood."""
     from scipy.optimize import minimize
 
-    _varying(x)
-    groups = grouped(x, GROUPS)
+    _require_variation(x)
+    groups = bin_durations(x, GROUPS)
     first, last = float(groups.values[0]), float(groups.values[-1])
     width = last - first
 
@@ -90,23 +84,23 @@ def triangular(x: Floats, precision: float = 1e-7) -> Triangular:
     def loss(theta: Floats) -> float:
         return -_mode(groups, *ends(theta))[1]
 
-    # where no ends are possible, in the comparisons of the search
+    # The optimiser compares infinite losses at infeasible endpoints.
     with np.errstate(invalid="ignore"):
-        found = minimize(
+        optimum = minimize(
             loss,
             np.array([math.log(0.05)] * 2),
             method="Nelder-Mead",
             options={"xatol": 100 * precision, "fatol": precision},
         )
-    low, high = ends(found.x)
+    low, high = ends(optimum.x)
     return Triangular(low=low, mode=_mode(groups, low, high)[0], high=high)
 
 
 def _mode(groups: Groups, low: float, high: float) -> tuple[float, float]:
-    """The best mode among the values, and its log-likelihood."""
+    """Return the most likely mode for fixed endpoints, and its log-likelihood."""
     x, w = groups.values, groups.weights
     count = np.cumsum(w)
-    # -inf at an end that is a value, and -inf less -inf
+    # An observation on an endpoint produces -inf and NaN.
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
         left, right = np.log(x - low), np.log(high - x)
         falling = w * right
@@ -118,8 +112,8 @@ def _mode(groups: Groups, low: float, high: float) -> tuple[float, float]:
 
 
 def beta(x: Floats) -> Beta:
-    _varying(x)
-    low, high = _outside(float(x.min()), float(x.max()), len(x))
+    _require_variation(x)
+    low, high = _padded_support(float(x.min()), float(x.max()), len(x))
     y = (x - low) / (high - low)
     a, b = _beta_shapes(
         float(np.log(y).mean()), float(np.log1p(-y).mean()), float(y.mean()), float(y.var())
@@ -127,27 +121,25 @@ def beta(x: Floats) -> Beta:
     return Beta(alpha=a, beta=b, low=low, high=high)
 
 
-def beta_of_moments(mean: float, sd: float, least: float, most: float, n: int) -> Beta:
-    """The distribution with the same ends as :func:`beta` and this mean and deviation."""
-    low, high = _outside(least, most, n)
+def beta_of_moments(mean: float, sd: float, minimum: float, maximum: float, n: int) -> Beta:
+    """Match the mean and standard deviation on the support that :func:`beta` uses."""
+    low, high = _padded_support(minimum, maximum, n)
     centre, variance = (mean - low) / (high - low), (sd / (high - low)) ** 2
     common = centre * (1 - centre) / variance - 1
     if min(centre, 1 - centre) * common < LEAST:
-        raise Unfit("all but rounding would lie on its two ends")
+        raise FitError("all but rounding would lie on its two ends")
     return Beta(alpha=centre * common, beta=(1 - centre) * common, low=low, high=high)
 
 
-def _outside(least: float, most: float, n: int) -> tuple[float, float]:
-    gap = (most - least) / (n - 1)
-    return max(0.0, least - gap), most + gap
+def _padded_support(minimum: float, maximum: float, n: int) -> tuple[float, float]:
+    gap = (maximum - minimum) / (n - 1)
+    return max(0.0, minimum - gap), maximum + gap
 
 
 def _beta_shapes(
     log_mean: float, log_rest: float, mean: float, variance: float
 ) -> tuple[float, float]:
-    """Newton's method for digamma(a) - digamma(a + b) = mean of ln y and its mirror image, from the
-    moments.
-    """
+    """Solve the beta likelihood equations by Newton's method from the moment estimates."""
     from scipy.special import digamma, polygamma
 
     common = mean * (1 - mean) / variance - 1
@@ -163,10 +155,10 @@ def _beta_shapes(
         if max(abs(step[0]) / a, abs(step[1]) / b) < 1e-11:
             break
     if not (LEAST <= a <= MAX_SHAPE and LEAST <= b <= MAX_SHAPE):
-        raise Unfit(f"its shapes would be {a:.4g} and {b:.4g}")
+        raise FitError(f"its shapes would be {a:.4g} and {b:.4g}")
     return a, b
 
 
-def _varying(x: Floats) -> None:
+def _require_variation(x: Floats) -> None:
     if len(x) < 2 or np.ptp(x) == 0:
-        raise Unfit("all durations are equal")
+        raise FitError("all durations are equal")

@@ -1,10 +1,9 @@
-"""Distributions from durations of which some were cut short (censored to the right): all that is
-known of those is that they are longer.
+"""Maximum-likelihood estimation from right-censored durations.
 
-The likelihood is the product of densities of the complete durations and of survival probabilities
-of the others (Kalbfleisch and Prentice, The Statistical Analysis of Failure Time Data, 2nd ed.
-(2002), chapter 3). The exponential distribution has a closed form, complete durations over the
-total time; the others are by simplex search on the logarithms of their parameters.
+Complete observations contribute their density and censored ones their survival probability
+(Kalbfleisch and Prentice, The Statistical Analysis of Failure Time Data, 2nd ed. (2002),
+chapter 3). The exponential rate has a closed form. Other families use Nelder-Mead search on
+log-transformed parameters.
 """
 
 from __future__ import annotations
@@ -23,34 +22,38 @@ from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.weibull import Weibull
 from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.density import evaluate_cdf, log_density, log_survival
-from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.errors import FitError
 
 Build = Callable[[Floats], Distribution]
 STAGES = 100  # of an Erlang distribution
 
 
-def censored_likelihood(distribution: Distribution, x: Floats, cut: Flags) -> float:
-    """The log-likelihood; ``cut`` (booleans) says which durations were cut short."""
+def censored_likelihood(distribution: Distribution, x: Floats, censored: Flags) -> float:
+    """Return the log-likelihood, given a mask of the censored observations."""
     return float(
-        log_density(distribution, x[~cut]).sum() + log_survival(distribution, x[cut]).sum()
+        log_density(distribution, x[~censored]).sum()
+        + log_survival(distribution, x[censored]).sum()
     )
 
 
-def estimate_censored(family: str, x: Floats, cut: Flags) -> Distribution:
-    """The distribution of ``family``, one of :data:`CENSORED`; Unfit where it cannot be fitted."""
-    rate = float((~cut).sum()) / float(x.sum())
+def estimate_censored(family: str, x: Floats, censored: Flags) -> Distribution:
+    """Fit one of the families in :data:`CENSORED`, or raise FitError."""
+    rate = float((~censored).sum()) / float(x.sum())
     if family == "exp":
         return Exponential(rate=rate)
     if family == "erlang":
-        shape = math.exp(_searched(_gamma, x, cut, np.array([0.0, -math.log(rate)]))[0])
+        shape = math.exp(
+            _maximise_likelihood(_gamma, x, censored, np.array([0.0, -math.log(rate)]))[0]
+        )
         orders = {max(1, math.floor(shape)), math.ceil(shape)}
         if max(orders) > STAGES:
-            raise Unfit(f"it would take {shape:.4g} stages")
+            raise FitError(f"it would take {shape:.4g} stages")
         distributions = [
-            _erlang(k)(_searched(_erlang(k), x, cut, np.array([-math.log(rate)]))) for k in orders
+            _erlang(k)(_maximise_likelihood(_erlang(k), x, censored, np.array([-math.log(rate)])))
+            for k in orders
         ]
         return max(
-            distributions, key=lambda distribution: censored_likelihood(distribution, x, cut)
+            distributions, key=lambda distribution: censored_likelihood(distribution, x, censored)
         )
     build, start = {
         "gamma": (_gamma, [0.0, -math.log(rate)]),
@@ -58,51 +61,47 @@ def estimate_censored(family: str, x: Floats, cut: Flags) -> Distribution:
         "lognormal": (_lognormal, [-math.log(rate), 0.0]),
         "hyperexp": (_two_exponentials, [0.0, math.log(2 * rate), math.log(rate / 2)]),
     }[family]
-    return build(_searched(build, x, cut, np.array(start)))
+    return build(_maximise_likelihood(build, x, censored, np.array(start)))
 
 
-def kaplan_meier(x: Floats, cut: Flags) -> tuple[Floats, Floats]:
-    """Complete durations in order, and the product-limit estimate of P(X <= x) at each (Kaplan and
-    Meier 1958).
-    """
+def kaplan_meier(x: Floats, censored: Flags) -> tuple[Floats, Floats]:
+    """Return the sorted uncensored values and the Kaplan-Meier (1958) CDF at each."""
     values, index = np.unique(x, return_inverse=True)
-    ends = np.bincount(index, weights=~cut, minlength=len(values))
+    ends = np.bincount(index, weights=~censored, minlength=len(values))
     total = np.bincount(index, minlength=len(values))
     at_risk = len(x) - np.cumsum(total) + total
-    left = np.cumprod(1 - ends / at_risk)
-    return values[ends > 0], 1 - left[ends > 0]
+    survival = np.cumprod(1 - ends / at_risk)
+    return values[ends > 0], 1 - survival[ends > 0]
 
 
-def censored_distance(distribution: Distribution, x: Floats, cut: Flags) -> float:
-    """The largest difference between the product-limit estimate and the distribution at the
-    complete durations, on either side of the jumps.
-    """
-    values, after = kaplan_meier(x, cut)
+def censored_distance(distribution: Distribution, x: Floats, censored: Flags) -> float:
+    """Return the Kolmogorov-Smirnov distance from the Kaplan-Meier estimate."""
+    values, after = kaplan_meier(x, censored)
     fitted = evaluate_cdf(distribution, values)
     before = np.append(0.0, after[:-1])
     return float(max(np.abs(after - fitted).max(), np.abs(before - fitted).max()))
 
 
-def _searched(build: Build, x: Floats, cut: Flags, start: Floats) -> Floats:
+def _maximise_likelihood(build: Build, x: Floats, censored: Flags, start: Floats) -> Floats:
     from scipy.optimize import minimize
 
     def loss(theta: Floats) -> float:
         try:
-            value = -censored_likelihood(build(theta), x, cut)
+            value = -censored_likelihood(build(theta), x, censored)
         except (ValueError, OverflowError):
             return math.inf
         return value if math.isfinite(value) else math.inf
 
-    with np.errstate(all="ignore"):  # parameters far off give densities of 0
-        found = minimize(
+    with np.errstate(all="ignore"):  # densities underflow far from the optimum
+        optimum = minimize(
             loss,
             start,
             method="Nelder-Mead",
             options={"xatol": 1e-9, "fatol": 1e-9, "maxiter": 4000, "maxfev": 4000},
         )
-    if not math.isfinite(found.fun):
-        raise Unfit("its likelihood of these durations is 0")
-    return np.asarray(found.x)
+    if not math.isfinite(optimum.fun):
+        raise FitError("its likelihood of these durations is 0")
+    return np.asarray(optimum.x)
 
 
 def _gamma(theta: Floats) -> Distribution:

@@ -1,6 +1,4 @@
-"""Durations as they come: what of them can be fitted, and what to know before trusting a fit.
-Nothing is left out silently.
-"""
+"""Validation of samples, with warnings about zeros, outliers and dependence."""
 
 from __future__ import annotations
 
@@ -15,20 +13,22 @@ from spn.core.errors import DataError, make_error
 from spn.traces.fitting.arrays import Flags, Ints
 from spn.traces.fitting.independence import Independence
 
-FEW = 30
+SMALL_SAMPLE = 30
 EQUAL = 1e-9  # relative range within which durations count as one constant
-OUTLYING = 8.0  # robust deviations of the logarithm, upwards
-RARE = 0.05  # share up to which such durations are outliers and not a second mode
-NAMED = 5  # of the outliers
-SMALLEST, LARGEST = 1e-100, 1e100  # seconds: beyond them moments leave the range of numbers
+OUTLIER_THRESHOLD = 8.0  # robust standard deviations above the median logarithm
+MAX_OUTLIER_FRACTION = 0.05  # more frequent extreme values are treated as a second mode
+MAX_LISTED_OUTLIERS = 5
+SMALLEST, LARGEST = 1e-100, 1e100  # seconds; moments underflow or overflow outside this range
 ZEROS = ("mass", "drop", "refuse")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample:
-    """Positive durations in their order and their numbers among all, which of them were cut short
-    (None: none), how many zeros there were besides and whether these belong into the distribution,
-    and remarks.
+    """A validated sample.
+
+    ``x`` holds the positive durations in input order, ``numbers`` their 1-based input positions and
+    ``cut`` the censoring mask, if any. ``zeros`` counts the zero durations, which are modelled as a
+    point mass if ``keeps_zeros`` is true.
     """
 
     x: Floats
@@ -42,17 +42,19 @@ class Sample:
 def clean(
     durations: Sequence[float] | Floats, censored: Sequence[bool] | Flags | None, zeros: str
 ) -> Sample:
-    """DataError: E0810 nothing to fit, E0811 an unknown treatment of zeros, E0813 what is no
-    duration, E0812 zeros refused.
+    """Validate durations and separate the zeros.
+
+    Raises DataError if there is nothing to fit (E0810), ``zeros`` is invalid (E0811), zeros are
+    present but forbidden (E0812), or a value is not a valid duration (E0813).
     """
     if zeros not in ZEROS:
         raise make_error(
             DataError, "E0811", f"no treatment of zeros {zeros!r}", help=" or ".join(ZEROS)
         )
-    x = _numbers(durations)
-    cut = _flags(censored, len(x))
-    kept = x > 0
-    if not kept.any():
+    x = _validate_durations(durations)
+    cut = _validate_censoring(censored, len(x))
+    positive = x > 0
+    if not positive.any():
         raise make_error(
             DataError,
             "E0810",
@@ -65,51 +67,55 @@ def clean(
             f"all {len(x)} durations were cut short: there is nothing to fit",
             help="record complete ones",
         )
-    empty = int(len(x) - kept.sum())
-    if empty and zeros == "refuse":
+    n_zeros = int(len(x) - positive.sum())
+    if n_zeros and zeros == "refuse":
         raise make_error(
             DataError,
             "E0812",
-            f"{empty} of {len(x)} durations are 0",
+            f"{n_zeros} of {len(x)} durations are 0",
             help="zeros=mass models them, zeros=drop leaves them out",
         )
-    chosen = None if cut is None else cut[kept]
+    chosen = None if cut is None else cut[positive]
     return Sample(
-        x=x[kept],
-        numbers=np.flatnonzero(kept) + 1,
+        x=x[positive],
+        numbers=np.flatnonzero(positive) + 1,
         cut=chosen,
-        zeros=empty,
+        zeros=n_zeros,
         keeps_zeros=zeros == "mass",
-        warnings=_about_zeros(empty, len(x), zeros),
+        warnings=_zero_warnings(n_zeros, len(x), zeros),
     )
 
 
 def equal(x: Floats, resolution: float) -> bool:
-    """Whether all are one constant to rounding."""
+    """Check whether all values are equal up to rounding."""
     return bool(np.ptp(x) <= max(resolution, EQUAL * x.mean()))
 
 
-def remarks(x: Floats, numbers: Ints, resolution: float, tested: Independence | None) -> list[str]:
-    """On too few durations, dependence and outliers, which are called by their ``numbers``."""
-    found = (
+def sample_warnings(
+    x: Floats, numbers: Ints, resolution: float, independence: Independence | None
+) -> list[str]:
+    """Warn about a small sample, serial dependence and outliers."""
+    warnings = (
         [f"only {len(x)} duration{'s' if len(x) > 1 else ''}: parameters and family are uncertain"]
-        if len(x) < FEW
+        if len(x) < SMALL_SAMPLE
         else []
     )
     if len(x) >= 10 and not equal(x, resolution):
-        found += [tested.warning()] if tested is not None and tested.doubtful else []
-        found += _outliers(x, numbers)
-    return found
+        warnings += (
+            [independence.warning()] if independence is not None and independence.doubtful else []
+        )
+        warnings += _outliers(x, numbers)
+    return warnings
 
 
-def _numbers(durations: Sequence[float] | Floats) -> Floats:
+def _validate_durations(durations: Sequence[float] | Floats) -> Floats:
     try:
         x = np.asarray(durations, dtype=float).ravel()
     except (TypeError, ValueError):
         raise make_error(DataError, "E0813", "durations must be numbers, in seconds") from None
-    wrong = ~np.isfinite(x) | (x < 0)
-    if wrong.any():
-        bad = np.flatnonzero(wrong)
+    invalid = ~np.isfinite(x) | (x < 0)
+    if invalid.any():
+        bad = np.flatnonzero(invalid)
         text = (
             f"{len(bad)} of {len(x)} durations are negative or not finite, for instance "
             f"{x[bad[0]]:g}, number {bad[0] + 1}"
@@ -120,17 +126,18 @@ def _numbers(durations: Sequence[float] | Floats) -> Floats:
             text,
             help="a duration that was cut short is given as it is, with censored=",
         )
-    far = (x > 0) & ((x < SMALLEST) | (x > LARGEST))
-    if far.any():
+    out_of_range = (x > 0) & ((x < SMALLEST) | (x > LARGEST))
+    if out_of_range.any():
         text = (
-            f"{int(far.sum())} of {len(x)} durations lie beyond {SMALLEST:g} s..{LARGEST:g} s, "
-            f"for instance {x[far][0]:g} s"
+            f"{int(out_of_range.sum())} of {len(x)} durations lie beyond {SMALLEST:g} "
+            f"s..{LARGEST:g} s, "
+            f"for instance {x[out_of_range][0]:g} s"
         )
         raise make_error(DataError, "E0813", text, help="check the unit of the durations")
     return x
 
 
-def _flags(censored: Sequence[bool] | Flags | None, n: int) -> Flags | None:
+def _validate_censoring(censored: Sequence[bool] | Flags | None, n: int) -> Flags | None:
     if censored is None:
         return None
     cut = np.asarray(censored)
@@ -142,7 +149,7 @@ def _flags(censored: Sequence[bool] | Flags | None, n: int) -> Flags | None:
     return cut if cut.any() else None
 
 
-def _about_zeros(zeros: int, n: int, treatment: str) -> tuple[str, ...]:
+def _zero_warnings(zeros: int, n: int, treatment: str) -> tuple[str, ...]:
     if zeros == 0:
         return ()
     if treatment == "drop":
@@ -157,15 +164,19 @@ def _outliers(x: Floats, numbers: Ints) -> list[str]:
     log = np.log(x)
     centre = float(np.median(log))
     width = 1.4826 * float(np.median(np.abs(log - centre)))
-    out = np.flatnonzero(log - centre > OUTLYING * width) if width > 0 else np.array([], dtype=int)
-    if not 0 < len(out) <= RARE * len(x):
+    out = (
+        np.flatnonzero(log - centre > OUTLIER_THRESHOLD * width)
+        if width > 0
+        else np.array([], dtype=int)
+    )
+    if not 0 < len(out) <= MAX_OUTLIER_FRACTION * len(x):
         return []
     first = ", the first of all among them: a warm-up?" if out[0] == 0 else ""
-    largest = out[np.argsort(-x[out], kind="stable")][:NAMED]
-    named = ", ".join(f"number {numbers[i]}: {x[i]:.4g} s" for i in largest.tolist()) + (
-        ", …" if len(out) > NAMED else ""
+    largest = out[np.argsort(-x[out], kind="stable")][:MAX_LISTED_OUTLIERS]
+    listing = ", ".join(f"number {numbers[i]}: {x[i]:.4g} s" for i in largest.tolist()) + (
+        ", …" if len(out) > MAX_LISTED_OUTLIERS else ""
     )
     return [
         f"{len(out)} outliers, up to {x.max():.6g} s against a median of {math.exp(centre):.6g} "
-        f"s{first}; kept ({named})"
+        f"s{first}; kept ({listing})"
     ]

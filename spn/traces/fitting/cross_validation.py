@@ -1,6 +1,4 @@
-"""The cross-validated log-likelihood: how well a family predicts durations that it was not fitted
-to.
-"""
+"""Cross-validated log-likelihood of a distribution family."""
 
 from __future__ import annotations
 
@@ -12,27 +10,30 @@ from spn.core.distributions.base import Distribution, Floats
 from spn.traces.fitting.density import log_density
 
 FOLDS = 5
-MOST = 5000  # durations taken for it, drawn at random from more
+MAX_SAMPLE_SIZE = 5000
 
 
-def cross_validated(
+def cross_validate(
     estimate: Callable[[Floats], Distribution],
     x: Floats,
     rng: np.random.Generator,
     folds: int = FOLDS,
 ) -> float:
-    """Mean log-density per duration, each under the distribution fitted to the other folds.
+    """Return the mean held-out log-density over k folds.
 
-    -inf where a duration lies outside the support of such a distribution; nan where a fold cannot
-    be fitted. Of more than :data:`MOST` durations so many, drawn without replacement. Source:
+    The result is -inf if a held-out value is outside the fitted support, and NaN if a fit fails.
+    Large samples are reduced to :data:`MAX_SAMPLE_SIZE` values, drawn without replacement.
+
+    References
+    ----------
     Stone, J. Roy. Statist. Soc. B 36 (1974) 111; Smyth, Statistics and Computing 10 (2000) 63.
     """
-    order = rng.permutation(len(x))[:MOST]
+    order = rng.permutation(len(x))[:MAX_SAMPLE_SIZE]
     total, folds = 0.0, min(folds, len(order))
     for i in range(folds):
-        held, rest = x[order[i::folds]], x[np.delete(order, np.s_[i::folds])]
+        test, train = x[order[i::folds]], x[np.delete(order, np.s_[i::folds])]
         try:
-            total += float(log_density(estimate(rest), held).sum())
+            total += float(log_density(estimate(train), test).sum())
         except ValueError:
             return float("nan")
     return total / len(order)

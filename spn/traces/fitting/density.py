@@ -1,4 +1,4 @@
-"""Logarithms of densities and of survival functions, which keep the digits of far tails."""
+"""Log-densities and log-survival functions that remain accurate in the tails."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
 from spn.core.distributions.weibull import Weibull
 from spn.traces.fitting.arrays import Flags, Ints
-from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.errors import FitError
 
-# of the fastest rate that a chain is followed through: beyond them powers of matrices have lost
-# their digits
-STEPS = 2.0**40
-TERMS = 20  # of a series in numbers up to 1: the next is below 1e-18
-# where a survival function is one minus a distribution function, what is left of its digits
+# Higher matrix powers lose too much precision.
+MAX_STEPS = 2.0**40
+TERMS = 20  # Taylor terms; the remainder is below 1e-18 for arguments up to 1
+# Resolution of a survival probability computed as 1 - CDF.
 MIN_SURVIVAL = 1e-16
 
 
 def log_density(distribution: Distribution, x: Floats) -> Floats:
-    """ln f(x) for each x > 0, -inf outside the support; TypeError for a family without a density
-    here.
+    """Evaluate ln f(x) for x > 0, giving -inf outside the support.
+
+    Raises TypeError for unsupported families.
     """
     match distribution:
         case Exponential(rate=rate):
@@ -62,7 +62,9 @@ def log_density(distribution: Distribution, x: Floats) -> Floats:
                 )
             )
         case Shifted(distribution=tail, by=by):
-            return _inside(x > float(by), x - float(by), lambda y: log_density(tail, y))
+            return _evaluate_on_support(
+                x > float(by), x - float(by), lambda y: log_density(tail, y)
+            )
         case Scaled(distribution=other, by=by):
             return log_density(other, x / float(by)) - math.log(float(by))
         case Mixture(parts=parts):
@@ -72,11 +74,11 @@ def log_density(distribution: Distribution, x: Floats) -> Floats:
                 )
             )
         case Markovian() | HypoExponential():
-            return _chain(distribution.phase_type(), x, density=True)
-    return _of_an_interval(distribution, x)
+            return _evaluate_phase_type(distribution.phase_type(), x, density=True)
+    return _bounded_log_density(distribution, x)
 
 
-def _of_an_interval(distribution: Distribution, x: Floats) -> Floats:
+def _bounded_log_density(distribution: Distribution, x: Floats) -> Floats:
     match distribution:
         case Uniform(low=low, high=high):
             return np.where((x >= low) & (x <= high), -math.log(high - low), -np.inf)
@@ -118,9 +120,7 @@ def _of_an_interval(distribution: Distribution, x: Floats) -> Floats:
 
 
 def log_survival(distribution: Distribution, x: Floats) -> Floats:
-    """ln P(X > x) for each x > 0, with the digits of the tail where the family has a formula; else
-    not below ln 1e-16.
-    """
+    """Evaluate ln P(X > x) for x > 0, clipped at ln 1e-16 for families without a formula."""
     match distribution:
         case Exponential(rate=rate):
             return np.asarray(-rate * x)
@@ -158,55 +158,56 @@ def log_survival(distribution: Distribution, x: Floats) -> Floats:
                 )
             )
         case Markovian() | HypoExponential():
-            return _chain(distribution.phase_type(), x, density=False)
+            return _evaluate_phase_type(distribution.phase_type(), x, density=False)
     return np.log(np.maximum(1 - distribution.cdf(x), MIN_SURVIVAL))
 
 
-def _inside(inside: Flags, y: Floats, f: Callable[[Floats], Floats]) -> Floats:
-    found = np.full(len(y), -np.inf)
-    found[inside] = f(y[inside])
-    return found
+def _evaluate_on_support(inside: Flags, y: Floats, f: Callable[[Floats], Floats]) -> Floats:
+    values = np.full(len(y), -np.inf)
+    values[inside] = f(y[inside])
+    return values
 
 
 def _gamma(shape: float, scale: float, x: Floats) -> Floats:
-    """In terms of x over the mean, so that large shapes lose no digits to large terms of either
-    sign.
-    """
+    """Evaluate the log-density in terms of x / mean to avoid cancellation at large shapes."""
     y = x / (shape * scale)
     constant = shape * math.log(shape) - shape - math.lgamma(shape)
     return np.asarray(constant - math.log(shape * scale) - np.log(y) - shape * (y - 1 - np.log(y)))
 
 
-def _chain(chain: PhaseType, x: Floats, *, density: bool) -> Floats:
-    """By steps of one mean time of the fastest rate: the phases after whole steps, taken by binary
-    powers of the matrix of one step, then the series of uniformisation (Jensen 1953) for the rest
-    of the last one.
+def _evaluate_phase_type(chain: PhaseType, x: Floats, *, density: bool) -> Floats:
+    """Evaluate a phase-type log-density or log-survival function.
 
-    All terms are positive, so that no digits cancel. Unfit where a duration takes more than
-    :data:`STEPS` steps.
+    Time is divided into steps of 1 / (fastest rate). Full steps use repeated squaring and the
+    remainder uses uniformisation (Jensen 1953). All terms are positive, so there is no
+    cancellation. Raises FitError beyond :data:`MAX_STEPS` steps.
     """
     generator = np.array(chain.generator)
     fastest = float(-generator.diagonal().min())
     longest = fastest * float(x.max())
-    if longest > STEPS:
-        raise Unfit(f"the longest duration is {longest:.4g} times the mean of its shortest phase")
+    if longest > MAX_STEPS:
+        raise FitError(
+            f"the longest duration is {longest:.4g} times the mean of its shortest phase"
+        )
     jump = np.eye(len(generator)) + generator / fastest
     last = np.array(chain.exits()) if density else np.ones(len(generator))
-    whole, rest = np.divmod(fastest * x, 1.0)
-    cells, place = np.unique(whole.astype(np.int64), return_inverse=True)
+    steps, remainder = np.divmod(fastest * x, 1.0)
+    cells, cell_index = np.unique(steps.astype(np.int64), return_inverse=True)
     terms = [last]
     for k in range(1, TERMS):
         terms.append(jump @ terms[-1] / k)
-    coefficients = (_after(np.array(chain.alpha), jump, cells) @ np.array(terms).T)[place]
-    found = coefficients[:, -1].copy()
+    coefficients = (_phase_probabilities(np.array(chain.alpha), jump, cells) @ np.array(terms).T)[
+        cell_index
+    ]
+    values = coefficients[:, -1].copy()
     for k in range(TERMS - 2, -1, -1):
-        found = found * rest + coefficients[:, k]
+        values = values * remainder + coefficients[:, k]
     with np.errstate(divide="ignore"):
-        return np.asarray(np.log(found) - rest)
+        return np.asarray(np.log(values) - remainder)
 
 
-def _after(start: Floats, jump: Floats, steps: Ints) -> Floats:
-    """The phases after each number of steps: a row each."""
+def _phase_probabilities(start: Floats, jump: Floats, steps: Ints) -> Floats:
+    """Return one row of phase probabilities for each step count."""
     term = np.eye(len(jump)) / math.e
     power = term.copy()
     for k in range(1, TERMS):
@@ -221,9 +222,10 @@ def _after(start: Floats, jump: Floats, steps: Ints) -> Floats:
 
 
 def evaluate_cdf(distribution: Distribution, x: Floats, survival: Floats | None = None) -> Floats:
-    """P(X <= x) for each x > 0: the distribution's own, but for chains of phases, whose matrix
-    exponential at every point takes long, from the logarithms of ``survival`` at these points,
-    where they are known.
+    """Evaluate P(X <= x) for x > 0.
+
+    Phase-type distributions use the log-survival function, which may be passed as ``survival``, to
+    avoid one matrix exponential per point.
     """
     if isinstance(distribution, Markovian | HypoExponential):
         return np.asarray(

@@ -1,6 +1,7 @@
-"""Expectation-maximisation made faster: squared extrapolation (Varadhan and Roland, Scand. J.
-Statist. 35 (2008) 335, doi:10.1111/j.1467-9469.2007.00585.x), which falls back to the plain step
-wherever it does not raise the likelihood.
+"""Expectation-maximisation accelerated by squared extrapolation (SQUAREM).
+
+A plain EM step is used whenever extrapolation does not increase the likelihood. See Varadhan and
+Roland, Scand. J. Statist. 35 (2008) 335, doi:10.1111/j.1467-9469.2007.00585.x.
 """
 
 from __future__ import annotations
@@ -13,42 +14,47 @@ import numpy as np
 from spn.core.distributions.base import Floats
 
 CYCLES = 300
-FARTHEST_LEAP = 3.0  # of a logarithm in one extrapolation
+MAX_EXTRAPOLATION = 3.0  # largest change of a log-parameter
 TOLERANCE = 1e-10  # relative gain of the log-likelihood
-# of durations drawn again: far below what the parameters differ by from sample to sample
+# Sufficient for bootstrap refits, whose sampling variation is much larger.
 REFIT_TOLERANCE = 1e-5
 
 Step = Callable[[Floats], tuple[Floats, float]]
 
 
 def ascend(step: Step, theta: Floats, cycles: int = CYCLES, tolerance: float = TOLERANCE) -> Floats:
-    """The parameters (real numbers without bounds) at which steps no longer raise the likelihood.
+    """Iterate on unconstrained parameters until the likelihood stops increasing.
 
-    ``step`` gives the parameters after one step and the log-likelihood of those that went in (-inf
-    where they mean nothing).
+    ``step`` returns the updated parameters and the log-likelihood of its input (-inf if invalid).
     """
     best = -math.inf
     for _ in range(cycles):
-        once, here = step(theta)
-        if not here >= best - abs(best) * tolerance or not np.all(np.isfinite(once)):
+        once, likelihood = step(theta)
+        if not likelihood >= best - abs(best) * tolerance or not np.all(np.isfinite(once)):
             break
-        gained, best = here - best, max(best, here)
-        if gained <= tolerance * max(1.0, abs(here)):
+        gain, best = likelihood - best, max(best, likelihood)
+        if gain <= tolerance * max(1.0, abs(likelihood)):
             return once
-        twice, middle = step(once)
+        twice, plain_likelihood = step(once)
         if not np.all(np.isfinite(twice)):
             return once
-        leap = _leap(theta, once, twice)
-        after, there = step(leap) if leap is not None else (twice, -math.inf)
-        theta = after if there >= middle and np.all(np.isfinite(after)) else twice
+        extrapolated = _extrapolate(theta, once, twice)
+        after, extrapolated_likelihood = (
+            step(extrapolated) if extrapolated is not None else (twice, -math.inf)
+        )
+        theta = (
+            after
+            if extrapolated_likelihood >= plain_likelihood and np.all(np.isfinite(after))
+            else twice
+        )
     return theta
 
 
-def _leap(theta: Floats, once: Floats, twice: Floats) -> Floats | None:
-    change, bend = once - theta, (twice - once) - (once - theta)
-    size = float(np.sqrt(bend @ bend))
+def _extrapolate(theta: Floats, once: Floats, twice: Floats) -> Floats | None:
+    change, curvature = once - theta, (twice - once) - (once - theta)
+    size = float(np.sqrt(curvature @ curvature))
     if size == 0:
         return None
     length = max(1.0, float(np.sqrt(change @ change)) / size)
-    leap = theta + 2 * length * change + length**2 * bend
-    return leap if float(np.abs(leap - theta).max()) < FARTHEST_LEAP else None
+    extrapolated = theta + 2 * length * change + length**2 * curvature
+    return extrapolated if float(np.abs(extrapolated - theta).max()) < MAX_EXTRAPOLATION else None

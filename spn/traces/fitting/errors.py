@@ -1,5 +1,5 @@
-"""What an estimator says where its family cannot be fitted."""
+"""Exceptions raised by estimators."""
 
 
-class Unfit(ValueError):
-    """The family cannot be fitted to these durations; the text says why."""
+class FitError(ValueError):
+    """The distribution family cannot be fitted to the sample."""

@@ -1,8 +1,8 @@
-"""Maximum-likelihood estimates, one function a family: positive durations in, a distribution out.
+"""Maximum-likelihood estimators for standard families on positive samples.
 
-Sources: gamma by Newton's method on the digamma equation (Minka 2002); Weibull by the profile
-equation of its shape, which is monotone; hyperexponential by expectation-maximisation with squared
-extrapolation (Varadhan and Roland 2008, doi:10.1111/j.1467-9469.2007.00585.x).
+The gamma shape solves the digamma equation by Newton's method (Minka 2002), and the Weibull shape
+solves its monotone profile equation. The hyperexponential fit uses EM with squared extrapolation
+(Varadhan and Roland 2008, doi:10.1111/j.1467-9469.2007.00585.x).
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.weibull import Weibull
 from spn.core.expr.nodes import exact
 from spn.traces.fitting.density import log_density
-from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.errors import FitError
 
 MAX_SHAPE = 1e12
-MAX_STAGES = 10_000  # of an Erlang distribution: beyond it the stages are no model of anything
+MAX_STAGES = 10_000  # higher Erlang orders are not useful as models
 EM_CYCLES = 300
-FARTHEST_LEAP = 3.0  # of a log-rate in one extrapolation
+MAX_EXTRAPOLATION = 3.0  # largest change of a log-rate
 EM_TOLERANCE = 1e-10  # relative gain of the log-likelihood
 
 
@@ -43,22 +43,22 @@ def gamma(x: Floats, weights: Floats | None = None) -> Gamma:
 
 
 def erlang(x: Floats) -> Erlang:
-    """The better of the two whole shapes next to the gamma distribution's."""
+    """Choose the more likely of the two integer shapes adjacent to the gamma estimate."""
     mean = float(x.mean())
     shape = _gamma_shape(_log_gap(x, mean))
     if shape > MAX_STAGES:
-        raise Unfit(f"it would take {shape:.4g} stages")
+        raise FitError(f"it would take {shape:.4g} stages")
     candidates = [Erlang(k=k, rate=k / mean) for k in {max(1, math.floor(shape)), math.ceil(shape)}]
     return max(candidates, key=lambda distribution: float(log_density(distribution, x).sum()))
 
 
 def lognormal(x: Floats, weights: Floats | None = None) -> Lognormal:
-    """Mean and deviation of the logarithms, the deviation by n."""
+    """Fit the mean and standard deviation (ddof=0) of the logarithms."""
     log = np.log(x)
     mu = float(np.average(log, weights=weights))
     sigma = math.sqrt(float(np.average((log - mu) ** 2, weights=weights)))
     if sigma == 0:
-        raise Unfit("all durations are equal")
+        raise FitError("all durations are equal")
     return Lognormal(mu=mu, sigma=sigma)
 
 
@@ -68,8 +68,8 @@ def weibull(x: Floats, weights: Floats | None = None) -> Weibull:
     relative = log - top
     centre = float(np.average(relative, weights=weights))
     spread = math.sqrt(float(np.average((relative - centre) ** 2, weights=weights)))
-    if spread < 1e-7:  # its moments would hold no digit
-        raise Unfit("all durations are equal, to rounding")
+    if spread < 1e-7:  # the moments would have no significant digits
+        raise FitError("all durations are equal, to rounding")
     shape = _increasing_root(
         lambda c: _weibull_equation(c, relative, centre, weights), start=1.28 / spread
     )
@@ -78,15 +78,13 @@ def weibull(x: Floats, weights: Floats | None = None) -> Weibull:
 
 
 def hyperexponential(x: Floats) -> HyperExponential:
-    """Two branches, by expectation-maximisation from the distribution of equal moments; only for
-    durations that vary more than an exponential.
-    """
+    """Fit two branches by EM, starting from a moment match. Requires cv > 1."""
     mean, cv = float(x.mean()), float(x.std() / x.mean())
     if cv <= 1:
-        raise Unfit(f"the durations vary less than an exponential (cv {cv:.4g})")
+        raise FitError(f"the durations vary less than an exponential (cv {cv:.4g})")
     start = balanced(1.0, max(cv, 1.05))
     theta = np.array([start.probs[0], *np.log(start.rates)])
-    theta = _accelerated(
+    theta = _squarem(
         lambda t: _em_step(t, x / mean), theta, lambda t: _mixture_likelihood(t, x / mean)
     )
     p, fast, slow = float(theta[0]), math.exp(theta[1]), math.exp(theta[2])
@@ -94,7 +92,7 @@ def hyperexponential(x: Floats) -> HyperExponential:
 
 
 def deterministic(x: Floats) -> Deterministic:
-    """The constant at the mean; the very value where all are equal."""
+    """Return a point mass at the mean, without rounding error if all values are equal."""
     return Deterministic(value=exact(float(x[0]) if np.ptp(x) == 0 else float(x.mean())))
 
 
@@ -105,7 +103,7 @@ def empirical(x: Floats) -> Empirical:
     )
 
 
-# with the number of parameters
+# family -> (estimator, number of parameters)
 ESTIMATORS: dict[str, tuple[Callable[[Floats], Distribution], int]] = {
     "exp": (exponential, 1),
     "erlang": (erlang, 2),
@@ -121,7 +119,7 @@ DISCRETE: dict[str, Callable[[Floats], Distribution]] = {
 
 
 def _log_gap(x: Floats, mean: float, weights: Floats | None = None) -> float:
-    """ln(mean) - mean of ln, without cancellation where the durations are nearly equal."""
+    """Compute ln(mean(x)) - mean(ln x) without cancellation for nearly equal values."""
     y = x / mean
     return -float(
         np.average(
@@ -132,11 +130,11 @@ def _log_gap(x: Floats, mean: float, weights: Floats | None = None) -> float:
 
 
 def _gamma_shape(gap: float) -> float:
-    """The k with ln(k) - digamma(k) = gap."""
+    """Solve ln(k) - digamma(k) = gap for k."""
     from scipy.special import digamma, polygamma
 
     if gap <= 0.5 / MAX_SHAPE:
-        raise Unfit("all durations are equal, to rounding")
+        raise FitError("all durations are equal, to rounding")
     k = (3 - gap + math.sqrt((gap - 3) ** 2 + 24 * gap)) / (12 * gap)
     for _ in range(50):
         step = (math.log(k) - float(digamma(k)) - gap) / (1 / k - float(polygamma(1, k)))
@@ -149,9 +147,7 @@ def _gamma_shape(gap: float) -> float:
 def _weibull_equation(
     shape: float, log: Floats, mean: float, weights: Floats | None
 ) -> tuple[float, float]:
-    """The profile equation of the shape and its derivative; ``log`` holds the logarithms over the
-    largest, ``mean`` their mean.
-    """
+    """Evaluate the profile equation and its derivative, given ln(x / max x) and its mean."""
     power = _power(shape, log) if weights is None else weights * _power(shape, log)
     total, moment = float(power.sum()), float(power @ log)
     first = moment / total
@@ -160,16 +156,12 @@ def _weibull_equation(
 
 
 def _power(shape: float, log: Floats) -> Floats:
-    """exp(shape * log) for logarithms of at most 0, without the numbers near 0 that processors take
-    long for.
-    """
+    """Compute exp(shape * log) for log <= 0, avoiding slow subnormal numbers."""
     return np.exp(np.maximum(shape * log, -700.0))
 
 
 def _increasing_root(f: Callable[[float], tuple[float, float]], start: float) -> float:
-    """The positive root of an increasing function given with its derivative: Newton's method kept
-    inside a bracket.
-    """
+    """Find the positive root of an increasing function by bracketed Newton iteration."""
     low, high, x = 0.0, math.inf, start
     for _ in range(200):
         value, slope = f(x)
@@ -184,14 +176,14 @@ def _increasing_root(f: Callable[[float], tuple[float, float]], start: float) ->
 
 
 def _em_step(theta: Floats, x: Floats) -> Floats:
-    """One step for (probability of the first branch, ln rates)."""
+    """Apply one EM step to (first branch probability, log-rates)."""
     p, rates = theta[0], np.exp(theta[1:])
     first = p * rates[0] * np.exp(-rates[0] * x)
     second = (1 - p) * rates[1] * np.exp(-rates[1] * x)
     share = first / np.maximum(first + second, 1e-300)
     counts = np.array([share.sum(), len(x) - share.sum()])
     work = np.array([share @ x, x.sum() - share @ x])
-    # a branch that died out gives a rate that is not finite, and no likelihood
+    # An empty branch gives a non-finite rate, which the likelihood rejects.
     with np.errstate(all="ignore"):
         return np.array([counts[0] / len(x), *np.log(counts / work)])
 
@@ -204,21 +196,24 @@ def _mixture_likelihood(theta: Floats, x: Floats) -> float:
     return float(np.log(np.maximum(density, 1e-300)).sum())
 
 
-def _accelerated(
+def _squarem(
     step: Callable[[Floats], Floats], theta: Floats, gain: Callable[[Floats], float]
 ) -> Floats:
-    """Squared extrapolation of a fixed-point iteration, taken back to the plain step wherever it
-    does not raise ``gain``.
-    """
+    """Iterate with squared extrapolation, using plain steps when ``gain`` would decrease."""
     best = gain(theta)
     for _ in range(EM_CYCLES):
         once = step(theta)
         twice = step(once)
-        change, bend = once - theta, (twice - once) - (once - theta)
-        length = float(np.sqrt(change @ change) / max(float(np.sqrt(bend @ bend)), 1e-300))
-        leap = theta + 2 * length * change + length**2 * bend
-        near = 0 < leap[0] < 1 and np.abs(leap[1:] - theta[1:]).max() < FARTHEST_LEAP
-        candidate = step(leap) if near else twice
+        change, curvature = once - theta, (twice - once) - (once - theta)
+        length = float(
+            np.sqrt(change @ change) / max(float(np.sqrt(curvature @ curvature)), 1e-300)
+        )
+        extrapolated = theta + 2 * length * change + length**2 * curvature
+        admissible = (
+            0 < extrapolated[0] < 1
+            and np.abs(extrapolated[1:] - theta[1:]).max() < MAX_EXTRAPOLATION
+        )
+        candidate = step(extrapolated) if admissible else twice
         value = gain(candidate)
         if not value >= best:
             candidate, value = twice, gain(twice)

@@ -1,10 +1,8 @@
-"""The families that are fitted by maximum likelihood: how each is estimated, estimated again near a
-known distribution, and how much it adapts.
+"""Registry of the families that are fitted by maximum likelihood.
 
-The number of parameters is that of the criteria. An end of the support that is estimated counts as
-two: fitted to noise, it raises twice the log-likelihood by a chi-squared variable of two degrees of
-freedom, not one (R. V. Hogg, On the distribution of the likelihood ratio, Ann. Math. Statist. 27
-(1956) 529). A number of stages counts as one.
+In the information criteria, a stage count is one parameter and an estimated endpoint of the
+support is two, because it adds two degrees of freedom to the likelihood-ratio statistic
+(R. V. Hogg, On the distribution of the likelihood ratio, Ann. Math. Statist. 27 (1956) 529).
 """
 
 from __future__ import annotations
@@ -16,17 +14,25 @@ from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.mixture import Mixture
 from spn.traces.fitting import acyclic_phase_type, bounded, estimate, hyper_erlang, mixtures, shift
 
-END = 2  # parameters that an end of the support counts as
-# of the log-likelihood of durations drawn again, which differs by whole units from sample to sample
+END = 2  # effective number of parameters per endpoint
+# Log-likelihood tolerance for bootstrap refits, far below the sampling variation.
 REFIT_PRECISION = 1e-3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimator:
-    """``estimate``: the distribution for these durations (the criterion chooses orders); ``refit``:
-    again for others, from a distribution of the same structure, which keeps its orders;
-    ``parameters``: of a distribution of the family; ``least``: durations below which `auto` does
-    not try it.
+    """Fitting routines for one family.
+
+    Attributes
+    ----------
+    estimate : callable
+        Fits a sample, selecting the order by the given criterion.
+    refit : callable
+        Fits a new sample with the same order as an existing distribution.
+    parameters : callable
+        Counts the effective parameters of a fitted distribution.
+    least : int
+        Minimum sample size for automatic selection.
     """
 
     name: str
@@ -37,25 +43,25 @@ class Estimator:
 
 
 def _plain(
-    name: str, estimate: Callable[[Floats], Distribution], parameters: int, least: int = 0
+    name: str, estimate: Callable[[Floats], Distribution], parameters: int, min_samples: int = 0
 ) -> Estimator:
     return Estimator(
         name=name,
         estimate=lambda x, criterion: estimate(x),
         refit=lambda distribution, x: estimate(x),
         parameters=lambda distribution: parameters,
-        least=least,
+        least=min_samples,
     )
 
 
-def _mixed(
+def _mixture_refitter(
     refit: Callable[[Mixture, Floats], Distribution],
 ) -> Callable[[Distribution, Floats], Distribution]:
-    def again(distribution: Distribution, x: Floats) -> Distribution:
+    def refit_mixture(distribution: Distribution, x: Floats) -> Distribution:
         assert isinstance(distribution, Mixture)
         return refit(distribution, x)
 
-    return again
+    return refit_mixture
 
 
 def _branches(distribution: Distribution) -> int:
@@ -63,13 +69,13 @@ def _branches(distribution: Distribution) -> int:
     return hyper_erlang.parameters(len(distribution.parts))
 
 
-def _chain(name: str, fitted: Callable[[Floats, str], Distribution], least: int) -> Estimator:
+def _chain(name: str, fitted: Callable[[Floats, str], Distribution], min_samples: int) -> Estimator:
     return Estimator(
         name=name,
         estimate=fitted,
         refit=acyclic_phase_type.refit,
         parameters=acyclic_phase_type.parameters,
-        least=least,
+        least=min_samples,
     )
 
 
@@ -84,11 +90,11 @@ _BOUNDED = [
     _plain("beta", bounded.beta, 2 + 2 * END, 10),
     _plain("pareto", bounded.pareto, 1 + END, 30),
 ]
-_FLOORS = [
+_SHIFTED = [
     _plain("shifted_exp", shift.shifted_exponential, 1 + END, 30),
-    _plain("shifted_gamma", shift.shifted(estimate.gamma), 2 + END, 30),
-    _plain("shifted_lognormal", shift.shifted(estimate.lognormal), 2 + END, 30),
-    _plain("shifted_weibull", shift.shifted(estimate.weibull), 2 + END, 30),
+    _plain("shifted_gamma", shift.shifted_estimator(estimate.gamma), 2 + END, 30),
+    _plain("shifted_lognormal", shift.shifted_estimator(estimate.lognormal), 2 + END, 30),
+    _plain("shifted_weibull", shift.shifted_estimator(estimate.weibull), 2 + END, 30),
 ]
 _COMPOSED = [
     _chain("hypoexp", acyclic_phase_type.hypoexponential, 30),
@@ -96,19 +102,19 @@ _COMPOSED = [
     Estimator(
         name="hyper_erlang",
         estimate=hyper_erlang.hyper_erlang,
-        refit=_mixed(hyper_erlang.refit),
+        refit=_mixture_refitter(hyper_erlang.refit),
         parameters=_branches,
         least=50,
     ),
     Estimator(
         name="mix_lognormal",
         estimate=mixtures.mixed_lognormal,
-        refit=_mixed(mixtures.refit),
+        refit=_mixture_refitter(mixtures.refit),
         parameters=_branches,
         least=50,
     ),
 ]
-ESTIMATED: dict[str, Estimator] = {e.name: e for e in (*_SIMPLE, *_BOUNDED, *_FLOORS, *_COMPOSED)}
+ESTIMATED: dict[str, Estimator] = {e.name: e for e in (*_SIMPLE, *_BOUNDED, *_SHIFTED, *_COMPOSED)}
 AUTO = tuple(ESTIMATED)  # what `auto` tries
-# asked for alone: the distribution of coxian, written otherwise
+# Excluded from AUTO because it is the Coxian fit in a different representation.
 ESTIMATED["ph"] = _chain("ph", acyclic_phase_type.phase_type, 30)

@@ -1,6 +1,4 @@
-"""Fits from trace files: what ``fit("trace.json.gz", name="compute")`` in a model and ``spn fit
-FILE`` call.
-"""
+"""Fitting from trace files, used by ``fit(...)`` in models and by ``spn fit``."""
 
 from __future__ import annotations
 
@@ -22,7 +20,7 @@ from spn.traces.readers.registry import read
 from spn.traces.records import Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
 
-# seconds: a record is whole nanoseconds, and a phase is cut at the rounded edges of several
+# Seconds. A phase accumulates the nanosecond rounding of several records.
 RESOLUTION = 4e-9
 
 
@@ -41,27 +39,46 @@ def fit_file(
     every: bool = False,
     **options: str,
 ) -> Fit:
-    """Fit a distribution, in seconds, to one operation or phase of a trace file.
+    """Fit a distribution to one operation or phase of a trace file.
 
-    ``name``: an operation exactly as the trace calls it, or else a phase of the training steps:
-    step, compute, communication, exposed (communication that neither compute nor update hides),
-    update, local (step without exposed); see :class:`spn.traces.steps.Steps`. An operation comes
-    before a phase of that name. Without a name: the only operation there is, or else the step.
-    ``mark``: the operation with which every step begins, where the profiler left no marks.
-    ``options`` go to the reader (CSV: column, unit). ``censored``: of a CSV file, the column that
-    holds 1 for a duration that was cut short and 0 for a complete one. The rest as in
-    :func:`spn.traces.fitting.fit`. The same file is not read or fitted twice in one process.
+    Results are cached within the process until the file changes.
 
-    Raises DataError: those of :func:`spn.traces.read` and :func:`spn.traces.fitting.fit`;
-    E0803 nothing recorded; E0804 no such operation; E0805 no step marks.
+    Parameters
+    ----------
+    path : str or Path
+        Trace file.
+    name : str, optional
+        Operation name or, if no operation matches, a phase of :class:`spn.traces.steps.Steps` such
+        as "compute". Defaults to the only operation, or to "step" if there are several.
+    family, criterion, seed, samples, method, zeros, every : optional
+        See :func:`spn.traces.fitting.fit`.
+    mark : str, optional
+        Operation that starts each step, for traces without step marks.
+    censored : str, optional
+        CSV column with 1 for right-censored durations and 0 for complete ones.
+    **options : str
+        Reader options, such as ``column`` and ``unit`` for CSV.
+
+    Returns
+    -------
+    Fit
+        The distribution, in seconds, with diagnostics.
+
+    Raises
+    ------
+    DataError
+        If the trace is empty (E0803), lacks the operation (E0804) or has no detectable steps
+        (E0805). See also :func:`spn.traces.read` and :func:`spn.traces.fitting.fit`.
     """
-    where = Path(path)
-    wish = _Wish(name, family, criterion, mark, seed, samples, method, zeros, censored, every)
-    return _cached(where, _version(where), wish, tuple(sorted(options.items())))
+    file = Path(path)
+    request = _FitRequest(
+        name, family, criterion, mark, seed, samples, method, zeros, censored, every
+    )
+    return _fit_cached(file, _version(file), request, tuple(sorted(options.items())))
 
 
 @dataclass(frozen=True, slots=True)
-class _Wish:
+class _FitRequest:
     name: str | None
     family: str
     criterion: str
@@ -75,8 +92,9 @@ class _Wish:
 
 
 def durations(trace: Trace, name: str | None = None, mark: str | None = None) -> tuple[Floats, str]:
-    """Seconds of an operation or phase of a trace in their order, and what they are called; see
-    :func:`fit_file`.
+    """Return the durations of an operation or phase in seconds, and a label for them.
+
+    Values are in recorded order. See :func:`fit_file` for ``name`` and ``mark``.
     """
     if len(trace) == 0 and len(trace.mark_number) == 0:
         raise make_error(
@@ -96,17 +114,20 @@ def durations(trace: Trace, name: str | None = None, mark: str | None = None) ->
         return np.asarray(trace.duration_ns[chosen] / 1e9), name
     if name not in PHASES:
         raise unknown_operation(trace, name)
-    found = steps(trace, mark)
-    values = found.phase(name)
+    complete_steps = steps(trace, mark)
+    values = complete_steps.phase(name)
     if not values.any():
         raise make_error(
-            DataError, "E0804", f"no step of {trace.origin.path} holds any {name}", help=repr(found)
+            DataError,
+            "E0804",
+            f"no step of {trace.origin.path} holds any {name}",
+            help=repr(complete_steps),
         )
     return np.asarray(values / 1e9), "step" if name == "step" else f"{name} per step"
 
 
 def _version(path: Path) -> tuple[int, int]:
-    """What changes when the file does; zeros where there is none (the reader tells)."""
+    """Return a cache key for the file; zeros if it is missing, which the reader reports."""
     try:
         status = path.stat()
     except OSError:
@@ -115,36 +136,36 @@ def _version(path: Path) -> tuple[int, int]:
 
 
 @lru_cache(maxsize=256)
-def _cached(
-    path: Path, version: tuple[int, int], wish: _Wish, options: tuple[tuple[str, str], ...]
+def _fit_cached(
+    path: Path, version: tuple[int, int], request: _FitRequest, options: tuple[tuple[str, str], ...]
 ) -> Fit:
     trace = _read(path, version, options)
-    values, label = durations(trace, wish.name, wish.mark)
+    values, label = durations(trace, request.name, request.mark)
     cut = (
         None
-        if wish.censored is None
-        else _cut_short(path, label, wish.censored, values, dict(options))
+        if request.censored is None
+        else _read_censoring(path, label, request.censored, values, dict(options))
     )
-    zeros = np.zeros(trace.zeros.get(label, 0))  # the records hold none, the readers count them
+    zeros = np.zeros(trace.zeros.get(label, 0))  # readers only count zero durations
     return fit(
         np.append(values, zeros),
-        wish.family,
-        wish.criterion,
-        method=wish.method,
-        zeros=wish.zeros,
+        request.family,
+        request.criterion,
+        method=request.method,
+        zeros=request.zeros,
         censored=None if cut is None else np.append(cut, zeros > 0),
-        every=wish.every,
-        seed=wish.seed,
-        samples=wish.samples,
+        every=request.every,
+        seed=request.seed,
+        samples=request.samples,
         resolution=RESOLUTION,
         source=f"{label} in {path.name}",
     )
 
 
-def _cut_short(
+def _read_censoring(
     path: Path, operation: str, column: str, values: Floats, options: dict[str, str]
 ) -> Flags:
-    """Which durations of a CSV file were cut short: those with a 1 in the column."""
+    """Read the censoring mask from a CSV column."""
     (source,) = open_sources(path)
     cut = np.array(flags(source, column, operation, options), dtype=bool)
     if len(cut) != len(values):

@@ -1,11 +1,9 @@
-"""How well a distribution describes durations: Kolmogorov-Smirnov and Anderson-Darling, with
-p-values that know the parameters were estimated.
+"""Kolmogorov-Smirnov and Anderson-Darling tests with estimated parameters.
 
-The textbook tables of these statistics hold for a distribution known beforehand; with estimated
-parameters they are far too kind (Lilliefors 1967, doi:10.1080/01621459.1967.10482916). So samples
-are drawn from the fitted distribution, rounded as the durations are, each fitted anew, and their
-statistics compared (parametric bootstrap: Stute, Gonzalez Manteiga, Presedo Quindimil, Metrika 40
-(1993) 243).
+Tabulated p-values are too large when the parameters come from the same data (Lilliefors 1967,
+doi:10.1080/01621459.1967.10482916). A parametric bootstrap is used instead: each replicate is
+drawn from the fit, rounded like the data and refitted (Stute, Gonzalez Manteiga, Presedo
+Quindimil, Metrika 40 (1993) 243).
 """
 
 from __future__ import annotations
@@ -28,20 +26,20 @@ from spn.core.distributions.shifted import Shifted
 from spn.traces.fitting.arrays import Ints
 from spn.traces.fitting.density import evaluate_cdf, log_survival
 
-SAMPLES = 200  # of the parametric bootstrap: the least p-value is 1/201
-# durations in one of them; beyond it the distance times sqrt(n) has long found its limit
-LARGEST = 1000
-MIN_VALUES = 8  # distinct, that tell a clock
-# samples farther away than the durations, which make a p-value of no concern precise enough
-ENOUGH = 20
-# sqrt(n) KS and AD of probability below 1e-5 even where nothing was estimated
-HOPELESS_KS, HOPELESS_AD = 2.5, 10.0
+SAMPLES = 200  # bootstrap replicates; the smallest p-value is 1/201
+# At this size, sqrt(n) times the KS distance is close to its limiting distribution.
+MAX_REPLICATE_SIZE = 1000
+MIN_VALUES = 8  # distinct values needed to infer the clock resolution
+# The bootstrap stops after this many replicates exceed the observed statistic.
+MAX_EXCEEDANCES = 20
+# Values of sqrt(n) KS and AD with p < 1e-5 even for a fully specified distribution.
+CRITICAL_KS, CRITICAL_AD = 2.5, 10.0
 TINY = float(np.finfo(float).tiny)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Goodness:
-    """The two statistics, and their p-values: None where there are none."""
+    """Test statistics and, if available, their p-values."""
 
     ks: float
     ad: float
@@ -53,16 +51,12 @@ Steps = tuple[Floats, Ints]
 
 
 def steps_of(durations: Floats) -> Steps:
-    """The distinct durations, ascending, and how often each occurs: the steps of their distribution
-    function.
-    """
+    """Return the jumps of the empirical CDF as sorted distinct values and counts."""
     return np.unique(durations, return_counts=True)
 
 
 def distance(distribution: Distribution, durations: Floats, steps: Steps | None = None) -> float:
-    """The largest difference between the distribution functions of the durations and of the
-    distribution, on either side of every jump.
-    """
+    """Return the Kolmogorov-Smirnov distance between a distribution and a sample."""
     if distribution.atoms() is not None:
         return _distance_of_steps(distribution, durations)
     values, counts = steps or steps_of(durations)
@@ -76,7 +70,7 @@ def _gap(fitted: Floats, counts: Ints) -> float:
 
 
 def _distance_of_steps(distribution: Distribution, durations: Floats) -> float:
-    """The same where both are step functions."""
+    """Return the Kolmogorov-Smirnov distance for a discrete distribution."""
     jumps = np.unique(
         np.concatenate((durations, [float(value) for value, _ in distribution.atoms() or ()]))
     )
@@ -93,12 +87,10 @@ def _distance_of_steps(distribution: Distribution, durations: Floats) -> float:
 
 
 def statistics(distribution: Distribution, steps: Steps) -> tuple[float, float]:
-    """The Kolmogorov-Smirnov distance and the Anderson-Darling statistic A^2 of a continuous
-    distribution.
+    """Return the KS distance and Anderson-Darling statistic for a continuous distribution.
 
-    A^2 = -n - mean of (2i - 1) (ln F(x_i) + ln S(x_(n+1-i))) over the sorted durations (Anderson
-    and Darling, J. Amer. Statist. Assoc. 49 (1954) 765); a duration outside the support counts as
-    one of probability 1e-300.
+    A^2 = -n - mean((2i - 1) (ln F(x_i) + ln S(x_(n+1-i)))) over the sorted sample (Anderson and
+    Darling, J. Amer. Statist. Assoc. 49 (1954) 765). Probabilities are clipped at 1e-300.
     """
     values, counts = steps
     survival = log_survival(distribution, values)
@@ -120,64 +112,61 @@ def assess(
     grid: float = 0.0,
     steps: Steps | None = None,
 ) -> Goodness:
-    """The statistics with their p-values: the share of samples from the distribution itself that,
-    rounded to ``grid`` and fitted anew, lie at least as far away (the durations counted among
-    them).
+    """Compute both test statistics and their parametric bootstrap p-values.
 
-    Of more than :data:`LARGEST` durations with many ties so many are taken at random. The samples
-    hold at most :data:`LARGEST` durations; distances are compared in Stephens' scale, sqrt(n) +
-    0.12 + 0.11 / sqrt(n), A^2 as it is, for its distribution hardly depends on n. Where both
-    statistics are beyond what even a distribution without estimated parameters would leave with
-    probability 1e-5, no samples are drawn, and the p-values are the least there can be, 1 /
-    (samples + 1). Drawing ends early where :data:`ENOUGH` samples lie as far away, for nothing
-    speaks against the distribution then (Besag and Clifford, Sequential Monte Carlo p-values,
-    Biometrika 78 (1991) 301). None where the family cannot be fitted to most of the samples.
+    Replicates are rounded to ``grid`` and hold at most :data:`MAX_REPLICATE_SIZE` values. KS
+    distances are compared after multiplying by Stephens' factor sqrt(n) + 0.12 + 0.11 / sqrt(n);
+    A^2 barely depends on n. Large samples with heavy ties are subsampled to the replicate size.
+
+    If both statistics exceed their 1e-5 critical values, the p-values are set to 1 / (samples + 1)
+    without sampling. Sampling stops after :data:`MAX_EXCEEDANCES` exceedances (Besag and Clifford,
+    Sequential Monte Carlo p-values, Biometrika 78 (1991) 301). The p-values are None if most refits
+    fail.
     """
     steps = steps or steps_of(durations)
     ks, ad = statistics(distribution, steps)
     if samples == 0:
         return Goodness(ks=ks, ad=ad)
-    # the statistics of steps grow with n: only samples of one size compare
-    if len(durations) > LARGEST and _tied(steps):
+    # With ties the statistics grow with n, so the sample sizes must be equal.
+    if len(durations) > MAX_REPLICATE_SIZE and _has_heavy_ties(steps):
         try:
-            part = rng.permutation(durations)[:LARGEST]
-            found = assess(refit(part), part, refit, rng, samples, grid)
+            subsample = rng.permutation(durations)[:MAX_REPLICATE_SIZE]
+            goodness = assess(refit(subsample), subsample, refit, rng, samples, grid)
         except ValueError:
             return Goodness(ks=ks, ad=ad)
-        return replace(found, ks=ks, ad=ad)
-    n, m = len(durations), min(len(durations), LARGEST)
-    if _stephens(n) * ks > HOPELESS_KS and ad > HOPELESS_AD and not _tied(steps):
+        return replace(goodness, ks=ks, ad=ad)
+    n, m = len(durations), min(len(durations), MAX_REPLICATE_SIZE)
+    if _stephens(n) * ks > CRITICAL_KS and ad > CRITICAL_AD and not _has_heavy_ties(steps):
         return Goodness(ks=ks, ad=ad, ks_p=1 / (1 + samples), ad_p=1 / (1 + samples))
-    bar = ks * _stephens(n) / _stephens(m)
-    farther, worse, tried = _Count(), _Count(), 0
+    threshold = ks * _stephens(n) / _stephens(m)
+    ks_count, ad_count, tried = _ExceedanceCounter(), _ExceedanceCounter(), 0
     for _ in range(samples):
-        drawn = rounded(draws(distribution, m, rng), grid)
+        replicate = round_to_grid(draws(distribution, m, rng), grid)
         try:
-            other_ks, other_ad = statistics(refit(drawn), steps_of(drawn))
-        # the sample's own shape does not admit the family (for instance cv <= 1): no verdict from
-        # it
+            other_ks, other_ad = statistics(refit(replicate), steps_of(replicate))
+        # Skip replicates that the family cannot fit, for example because cv <= 1.
         except ValueError:
             continue
         tried += 1
-        farther.add(other_ks >= bar)
-        worse.add(other_ad >= ad)
-        if farther.done and worse.done:
+        ks_count.add(other_ks >= threshold)
+        ad_count.add(other_ad >= ad)
+        if ks_count.done and ad_count.done:
             break
     else:
         if 2 * tried < samples:
             return Goodness(ks=ks, ad=ad)
-    return Goodness(ks=ks, ad=ad, ks_p=farther.p_value(), ad_p=worse.p_value())
+    return Goodness(ks=ks, ad=ad, ks_p=ks_count.p_value(), ad_p=ad_count.p_value())
 
 
-class _Count:
-    """Samples at least as far away, among those drawn until there are :data:`ENOUGH` of them."""
+class _ExceedanceCounter:
+    """Counter for a sequential Monte Carlo p-value."""
 
     def __init__(self) -> None:
         self.beyond, self.tried = 0, 0
 
     @property
     def done(self) -> bool:
-        return self.beyond >= ENOUGH
+        return self.beyond >= MAX_EXCEEDANCES
 
     def add(self, beyond: bool) -> None:
         if not self.done:
@@ -187,16 +176,14 @@ class _Count:
         return self.beyond / self.tried if self.done else (1 + self.beyond) / (1 + self.tried)
 
 
-def _tied(steps: Steps) -> bool:
-    """Whether one value is so frequent that its step shows in the distance."""
+def _has_heavy_ties(steps: Steps) -> bool:
+    """Check whether any value is frequent enough to affect the KS distance."""
     _, counts = steps
     return float(counts.max()) > max(1.0, 0.2 * math.sqrt(float(counts.sum())))
 
 
 def draws(distribution: Distribution, n: int, rng: np.random.Generator) -> Floats:
-    """Many draws at once: distributions made of others by their parts, sums of exponentials as
-    sums, the rest by inversion.
-    """
+    """Draw ``n`` variates, using inversion if the family has no direct method."""
     match distribution:
         case HyperExponential(rates=rates, sums=sums):
             return np.asarray(
@@ -204,59 +191,62 @@ def draws(distribution: Distribution, n: int, rng: np.random.Generator) -> Float
                 / np.array(rates)[np.searchsorted(sums, rng.random(n), side="right")]
             )
         case Gamma(shape=shape, scale=scale):
-            found = rng.standard_gamma(shape, n) * scale
+            values = rng.standard_gamma(shape, n) * scale
         case Erlang(k=k, rate=rate):
-            found = rng.standard_gamma(k, n) / rate
+            values = rng.standard_gamma(k, n) / rate
         case Deterministic(value=value):
-            found = np.full(n, float(value))
+            values = np.full(n, float(value))
         case Shifted(distribution=tail, by=by):
-            found = float(by) + draws(tail, n, rng)
+            values = float(by) + draws(tail, n, rng)
         case Mixture(parts=parts):
             counts = rng.multinomial(n, [p for p, _ in parts])
-            found = rng.permutation(
+            values = rng.permutation(
                 np.concatenate(
                     [draws(part, int(c), rng) for (_, part), c in zip(parts, counts, strict=True)]
                 )
             )
         case HypoExponential(rates=rates):
-            found = rng.standard_exponential((n, len(rates))) @ (1 / np.array(rates))
+            values = rng.standard_exponential((n, len(rates))) @ (1 / np.array(rates))
         case Coxian(rates=rates, completion=completion):
             going = np.cumprod(rng.random((n, len(rates))) >= np.array(completion), axis=1)[:, :-1]
-            found = (
+            values = (
                 rng.standard_exponential((n, len(rates)))
                 / np.array(rates)
                 * np.hstack((np.ones((n, 1)), going))
             ).sum(axis=1)
         case _:
-            found = distribution.quantile(rng.random(n))
-    return np.maximum(found, TINY)
+            values = distribution.quantile(rng.random(n))
+    return np.maximum(values, TINY)
 
 
-def rounded(x: Floats, grid: float) -> Floats:
-    """To whole multiples of ``grid`` (0: as they are), at least one, for durations that round to 0
-    are told apart before a fit.
+def round_to_grid(x: Floats, grid: float) -> Floats:
+    """Round to positive multiples of ``grid``, or do nothing if it is 0.
+
+    Zero is excluded because zeros are separated from the data before fitting.
     """
     return x if grid == 0 else np.maximum(np.round(x / grid), 1.0) * grid
 
 
-def unrounded(x: Floats, grid: float) -> Floats:
-    """Durations that a clock rounded to multiples of ``grid`` (0: none did), those of one value
-    spread evenly over the step around it, in order. Likelihoods of densities are for such: of tied
-    durations they grow without limit as a floor or a part of a mixture closes in on a value.
+def spread_ties(x: Floats, grid: float) -> Floats:
+    """Spread tied values evenly over their rounding interval of width ``grid``.
+
+    With ties, the likelihood is unbounded as a shift or mixture component approaches a tied value.
+    The result is sorted, unless ``grid`` is 0 or there are no ties; then ``x`` is returned.
     """
     values, counts = np.unique(x, return_counts=True)
     if grid == 0 or len(values) == len(x):
         return x
-    place = np.arange(len(x)) - np.repeat(np.cumsum(counts) - counts, counts)
+    tie_rank = np.arange(len(x)) - np.repeat(np.cumsum(counts) - counts, counts)
     return np.asarray(
-        np.repeat(values, counts) + grid * ((place + 0.5) / np.repeat(counts, counts) - 0.5)
+        np.repeat(values, counts) + grid * ((tie_rank + 0.5) / np.repeat(counts, counts) - 0.5)
     )
 
 
 def grid_of(x: Floats) -> float:
-    """The step in seconds that all durations are whole multiples of, in whole nanoseconds, 0 where
-    there is none or it cannot matter: a step below a millionth of the smallest duration, or fewer
-    than :data:`MIN_VALUES` values, which always have a common step.
+    """Infer the clock resolution in seconds from the GCD of the nanosecond values.
+
+    Returns 0 if there is no grid, if it is below a millionth of the smallest duration, or if there
+    are fewer than :data:`MIN_VALUES` distinct values.
     """
     ticks = np.unique(np.round(x * 1e9))
     if (

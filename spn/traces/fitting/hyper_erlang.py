@@ -1,12 +1,13 @@
-"""Hyper-Erlang distributions, mixtures of Erlang distributions, by maximum likelihood: the EM
-algorithm over the partitions of the number of stages.
+"""Maximum-likelihood fitting of Erlang mixtures (G-FIT).
 
+The partitions of up to :data:`STAGES` stages into up to :data:`BRANCHES` branches are screened with
+a few EM steps on binned data. The best for each branch count are iterated to convergence. The
+winner by the information criterion is then refined on the full sample.
+
+References
+----------
 A. Thuemmler, P. Buchholz, M. Telek, A novel approach for phase-type fitting with the EM algorithm,
-IEEE Trans. Dependable Secure Comput. 3 (2006) 245, doi:10.1109/TDSC.2006.27 (G-FIT): the orders of
-the branches are a partition of the stages, each partition has an EM of its own whose steps are
-closed forms, and the best wins. Here all partitions up to :data:`STAGES` stages in at most
-:data:`BRANCHES` branches go through a few steps at once, on grouped durations; the best of each
-number of branches go on to convergence, and the best by the criterion is polished on all durations.
+IEEE Trans. Dependable Secure Comput. 3 (2006) 245, doi:10.1109/TDSC.2006.27.
 """
 
 from __future__ import annotations
@@ -19,39 +20,43 @@ import numpy as np
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.mixture import Mixture
-from spn.traces.fitting.binning import Groups, everything, grouped
+from spn.traces.fitting.binning import Groups, bin_durations, full_sample
 from spn.traces.fitting.em import REFIT_TOLERANCE, TOLERANCE, ascend
-from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.errors import FitError
 
-STAGES = 20  # in all branches together: the phases that exact solvers get
+STAGES = 20  # total over all branches
 BRANCHES = 3
-# groups of the first and of the second pass, and of durations drawn again
+# Bin counts for screening, convergence and bootstrap refits.
 COARSE, FINE, REFIT = 120, 2000, 250
 FIRST_STEPS = 25
 FINALISTS = 3  # of each number of branches
-POLISH = 6  # steps on all durations, each with its extrapolation
+POLISH = 6  # accelerated EM cycles on the full sample
 
 
 def hyper_erlang(
     x: Floats, criterion: str = "aicc", stages: int = STAGES, branches: int = BRANCHES
 ) -> Distribution:
-    """The best mixture of at least two Erlang distributions by aicc or bic; Unfit where the
-    durations vary less than ``stages`` stages do.
-    """
+    """Fit a mixture of at least two Erlang distributions. Requires cv^2 >= 1 / stages."""
     mean, cv = float(x.mean()), float(x.std() / x.mean())
     if cv == 0 or 1 / cv**2 > stages:
-        raise Unfit(f"it would take more than {stages} stages (cv {cv:.4g})")
-    fine = _scaled(grouped(x, FINE), mean)
-    found = [(_ascended(fine, k, theta), k) for k, theta in _finalists(x, mean, stages, branches)]
-    (theta, _), orders = max(found, key=lambda f: f[0][1] - penalty(len(f[1]), len(x), criterion))
+        raise FitError(f"it would take more than {stages} stages (cv {cv:.4g})")
+    fine = _normalise(bin_durations(x, FINE), mean)
+    candidates = [
+        (_run_em(fine, k, theta), k) for k, theta in _finalists(x, mean, stages, branches)
+    ]
+    (theta, _), orders = max(
+        candidates, key=lambda f: f[0][1] - penalty(len(f[1]), len(x), criterion)
+    )
     if math.exp(float(theta[: len(orders)].min())) * len(x) < 1:
-        raise Unfit("one of its branches would hold nothing: an Erlang distribution says as much")
-    theta, _ = _ascended(_scaled(everything(x), mean), orders, theta, POLISH)
+        raise FitError(
+            "one of its branches would hold nothing: an Erlang distribution says as much"
+        )
+    theta, _ = _run_em(_normalise(full_sample(x), mean), orders, theta, POLISH)
     return _distribution(orders, theta, mean)
 
 
 def refit(distribution: Mixture, x: Floats) -> Distribution:
-    """The same orders fitted to other durations, from the parameters of ``distribution``."""
+    """Fit the same orders to new data, starting from ``distribution``."""
     mean = float(x.mean())
     orders = tuple(part.k for _, part in distribution.parts if isinstance(part, Erlang))
     rates = np.array(
@@ -60,18 +65,18 @@ def refit(distribution: Mixture, x: Floats) -> Distribution:
     start = np.concatenate((np.log([p for p, _ in distribution.parts]), np.log(rates)))
     return _distribution(
         orders,
-        _ascended(_scaled(grouped(x, REFIT), mean), orders, start, 40, REFIT_TOLERANCE)[0],
+        _run_em(_normalise(bin_durations(x, REFIT), mean), orders, start, 40, REFIT_TOLERANCE)[0],
         mean,
     )
 
 
 def parameters(branches: int) -> int:
-    """Orders, rates and all probabilities but one."""
+    """Count the free parameters: orders, rates and all but one probability."""
     return 3 * branches - 1
 
 
 def penalty(branches: int, n: int, criterion: str) -> float:
-    """What the criterion takes off the log-likelihood."""
+    """Return the criterion's penalty on the log-likelihood scale."""
     k = parameters(branches)
     return (
         k * math.log(n) / 2
@@ -83,28 +88,27 @@ def penalty(branches: int, n: int, criterion: str) -> float:
 def _finalists(
     x: Floats, mean: float, stages: int, branches: int
 ) -> list[tuple[tuple[int, ...], Floats]]:
-    coarse = _scaled(grouped(x, COARSE), mean)
+    coarse = _normalise(bin_durations(x, COARSE), mean)
     chosen: list[tuple[tuple[int, ...], Floats]] = []
     for m in range(2, branches + 1):
         orders = np.array([k for k in product(range(1, stages + 1), repeat=m) if sum(k) <= stages])
         if m > 2:
-            orders = orders[np.isin(orders, _rungs(stages)).all(axis=1)]
-        log_p, rates, score = _together(coarse, orders)
+            orders = orders[np.isin(orders, _candidate_orders(stages)).all(axis=1)]
+        log_p, rates, score = _screen_partitions(coarse, orders)
         for i in np.argsort(-score)[:FINALISTS]:
             chosen.append((tuple(orders[i].tolist()), np.concatenate((log_p[i], np.log(rates[i])))))
     return chosen
 
 
-def _rungs(stages: int) -> Floats:
-    """Orders that are tried where three branches make many: each about a third above the one
-    before.
-    """
+def _candidate_orders(stages: int) -> Floats:
+    """Return roughly geometric orders, which limit the search with three or more branches."""
     return np.array([k for k in (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 48, 64, 85) if k <= stages])
 
 
-def _together(groups: Groups, orders: Floats) -> tuple[Floats, Floats, Floats]:
-    """A few plain steps of all partitions at once (P, branches); each branch begins at its share of
-    the sorted durations.
+def _screen_partitions(groups: Groups, orders: Floats) -> tuple[Floats, Floats, Floats]:
+    """Run a few EM steps for every row of ``orders``, of shape (partitions, branches).
+
+    Each branch is initialised from an equal share of the sorted sample.
     """
     from scipy.special import gammaln
 
@@ -136,7 +140,7 @@ def _together(groups: Groups, orders: Floats) -> tuple[Floats, Floats, Floats]:
     return log_p, rates, score
 
 
-def _ascended(
+def _run_em(
     groups: Groups,
     orders: tuple[int, ...],
     theta: Floats,
@@ -157,7 +161,7 @@ def _ascended(
         total = f.sum(axis=0)
         f *= w / total
         counts, work = f.sum(axis=1), f @ x
-        # a branch that died out gives logarithms that are not finite, where the ascent stops
+        # An empty branch gives non-finite logarithms, which stop the iteration.
         with np.errstate(all="ignore"):
             return np.concatenate(
                 (np.log(counts / counts.sum()), np.log(k[:, 0] * counts / work))
@@ -179,5 +183,5 @@ def _distribution(orders: tuple[int, ...], theta: Floats, mean: float) -> Distri
     )
 
 
-def _scaled(groups: Groups, mean: float) -> Groups:
+def _normalise(groups: Groups, mean: float) -> Groups:
     return Groups(groups.values / mean, groups.weights)

@@ -1,6 +1,4 @@
-"""Whether consecutive durations depend on each other, and what that does to what is said of their
-distribution.
-"""
+"""Tests for serial dependence, and block resampling of dependent data."""
 
 from __future__ import annotations
 
@@ -13,16 +11,17 @@ from spn.core.distributions.base import Floats
 from spn.traces.fitting.arrays import Ints
 
 LAGS = 10
-LEAST = 20  # durations
-CORRELATED = 0.1  # autocorrelation below which dependence hardly matters
-IMPROBABLE = 1e-3
+MIN_SAMPLE_SIZE = 20
+MIN_CORRELATION = 0.1  # autocorrelation below which dependence hardly matters
+SIGNIFICANCE = 1e-3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Independence:
-    """``correlations`` of the ranks at lags 1, 2, …; ``ljung_box`` their statistic and ``p_value``
-    its probability under independence; ``effective``: the number of independent durations whose
-    mean would be known as well.
+    """Result of the Ljung-Box test.
+
+    ``correlations`` holds the rank autocorrelations from lag 1, ``ljung_box`` the test statistic
+    and ``effective`` the effective sample size for the mean.
     """
 
     correlations: tuple[float, ...]
@@ -33,17 +32,21 @@ class Independence:
 
     @property
     def doubtful(self) -> bool:
-        """Dependence that is beyond chance and large enough to matter."""
-        return self.p_value < IMPROBABLE and max(abs(c) for c in self.correlations) > CORRELATED
+        """Whether the dependence is both significant and large enough to matter."""
+        return (
+            self.p_value < SIGNIFICANCE and max(abs(c) for c in self.correlations) > MIN_CORRELATION
+        )
 
     def warning(self) -> str:
-        """What it means for a user, or "" where nothing speaks against independence."""
+        """Describe the consequences of the dependence, or return "" if none was detected."""
         if not self.doubtful:
             return ""
         lag = max(range(len(self.correlations)), key=lambda i: abs(self.correlations[i]))
-        told = f"consecutive durations are correlated (rank correlation {self.correlations[0]:.2f}"
+        message = (
+            f"consecutive durations are correlated (rank correlation {self.correlations[0]:.2f}"
+        )
         if lag:
-            told += f", {self.correlations[lag]:.2f} at lag {lag + 1}"
+            message += f", {self.correlations[lag]:.2f} at lag {lag + 1}"
         effect = f"they tell as much as {self.effective:.4g} independent ones"
         if self.effective < 0.95 * self.n:
             effect += (
@@ -51,22 +54,22 @@ class Independence:
                 "p-values too small"
             )
         return (
-            f"{told}; Ljung-Box p {_small(self.p_value)}); {effect}; a model draws them "
+            f"{message}; Ljung-Box p {_format_p_value(self.p_value)}); {effect}; a model draws "
+            "them "
             "independently"
         )
 
 
 def independence(x: Floats, lags: int = LAGS) -> Independence | None:
-    """The test of Ljung and Box (Biometrika 65 (1978) 297) on ranks, which heavy tails do not
-    disturb; ties share their mean rank.
+    """Apply the Ljung-Box test (Biometrika 65 (1978) 297) to the mid-ranks of a sample.
 
-    ``effective`` = n / (1 + 2 times the sum of the correlations up to the first one that is not
-    positive) (Geyer, Statist. Sci. 7 (1992) 473, in its simplest form), at most n. None for fewer
-    than :data:`LEAST` durations, or where all are equal.
+    Ranks make the test robust to heavy tails. The effective sample size is n / (1 + 2 s), where s
+    sums the initial positive autocorrelations (after Geyer, Statist. Sci. 7 (1992) 473). Returns
+    None for constant samples and for fewer than :data:`MIN_SAMPLE_SIZE` values.
     """
     n = len(x)
     lags = min(lags, n // 4)
-    if n < LEAST or np.ptp(x) == 0:
+    if n < MIN_SAMPLE_SIZE or np.ptp(x) == 0:
         return None
     from scipy.special import chdtrc
 
@@ -91,10 +94,10 @@ def independence(x: Floats, lags: int = LAGS) -> Independence | None:
 
 
 def length_of_blocks(rho: float, n: int) -> int:
-    """Consecutive values to be drawn together in a circular block bootstrap of ``n``, for an
-    autoregression of order one of correlation ``rho`` at lag 1: (6 (rho / (1 - rho^2))^2 n)^(1/3),
-    from 2 to n / 4 (Politis and White, Econometric Reviews 23 (2004) 53). A negative correlation
-    makes means more certain, which is not relied upon: 1.
+    """Return the circular bootstrap block length for an AR(1) series of length ``n``.
+
+    The length is (6 (rho / (1 - rho^2))^2 n)^(1/3), clipped to [2, n / 4] (Politis and White,
+    Econometric Reviews 23 (2004) 53). Negative correlation is conservatively ignored, giving 1.
     """
     if rho <= 0 or n < 8:
         return 1
@@ -103,14 +106,12 @@ def length_of_blocks(rho: float, n: int) -> int:
 
 
 def in_blocks(n: int, block: int, rng: np.random.Generator) -> Ints:
-    """``n`` indices below ``n``, drawn in circular blocks of ``block`` consecutive ones (Politis
-    and Romano 1992).
-    """
+    """Draw ``n`` indices by the circular block bootstrap (Politis and Romano 1992)."""
     if block == 1 or n == 0:
         return np.asarray(rng.integers(0, max(n, 1), n))
     starts = rng.integers(0, n, math.ceil(n / block))
     return np.asarray((starts[:, None] + np.arange(block)).ravel()[:n] % n)
 
 
-def _small(p: float) -> str:
+def _format_p_value(p: float) -> str:
     return f"{p:.2g}" if p >= 1e-10 else "below 1e-10"

@@ -1,6 +1,4 @@
-"""Links from pairs of bytes and seconds: capacity and latency by a regression that outliers do not
-move.
-"""
+"""Robust estimation of link capacity and latency from transfer sizes and times."""
 
 from __future__ import annotations
 
@@ -16,21 +14,35 @@ from spn.core.errors import DataError, make_error
 ROUNDS = 50
 REFITS = 3
 TUNING = 1.345  # of Huber's weights: 95 % efficient for normal residuals
-ALIKE = 1.1  # sizes within this factor of each other are one size
-GROUP = 8  # messages of a size from which their spread is told
-OUTLYING = 5.0  # robust deviations
-LEVEL, NORMAL = 0.95, 1.959964  # of the intervals, and the normal quantile of it
+SIZE_RATIO = 1.1  # sizes within this factor of each other are one size
+MIN_GROUP_SIZE = 8  # messages of one size needed to estimate their spread
+OUTLIER_THRESHOLD = 5.0  # robust deviations
+LEVEL, NORMAL = 0.95, 1.959964  # confidence level and its normal quantile
 
 Interval = tuple[float, float]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkFit:
-    """``capacity`` in bytes/s and ``latency`` in seconds (None where the sizes are too alike to
-    tell it), with their intervals at :data:`LEVEL` (None where nothing tells them: of a value that
-    was given, of fewer than six pairs of one size). ``n`` pairs; ``outliers``: pairs more than five
-    robust deviations off. ``sizes``: the least and the largest message. ``given`` names the one of
-    the two that was known beforehand, "" for neither. ``note`` says what the pairs cannot tell.
+    """Estimated link parameters.
+
+    Attributes
+    ----------
+    capacity : float
+        Bytes per second.
+    latency : float or None
+        Seconds; None if the sizes are too similar to identify it.
+    n, outliers : int
+        Number of transfers, and number more than five robust standard deviations from the fit.
+    sizes : tuple of float
+        Smallest and largest message in bytes.
+    capacity_interval, latency_interval : tuple of float or None
+        Confidence intervals at :data:`LEVEL`; None for a fixed value or a median of under six
+        values.
+    given : str
+        Name of the fixed parameter, or "".
+    note : str
+        Limitations of the estimate.
     """
 
     capacity: float
@@ -51,22 +63,34 @@ def fit_link(
     capacity: float | None = None,
     latency: float | None = None,
 ) -> LinkFit:
-    """seconds = latency + bytes / capacity, by iteratively reweighted least squares with Huber's
-    weights of the relative residuals.
+    """Fit ``seconds = latency + sizes / capacity`` by Huber regression.
 
-    Intervals are those of the M-estimator's asymptotic covariance. With a known ``capacity``
-    (bytes/s) the latency is the median of what is left of the times, with a known ``latency``
-    (seconds) the capacity is the median rate of what is left; their intervals are those of the
-    order statistics. Sizes within a tenth of each other cannot tell latency from capacity, where
-    neither is known: latency is then refused (None), and the capacity is the median of bytes over
-    seconds, which is the least that it can be. A latency that comes out negative is taken as 0.
-    Source: Huber and Ronchetti, Robust Statistics (2009), chapter 7 (the covariance: section 7.6).
+    Parameters
+    ----------
+    sizes, seconds : array_like, shape (n,)
+        Bytes and duration of each transfer.
+    capacity, latency : float, optional
+        Fix at most one parameter, in bytes per second or seconds. The other is then estimated by a
+        median, with an interval from order statistics.
 
-    DataError E0810 without pairs; E0813 for values that are not positive, times that do not grow
-    with sizes, and known values that the times contradict (shorter than the latency), or both
-    known.
+    Returns
+    -------
+    LinkFit
+        A negative latency is clipped to 0. If neither parameter is fixed and all sizes are within
+        10 %, the latency is None and the capacity is the median rate, which is a lower bound.
+
+    Raises
+    ------
+    DataError
+        If there are no pairs (E0810); or if a value is not positive, time does not increase with
+        size, the fixed latency exceeds the times, or both parameters are fixed (E0813).
+
+    Notes
+    -----
+    Relative residuals are fitted by iteratively reweighted least squares. Intervals use the
+    asymptotic covariance (Huber and Ronchetti, Robust Statistics (2009), chapter 7, section 7.6).
     """
-    x, y = _pairs(sizes, seconds)
+    x, y = _validate_pairs(sizes, seconds)
     if capacity is not None and latency is not None:
         raise make_error(
             DataError,
@@ -75,15 +99,15 @@ def fit_link(
             help="give one of them",
         )
     if capacity is not None:
-        return _with_capacity(x, y, capacity)
+        return _fit_latency(x, y, capacity)
     if latency is not None:
-        return _with_latency(x, y, latency)
-    if len(x) < 3 or x.max() < ALIKE * x.min():
-        return _of_one_size(x, y)
+        return _fit_capacity(x, y, latency)
+    if len(x) < 3 or x.max() < SIZE_RATIO * x.min():
+        return _fit_single_size(x, y)
     return _line_fit(x, y)
 
 
-def _pairs(
+def _validate_pairs(
     sizes: Sequence[float] | Floats, seconds: Sequence[float] | Floats
 ) -> tuple[Floats, Floats]:
     x, y = np.asarray(sizes, dtype=float), np.asarray(seconds, dtype=float)
@@ -98,32 +122,32 @@ def _pairs(
     return x, y
 
 
-def _with_capacity(x: Floats, y: Floats, capacity: float) -> LinkFit:
+def _fit_latency(x: Floats, y: Floats, capacity: float) -> LinkFit:
     if not (math.isfinite(capacity) and capacity > 0):
         raise make_error(
             DataError, "E0813", f"the capacity of a link is positive, not {capacity:g}"
         )
-    left = y - x / capacity
-    found = float(np.median(left))
+    overhead = y - x / capacity
+    latency = float(np.median(overhead))
     note = ""
-    if found < 0:
+    if latency < 0:
         note = (
             f"the transfers are faster than {capacity:.6g} bytes/s, so that the latency is taken "
             "as 0: is the capacity right?"
         )
     return LinkFit(
         capacity=capacity,
-        latency=max(0.0, found),
+        latency=max(0.0, latency),
         n=len(x),
-        outliers=_outliers(y / (max(0.0, found) + x / capacity) - 1),
+        outliers=_outliers(y / (max(0.0, latency) + x / capacity) - 1),
         sizes=_range(x),
-        latency_interval=_of_median(left) if found >= 0 else None,
+        latency_interval=_median_interval(overhead) if latency >= 0 else None,
         given="capacity",
         note=note,
     )
 
 
-def _with_latency(x: Floats, y: Floats, latency: float) -> LinkFit:
+def _fit_capacity(x: Floats, y: Floats, latency: float) -> LinkFit:
     if not (math.isfinite(latency) and latency >= 0):
         raise make_error(
             DataError, "E0813", f"the latency of a link is not negative, as {latency:g} is"
@@ -142,12 +166,12 @@ def _with_latency(x: Floats, y: Floats, latency: float) -> LinkFit:
         n=len(x),
         outliers=_outliers(y / (latency + x / capacity) - 1),
         sizes=_range(x),
-        capacity_interval=_of_median(rate),
+        capacity_interval=_median_interval(rate),
         given="latency",
     )
 
 
-def _of_one_size(x: Floats, y: Floats) -> LinkFit:
+def _fit_single_size(x: Floats, y: Floats) -> LinkFit:
     rate = x / y
     capacity = float(np.median(rate))
     return LinkFit(
@@ -156,7 +180,7 @@ def _of_one_size(x: Floats, y: Floats) -> LinkFit:
         n=len(x),
         outliers=_outliers(y * capacity / x - 1),
         sizes=_range(x),
-        capacity_interval=_of_median(rate),
+        capacity_interval=_median_interval(rate),
         note="messages of one size cannot tell a start-up time from the capacity; the capacity "
         "is at least this",
     )
@@ -172,23 +196,27 @@ def _line_fit(x: Floats, y: Floats) -> LinkFit:
             "E0813",
             "the times do not grow with the bytes, so that no capacity can be told",
         )
-    far_of_latency, far = (NORMAL * math.sqrt(v) for v in np.diag(covariance).tolist())
+    latency_margin, slope_margin = (NORMAL * math.sqrt(v) for v in np.diag(covariance).tolist())
     return LinkFit(
         capacity=1 / slope,
         latency=latency,
         n=len(x),
         outliers=_outliers((y / (latency + slope * x) - 1) / _spreads(x, y)),
         sizes=_range(x),
-        capacity_interval=(1 / (slope + far), 1 / (slope - far) if slope > far else math.inf),
-        latency_interval=(max(0.0, latency - far_of_latency), latency + far_of_latency),
+        capacity_interval=(
+            1 / (slope + slope_margin),
+            1 / (slope - slope_margin) if slope > slope_margin else math.inf,
+        ),
+        latency_interval=(max(0.0, latency - latency_margin), latency + latency_margin),
     )
 
 
 def _line(x: Floats, y: Floats) -> tuple[tuple[float, float], Floats]:
-    """Intercept and slope, and their covariance. Residuals are relative to the times that the line
-    gives (at first to those observed, which alone would favour the short ones), and to the spread
-    of the times of the messages of that size: a few bytes take between one and two latencies, ten
-    megabytes nearly always the same.
+    """Estimate the intercept, the slope and their covariance.
+
+    Residuals are scaled by the fitted times, since the observed times (used in the first pass)
+    favour short transfers. They are also scaled by the spread for each size, since small messages
+    vary more.
     """
     spread, times = _spreads(x, y), y
     for _ in range(REFITS):
@@ -204,34 +232,38 @@ def _huber(x: Floats, y: Floats, scales: Floats) -> tuple[tuple[float, float], F
     columns, target = np.stack([np.ones_like(x), x], axis=1) * unit / scales[:, None], y / scales
     weight = np.ones_like(x)
     for _ in range(ROUNDS):
-        found = np.linalg.lstsq(columns * weight[:, None], weight * target, rcond=None)[0]
-        residual = target - columns @ found
+        coefficients = np.linalg.lstsq(columns * weight[:, None], weight * target, rcond=None)[0]
+        residual = target - columns @ coefficients
         scale = max(1.4826 * float(np.median(np.abs(residual))), 1e-12)
         weight = np.sqrt(np.minimum(1.0, TUNING * scale / np.maximum(np.abs(residual), 1e-300)))
-    latency, slope = (found * unit).tolist()
+    latency, slope = (coefficients * unit).tolist()
     return (latency, slope), _covariance(columns, residual, scale) * np.outer(unit, unit)
 
 
 def _spreads(x: Floats, y: Floats) -> Floats:
-    """For every pair the robust relative spread of the times of messages of about its size, where
-    there are :data:`GROUP` of them for every size; else 1: one spread for all.
+    """Return the robust relative spread of each transfer's size group.
+
+    All spreads are 1 if any group has fewer than :data:`MIN_GROUP_SIZE` members.
     """
     order = np.argsort(x)
     group = np.zeros(len(x), dtype=np.int64)
-    group[order] = np.cumsum(np.append(False, x[order][1:] > ALIKE * x[order][:-1]))
-    if np.bincount(group).min() < GROUP:
+    group[order] = np.cumsum(np.append(False, x[order][1:] > SIZE_RATIO * x[order][:-1]))
+    if np.bincount(group).min() < MIN_GROUP_SIZE:
         return np.ones_like(x)
     spread = np.empty_like(x)
     for g in range(group.max() + 1):
-        own = y[group == g] * (x[group == g].mean() / x[group == g])
-        centre = float(np.median(own))
-        spread[group == g] = max(1.4826 * float(np.median(np.abs(own - centre))) / centre, 1e-6)
+        scaled_times = y[group == g] * (x[group == g].mean() / x[group == g])
+        centre = float(np.median(scaled_times))
+        spread[group == g] = max(
+            1.4826 * float(np.median(np.abs(scaled_times - centre))) / centre, 1e-6
+        )
     return spread
 
 
 def _covariance(columns: Floats, residual: Floats, scale: float) -> Floats:
-    """Of Huber's M-estimator (Huber and Ronchetti 2009, equations 7.81 to 7.83, with their
-    correction for small samples).
+    """Return the M-estimator's covariance with the small-sample correction.
+
+    See Huber and Ronchetti (2009), equations 7.81 to 7.83.
     """
     n, p = columns.shape
     inside = np.abs(residual) <= TUNING * scale
@@ -242,10 +274,10 @@ def _covariance(columns: Floats, residual: Floats, scale: float) -> Floats:
     return np.asarray(factor * np.linalg.pinv(columns.T @ columns))
 
 
-def _of_median(values: Floats) -> Interval | None:
-    """The interval between two order statistics that covers the median with a probability of at
-    least :data:`LEVEL` whatever the distribution; None where there are too few (David and Nagaraja,
-    Order Statistics, 2003, section 7.1).
+def _median_interval(values: Floats) -> Interval | None:
+    """Return a distribution-free interval for the median, or None for too few values.
+
+    Coverage is at least :data:`LEVEL` (David and Nagaraja, Order Statistics, 2003, section 7.1).
     """
     ordered, n = np.sort(values), len(values)
     below, k = 0.5**n, 0  # P(Binomial(n, 1/2) <= k - 1) for the next k
@@ -264,4 +296,4 @@ def _range(x: Floats) -> tuple[float, float]:
 
 def _outliers(relative: Floats) -> int:
     centred = np.abs(relative - np.median(relative))
-    return int((centred > OUTLYING * max(1.4826 * float(np.median(centred)), 1e-9)).sum())
+    return int((centred > OUTLIER_THRESHOLD * max(1.4826 * float(np.median(centred)), 1e-9)).sum())

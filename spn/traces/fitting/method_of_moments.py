@@ -1,8 +1,7 @@
-"""Distributions of the families that share mean, deviation and where there are three parameters
-skewness with the durations.
+"""Estimation by matching the mean, variance and, for three parameters, skewness.
 
-Robust where a likelihood is not at its best (rounded or trimmed durations), and what many tools
-report; maximum likelihood is the rule. The moments of the sample are those by n.
+Sample moments use the divisor n. The method is an alternative to maximum likelihood for rounded
+or trimmed data, and for comparison with other tools.
 """
 
 from __future__ import annotations
@@ -23,8 +22,8 @@ from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
 from spn.core.distributions.weibull import Weibull
 from spn.core.expr.nodes import exact
-from spn.traces.fitting.bounded import beta_of_moments, cut_normal
-from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.bounded import beta_of_moments, truncated_normal_from_moments
+from spn.traces.fitting.errors import FitError
 from spn.traces.fitting.moments import match_moments
 
 
@@ -43,19 +42,17 @@ class Sample:
 
 
 def by_moments(family: str, x: Floats) -> Distribution:
-    """The distribution of ``family`` with the moments of the durations; Unfit where it cannot have
-    them, KeyError for a family without.
-    """
+    """Match the sample moments. Raise FitError if infeasible, or KeyError if unsupported."""
     sd = float(x.std())
     if sd == 0:
-        raise Unfit("all durations are equal")
+        raise FitError("all durations are equal")
     mean = float(x.mean())
     skewness = float((((x - mean) / sd) ** 3).mean())
     return MOMENTS[family](Sample(mean, sd, skewness, float(x.min()), float(x.max()), len(x)))
 
 
-def _two(family: str) -> Callable[[Sample], Distribution]:
-    """A family that the language builds from mean and cv."""
+def _from_mean_and_cv(family: str) -> Callable[[Sample], Distribution]:
+    """Create an estimator for a family that is parameterised by mean and cv."""
     return lambda s: FAMILIES[family].build({"mean": exact(s.mean), "cv": exact(s.cv)})
 
 
@@ -67,17 +64,18 @@ def _erlang(s: Sample) -> Distribution:
 def _uniform(s: Sample) -> Distribution:
     half = math.sqrt(3) * s.sd
     if half > s.mean:
-        raise Unfit(f"a uniform distribution from 0 on varies less (cv {s.cv:.4g})")
+        raise FitError(f"a uniform distribution from 0 on varies less (cv {s.cv:.4g})")
     return Uniform(low=s.mean - half, high=s.mean + half)
 
 
 def _triangular(s: Sample) -> Distribution:
-    """The distribution with three moments: its ends and its mode less the mean are the roots of u^3
-    - 6 sd^2 u - 10 sd^3 skewness.
+    """Match three moments.
+
+    Relative to the mean, the endpoints and mode are the roots of u^3 - 6 sd^2 u - 10 sd^3 skewness.
     """
     limit = 2 * math.sqrt(2) / 5
     if abs(s.skewness) > limit:
-        raise Unfit(
+        raise FitError(
             f"a triangular distribution has a skewness of at most {limit:.4g} (here "
             f"{s.skewness:.4g})"
         )
@@ -86,7 +84,7 @@ def _triangular(s: Sample) -> Distribution:
         s.mean + math.sqrt(8) * s.sd * math.cos(angle - 2 * math.pi * k / 3) for k in range(3)
     )
     if low < 0:
-        raise Unfit("its low end would be negative")
+        raise FitError("its low end would be negative")
     return Triangular(low=low, mode=mode, high=high)
 
 
@@ -98,7 +96,7 @@ def _pareto(s: Sample) -> Distribution:
 def _hypoexponential(s: Sample) -> Distribution:
     square = s.cv**2
     if not 0.5 <= square < 1:
-        raise Unfit(f"two stages have a cv from {math.sqrt(0.5):.4g} to 1, not {s.cv:.4g}")
+        raise FitError(f"two stages have a cv from {math.sqrt(0.5):.4g} to 1, not {s.cv:.4g}")
     root = math.sqrt(2 * square - 1)
     return HypoExponential(rates=(2 / (s.mean * (1 + root)), 2 / (s.mean * (1 - root))))
 
@@ -107,34 +105,34 @@ def _two_erlangs(s: Sample) -> Distribution:
     return match_moments(s.mean, s.cv).distribution
 
 
-def _floor(s: Sample, tail: Distribution) -> Distribution:
-    """The tail, whose mean is that above the floor."""
+def _shift_to_mean(s: Sample, tail: Distribution) -> Distribution:
+    """Shift ``tail`` so that it has the sample mean."""
     floor = s.mean - tail.mean()
     if floor < 0:
-        raise Unfit("the floor would be negative")
+        raise FitError("the floor would be negative")
     if floor > s.low:
-        raise Unfit(f"the floor, {floor:.4g} s, would be above the least duration")
+        raise FitError(f"the floor, {floor:.4g} s, would be above the least duration")
     return Shifted(distribution=tail, by=exact(floor))
 
 
 def _shifted_exponential(s: Sample) -> Distribution:
-    return _floor(s, Exponential(rate=1 / s.sd))
+    return _shift_to_mean(s, Exponential(rate=1 / s.sd))
 
 
 def _shifted_gamma(s: Sample) -> Distribution:
-    _right_skewed(s)
+    _require_right_skew(s)
     shape = 4 / s.skewness**2
-    return _floor(s, Gamma(shape=shape, scale=s.sd / math.sqrt(shape)))
+    return _shift_to_mean(s, Gamma(shape=shape, scale=s.sd / math.sqrt(shape)))
 
 
 def _shifted_lognormal(s: Sample) -> Distribution:
     """With w = exp(sigma^2), the skewness is (w + 2) sqrt(w - 1): a cubic in sqrt(w - 1)."""
-    _right_skewed(s)
+    _require_right_skew(s)
     half = s.skewness / 2
     root = math.asinh(half) / 3  # u^3 + 3 u = skewness, u = 2 sinh(asinh(skewness / 2) / 3)
     w = 1 + (2 * math.sinh(root)) ** 2
     mu = math.log(s.sd) - math.log(w * (w - 1)) / 2
-    return _floor(s, Lognormal(mu=mu, sigma=math.sqrt(math.log(w))))
+    return _shift_to_mean(s, Lognormal(mu=mu, sigma=math.sqrt(math.log(w))))
 
 
 def _shifted_weibull(s: Sample) -> Distribution:
@@ -146,25 +144,25 @@ def _shifted_weibull(s: Sample) -> Distribution:
 
     low, high = 0.1, 1000.0
     if not skewness(high) < s.skewness < skewness(low):
-        raise Unfit(f"no Weibull distribution has the skewness {s.skewness:.4g}")
+        raise FitError(f"no Weibull distribution has the skewness {s.skewness:.4g}")
     shape = float(brentq(lambda c: skewness(c) - s.skewness, low, high))
     unit = Weibull(shape=shape, scale=1.0)
-    return _floor(s, Weibull(shape=shape, scale=s.sd / math.sqrt(unit.variance())))
+    return _shift_to_mean(s, Weibull(shape=shape, scale=s.sd / math.sqrt(unit.variance())))
 
 
-def _right_skewed(s: Sample) -> None:
+def _require_right_skew(s: Sample) -> None:
     if s.skewness <= 0:
-        raise Unfit(f"the tail must be to the right (skewness {s.skewness:.4g})")
+        raise FitError(f"the tail must be to the right (skewness {s.skewness:.4g})")
 
 
 MOMENTS: dict[str, Callable[[Sample], Distribution]] = {
     "exp": lambda s: Exponential(rate=1 / s.mean),
     "erlang": _erlang,
-    "gamma": _two("gamma"),
-    "lognormal": _two("lognormal"),
-    "weibull": _two("weibull"),
-    "hyperexp": _two("hyperexp"),
-    "normal": lambda s: cut_normal(s.mean, s.sd),
+    "gamma": _from_mean_and_cv("gamma"),
+    "lognormal": _from_mean_and_cv("lognormal"),
+    "weibull": _from_mean_and_cv("weibull"),
+    "hyperexp": _from_mean_and_cv("hyperexp"),
+    "normal": lambda s: truncated_normal_from_moments(s.mean, s.sd),
     "uniform": _uniform,
     "triangular": _triangular,
     "beta": lambda s: beta_of_moments(s.mean, s.sd, s.low, s.high, s.n),

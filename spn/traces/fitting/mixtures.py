@@ -1,10 +1,7 @@
-"""Mixtures of lognormal distributions by maximum likelihood (EM), their number chosen by the
-criterion.
+"""Maximum-likelihood fitting of lognormal mixtures by the EM algorithm.
 
-Modes that differ in kind (a cache hit and a miss, a warm and a cold start) are what they are for. A
-component may not become narrower than a thousandth of the whole spread, nor than the resolution of
-the clock: without a bound the likelihood of a mixture has no maximum (Hathaway, Ann. Statist. 13
-(1985) 795).
+Mixtures describe multimodal durations, such as cache hits and misses. Component widths have a
+lower bound, without which the likelihood is unbounded (Hathaway, Ann. Statist. 13 (1985) 795).
 """
 
 from __future__ import annotations
@@ -16,57 +13,66 @@ import numpy as np
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.mixture import Mixture
-from spn.traces.fitting.binning import Groups, everything, grouped
+from spn.traces.fitting.binning import Groups, bin_durations, full_sample
 from spn.traces.fitting.em import REFIT_TOLERANCE, TOLERANCE, ascend
-from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.errors import FitError
 
-MOST = 3  # components
+MAX_COMPONENTS = 3
 FINE = 2000
-REFIT = 250  # groups of durations drawn again
+REFIT = 250  # bins for bootstrap refits
 POLISH = 6
-NARROWEST = 1e-3  # of the deviation of all logarithms
-MIN_HELD, MIN_SHARE = 5, 0.002  # durations that a component must hold, and their share
+MIN_WIDTH = 1e-3  # relative to the standard deviation of the log-sample
+MIN_COUNT, MIN_SHARE = 5, 0.002  # minimum observations and weight per component
 
 
-def mixed_lognormal(x: Floats, criterion: str = "aicc", most: int = MOST) -> Distribution:
-    """The best mixture of two to ``most`` lognormal distributions."""
+def mixed_lognormal(
+    x: Floats, criterion: str = "aicc", max_components: int = MAX_COMPONENTS
+) -> Distribution:
+    """Fit a mixture of two or more lognormals, selecting their number by ``criterion``."""
     from spn.traces.fitting.hyper_erlang import penalty
 
     if len(x) < 10 * 2 or np.ptp(x) == 0:
-        raise Unfit("a mixture takes at least 20 durations that differ")
+        raise FitError("a mixture takes at least 20 durations that differ")
     centre, spread = float(np.log(x).mean()), float(np.log(x).std())
-    groups = grouped(x, FINE)
+    groups = bin_durations(x, FINE)
     fine = Groups((np.log(groups.values) - centre) / spread, groups.weights)
-    found = [_ascended(fine, start) for m in range(2, most + 1) for start in _starts(fine, m)]
-    alive = [f for f in found if np.exp(f[0][0]).min() >= max(MIN_HELD / len(x), MIN_SHARE)]
-    if not alive:
-        raise Unfit("one of its components would hold next to nothing")
-    (theta, _) = max(alive, key=lambda f: f[1] - penalty(f[0].shape[1], len(x), criterion))
-    whole = everything(x)
-    theta, _ = _ascended(
-        Groups((np.log(whole.values) - centre) / spread, whole.weights), theta, POLISH
+    candidates = [
+        _run_em(fine, start)
+        for m in range(2, max_components + 1)
+        for start in _initial_guesses(fine, m)
+    ]
+    admissible = [
+        f for f in candidates if np.exp(f[0][0]).min() >= max(MIN_COUNT / len(x), MIN_SHARE)
+    ]
+    if not admissible:
+        raise FitError("one of its components would hold next to nothing")
+    (theta, _) = max(admissible, key=lambda f: f[1] - penalty(f[0].shape[1], len(x), criterion))
+    sample = full_sample(x)
+    theta, _ = _run_em(
+        Groups((np.log(sample.values) - centre) / spread, sample.weights), theta, POLISH
     )
     return _distribution(theta, centre, spread)
 
 
 def refit(distribution: Mixture, x: Floats) -> Distribution:
-    """As many components fitted to other durations, from the parameters of ``distribution``."""
+    """Fit the same number of components to new data, starting from ``distribution``."""
     centre, spread = float(np.log(x).mean()), float(np.log(x).std())
     if np.ptp(x) == 0:
-        raise Unfit("all durations are equal")
+        raise FitError("all durations are equal")
     parts = [
         (math.log(p), (part.mu - centre) / spread, math.log(part.sigma / spread))
         for p, part in distribution.parts
         if isinstance(part, Lognormal)
     ]
-    groups = grouped(x, REFIT)
+    groups = bin_durations(x, REFIT)
     fine = Groups((np.log(groups.values) - centre) / spread, groups.weights)
-    return _distribution(_ascended(fine, np.array(parts).T, 40, REFIT_TOLERANCE)[0], centre, spread)
+    return _distribution(_run_em(fine, np.array(parts).T, 40, REFIT_TOLERANCE)[0], centre, spread)
 
 
-def _starts(groups: Groups, m: int) -> list[Floats]:
-    """Equal shares of the sorted durations, and all in one mode with a wide one around it: rows of
-    ln p, centre, ln deviation.
+def _initial_guesses(groups: Groups, m: int) -> list[Floats]:
+    """Return two starting points: equal quantile slices, and nested components.
+
+    Each has rows of log-weights, means and log standard deviations.
     """
     cumulated = (np.cumsum(groups.weights) - groups.weights / 2) / groups.n
     shares = np.minimum((cumulated * m).astype(int), m - 1)
@@ -84,7 +90,7 @@ def _starts(groups: Groups, m: int) -> list[Floats]:
     return [np.array(rows).T, np.array(nested).T]
 
 
-def _ascended(
+def _run_em(
     groups: Groups, start: Floats, cycles: int = 200, tolerance: float = TOLERANCE
 ) -> tuple[Floats, float]:
     y, w = groups.values, groups.weights
@@ -100,10 +106,10 @@ def _ascended(
         total = f.sum(axis=0)
         f *= w / total
         counts = f.sum(axis=1)
-        # a component that died out gives values that are not finite, where the ascent stops
+        # An empty component gives non-finite values, which stop the iteration.
         with np.errstate(all="ignore"):
             middle = f @ y / counts
-            width = np.sqrt(np.maximum(f @ (y * y) / counts - middle**2, NARROWEST**2))
+            width = np.sqrt(np.maximum(f @ (y * y) / counts - middle**2, MIN_WIDTH**2))
             new = np.concatenate((np.log(counts / counts.sum()), middle, np.log(width)))
         return new, float((top + np.log(total)) @ w)
 

@@ -14,15 +14,13 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, make_error
 from spn.core.expr.nodes import exact
 
-MANY = 100  # stages from which on the number of states is a worry
+MANY_STAGES = 100  # threshold for the warning about state space size
 ROUNDING = 1e-9
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Matched:
-    """The distribution, its number of exponential stages (0 for a constant), and a warning or
-    "".
-    """
+    """A moment match, its number of stages (0 for a constant) and an optional warning."""
 
     distribution: Distribution
     stages: int
@@ -30,13 +28,29 @@ class Matched:
 
 
 def match_moments(mean: float, cv: float) -> Matched:
-    """A distribution with exactly this mean and coefficient of variation that exact solvers can
-    take.
+    """Construct a phase-type or constant distribution with the given moments.
 
-    cv 0: the constant; below 1: a mixture of Erlang(k-1) and Erlang(k) of one rate, 1/k <= cv^2 <=
-    1/(k-1); 1: exponential; above: two exponential branches of balanced means. Source: Tijms,
-    Stochastic Models (1994), appendix B. DataError E0813 for a mean that is not positive or a
-    negative cv.
+    Parameters
+    ----------
+    mean : float
+        Positive mean.
+    cv : float
+        Non-negative coefficient of variation.
+
+    Returns
+    -------
+    Matched
+        A constant for cv = 0; a mixture of Erlang(k-1) and Erlang(k) with a common rate for
+        1/k <= cv^2 <= 1/(k-1); an exponential for cv = 1; otherwise a balanced hyperexponential.
+
+    Raises
+    ------
+    DataError
+        If an argument is out of range (E0813).
+
+    References
+    ----------
+    Tijms, Stochastic Models (1994), appendix B.
     """
     if not (mean > 0 and math.isfinite(mean)) or not (cv >= 0 and math.isfinite(cv)):
         raise make_error(
@@ -57,15 +71,14 @@ def match_moments(mean: float, cv: float) -> Matched:
 
 def _erlangs(mean: float, square: float) -> Matched:
     k = math.ceil(1 / square - ROUNDING / square)
-    # at cv^2 = 1/k, and by rounding just below it, a single Erlang distribution is meant: the root
-    # is 0 there and p too
+    # At cv^2 = 1/k, up to rounding, p is 0 and the mixture reduces to Erlang(k).
     p = (k * square - math.sqrt(max(0.0, k * (1 + square) - k * k * square))) / (1 + square)
     p = min(1.0, max(0.0, p)) if p > ROUNDING else 0.0
     rate = (k - p) / mean
     warning = (
         f"{k} stages: an exact solver multiplies its states by about {k}; a constant is "
         f"det({mean:g})"
-        if k >= MANY
+        if k >= MANY_STAGES
         else ""
     )
     if p == 0:

@@ -1,4 +1,4 @@
-"""The uncertainty of fitted parameters: the same family fitted to durations drawn again."""
+"""Bootstrap estimates of the uncertainty of fitted parameters."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import numpy as np
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.errors import DataError, make_error
 from spn.traces.fitting.families import ESTIMATED
-from spn.traces.fitting.goodness_of_fit import grid_of, unrounded
+from spn.traces.fitting.goodness_of_fit import grid_of, spread_ties
 from spn.traces.fitting.independence import in_blocks, length_of_blocks
 from spn.traces.fitting.maxima import match_mean
 from spn.traces.fitting.method_of_moments import by_moments
@@ -19,15 +19,16 @@ from spn.traces.fitting.result import Fit
 from spn.traces.fitting.select import NOT_BY_LIKELIHOOD, fit
 
 REPLICATES = 200
-LOST = 0.1  # share of replicates that may fail to be fitted
-LEAST = 20
+MAX_FAILURE_FRACTION = 0.1
+MIN_REPLICATES = 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bootstrap:
-    """``distributions`` refitted, one a replicate, all of the family and the orders of ``fitted``.
-    ``block``: consecutive durations drawn together (1: one by one). ``lost``: replicates that could
-    not be fitted and were drawn again.
+    """Bootstrap replicates of a fit.
+
+    ``distributions`` all have the family and order of ``fitted``. ``block`` is the block length (1
+    for independent resampling), and ``lost`` counts failed replicates that were replaced.
     """
 
     fitted: Fit
@@ -40,134 +41,157 @@ class Bootstrap:
         return len(self.distributions)
 
     def figures(self) -> dict[str, float]:
-        """Each number of the fitted distribution, by the names of :meth:`values`."""
-        return dict(_numbers(self.fitted.distribution))
+        """Return the point estimates, with the same keys as :meth:`values`."""
+        return dict(_named_values(self.fitted.distribution))
 
     def values(self) -> dict[str, Floats]:
-        """Each number of the distribution, by name (``shape``; ``rates[1]``; ``parts[0].mean`` …),
-        over the replicates; mean and cv besides.
-        """
-        rows = [dict(_numbers(distribution)) for distribution in self.distributions]
+        """Return the mean, cv and parameters (``shape``, ``rates[1]``, ...) of each replicate."""
+        rows = [dict(_named_values(distribution)) for distribution in self.distributions]
         return {
             name: np.array([row.get(name, math.nan) for row in rows]) for name in self.figures()
         }
 
     def intervals(self, confidence: float = 0.95) -> dict[str, tuple[float, float]]:
-        """Percentile intervals (Efron and Tibshirani, An Introduction to the Bootstrap (1993),
-        chapter 13) of :meth:`values`.
+        """Return percentile confidence intervals for :meth:`values`.
+
+        See Efron and Tibshirani, An Introduction to the Bootstrap (1993), chapter 13.
         """
         if not 0 < confidence < 1:
             raise make_error(
                 DataError, "E0813", f"a confidence lies between 0 and 1, not at {confidence!r}"
             )
         tails = ((1 - confidence) / 2, (1 + confidence) / 2)
-        found = {
+        quantiles = {
             name: np.quantile(v[np.isfinite(v)], tails)
             for name, v in self.values().items()
             if np.isfinite(v).any()
         }
-        return {name: (float(low), float(high)) for name, (low, high) in found.items()}
+        return {name: (float(low), float(high)) for name, (low, high) in quantiles.items()}
 
 
 def bootstrap(
-    found: Fit,
+    fitted: Fit,
     durations: Sequence[float] | Floats,
     replicates: int = REPLICATES,
     *,
     block: int | None = None,
     seed: int = 0,
 ) -> Bootstrap:
-    """Refit the family of ``found`` to ``replicates`` samples drawn with replacement from the
-    durations it was fitted to.
+    """Refit a distribution to samples drawn with replacement.
 
-    Where these depend on each other (:func:`spn.traces.fitting.independence`), blocks of
-    consecutive ones are drawn (circular block bootstrap, Politis and Romano 1992), as long as the
-    block that an autoregression of order one asks for (Politis and White, Econometric Reviews 23
-    (2004) 53); ``block`` sets the length. Zeros are drawn with the others. Iterative estimates
-    begin at the parameters of ``found`` and keep its orders and numbers of parts. DataError E0812
-    for a fit of censored durations, or where more than a tenth of the replicates cannot be fitted;
-    E0813 for fewer than 20 replicates, or durations that are not those of ``found``.
+    Parameters
+    ----------
+    fitted : Fit
+        Original fit. Refits keep its family and order and start from its parameters.
+    durations : array_like, shape (n,)
+        The original sample in seconds, including any zeros.
+    replicates : int, optional
+        Number of replicates, at least 20.
+    block : int, optional
+        Block length of the circular bootstrap. The default is 1, or the optimal length for an AR(1)
+        process if serial dependence was detected.
+    seed : int, optional
+        Random seed.
+
+    Returns
+    -------
+    Bootstrap
+        One distribution per replicate.
+
+    Raises
+    ------
+    DataError
+        If the sample is censored or over 10 % of refits fail (E0812), or if ``replicates``,
+        ``block`` or the sample size is invalid (E0813).
+
+    References
+    ----------
+    Politis and Romano (1992); Politis and White, Econometric Reviews 23 (2004) 53.
     """
     x = np.asarray(durations, dtype=float).ravel()
-    if found.censored:
+    if fitted.censored:
         raise make_error(
             DataError,
             "E0812",
             "a fit of durations that were cut short cannot be drawn again",
             help="fit complete durations",
         )
-    if isinstance(replicates, bool) or not isinstance(replicates, int) or replicates < LEAST:
+    if (
+        isinstance(replicates, bool)
+        or not isinstance(replicates, int)
+        or replicates < MIN_REPLICATES
+    ):
         raise make_error(
             DataError,
             "E0813",
             f"{replicates!r} replicates are too few for an interval",
-            help=f"at least {LEAST}, better 200",
+            help=f"at least {MIN_REPLICATES}, better 200",
         )
-    if len(x) - (0 if found.zeros else int((x == 0).sum())) != found.n:
+    if len(x) - (0 if fitted.zeros else int((x == 0).sum())) != fitted.n:
         raise make_error(
-            DataError, "E0813", f"the fit is to {found.n} durations, not to these {len(x)}"
+            DataError, "E0813", f"the fit is to {fitted.n} durations, not to these {len(x)}"
         )
-    if not found.zeros:
+    if not fitted.zeros:
         x = x[x > 0]
     if block is None:
-        block = _block(found)
+        block = _block_length(fitted)
     if not 1 <= block <= len(x):
         raise make_error(DataError, "E0813", f"a block holds 1 to {len(x)} durations, not {block}")
-    rng, lost = np.random.default_rng(seed), 0
+    rng, failures = np.random.default_rng(seed), 0
     distributions: list[Distribution] = []
     while len(distributions) < replicates:
         try:
-            distributions.append(refit_sample(found, x[in_blocks(len(x), block, rng)]))
-        except ValueError as problem:
-            lost += 1
-            if lost > max(1, LOST * replicates):
+            distributions.append(refit_sample(fitted, x[in_blocks(len(x), block, rng)]))
+        except ValueError as error:
+            failures += 1
+            if failures > max(1, MAX_FAILURE_FRACTION * replicates):
                 text = (
-                    f"{lost} of {lost + len(distributions)} samples drawn again cannot be "
-                    f"fitted: {problem}"
+                    f"{failures} of {failures + len(distributions)} samples drawn again cannot be "
+                    f"fitted: {error}"
                 )
                 raise make_error(DataError, "E0812", text, help="record more durations") from None
     return Bootstrap(
-        fitted=found, distributions=tuple(distributions), block=block, seed=seed, lost=lost
+        fitted=fitted, distributions=tuple(distributions), block=block, seed=seed, lost=failures
     )
 
 
-def _block(found: Fit) -> int:
-    tested = found.independence
+def _block_length(fitted: Fit) -> int:
+    independence = fitted.independence
     return (
         1
-        if tested is None or not tested.doubtful
-        else length_of_blocks(tested.correlations[0], found.n)
+        if independence is None or not independence.doubtful
+        else length_of_blocks(independence.correlations[0], fitted.n)
     )
 
 
-def refit_sample(found: Fit, x: Floats) -> Distribution:
-    """The distribution of ``found`` for other durations: its family and orders, iterative estimates
-    beginning at its parameters. Where no zeros were fitted they are left out. ValueError for
-    durations that do not admit the family.
+def refit_sample(fitted: Fit, x: Floats) -> Distribution:
+    """Fit the same family and order to a new sample, or raise ValueError.
+
+    Zeros are dropped unless the original fit has a point mass at zero.
     """
     from spn.core.distributions.mixture import Mixture
 
-    if not found.zeros:
-        return _refitted(found, found.distribution, x[x > 0])
-    assert isinstance(found.distribution, Mixture)
+    if not fitted.zeros:
+        return _refit_positive(fitted, fitted.distribution, x[x > 0])
+    assert isinstance(fitted.distribution, Mixture)
     if not (x > 0).any():
         raise ValueError("all durations drawn are 0")
-    tail = _refitted(found, found.distribution.parts[-1][1], x[x > 0])
+    tail = _refit_positive(fitted, fitted.distribution.parts[-1][1], x[x > 0])
     zeros = float((x == 0).mean())
-    return Mixture(parts=((zeros, found.distribution.parts[0][1]), (1 - zeros, tail)))
+    return Mixture(parts=((zeros, fitted.distribution.parts[0][1]), (1 - zeros, tail)))
 
 
-def _refitted(found: Fit, distribution: Distribution, x: Floats) -> Distribution:
-    if found.family in NOT_BY_LIKELIHOOD:
-        return fit(x, found.family, samples=0).distribution
-    if found.method == "moments":
-        return by_moments(found.family, x)
-    estimate = ESTIMATED[found.family].refit(distribution, unrounded(x, grid_of(x)))
-    return match_mean(estimate, float(x.mean())) if found.matches_mean else estimate
+def _refit_positive(fitted: Fit, distribution: Distribution, x: Floats) -> Distribution:
+    if fitted.family in NOT_BY_LIKELIHOOD:
+        return fit(x, fitted.family, samples=0).distribution
+    if fitted.method == "moments":
+        return by_moments(fitted.family, x)
+    estimate = ESTIMATED[fitted.family].refit(distribution, spread_ties(x, grid_of(x)))
+    return match_mean(estimate, float(x.mean())) if fitted.matches_mean else estimate
 
 
-def _numbers(distribution: Distribution) -> Iterator[tuple[str, float]]:
-    """Mean, cv and every number of a distribution, by name."""
+def _named_values(distribution: Distribution) -> Iterator[tuple[str, float]]:
+    """Yield the mean, cv and every numeric parameter with its name."""
     yield "mean", distribution.mean()
     yield "cv", distribution.cv()
     yield from _fields(distribution, "")
@@ -175,8 +199,8 @@ def _numbers(distribution: Distribution) -> Iterator[tuple[str, float]]:
 
 def _fields(value: object, name: str) -> Iterator[tuple[str, float]]:
     if isinstance(value, Distribution):
-        known = value.__dataclass_fields__
-        fields: Mapping[str, object] = {k: getattr(value, k) for k, f in known.items() if f.init}
+        declared = value.__dataclass_fields__
+        fields: Mapping[str, object] = {k: getattr(value, k) for k, f in declared.items() if f.init}
         for key, inner in fields.items():
             yield from _fields(inner, f"{name}.{key}" if name else key)
     elif isinstance(value, tuple):

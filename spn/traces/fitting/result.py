@@ -1,4 +1,4 @@
-"""What a fit returns."""
+"""Result types for distribution fitting."""
 
 from __future__ import annotations
 
@@ -12,16 +12,15 @@ from spn.core.distributions.base import Distribution, Style
 from spn.core.result import value_to_json
 from spn.traces.fitting.independence import Independence
 
-_FIGURES = ("ks", "p_value", "ad", "ad_p_value", "cross_validated")
+_STATISTICS = ("ks", "p_value", "ad", "ad_p_value", "cross_validated")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alternative:
-    """One family tried: its distribution and figures, or ``note``, why it could not be fitted.
+    """A candidate family with its fit statistics, or a ``note`` on why it failed.
 
-    Criteria are per whole sample; lower is better. ``cv`` is the distribution's. ``ad`` (the
-    Anderson-Darling statistic), the p-values of ``ks`` and ``ad`` and ``cross_validated`` (mean
-    log-density per duration left out of the fit) only where they were asked for.
+    Fields are as in :class:`Fit`, except that ``parameters`` is a count and ``cv`` describes the
+    distribution. ``ad``, the p-values and ``cross_validated`` are computed only on request.
     """
 
     family: str
@@ -43,17 +42,34 @@ class Alternative:
 class Fit(NotebookDisplay):
     """A distribution fitted to durations in seconds.
 
-    ``parameters``: those of ``distribution`` by name. ``n``, ``mean``, ``cv``: of the durations
-    used. ``log_likelihood``, ``aicc``, ``bic``: nan for a discrete distribution, which has no
-    density. ``ks``: Kolmogorov-Smirnov distance, ``ad``: Anderson-Darling statistic, with
-    ``p_value`` and ``ad_p_value`` by parametric bootstrap, since the parameters were estimated from
-    the same durations; None where there is none. ``cross_validated``: see :class:`Alternative`.
-    ``alternatives``: every family tried, best first. ``reason``: why this one. ``warnings``: what
-    to know before trusting it. ``independence``: None where there are too few durations. ``zeros``:
-    how many durations of 0 the distribution holds as a mass there; figures of fit are then those of
-    the others. ``censored``: how many were cut short; ``mean`` and ``cv`` are then those of the
-    distribution. ``source``: file and operation. ``matches_mean``: ``distribution`` is the estimate
-    rescaled to the sample mean.
+    Attributes
+    ----------
+    parameters : mapping
+        Parameters of ``distribution`` by name.
+    n, mean, cv : int or float
+        Sample statistics. With censoring, ``mean`` and ``cv`` describe the distribution instead.
+    log_likelihood, aicc, bic : float
+        Totals over the sample; NaN for distributions without a density.
+    ks, ad : float
+        Kolmogorov-Smirnov distance and Anderson-Darling statistic of the positive durations.
+    p_value, ad_p_value : float or None
+        Their parametric bootstrap p-values, if available.
+    cross_validated : float
+        Mean held-out log-density, if requested.
+    alternatives : tuple of Alternative
+        All candidate families, best first.
+    reason : str
+        Why this family was selected.
+    warnings : tuple of str
+        Caveats about the sample or the fit.
+    independence : Independence or None
+        Test for serial dependence; None for small samples.
+    zeros, censored : int
+        Numbers of zeros modelled as a point mass and of censored durations.
+    source : str
+        File and operation that supplied the sample.
+    matches_mean : bool
+        Whether the estimate was rescaled to the sample mean.
     """
 
     distribution: Distribution
@@ -83,24 +99,20 @@ class Fit(NotebookDisplay):
     matches_mean: bool = False
 
     def describe(self) -> str:
-        """One line: the distribution, what it was fitted to, and how well."""
+        """Summarise the distribution, sample and goodness of fit in one line."""
         origin = f" of {self.source}" if self.source else ""
         sample = f"{self.n} duration{'' if self.n == 1 else 's'}{origin}"
         return (
-            f"{_spelled(self.distribution)} from {sample}: mean {self.mean:.6g} s, cv "
+            f"{_format_distribution(self.distribution)} from {sample}: mean {self.mean:.6g} s, cv "
             f"{self.cv:.4g}; {self._quality()}"
         )
 
     def literal(self) -> str:
-        """The distribution as model text that reads back to the last digit: ``lognormal(mean=0.18
-        s, cv=0.08)``.
-        """
+        """Return full-precision model text, such as ``lognormal(mean=0.18 s, cv=0.08)``."""
         return self.distribution.literal("s")
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data for JSON; nan and infinities as the strings ``"nan"``, ``"inf"``, ``"-inf"``,
-        as everywhere.
-        """
+        """Return JSON-compatible data, with non-finite numbers as "nan", "inf" and "-inf"."""
         return {
             "family": self.family,
             "distribution": self.distribution.describe(),
@@ -108,7 +120,7 @@ class Fit(NotebookDisplay):
             "parameters": {k: value_to_json(v) for k, v in self.parameters.items()},
             **{
                 k: value_to_json(getattr(self, k))
-                for k in ("n", "mean", "cv", "log_likelihood", "aicc", "bic", *_FIGURES)
+                for k in ("n", "mean", "cv", "log_likelihood", "aicc", "bic", *_STATISTICS)
             },
             "distribution_mean": value_to_json(self.distribution.mean()),
             "distribution_cv": value_to_json(self.distribution.cv()),
@@ -132,7 +144,7 @@ class Fit(NotebookDisplay):
             lines.append(f"  {'family':<17} {'AICc':>14} {'BIC':>14} {'KS':>8}  distribution")
             lines += [
                 f"  {a.family:<17} {a.aicc:>14.2f} {a.bic:>14.2f} {a.ks:>8.4f}  "
-                f"{_spelled(a.distribution)}"
+                f"{_format_distribution(a.distribution)}"
                 for a in self.alternatives
                 if a.distribution
             ]
@@ -145,14 +157,15 @@ class Fit(NotebookDisplay):
         return f"KS distance {self.ks:.4f}, p {self.p_value:.3f} by parametric bootstrap"
 
 
-def _spelled(distribution: Distribution) -> str:
-    """The distribution as a model would hold it, to six digits."""
+def _format_distribution(distribution: Distribution) -> str:
+    """Format a distribution as model text with six digits."""
     return distribution.spelling(Style(unit="s"))
 
 
 def _row(a: Alternative) -> dict[str, Any]:
     figures = {
-        k: value_to_json(getattr(a, k)) for k in ("log_likelihood", "aicc", "bic", "cv", *_FIGURES)
+        k: value_to_json(getattr(a, k))
+        for k in ("log_likelihood", "aicc", "bic", "cv", *_STATISTICS)
     }
     return {
         "family": a.family,

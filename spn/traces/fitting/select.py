@@ -26,8 +26,8 @@ from spn.traces.fitting.censored import (
     censored_likelihood,
     estimate_censored,
 )
-from spn.traces.fitting.clean import FEW, Sample, clean, equal, remarks
-from spn.traces.fitting.cross_validation import cross_validated
+from spn.traces.fitting.clean import SMALL_SAMPLE, Sample, clean, equal, sample_warnings
+from spn.traces.fitting.cross_validation import cross_validate
 from spn.traces.fitting.density import log_density
 from spn.traces.fitting.estimate import DISCRETE
 from spn.traces.fitting.families import AUTO, ESTIMATED
@@ -38,8 +38,8 @@ from spn.traces.fitting.goodness_of_fit import (
     assess,
     distance,
     grid_of,
+    spread_ties,
     steps_of,
-    unrounded,
 )
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import STANDARD_ERRORS, find_mismatch, match_mean
@@ -56,21 +56,21 @@ ALIASES = {
 }
 CRITERIA = ("aicc", "bic")
 METHODS = ("likelihood", "moments")
-LEAST = 5  # durations for a choice of family
-FAR, IMPROBABLE = 0.2, 0.01  # KS distance and p-value at which no family will do
-STEADY = 0.01  # cv below which the shape of a distribution hardly matters
-# difference of a criterion that tells nothing (Burnham and Anderson 2002, section 2.6)
-AS_GOOD = 2.0
-MANY_PHASES = 20
-# durations that all families are fitted to, and how many are drawn from more
-MOST, TAKEN = 1_000_000, 200_000
+LEAST = 5  # minimum sample size for automatic selection
+MAX_KS, SIGNIFICANCE = 0.2, 0.01  # thresholds for falling back to the empirical distribution
+NEGLIGIBLE_CV = 0.01  # cv below which the shape of a distribution hardly matters
+# Smaller differences are not meaningful (Burnham and Anderson 2002, section 2.6).
+CRITERION_TOLERANCE = 2.0
+MAX_PHASES = 20
+# Very large samples are subsampled to compare the families.
+MAX_SELECTION_SIZE, SUBSAMPLE_SIZE = 1_000_000, 200_000
 
 NOT_BY_LIKELIHOOD = {**DISCRETE, "smooth": smooth}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Wish:
-    """What the caller asked for, checked."""
+class _FitOptions:
+    """Validated arguments of :func:`fit`."""
 
     kind: str
     criterion: str
@@ -87,26 +87,25 @@ class _Wish:
 
 @dataclass(frozen=True, slots=True)
 class _Data:
-    """Durations in their order, the steps of their distribution function, the grid of their clock,
-    and the durations as they were before it rounded them
-    (:func:`spn.traces.fitting.goodness_of_fit.unrounded`), with their steps: what densities are
-    fitted to.
+    """A sample with its empirical CDF and clock resolution.
+
+    Densities are fitted to ``untied``, in which ties are spread over their rounding interval.
     """
 
     x: Floats
     steps: Steps
     grid: float
-    before: Floats
-    before_steps: Steps
+    untied: Floats
+    untied_steps: Steps
 
 
 def _data(x: Floats) -> _Data:
     grid, steps = grid_of(x), steps_of(x)
-    before = unrounded(x, grid)
-    return _Data(x, steps, grid, before, steps if before is x else steps_of(before))
+    untied = spread_ties(x, grid)
+    return _Data(x, steps, grid, untied, steps if untied is x else steps_of(untied))
 
 
-# of distributions tried far from the durations
+# Poorly fitting candidates overflow and underflow harmlessly.
 @np.errstate(divide="ignore", over="ignore", invalid="ignore", under="ignore")
 def fit(
     durations: Sequence[float] | Floats,
@@ -122,49 +121,67 @@ def fit(
     resolution: float = 0.0,
     source: str = "",
 ) -> Fit:
-    """Fit a distribution to durations in seconds.
+    """Fit a distribution to durations.
 
-    ``family``: auto, or one of those of :data:`spn.traces.fitting.families.ESTIMATED` by maximum
-    likelihood (exp, erlang, gamma, lognormal, weibull, normal, uniform, triangular, beta, pareto;
-    hyperexp of two branches; hypoexp; coxian, any acyclic phase-type distribution of at most five
-    phases, and ph, the same written as a matrix; hyper_erlang; mix_lognormal; shifted_exp,
-    shifted_gamma, shifted_lognormal, shifted_weibull: a floor plus a tail), or det (the mean),
-    empirical (the durations themselves), smooth (these with a piecewise linear quantile function
-    that keeps mean and variance). ``method``: likelihood, or moments, which takes a family that is
-    named.
+    Parameters
+    ----------
+    durations : array_like, shape (n,)
+        Non-negative durations in seconds, in recorded order.
+    family : str, optional
+        "auto"; exp, erlang, gamma, lognormal, weibull, normal, uniform, triangular, beta, pareto;
+        hyperexp (two branches), hypoexp, coxian (up to five phases), ph (coxian in matrix form),
+        hyper_erlang, mix_lognormal; shifted_exp, shifted_gamma, shifted_lognormal, shifted_weibull;
+        det (the mean), empirical, or smooth (piecewise uniform with the sample mean and variance).
+    criterion : {"aicc", "bic"}, optional
+        Information criterion for selecting the family and order.
+    method : {"likelihood", "moments"}, optional
+        Estimation method. "moments" requires an explicit family.
+    zeros : {"mass", "drop", "refuse"}, optional
+        Model zeros as a point mass, drop them with a warning, or raise an error.
+    censored : array_like of bool, shape (n,), optional
+        Marks right-censored durations. Only exp, erlang, gamma, lognormal, weibull and hyperexp
+        support censoring. The KS distance then uses the Kaplan-Meier estimate and has no p-value.
+    every : bool, optional
+        Compute p-values and the cross-validated log-likelihood for every candidate.
+    seed : int, optional
+        Seed for the bootstrap and for subsampling.
+    samples : int, optional
+        Parametric bootstrap replicates; 0 disables p-values.
+    resolution : float, optional
+        The sample counts as constant if its range is within this many seconds or 1e-9 of its mean.
+    source : str, optional
+        Description of the data for reports.
 
-    ``auto`` takes det where all durations are equal (within 1e-9 of the mean or ``resolution``
-    seconds); else the family with the lowest ``criterion`` (aicc, Akaike's corrected for small
-    samples, or bic), though among those less than 2 above it, which are as good, the one of fewest
-    exponential phases up to 20, since exact solvers can take that, or else of fewest parameters;
-    and where even that one is far off (KS distance above 0.2 with p below 0.01, cv above 1 %) the
-    empirical distribution, with a warning. A constant and an empirical distribution have no
-    density, so the criteria cannot weigh them against the others.
+    Returns
+    -------
+    Fit
+        The distribution, with diagnostics and the other candidates.
 
-    The distribution that ``auto`` returns is rescaled to the sample mean. Families that miss the
-    mean or the expected maximum of up to n / 4 durations by more than sampling error are skipped
-    (:mod:`spn.traces.fitting.maxima`); if all do, the empirical distribution is used. Likelihoods
-    and tests of fit describe the estimate before rescaling. Censored durations are exempt.
+    Raises
+    ------
+    DataError
+        If the sample is too small (E0810), an option is unknown (E0811), the family cannot be
+        fitted (E0812), or a duration is negative or not finite (E0813).
 
-    ``zeros``: mass (the default) makes the distribution mix(p: det(0), 1 - p: …) with the share of
-    zeros for p; drop leaves them out with a warning; refuse refuses. ``censored``: which durations
-    were cut short, so that only a lower bound is known; then exp, erlang, gamma, lognormal, weibull
-    and hyperexp are fitted, the distance is that from the product-limit estimate, and there are no
-    p-values.
+    Notes
+    -----
+    "auto" returns det for a constant sample. Otherwise it considers the families within 2 of the
+    lowest criterion. It prefers the fewest exponential phases (up to 20), because exact solvers
+    support them, and then the fewest parameters.
 
-    Of more than 1,000,000 durations ``auto`` compares the families on 200,000 of them, drawn at
-    random with ``seed``, and fits the one chosen to all; a warning says so, and the figures of the
-    alternatives are those of the 200,000.
+    For uncensored data, a family is skipped if it misses the mean or the expected maximum of up to
+    n / 4 durations by more than sampling error (:mod:`spn.traces.fitting.maxima`). The selected
+    distribution is rescaled to the sample mean; fit statistics refer to it before rescaling. The
+    empirical distribution is used, with a warning, if all families are skipped or the fit is poor
+    (KS distance > 0.2, p < 0.01 and cv > 1 %).
 
-    ``samples`` of the parametric bootstrap give the p-values (0: none), drawn with ``seed``; with
-    ``every`` the alternatives get theirs and the cross-validated log-likelihood too.
-    Raises DataError: E0810 too few, E0811 an unknown word, E0812 a family that cannot be fitted,
-    E0813 negative or undefined.
+    Above 1,000,000 durations, candidates are scored on a random subsample of 200,000, with a
+    warning, and the selected family is refitted to all data.
     """
-    wish = _Wish(
+    options = _FitOptions(
         kind=_family(family),
-        criterion=_word("criterion", criterion, CRITERIA),
-        method=_word("method", method, METHODS),
+        criterion=_validate_choice("criterion", criterion, CRITERIA),
+        method=_validate_choice("method", method, METHODS),
         every=every,
         seed=seed,
         samples=samples,
@@ -172,51 +189,61 @@ def fit(
         source=source,
     )
     sample = clean(durations, censored, zeros)
-    tested = independence(sample.x) if sample.cut is None else None
+    dependence_test = independence(sample.x) if sample.cut is None else None
     warnings = [
         *sample.warnings,
-        *(remarks(sample.x, sample.numbers, resolution, tested) if sample.cut is None else []),
+        *(
+            sample_warnings(sample.x, sample.numbers, resolution, dependence_test)
+            if sample.cut is None
+            else []
+        ),
     ]
-    found = replace(_positive(sample, wish, warnings), independence=tested)
-    result = _with_zeros(found, sample) if sample.zeros and sample.keeps_zeros else found
+    positive_fit = replace(_fit_positive(sample, options, warnings), independence=dependence_test)
+    result = (
+        _with_zeros(positive_fit, sample) if sample.zeros and sample.keeps_zeros else positive_fit
+    )
     assign(result.distribution, sample_size=result.n)
     return result
 
 
-def _positive(sample: Sample, wish: _Wish, warnings: list[str]) -> Fit:
-    """The fit to the positive durations."""
+def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> Fit:
+    """Fit the positive part of the sample."""
     x = sample.x
     if sample.cut is not None:
-        return _censored_fit(x, sample.cut, wish, warnings)
-    if wish.kind in NOT_BY_LIKELIHOOD or (wish.kind == "auto" and equal(x, wish.resolution)):
-        alike = (
+        return _censored_fit(x, sample.cut, options, warnings)
+    if options.kind in NOT_BY_LIKELIHOOD or (
+        options.kind == "auto" and equal(x, options.resolution)
+    ):
+        constant_reason = (
             "all durations are equal" if len(x) > 1 else "one duration tells nothing of a spread"
         )
-        kind, reason = ("det", alike) if wish.kind == "auto" else (wish.kind, "as asked")
-        return _without_density(x, kind, reason, warnings, wish)
-    if wish.kind != "auto":
+        kind, reason = (
+            ("det", constant_reason) if options.kind == "auto" else (options.kind, "as asked")
+        )
+        return _without_density(x, kind, reason, warnings, options)
+    if options.kind != "auto":
         data = _data(x)
         chosen = (
-            _by_moments(wish.kind, data)
-            if wish.method == "moments"
-            else _estimated(wish.kind, data, wish.criterion)
+            _by_moments(options.kind, data)
+            if options.method == "moments"
+            else _fit_family(options.kind, data, options.criterion)
         )
         if chosen.distribution is None:
             raise make_error(
                 DataError,
                 "E0812",
-                f"{wish.kind} cannot be fitted: {chosen.note}",
+                f"{options.kind} cannot be fitted: {chosen.note}",
                 help="try family=auto",
             )
-        return _finished(
+        return _build_fit(
             data,
             chosen,
-            "as asked" + (", by moments" if wish.method == "moments" else ""),
+            "as asked" + (", by moments" if options.method == "moments" else ""),
             (),
             warnings,
-            wish,
+            options,
         )
-    if wish.method == "moments":
+    if options.method == "moments":
         raise make_error(
             DataError, "E0811", "moments choose no family", help="name one: " + ", ".join(MOMENTS)
         )
@@ -225,46 +252,52 @@ def _positive(sample: Sample, wish: _Wish, warnings: list[str]) -> Fit:
             DataError,
             "E0810",
             f"{len(x)} durations are too few to choose a family",
-            help=f"record at least {LEAST}, better {FEW}",
+            help=f"record at least {LEAST}, better {SMALL_SAMPLE}",
         )
-    return _chosen(x, warnings, wish)
+    return _fit_auto(x, warnings, options)
 
 
-def _chosen(x: Floats, warnings: list[str], wish: _Wish) -> Fit:
-    """The family chosen; of more than :data:`MOST` durations on a sample of :data:`TAKEN` of them,
-    and then fitted to all.
-    """
-    few = len(x) <= MOST
-    part = _data(x if few else wish.rng().choice(x, TAKEN, replace=False, shuffle=False))
-    tried = sorted(
-        (_estimated(name, part, wish.criterion, auto=True) for name in AUTO),
-        key=lambda a: getattr(a, wish.criterion),
+def _fit_auto(x: Floats, warnings: list[str], options: _FitOptions) -> Fit:
+    """Select and fit a family, using a subsample for the selection if necessary."""
+    use_all = len(x) <= MAX_SELECTION_SIZE
+    part = _data(
+        x if use_all else options.rng().choice(x, SUBSAMPLE_SIZE, replace=False, shuffle=False)
     )
-    chosen, reason = _choose_matching(tried, wish.criterion, part.x)
-    if wish.every:
-        tried = [_detailed(a, part, wish) for a in tried]
+    candidates = sorted(
+        (_fit_family(name, part, options.criterion, auto=True) for name in AUTO),
+        key=lambda a: getattr(a, options.criterion),
+    )
+    chosen, reason = _choose_matching(candidates, options.criterion, part.x)
+    if options.every:
+        candidates = [_add_diagnostics(a, part, options) for a in candidates]
     if chosen is None:
         return _without_density(
             x,
             "empirical",
             reason,
             [*warnings, f"{reason}; the durations themselves are used"],
-            wish,
-            tuple(tried),
+            options,
+            tuple(candidates),
         )
-    if few:
-        result = _finished(part, chosen, reason, tuple(tried), warnings, wish)
+    if use_all:
+        result = _build_fit(part, chosen, reason, tuple(candidates), warnings, options)
     else:
-        told = (
-            f"of {len(x)} durations {TAKEN}, drawn at random, were used to compare the families; "
+        warning = (
+            f"of {len(x)} durations {SUBSAMPLE_SIZE}, drawn at random, were used to compare the "
+            "families; "
             "the one chosen was fitted to all"
         )
-        whole = _data(x)
-        result = _finished(
-            whole, _to_all(chosen, whole), reason, tuple(tried), [told, *warnings], wish
+        full_data = _data(x)
+        result = _build_fit(
+            full_data,
+            _refit_full_sample(chosen, full_data),
+            reason,
+            tuple(candidates),
+            [warning, *warnings],
+            options,
         )
-    if _hopeless(result):
-        return _fallback(x, result, wish)
+    if _is_rejected(result):
+        return _fallback(x, result, options)
     distribution = match_mean(result.distribution, result.mean)
     return replace(
         result, distribution=distribution, parameters=_parameters(distribution), matches_mean=True
@@ -272,14 +305,14 @@ def _chosen(x: Floats, warnings: list[str], wish: _Wish) -> Fit:
 
 
 def _choose_matching(
-    tried: Sequence[Alternative], criterion: str, x: Floats
+    candidates: Sequence[Alternative], criterion: str, x: Floats
 ) -> tuple[Alternative | None, str]:
-    """The preferred family that reproduces the mean and the maxima of ``x``, and the reason."""
+    """Select a family that reproduces the mean and maxima of ``x``, and give the reason."""
     mean, deviation = float(x.mean()), float(x.std())
-    remaining = [a for a in tried if a.distribution is not None]
+    remaining = [a for a in candidates if a.distribution is not None]
     skipped: list[str] = []
     while any(math.isfinite(a.cv) for a in remaining):
-        chosen, reason = _choice(remaining, criterion, deviation / mean)
+        chosen, reason = _select_family(remaining, criterion, deviation / mean)
         assert chosen.distribution is not None
         if abs(chosen.distribution.mean() - mean) > STANDARD_ERRORS * deviation / math.sqrt(len(x)):
             mismatch: str | None = (
@@ -297,67 +330,65 @@ def _choose_matching(
     return None, "no family reproduces the mean and the expected maxima of the sample"
 
 
-def _to_all(chosen: Alternative, data: _Data) -> Alternative:
-    """The family and orders chosen on a part, fitted to all durations; E0812 where these do not
-    admit it.
-    """
+def _refit_full_sample(chosen: Alternative, data: _Data) -> Alternative:
+    """Refit a candidate from a subsample to all data, or raise DataError (E0812)."""
     assert chosen.distribution is not None
     estimator = ESTIMATED[chosen.family]
     try:
-        return _with_figures(
+        return _evaluate_candidate(
             chosen.family,
-            estimator.refit(chosen.distribution, data.before),
+            estimator.refit(chosen.distribution, data.untied),
             estimator.parameters(chosen.distribution),
             data,
         )
-    except ValueError as problem:
+    except ValueError as error:
         raise make_error(
             DataError,
             "E0812",
-            f"{chosen.family} cannot be fitted to all durations: {problem}",
+            f"{chosen.family} cannot be fitted to all durations: {error}",
             help="name another",
         ) from None
 
 
 def _family(name: str) -> str:
     kind = ALIASES.get(str(name).lower(), str(name).lower())
-    known = ["auto", *ESTIMATED, *NOT_BY_LIKELIHOOD]
-    if kind not in known:
-        near = closest_match(kind, [*known, *ALIASES])
+    choices = ["auto", *ESTIMATED, *NOT_BY_LIKELIHOOD]
+    if kind not in choices:
+        suggestion = closest_match(kind, [*choices, *ALIASES])
         raise make_error(
             DataError,
             "E0811",
             f"no family {name!r} can be fitted",
-            help=f"did you mean {near}?" if near else ", ".join(known),
+            help=f"did you mean {suggestion}?" if suggestion else ", ".join(choices),
         )
     return kind
 
 
-def _word(what: str, given: str, known: Sequence[str]) -> str:
-    if str(given).lower() not in known:
-        raise make_error(DataError, "E0811", f"no {what} {given!r}", help=" or ".join(known))
-    return given.lower()
+def _validate_choice(what: str, value: str, choices: Sequence[str]) -> str:
+    if str(value).lower() not in choices:
+        raise make_error(DataError, "E0811", f"no {what} {value!r}", help=" or ".join(choices))
+    return value.lower()
 
 
 # --- one family -----------------------------------------------------------------------------------
 
 
-def _estimated(name: str, data: _Data, criterion: str, auto: bool = False) -> Alternative:
+def _fit_family(name: str, data: _Data, criterion: str, auto: bool = False) -> Alternative:
     estimator = ESTIMATED[name]
     if auto and len(data.x) < estimator.least:
         return Alternative(family=name, note=f"tried from {estimator.least} durations on")
     try:
-        distribution = estimator.estimate(data.before, criterion)
-        return _with_figures(name, distribution, estimator.parameters(distribution), data)
-    except ValueError as problem:
-        return Alternative(family=name, note=str(problem))
+        distribution = estimator.estimate(data.untied, criterion)
+        return _evaluate_candidate(name, distribution, estimator.parameters(distribution), data)
+    except ValueError as error:
+        return Alternative(family=name, note=str(error))
 
 
-def _with_figures(
+def _evaluate_candidate(
     name: str, distribution: Distribution, parameters: int, data: _Data
 ) -> Alternative:
-    values, counts = data.before_steps
-    return _scored(
+    values, counts = data.untied_steps
+    return _score_candidate(
         name,
         distribution,
         parameters,
@@ -375,14 +406,14 @@ def _by_moments(name: str, data: _Data) -> Alternative:
         )
     try:
         distribution = by_moments(name, data.x)
-        scored = _with_figures(
+        scored = _evaluate_candidate(
             name,
             distribution,
             ESTIMATED[name].parameters(distribution) if name != "hyper_erlang" else 3,
             data,
         )
-    except ValueError as problem:
-        return Alternative(family=name, note=str(problem))
+    except ValueError as error:
+        return Alternative(family=name, note=str(error))
     return (
         scored
         if scored.distribution is not None
@@ -392,7 +423,7 @@ def _by_moments(name: str, data: _Data) -> Alternative:
     )
 
 
-def _scored(
+def _score_candidate(
     name: str, distribution: Distribution, k: int, log_likelihood: float, n: int, ks: float
 ) -> Alternative:
     if not math.isfinite(log_likelihood):
@@ -411,39 +442,43 @@ def _scored(
     )
 
 
-def _detailed(a: Alternative, data: _Data, wish: _Wish) -> Alternative:
-    """With p-values and the cross-validated log-likelihood."""
+def _add_diagnostics(a: Alternative, data: _Data, options: _FitOptions) -> Alternative:
+    """Add p-values and the cross-validated log-likelihood to a candidate."""
     if a.distribution is None:
         return a
-    found = _goodness(a, data, wish)
+    goodness = _goodness(a, data, options)
     distribution, estimator = a.distribution, ESTIMATED[a.family]
-    score = cross_validated(
-        lambda part: estimator.refit(distribution, part), data.before, wish.rng()
+    score = cross_validate(
+        lambda part: estimator.refit(distribution, part), data.untied, options.rng()
     )
-    return replace(a, ad=found.ad, p_value=found.ks_p, ad_p_value=found.ad_p, cross_validated=score)
+    return replace(
+        a, ad=goodness.ad, p_value=goodness.ks_p, ad_p_value=goodness.ad_p, cross_validated=score
+    )
 
 
-def _goodness(a: Alternative, data: _Data, wish: _Wish) -> Goodness:
+def _goodness(a: Alternative, data: _Data, options: _FitOptions) -> Goodness:
     distribution = a.distribution
     assert distribution is not None
 
-    def refit(drawn: Floats) -> Distribution:
+    def refit(replicate: Floats) -> Distribution:
         return (
-            by_moments(a.family, drawn)
-            if wish.method == "moments"
-            else ESTIMATED[a.family].refit(distribution, unrounded(drawn, data.grid))
+            by_moments(a.family, replicate)
+            if options.method == "moments"
+            else ESTIMATED[a.family].refit(distribution, spread_ties(replicate, data.grid))
         )
 
-    return assess(distribution, data.x, refit, wish.rng(), wish.samples, data.grid, data.steps)
+    return assess(
+        distribution, data.x, refit, options.rng(), options.samples, data.grid, data.steps
+    )
 
 
-def _finished(
+def _build_fit(
     data: _Data,
     chosen: Alternative,
     reason: str,
     alternatives: tuple[Alternative, ...],
     warnings: list[str],
-    wish: _Wish,
+    options: _FitOptions,
 ) -> Fit:
     x = data.x
     if chosen.distribution is None:
@@ -453,7 +488,7 @@ def _finished(
             "no family can be fitted to these durations",
             help="; ".join(a.note for a in alternatives),
         )
-    known = next(
+    assessed = next(
         (
             a
             for a in alternatives
@@ -463,10 +498,12 @@ def _finished(
         ),
         None,
     )
-    if known is not None:
-        found = Goodness(ks=known.ks, ad=known.ad, ks_p=known.p_value, ad_p=known.ad_p_value)
+    if assessed is not None:
+        goodness = Goodness(
+            ks=assessed.ks, ad=assessed.ad, ks_p=assessed.p_value, ad_p=assessed.ad_p_value
+        )
     else:
-        found = _goodness(chosen, data, wish)
+        goodness = _goodness(chosen, data, options)
     return Fit(
         distribution=chosen.distribution,
         family=chosen.family,
@@ -478,74 +515,75 @@ def _finished(
         aicc=chosen.aicc,
         bic=chosen.bic,
         ks=chosen.ks,
-        p_value=found.ks_p,
-        ad=found.ad,
-        ad_p_value=found.ad_p,
-        cross_validated=known.cross_validated if known is not None else math.nan,
-        criterion=wish.criterion,
+        p_value=goodness.ks_p,
+        ad=goodness.ad,
+        ad_p_value=goodness.ad_p,
+        cross_validated=assessed.cross_validated if assessed is not None else math.nan,
+        criterion=options.criterion,
         reason=reason,
         alternatives=alternatives,
-        warnings=tuple(warnings + _verdict(chosen.ks, found.ks_p)),
-        method=wish.method,
-        source=wish.source,
-        seed=wish.seed,
+        warnings=tuple(warnings + _fit_warnings(chosen.ks, goodness.ks_p)),
+        method=options.method,
+        source=options.source,
+        seed=options.seed,
     )
 
 
-def _verdict(ks: float, p: float | None) -> list[str]:
-    if p is None or p >= IMPROBABLE:
+def _fit_warnings(ks: float, p: float | None) -> list[str]:
+    if p is None or p >= SIGNIFICANCE:
         return []
-    size = "far" if ks > FAR else "slightly" if ks < 0.02 else "visibly"
+    size = "far" if ks > MAX_KS else "slightly" if ks < 0.02 else "visibly"
     return [f"the durations differ {size} from this distribution (KS distance {ks:.3f}, p {p:.3f})"]
 
 
 # --- the choice -----------------------------------------------------------------------------------
 
 
-def _choice(tried: Sequence[Alternative], criterion: str, cv: float) -> tuple[Alternative, str]:
-    """The best family with a variance, or one as good: without one no mean of a queue exists, and
-    recorded durations always have one. Of durations that hardly vary the mean counts and not the
-    shape: a family of two parameters does.
+def _select_family(
+    candidates: Sequence[Alternative], criterion: str, cv: float
+) -> tuple[Alternative, str]:
+    """Select a family with finite variance, which finite mean queue lengths require.
+
+    For nearly constant samples only the mean matters, so two parameters suffice.
     """
-    finite = [a for a in tried if a.distribution is None or math.isfinite(a.cv)]
-    chosen, reason = _among(finite, criterion)
+    finite = [a for a in candidates if a.distribution is None or math.isfinite(a.cv)]
+    chosen, reason = _prefer_simplest(finite, criterion)
     simple = [a for a in finite if a.distribution is not None and a.parameters <= 2]
-    if cv < STEADY and chosen.parameters > 2 and simple:
+    if cv < NEGLIGIBLE_CV and chosen.parameters > 2 and simple:
         return simple[
             0
         ], f"the durations vary by {100 * cv:.2g} %, so that two parameters are enough"
-    if tried[0] is not finite[0]:
-        gap = getattr(chosen, criterion) - getattr(tried[0], criterion)
-        reason += f"; {tried[0].family}, {gap:.2f} lower, has no variance"
+    if candidates[0] is not finite[0]:
+        gap = getattr(chosen, criterion) - getattr(candidates[0], criterion)
+        reason += f"; {candidates[0].family}, {gap:.2f} lower, has no variance"
     return chosen, reason
 
 
-def _among(tried: Sequence[Alternative], criterion: str) -> tuple[Alternative, str]:
-    """The best family, or one as good: that of the fewest phases which exact solvers can take, or
-    else of the fewest parameters.
-    """
-    best, name = tried[0], criterion.upper().replace("AICC", "AICc")
+def _prefer_simplest(candidates: Sequence[Alternative], criterion: str) -> tuple[Alternative, str]:
+    """Among statistically tied candidates, prefer fewer phases, then fewer parameters."""
+    best, name = candidates[0], criterion.upper().replace("AICC", "AICc")
     equals = [
         a
-        for a in tried
-        if a.distribution is not None and getattr(a, criterion) - getattr(best, criterion) < AS_GOOD
+        for a in candidates
+        if a.distribution is not None
+        and getattr(a, criterion) - getattr(best, criterion) < CRITERION_TOLERANCE
     ]
-    solvable = [(n, a) for a in equals if (n := _phases(a.distribution)) <= MANY_PHASES]
+    solvable = [(n, a) for a in equals if (n := _phases(a.distribution)) <= MAX_PHASES]
     if solvable:
         phases, chosen = min(solvable, key=lambda pair: (pair[0], pair[1].parameters))
-        why = (
+        advantage = (
             f"exact solvers can take it ({phases} phases)"
             if phases > 1
             else "exact solvers can take it (1 phase)"
         )
     else:
-        # the first, which is the best, among those of equally many
+        # Candidates are sorted, so ties go to the better score.
         chosen = min(equals, key=lambda a: a.parameters, default=best)
-        why = f"it has {chosen.parameters} parameters instead of {best.parameters}"
+        advantage = f"it has {chosen.parameters} parameters instead of {best.parameters}"
     if chosen is not best:
         gap = getattr(chosen, criterion) - getattr(best, criterion)
-        return chosen, f"{name} only {gap:.2f} above that of {best.family}, and {why}"
-    second = next((a for a in tried[1:] if a.distribution is not None), None)
+        return chosen, f"{name} only {gap:.2f} above that of {best.family}, and {advantage}"
+    second = next((a for a in candidates[1:] if a.distribution is not None), None)
     if second is None:
         return best, "the only family that can be fitted"
     return (
@@ -556,7 +594,7 @@ def _among(tried: Sequence[Alternative], criterion: str) -> tuple[Alternative, s
 
 
 def _phases(distribution: Distribution | None) -> int:
-    """Phases of the distribution, or more than :data:`MANY_PHASES` where it has none."""
+    """Count the exponential phases; above :data:`MAX_PHASES` for other families."""
     match distribution:
         case Exponential():
             return 1
@@ -566,26 +604,28 @@ def _phases(distribution: Distribution | None) -> int:
             return len(rates)
         case Mixture(parts=parts):
             return sum(_phases(part) for _, part in parts)
-    return MANY_PHASES + 1
+    return MAX_PHASES + 1
 
 
-def _hopeless(result: Fit) -> bool:
+def _is_rejected(result: Fit) -> bool:
     return (
-        result.ks > FAR
-        and result.cv > STEADY
+        result.ks > MAX_KS
+        and result.cv > NEGLIGIBLE_CV
         and result.p_value is not None
-        and result.p_value < IMPROBABLE
+        and result.p_value < SIGNIFICANCE
     )
 
 
-def _fallback(x: Floats, rejected: Fit, wish: _Wish) -> Fit:
+def _fallback(x: Floats, rejected: Fit, options: _FitOptions) -> Fit:
     reason = f"no family comes near: the best, {rejected.family}, has KS distance {rejected.ks:.3f}"
     hint = (
         f"{reason}; the durations themselves are used (exact solvers cannot take them; "
         f"family={rejected.family} forces that distribution)"
     )
-    own = [w for w in rejected.warnings if not w.startswith("the durations differ")]
-    return _without_density(x, "empirical", reason, [*own, hint], wish, rejected.alternatives)
+    sample_notes = [w for w in rejected.warnings if not w.startswith("the durations differ")]
+    return _without_density(
+        x, "empirical", reason, [*sample_notes, hint], options, rejected.alternatives
+    )
 
 
 # --- distributions without a likelihood, zeros, censored durations --------------------------------
@@ -596,8 +636,8 @@ def _without_density(
     name: str,
     reason: str,
     warnings: list[str],
-    wish: _Wish,
-    tried: tuple[Alternative, ...] = (),
+    options: _FitOptions,
+    candidates: tuple[Alternative, ...] = (),
 ) -> Fit:
     distribution = NOT_BY_LIKELIHOOD[name](x)
     cv = float(x.std() / x.mean()) if np.ptp(x) > 0 else 0.0
@@ -621,17 +661,15 @@ def _without_density(
         p_value=None,
         criterion="",
         reason=reason,
-        alternatives=tried,
+        alternatives=candidates,
         warnings=tuple(warnings),
-        source=wish.source,
-        seed=wish.seed,
+        source=options.source,
+        seed=options.seed,
     )
 
 
 def _step_distance(distribution: Distribution, x: Floats) -> float:
-    """Also for a distribution of constants and densities, which :func:`distance` would take for
-    continuous: from above at every value.
-    """
+    """Return the KS distance, allowing mixtures of point masses and densities."""
     if (
         distribution.atoms() is not None
         or not isinstance(distribution, Mixture)
@@ -644,47 +682,48 @@ def _step_distance(distribution: Distribution, x: Floats) -> float:
     return float(max(np.abs(after - distribution.cdf(values)).max(), below.max()))
 
 
-def _with_zeros(found: Fit, sample: Sample) -> Fit:
-    """The distribution with its mass at 0; the figures of fit stay those of the positive durations,
-    the criteria gain the share of zeros.
-    """
-    n = found.n + sample.zeros
+def _with_zeros(fitted: Fit, sample: Sample) -> Fit:
+    """Add a point mass at 0, updating the moments and criteria but not the test statistics."""
+    n = fitted.n + sample.zeros
     p = sample.zeros / n
-    chance = sample.zeros * math.log(p) + found.n * math.log1p(-p)
-    distribution = Mixture(parts=((p, Deterministic(value=exact(0))), (1 - p, found.distribution)))
-    second = (1 - p) * found.mean**2 * (1 + found.cv**2)
-    mean = (1 - p) * found.mean
+    zero_log_likelihood = sample.zeros * math.log(p) + fitted.n * math.log1p(-p)
+    distribution = Mixture(parts=((p, Deterministic(value=exact(0))), (1 - p, fitted.distribution)))
+    second = (1 - p) * fitted.mean**2 * (1 + fitted.cv**2)
+    mean = (1 - p) * fitted.mean
     return replace(
-        found,
+        fitted,
         distribution=distribution,
-        parameters={"zero": p, **found.parameters},
+        parameters={"zero": p, **fitted.parameters},
         n=n,
         mean=mean,
         cv=math.sqrt(max(second - mean**2, 0.0)) / mean,
-        log_likelihood=found.log_likelihood + chance,
-        aicc=found.aicc - 2 * chance + 2,
-        bic=found.bic - 2 * chance + math.log(n),
+        log_likelihood=fitted.log_likelihood + zero_log_likelihood,
+        aicc=fitted.aicc - 2 * zero_log_likelihood + 2,
+        bic=fitted.bic - 2 * zero_log_likelihood + math.log(n),
         zeros=sample.zeros,
     )
 
 
-def _censored_fit(x: Floats, cut: Flags, wish: _Wish, warnings: list[str]) -> Fit:
-    if wish.kind != "auto" and wish.kind not in CENSORED:
-        text = f"{wish.kind} cannot be fitted to durations that were cut short"
+def _censored_fit(x: Floats, cut: Flags, options: _FitOptions, warnings: list[str]) -> Fit:
+    if options.kind != "auto" and options.kind not in CENSORED:
+        text = f"{options.kind} cannot be fitted to durations that were cut short"
         raise make_error(DataError, "E0812", text, help="one of " + ", ".join(CENSORED))
-    if wish.method == "moments":
+    if options.method == "moments":
         raise make_error(
             DataError,
             "E0812",
             "durations that were cut short have no moments to match",
             help="method=likelihood",
         )
-    names = CENSORED if wish.kind == "auto" else (wish.kind,)
-    tried = sorted(
-        (_censored(name, x, cut) for name in names), key=lambda a: getattr(a, wish.criterion)
+    names = CENSORED if options.kind == "auto" else (options.kind,)
+    candidates = sorted(
+        (_censored_candidate(name, x, cut) for name in names),
+        key=lambda a: getattr(a, options.criterion),
     )
     chosen, reason = (
-        _among(tried, wish.criterion) if wish.kind == "auto" else (tried[0], "as asked")
+        _prefer_simplest(candidates, options.criterion)
+        if options.kind == "auto"
+        else (candidates[0], "as asked")
     )
     if chosen.distribution is None:
         raise make_error(
@@ -709,24 +748,24 @@ def _censored_fit(x: Floats, cut: Flags, wish: _Wish, warnings: list[str]) -> Fi
         bic=chosen.bic,
         ks=chosen.ks,
         p_value=None,
-        criterion=wish.criterion,
+        criterion=options.criterion,
         reason=reason,
-        alternatives=tuple(tried) if wish.kind == "auto" else (),
+        alternatives=tuple(candidates) if options.kind == "auto" else (),
         warnings=(*warnings, share),
         censored=int(cut.sum()),
-        source=wish.source,
-        seed=wish.seed,
+        source=options.source,
+        seed=options.seed,
     )
 
 
-def _censored(name: str, x: Floats, cut: Flags) -> Alternative:
+def _censored_candidate(name: str, x: Floats, cut: Flags) -> Alternative:
     try:
         distribution = estimate_censored(name, x, cut)
-    except ValueError as problem:
-        return Alternative(family=name, note=str(problem))
+    except ValueError as error:
+        return Alternative(family=name, note=str(error))
     k = ESTIMATED[name].parameters(distribution)
     complete = int((~cut).sum())
-    return _scored(
+    return _score_candidate(
         name,
         distribution,
         k,

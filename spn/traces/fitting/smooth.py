@@ -1,10 +1,8 @@
-"""The empirical distribution smoothed: a piecewise linear quantile function that keeps mean and
-variance.
+"""Piecewise uniform smoothing of an empirical distribution.
 
-The sorted durations are cut into cells of equal count; each cell becomes the uniform distribution
-of its own mean and variance. By the distribution of total variance the mixture has exactly the mean
-and the variance of the durations. A cell whose uniform distribution would reach below 0 is halved,
-and one of equal durations is a constant.
+The sorted sample is split into cells of equal count, and each is replaced by a uniform
+distribution with the same mean and variance. By the law of total variance, the mixture preserves
+both sample moments. Cells that would extend below 0 are halved; constant cells become point masses.
 """
 
 from __future__ import annotations
@@ -19,16 +17,16 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
 from spn.core.expr.nodes import exact
 
-MOST = 50  # cells
+MAX_CELLS = 50
 
 
 def smooth(x: Floats, cells: int | None = None) -> Distribution:
-    """Uniform distributions in a row; ``cells`` of them, by default sqrt(n), at most
-    :data:`MOST`.
-    """
+    """Smooth a sample using ``cells`` cells, by default sqrt(n) up to :data:`MAX_CELLS`."""
     ordered = np.sort(x)
-    wanted = min(len(x), max(1, cells if cells is not None else min(MOST, math.isqrt(len(x)))))
-    parts = [part for cell in np.array_split(ordered, wanted) for part in _cell(cell, len(x))]
+    n_cells = min(
+        len(x), max(1, cells if cells is not None else min(MAX_CELLS, math.isqrt(len(x))))
+    )
+    parts = [part for cell in np.array_split(ordered, n_cells) for part in _cell(cell, len(x))]
     return parts[0][1] if len(parts) == 1 else Mixture(parts=tuple(parts))
 
 

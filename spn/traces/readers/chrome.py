@@ -1,11 +1,11 @@
-"""The Chrome Trace Event Format, in every form, and what the profilers that use it write in it.
+"""Reader for the Chrome Trace Event Format and its profiler-specific dialects.
 
-Times are microseconds, whole or not. Durations come from complete events (``X``), from pairs of
-begin and end (``B``, ``E``) on a thread and from asynchronous pairs (``b``, ``e`` of one identity;
-also the old ``S``, ``F``); flows (``s``, ``t``, ``f``) and the correlation of kernels with launches
-become dependencies; other phases carry no duration. Kineto tells some ranges of the host again on
-the device (``gpu_user_annotation``): those copies are left out.
-Source: "Trace Event Format", Google; https://github.com/pytorch/kineto.
+Times are in possibly fractional microseconds. Durations come from complete events (``X``),
+begin/end pairs (``B``, ``E``) and asynchronous pairs (``b``, ``e``; formerly ``S``, ``F``). Flows
+(``s``, ``t``, ``f``) and kernel correlation IDs become dependencies. Kineto's device-side copies
+of host ranges (``gpu_user_annotation``) are skipped.
+
+References: "Trace Event Format", Google; https://github.com/pytorch/kineto.
 """
 
 from __future__ import annotations
@@ -20,23 +20,22 @@ from typing import Any, Final
 import numpy as np
 
 from spn.traces import classify
-from spn.traces.classify import CALLS, DEVICE_COPIES, LARGEST, STEP_MARK, TIMELINE
-from spn.traces.flows import dependencies_of_flows, nesting
+from spn.traces.classify import CALLS, DEVICE_COPIES, MAX_INTEGER, STEP_MARK, TIMELINE
+from spn.traces.flows import count_partial_overlaps, dependencies_of_flows
 from spn.traces.intervals import union
 from spn.traces.records import Collective, Ints, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Marks, Table, finish, marks_of, step_of
 
-LATEST: Final = 2.0**52  # microseconds (140 years): beyond it the number is no time
-FINE: Final = 2.0**43  # microseconds: from here on a double no longer tells nanoseconds apart
-# share of numbered events that are not there, or of kernels without a launch, that means: the trace
-# was thinned out
-LOST: Final = 0.5
-ASYNC: Final = "async"  # the thread of a process's asynchronous events, which may overlap
+MAX_TIME_US: Final = 2.0**52  # about 140 years
+MAX_PRECISE_US: Final = 2.0**43  # larger doubles cannot resolve nanoseconds
+# A trace is reported as incomplete if more of its events or launches are missing.
+MAX_MISSING_FRACTION: Final = 0.5
+ASYNC: Final = "async"  # pseudo-thread for asynchronous events, which may overlap
 NESTING_SLACK_NS: Final = 1000  # ends may disagree by a microsecond of rounding
 
 Event = Mapping[str, Any]
 
-# what is done with the arguments of an event
+# Actions that determine how an event's arguments are processed.
 _SKIP, _PLAIN, _INDEX, _CALL, _DEVICE, _SIZED, _MARK, _NODE = range(8)
 _FLOWS: Final = {"s": 0, "t": 1, "f": 2}
 _ASYNC: Final = {"b": 1, "S": 1, "e": -1, "F": -1}
@@ -44,20 +43,20 @@ _ASYNC: Final = {"b": 1, "S": 1, "e": -1, "F": -1}
 
 @dataclass(slots=True)
 class Events:
-    """What the events of one file say, taken in run by run."""
+    """Accumulator for the events of one file."""
 
     table: Table = field(default_factory=Table)
-    # (category, name) -> label, what to do
+    # (category, name) -> (label, action)
     codes: dict[tuple[Any, Any], tuple[int, int]] = field(default_factory=dict)
     rows: dict[tuple[Any, Any], int] = field(default_factory=dict)  # (pid, tid) -> thread
     process_names: dict[str, str] = field(default_factory=dict)
     thread_names: dict[tuple[str, str], str] = field(default_factory=dict)
     marks: dict[tuple[int, int], int] = field(default_factory=dict)  # (start, number) -> duration
     launches: array[int] = field(default_factory=lambda: array("q"))  # correlation, start
-    # entry, the number of the step that its arguments tell
-    told: array[int] = field(default_factory=lambda: array("q"))
+    # entry, step number from the event's arguments
+    step_numbers: array[int] = field(default_factory=lambda: array("q"))
     # thread, start, begins, label, name, bytes, entry
-    halves: array[int] = field(default_factory=lambda: array("q"))
+    endpoints: array[int] = field(default_factory=lambda: array("q"))
     names: dict[str, int] = field(default_factory=dict)
     opened: dict[tuple[str, ...], list[tuple[int, int, int, int, int]]] = field(
         default_factory=dict
@@ -67,15 +66,15 @@ class Events:
     flow_ids: dict[tuple[str, str], int] = field(default_factory=dict)
     # entry -> names of the operations it waited for
     inputs: dict[int, tuple[str, ...]] = field(default_factory=dict)
-    seen: set[str] = field(default_factory=set)  # signs of who wrote the file
+    signatures: set[str] = field(default_factory=set)  # evidence of which profiler wrote the file
     entry: int = -1
     events: int = 0
-    coarsest: float = 0.0  # the latest start, in microseconds, that was told with decimals
-    numbered: int = 0  # events with the profiler's running number
-    highest: int = -1  # and the highest such number
+    coarsest: float = 0.0  # latest start with a fractional part, in microseconds
+    numbered: int = 0  # number of events with a sequence number
+    highest: int = -1  # highest sequence number
 
     def take(self, events: Sequence[Any]) -> None:
-        """The hot loop: about as long as the JSON scanner itself needs for an event."""
+        """Add a batch of events. This hot loop costs about as much as parsing the JSON."""
         codes, rows, add = self.codes, self.rows, self.table.add
         for event in events:
             self.entry += 1
@@ -84,28 +83,28 @@ class Events:
             self.events += 1
             get: Callable[[str], Any] = event.get
             if get("ph") != "X":
-                # the correlation of a kernel with its launch tells the same
+                # Launch flows duplicate the kernels' correlation IDs.
                 if get("cat") != "ac2g":
-                    self._other(event)
+                    self._add_other(event)
                 continue
             try:
-                label, use = codes[get("cat"), get("name")]
+                label, action = codes[get("cat"), get("name")]
             except (KeyError, TypeError):
-                label, use = self._code(get("cat"), get("name"))
-            if not use:
+                label, action = self._code(get("cat"), get("name"))
+            if not action:
                 continue
             start, duration = get("ts"), get("dur")
             try:
-                fine = -LATEST < start < LATEST and 0 < duration < LATEST
+                valid = -MAX_TIME_US < start < MAX_TIME_US and 0 < duration < MAX_TIME_US
             except TypeError:
                 start, duration = _number(start), _number(duration)
-                fine = -LATEST < start < LATEST and 0 < duration < LATEST
-            if not fine:
-                self._odd(event, start, duration, use)
+                valid = -MAX_TIME_US < start < MAX_TIME_US and 0 < duration < MAX_TIME_US
+            if not valid:
+                self._report_invalid(event, start, duration, action)
                 continue
             start_ns, duration_ns = round(start * 1000), round(duration * 1000) or 1
-            # the product would lose what the double still has
-            if start >= FINE and start.__class__ is float:
+            # Scale the fractional part separately to preserve precision.
+            if start >= MAX_PRECISE_US and start.__class__ is float:
                 start_ns = int(start) * 1000 + round(start % 1.0 * 1000)
                 if start % 1.0:
                     self.coarsest = max(self.coarsest, start)
@@ -113,49 +112,51 @@ class Events:
                 thread = rows[get("pid"), get("tid")]
             except (KeyError, TypeError):
                 thread = self._thread(event)
-            if use == _PLAIN:
+            if action == _PLAIN:
                 add(label, thread, start_ns, duration_ns, -1, -1, -1, self.entry)
             else:
-                self._add_with_arguments(event, use, label, thread, start_ns, duration_ns)
+                self._add_with_arguments(event, action, label, thread, start_ns, duration_ns)
 
     def _add_with_arguments(
-        self, event: Event, use: int, label: int, thread: int, start_ns: int, duration_ns: int
+        self, event: Event, action: int, label: int, thread: int, start_ns: int, duration_ns: int
     ) -> None:
         arguments = event.get("args")
-        if use == _MARK:
+        if action == _MARK:
             self.marks[start_ns, label] = duration_ns
             return
         size = group = key = -1
         if arguments.__class__ is not dict:
             self.table.add(label, thread, start_ns, duration_ns, -1, -1, -1, self.entry)
             return
-        if use == _INDEX:
+        if action == _INDEX:
             index = arguments.get("Ev Idx")
             if index.__class__ is int:
                 self.numbered += 1
                 self.highest = max(self.highest, index)
             elif "Profiler Event Index" in arguments:
                 self._count_index(arguments)
-        elif use == _NODE:
+        elif action == _NODE:
             label, size = self._node(event, arguments, label)
         else:
             correlation = arguments.get("correlation", -1)
-            key = correlation if isinstance(correlation, int) and 0 <= correlation < LARGEST else -1
-            if use == _CALL:
+            key = (
+                correlation
+                if isinstance(correlation, int) and 0 <= correlation < MAX_INTEGER
+                else -1
+            )
+            if action == _CALL:
                 self.launches.extend((key, start_ns))
-            elif use == _SIZED:
+            elif action == _SIZED:
                 size, group = classify.size(arguments), classify.group_size(arguments)
                 self._count_index(arguments)
-                if (step := arguments.get("step")).__class__ is int and 0 <= step < LARGEST:
-                    self.told.extend((self.entry, step))
-            elif use == _DEVICE and ("bytes" in arguments or "dtype" in arguments):
+                if (step := arguments.get("step")).__class__ is int and 0 <= step < MAX_INTEGER:
+                    self.step_numbers.extend((self.entry, step))
+            elif action == _DEVICE and ("bytes" in arguments or "dtype" in arguments):
                 size, group = classify.size(arguments), classify.group_size(arguments)
         self.table.add(label, thread, start_ns, duration_ns, size, group, key, self.entry)
 
     def _node(self, event: Event, arguments: Mapping[str, Any], label: int) -> tuple[int, int]:
-        """A TensorFlow operation: the event's name is its type, and the arguments name it and its
-        inputs.
-        """
+        """Label a TensorFlow operation, whose name and inputs are in the arguments."""
         node, op = arguments.get("name"), str(event.get("name", ""))
         if not isinstance(node, str) or not node:
             return label, -1
@@ -176,18 +177,18 @@ class Events:
         ), -1
 
     def _code(self, category: Any, name: Any) -> tuple[int, int]:
-        """Label and use of events of this category and name, looked up once for each pair."""
+        """Compute and cache the label and action for a category and name."""
         category_, name_ = str(category or ""), "" if name is None else str(name)
-        label, use = self._new_code(category_, name_)
+        label, action = self._new_code(category_, name_)
         if not isinstance(category, list | dict) and not isinstance(name, list | dict):
-            self.codes[category, name] = label, use
-        return label, use
+            self.codes[category, name] = label, action
+        return label, action
 
     def _new_code(self, category: str, name: str) -> tuple[int, int]:
         lower = category.lower()
         if lower == DEVICE_COPIES:
             return 0, _SKIP
-        self._sign(lower, name)
+        self._note_profiler(lower, name)
         mark = STEP_MARK.match(name)
         if mark and len(mark[1]) < 19:
             return int(mark[1]), _MARK
@@ -195,7 +196,7 @@ class Events:
         pattern = classify.collective(name) if kind is Kind.COMMUNICATION else Collective.NONE
         label = self.table.label(name, kind, layer, pattern)
         if category == "Op":
-            self.seen.add("TensorFlow timeline")
+            self.signatures.add("TensorFlow timeline")
             return label, _NODE
         if layer is Layer.DEVICE:
             return label, _DEVICE
@@ -205,7 +206,7 @@ class Events:
             return label, _SIZED
         return label, _INDEX if lower in ("cpu_op", "operator", "cpu_instant_event") else _PLAIN
 
-    def _sign(self, category: str, name: str) -> None:
+    def _note_profiler(self, category: str, name: str) -> None:
         if category in (
             "cpu_op",
             "operator",
@@ -213,13 +214,13 @@ class Events:
             "cuda_runtime",
             "user_annotation",
         ) or STEP_MARK.match(name):
-            self.seen.add("Kineto")
+            self.signatures.add("Kineto")
         elif name.startswith(("NEGOTIATE_", "HOROVOD_")):
-            self.seen.add("Horovod timeline")
+            self.signatures.add("Horovod timeline")
         elif name.startswith("Comm.byteps") or (
             name[:5] in ("push-", "pull-") and name[5:].isdecimal()
         ):
-            self.seen.add("BytePS timeline")
+            self.signatures.add("BytePS timeline")
 
     def _thread(self, event: Event) -> int:
         pid, tid = event.get("pid"), event.get("tid")
@@ -228,24 +229,24 @@ class Events:
             self.rows[pid, tid] = thread
         return thread
 
-    def _odd(self, event: Event, start: float, duration: float, use: int) -> None:
-        """An event without a usable time: counted, and in no record."""
+    def _report_invalid(self, event: Event, start: float, duration: float, action: int) -> None:
+        """Count an event that has no usable time, without creating a record."""
         name, problem = str(event.get("name", "")), self.table.problem
-        if not abs(start) < LATEST or not abs(duration) < LATEST:
+        if not abs(start) < MAX_TIME_US or not abs(duration) < MAX_TIME_US:
             problem("event without a time or duration", name)
         elif duration < 0:
             problem("negative duration", name)
-        elif name.isdecimal() and "Horovod timeline" in self.seen:
-            self.seen.add(f"rank {name}")  # the moment at which this rank was ready
+        elif name.isdecimal() and "Horovod timeline" in self.signatures:
+            self.signatures.add(f"rank {name}")  # the moment at which this rank was ready
         else:
             problem("duration of 0", name)
             self.table.zeros[name] += 1
             arguments = event.get("args")
             if (
-                use == _CALL
+                action == _CALL
                 and isinstance(arguments, dict)
                 and isinstance(key := arguments.get("correlation"), int)
-                and 0 <= key < LARGEST
+                and 0 <= key < MAX_INTEGER
             ):
                 self.launches.extend((key, round(start * 1000)))
             elif isinstance(arguments, dict):
@@ -259,12 +260,12 @@ class Events:
 
     # --- phases other than complete events --------------------------------------------------------
 
-    def _other(self, event: Event) -> None:
+    def _add_other(self, event: Event) -> None:
         phase = event.get("ph")
         if not isinstance(phase, str):
             self.table.problem("entry without a phase", str(event)[:60])
         elif phase in ("B", "E"):
-            self._half(event, phase == "B")
+            self._add_endpoint(event, phase == "B")
         elif phase == "M":
             self._metadata(event)
         elif phase in _FLOWS:
@@ -283,27 +284,27 @@ class Events:
         elif event.get("name") == "thread_name":
             self.thread_names[pid, tid] = name
 
-    def _half(self, event: Event, begins: bool) -> None:
-        moment = _number(event.get("ts"))
-        if not abs(moment) < LATEST:
+    def _add_endpoint(self, event: Event, begins: bool) -> None:
+        timestamp = _number(event.get("ts"))
+        if not abs(timestamp) < MAX_TIME_US:
             self.table.problem("event without a time or duration", str(event.get("name", "")))
             return
-        label, use, number = -1, _PLAIN, -1
+        label, action, number = -1, _PLAIN, -1
         name = event.get("name")
         if begins:
-            label, use = self._code(event.get("cat"), name)
-        if use == _SKIP:
+            label, action = self._code(event.get("cat"), name)
+        if action == _SKIP:
             return
         if name not in (None, "") or begins:
             number = self.names.setdefault("" if name is None else str(name), len(self.names))
         arguments = event.get("args")
         size = classify.size(arguments) if isinstance(arguments, dict) else -1
-        self.halves.extend(
+        self.endpoints.extend(
             (
                 self._thread(event),
-                _nanoseconds(moment),
+                _nanoseconds(timestamp),
                 begins,
-                label if use != _MARK else -2 - label,
+                label if action != _MARK else -2 - label,
                 number,
                 size,
                 self.entry,
@@ -311,7 +312,7 @@ class Events:
         )
 
     def _async(self, event: Event, begins: bool) -> None:
-        moment, name = _number(event.get("ts")), str(event.get("name", ""))
+        timestamp, name = _number(event.get("ts")), str(event.get("name", ""))
         identity = event.get("id", event.get("id2", ""))
         old = event.get("ph") in ("S", "F")
         key = (
@@ -320,41 +321,45 @@ class Events:
             str(event.get("pid", "")) if "id2" in event else "",
             name if old else "",
         )
-        if not abs(moment) < LATEST:
+        if not abs(timestamp) < MAX_TIME_US:
             self.table.problem("event without a time or duration", name)
             return
         stack = self.opened.setdefault(key, [])
         arguments = event.get("args")
         size = classify.size(arguments) if isinstance(arguments, dict) else -1
         if begins:
-            label, use = self._code(event.get("cat"), event.get("name"))
+            label, action = self._code(event.get("cat"), event.get("name"))
             thread = self.table.thread(str(event.get("pid", "")), ASYNC)
             stack.append(
                 (
-                    _nanoseconds(moment),
-                    label if use != _MARK else -2 - label,
+                    _nanoseconds(timestamp),
+                    label if action != _MARK else -2 - label,
                     thread,
                     size,
                     self.entry,
                 )
             )
         elif stack:
-            start, label, thread, told, entry = stack.pop()
-            self._paired(label, thread, start, _nanoseconds(moment), max(size, told), entry)
+            start, label, thread, begin_size, entry = stack.pop()
+            self._add_pair(
+                label, thread, start, _nanoseconds(timestamp), max(size, begin_size), entry
+            )
         else:
             self.table.problem("end without a begin", name)
 
     def _flow(self, event: Event, phase: int) -> None:
-        category, moment = str(event.get("cat", "")), _number(event.get("ts"))
-        if event.get("name") == "launch" or not abs(moment) < LATEST:
-            return  # as an old Kineto calls the flow to a kernel
+        category, timestamp = str(event.get("cat", "")), _number(event.get("ts"))
+        if event.get("name") == "launch" or not abs(timestamp) < MAX_TIME_US:
+            return  # launch flow in older Kineto versions
         key = (category, str(event.get("id")))
         flow = self.flow_ids.setdefault(key, len(self.flow_ids))
         enclosing = phase < 2 or event.get("bp") == "e"
-        self.flows.extend((flow, phase, self._thread(event), _nanoseconds(moment), enclosing))
+        self.flows.extend((flow, phase, self._thread(event), _nanoseconds(timestamp), enclosing))
 
-    def _paired(self, label: int, thread: int, start: int, end: int, size: int, entry: int) -> None:
-        """A record made of a begin and an end."""
+    def _add_pair(
+        self, label: int, thread: int, start: int, end: int, size: int, entry: int
+    ) -> None:
+        """Add the record formed by a begin event and an end event."""
         if end <= start:
             name = next((n for i, (n, *_) in enumerate(self.table.labels) if i == label), "")
             self.table.problem("negative duration" if end < start else "duration of 0", name)
@@ -366,11 +371,9 @@ class Events:
             self.table.add(label, thread, start, end - start, size, -1, -1, entry)
 
     def close(self) -> None:
-        """Match begins and ends per thread in order of time: an end closes the innermost begin, of
-        its name if it has one.
-        """
-        rows = np.array(self.halves, dtype=np.int64).reshape(-1, 7)
-        self.halves = array("q")
+        """Match each end event to the innermost open begin on its thread, by name if given."""
+        rows = np.array(self.endpoints, dtype=np.int64).reshape(-1, 7)
+        self.endpoints = array("q")
         texts = list(self.names)
         stack: list[list[int]] = []
         current = -1
@@ -379,7 +382,7 @@ class Events:
         for i in range(len(rows)):
             row = rows[order[i]].tolist()
             if row[0] != current:
-                self._left_open(stack, texts)
+                self._report_unclosed(stack, texts)
                 stack, current, latest = [], row[0], -1
             if row[6] < latest:
                 self.table.problem("begin or end out of order", f"entry {row[6]}")
@@ -393,50 +396,52 @@ class Events:
             if depth < 0:
                 self.table.problem("end without a begin", texts[row[4]] if row[4] >= 0 else "?")
                 continue
-            self._left_open(stack[depth + 1 :], texts)
+            self._report_unclosed(stack[depth + 1 :], texts)
             begin = stack[depth]
             del stack[depth:]
-            self._paired(begin[3], begin[0], begin[1], row[1], max(begin[5], row[5]), begin[6])
-        self._left_open(stack, texts)
+            self._add_pair(begin[3], begin[0], begin[1], row[1], max(begin[5], row[5]), begin[6])
+        self._report_unclosed(stack, texts)
         for key, open_ in self.opened.items():
             for _ in open_:
                 self.table.problem("begin without an end", "/".join(filter(None, key)))
 
-    def _left_open(self, rows: list[list[int]], texts: list[str]) -> None:
+    def _report_unclosed(self, rows: list[list[int]], texts: list[str]) -> None:
         for row in rows:
             self.table.problem("begin without an end", texts[row[4]])
 
 
 def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> Trace:
-    """The finished trace of the events taken in."""
+    """Build a trace from the accumulated events."""
     events.close()
     table = events.table
     if not events.events:
         table.problem("trace without any events", path)
     columns = table.columns()
-    format_ = _written_by(events, about)
+    format_ = _detect_profiler(events, about)
     _rename_threads(events)
     layer = np.array([label[2] for label in table.labels], dtype=np.int8)[columns.label]
     pairs = np.array(events.launches, dtype=np.int64).reshape(-1, 2)
     events.launches = array("q")
     launched, launches = launches_of(columns, layer, pairs[pairs[:, 0] >= 0], table)
-    _sizes_of_kernels(columns, table, layer, launches)
+    _fill_kernel_sizes(columns, table, layer, launches)
     marks = marks_of(
         [(start, number, duration) for (start, number), duration in events.marks.items()]
     )
     step = step_of(launched, marks)
     if format_ == "TensorFlow timeline" and not events.marks:
-        marks = _runs(table, columns)
+        marks = _tensorflow_marks(table, columns)
         step = step_of(launched, marks)
-    elif not events.marks and events.told:
-        marks, step = _told(np.array(events.told, dtype=np.int64).reshape(-1, 2), columns)
+    elif not events.marks and events.step_numbers:
+        marks, step = _marks_from_arguments(
+            np.array(events.step_numbers, dtype=np.int64).reshape(-1, 2), columns
+        )
     kind = np.array([label[1] for label in table.labels], dtype=np.int8)[columns.label]
     kind = _update_kernels(kind, layer, columns, launched)
-    _check_whole(events)
+    _check_integrity(events)
     nested = np.array([not thread.startswith(ASYNC) for _, thread in table.threads] or [True])[
         columns.thread
     ] & (layer != Layer.DEVICE)
-    crossing = nesting(
+    crossing = count_partial_overlaps(
         columns.thread, nested, columns.start_ns, columns.duration_ns, NESTING_SLACK_NS
     )
     if crossing:
@@ -444,13 +449,13 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
             "overlap on one thread without nesting", "unions are used, never sums", crossing
         )
     flows = dependencies_of_flows(np.array(events.flows, dtype=np.int64).reshape(-1, 5), columns)
-    inputs = _inputs(events, columns)
-    ranks = sorted(int(sign[5:]) for sign in events.seen if sign.startswith("rank "))
-    told = {**about, "ranks_seen": ranks} if ranks else about
+    inputs = _input_dependencies(events, columns)
+    ranks = sorted(int(sign[5:]) for sign in events.signatures if sign.startswith("rank "))
+    metadata = {**about, "ranks_seen": ranks} if ranks else about
     return finish(
         table,
         columns,
-        Origin(path=path, format=format_, events=events.events, sha256=sha256, about=told),
+        Origin(path=path, format=format_, events=events.events, sha256=sha256, about=metadata),
         rank=_rank(about),
         step=step,
         marks=marks,
@@ -459,54 +464,56 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
     )
 
 
-def _written_by(events: Events, about: Mapping[str, Any]) -> str:
+def _detect_profiler(events: Events, about: Mapping[str, Any]) -> str:
     if about.get("writer") == TIMELINE:
         return TIMELINE
-    if "Kineto" in events.seen or "deviceProperties" in about or "distributedInfo" in about:
+    if "Kineto" in events.signatures or "deviceProperties" in about or "distributedInfo" in about:
         return "Kineto"
     metadata = about.get("metadata")
     if isinstance(metadata, dict) and "highres-ticks" in metadata:
         return "TensorFlow profile"
-    found = next(
+    profiler = next(
         (
             sign
             for sign in ("TensorFlow timeline", "Horovod timeline", "BytePS timeline")
-            if sign in events.seen
+            if sign in events.signatures
         ),
         None,
     )
-    return found or "Chrome trace"
+    return profiler or "Chrome trace"
 
 
 def _rename_threads(events: Events) -> None:
-    """Processes and threads by the names that the file gives them, with the number where a name is
-    given twice.
-    """
-    given = list(events.process_names.values())
+    """Apply the recorded process and thread names, adding IDs to keep them unique."""
+    process_names = list(events.process_names.values())
     node = {
-        pid: name if given.count(name) == 1 else f"{name} ({pid})"
+        pid: name if process_names.count(name) == 1 else f"{name} ({pid})"
         for pid, name in events.process_names.items()
     }
     renamed: dict[tuple[str, str], int] = {}
     for (pid, tid), index in events.table.threads.items():
         name = events.thread_names.get((pid, tid))
-        shown = (node.get(pid, pid), tid if name is None else f"{name} ({tid})")
-        renamed[shown if shown not in renamed else (f"{shown[0]} ({pid})", shown[1])] = index
+        display_name = (node.get(pid, pid), tid if name is None else f"{name} ({tid})")
+        renamed[
+            display_name
+            if display_name not in renamed
+            else (f"{display_name[0]} ({pid})", display_name[1])
+        ] = index
     events.table.threads = renamed
 
 
 def launches_of(columns: Columns, layer: Ints, pairs: Ints, table: Table) -> tuple[Ints, Ints]:
-    """When the host began each record (for a device record the start of its launch, where that is
-    known), and pairs (record, record that launched it); from pairs (correlation, start of the
-    call).
+    """Return each record's launch time and the (device record, launching call) pairs.
+
+    ``pairs`` holds (correlation ID, call start). Records without a launch keep their own start.
     """
     launched = columns.start_ns.copy()
     device = np.flatnonzero(layer == Layer.DEVICE)
     if len(device):
-        known, index = _found(columns.key[device], pairs[:, 0])
-        launched[device[known]] = pairs[index, 1]
-        missing = len(device) - int(known.sum())
-        if missing > LOST * len(device):
+        matched, index = _lookup(columns.key[device], pairs[:, 0])
+        launched[device[matched]] = pairs[index, 1]
+        missing = len(device) - int(matched.sum())
+        if missing > MAX_MISSING_FRACTION * len(device):
             table.problem(
                 "trace that is not complete",
                 f"{missing} of {len(device)} device records have no launch",
@@ -514,68 +521,72 @@ def launches_of(columns: Columns, layer: Ints, pairs: Ints, table: Table) -> tup
     calls = np.flatnonzero((layer == Layer.HOST) & (columns.key >= 0))
     if not len(device) or not len(calls):
         return launched, NO_DEPENDENCIES
-    known, index = _found(columns.key[device], columns.key[calls])
-    return launched, np.stack([device[known], calls[index]], axis=1).astype(np.int64)
+    matched, index = _lookup(columns.key[device], columns.key[calls])
+    return launched, np.stack([device[matched], calls[index]], axis=1).astype(np.int64)
 
 
-def _found(wanted: Ints, keys: Ints) -> tuple[Ints, Ints]:
-    """Which of the wanted are among the keys, and where (the last, if several)."""
+def _lookup(queries: Ints, keys: Ints) -> tuple[Ints, Ints]:
+    """Return a mask of the queries present in ``keys`` and their last positions there."""
     if not len(keys):
-        return np.zeros(len(wanted), dtype=bool), np.zeros(0, dtype=np.int64)
+        return np.zeros(len(queries), dtype=bool), np.zeros(0, dtype=np.int64)
     order = np.argsort(keys, kind="stable")
-    at = np.searchsorted(keys[order], wanted, side="right") - 1
-    known = (at >= 0) & (keys[order][at] == wanted) & (wanted >= 0)
-    return known, order[at[known]]
+    at = np.searchsorted(keys[order], queries, side="right") - 1
+    matched = (at >= 0) & (keys[order][at] == queries) & (queries >= 0)
+    return matched, order[at[matched]]
 
 
-def _sizes_of_kernels(columns: Columns, table: Table, layer: Ints, launches: Ints) -> None:
-    """Fill in the bytes and the group of collectives on the device from the range in which the host
-    launched them: before PyTorch 2.3 only that range (``nccl:all_reduce``) tells the shapes.
+def _fill_kernel_sizes(columns: Columns, table: Table, layer: Ints, launches: Ints) -> None:
+    """Copy message and group sizes from host ranges to the collective kernels they launch.
+
+    Before PyTorch 2.3 only the range (``nccl:all_reduce``) records the tensor shapes.
     """
     labels = list(table.labels)
     pattern = np.array([label[3] for label in labels], dtype=np.int8)[columns.label]
-    told = np.flatnonzero(
+    sized = np.flatnonzero(
         (layer == Layer.RANGE) & (pattern != Collective.NONE) & (columns.bytes >= 0)
     )
-    silent = launches[
+    unsized = launches[
         (pattern[launches[:, 0]] != Collective.NONE) & (columns.bytes[launches[:, 0]] < 0)
     ]
-    if not len(told) or not len(silent):
+    if not len(sized) or not len(unsized):
         return
-    kernel, call = silent.T
-    told = told[np.lexsort((columns.start_ns[told], columns.thread[told]))]
+    kernel, call = unsized.T
+    sized = sized[np.lexsort((columns.start_ns[sized], columns.thread[sized]))]
     for thread in np.unique(columns.thread[call]).tolist():
-        ranges, here = told[columns.thread[told] == thread], columns.thread[call] == thread
+        ranges, here = sized[columns.thread[sized] == thread], columns.thread[call] == thread
         if len(ranges):
-            moment = columns.start_ns[call[here]]
-            around = ranges[
-                np.maximum(np.searchsorted(columns.start_ns[ranges], moment, side="right") - 1, 0)
+            timestamp = columns.start_ns[call[here]]
+            enclosing = ranges[
+                np.maximum(
+                    np.searchsorted(columns.start_ns[ranges], timestamp, side="right") - 1, 0
+                )
             ]
-            inside = (columns.start_ns[around] <= moment) & (
-                moment < columns.start_ns[around] + columns.duration_ns[around]
+            inside = (columns.start_ns[enclosing] <= timestamp) & (
+                timestamp < columns.start_ns[enclosing] + columns.duration_ns[enclosing]
             )
-            columns.bytes[kernel[here][inside]] = columns.bytes[around[inside]]
+            columns.bytes[kernel[here][inside]] = columns.bytes[enclosing[inside]]
             columns.group[kernel[here][inside]] = np.maximum(
-                columns.group[kernel[here][inside]], columns.group[around[inside]]
+                columns.group[kernel[here][inside]], columns.group[enclosing[inside]]
             )
 
 
-def _told(told: Ints, columns: Columns) -> tuple[Marks, Ints]:
-    """Marks, and the step of every record, where no event marks steps but the arguments of the
-    events number them: a step lasts from the first start to the last end of its records.
+def _marks_from_arguments(step_numbers: Ints, columns: Columns) -> tuple[Marks, Ints]:
+    """Derive step marks and record membership from (entry, step number) pairs.
+
+    A step extends from the first start to the last end of its records.
     """
-    known, at = _found(columns.entry.astype(np.int64), told[:, 0])
-    numbers, place = np.unique(told[at, 1], return_inverse=True)
+    matched, at = _lookup(columns.entry.astype(np.int64), step_numbers[:, 0])
+    numbers, place = np.unique(step_numbers[at, 1], return_inverse=True)
     step = np.full(len(columns.entry), -1, dtype=np.int32)
-    step[known] = place
+    step[matched] = place
     start, end = np.full(len(numbers), 2**62), np.full(len(numbers), -(2**62))
-    np.minimum.at(start, place, columns.start_ns[known])
-    np.maximum.at(end, place, (columns.start_ns + columns.duration_ns)[known])
+    np.minimum.at(start, place, columns.start_ns[matched])
+    np.maximum.at(end, place, (columns.start_ns + columns.duration_ns)[matched])
     return Marks(number=numbers, start_ns=start, duration_ns=end - start), step
 
 
 def _update_kernels(kind: Ints, layer: Ints, columns: Columns, launched: Ints) -> Ints:
-    """Kinds with the kernels launched inside an update range of the host counted as update."""
+    """Reclassify compute kernels launched inside an update range as updates."""
     ranges = (kind == Kind.UPDATE) & (layer != Layer.DEVICE)
     if not ranges.any() or not (layer == Layer.DEVICE).any():
         return kind
@@ -588,10 +599,10 @@ def _update_kernels(kind: Ints, layer: Ints, columns: Columns, launched: Ints) -
     )
 
 
-def _check_whole(events: Events) -> None:
-    """Report a trace that lost events, and starts that their writer rounded."""
+def _check_integrity(events: Events) -> None:
+    """Report missing events, overlapping step marks and rounded timestamps."""
     problem = events.table.problem
-    if events.numbered < (1 - LOST) * (events.highest + 1):
+    if events.numbered < (1 - MAX_MISSING_FRACTION) * (events.highest + 1):
         problem(
             "trace that is not complete",
             f"of events numbered up to {events.highest} there are {events.numbered}",
@@ -603,7 +614,7 @@ def _check_whole(events: Events) -> None:
             "trace whose step marks overlap",
             f"{crossing} pairs: are these several processes in one file?",
         )
-    if events.coarsest >= FINE:
+    if events.coarsest >= MAX_PRECISE_US:
         step = float(np.spacing(events.coarsest))
         problem(
             "trace whose starts are rounded",
@@ -611,10 +622,10 @@ def _check_whole(events: Events) -> None:
         )
 
 
-def _runs(table: Table, columns: Columns) -> Marks:
-    """A mark for every run of a TensorFlow graph, from the source node of the partition that began
-    first to its next start. A single run has the number -1, for the file does not tell which step
-    it is.
+def _tensorflow_marks(table: Table, columns: Columns) -> Marks:
+    """Create a mark per graph execution, using the earliest partition's source node.
+
+    A file with a single execution gets the number -1, because its step number is not recorded.
     """
     sources = [i for i, label in enumerate(table.labels) if label[0] == "_SOURCE"]
     at = np.flatnonzero(np.isin(columns.label, sources))
@@ -635,8 +646,8 @@ def _runs(table: Table, columns: Columns) -> Marks:
     )
 
 
-def _inputs(events: Events, columns: Columns) -> Ints:
-    """Dependencies by the names of inputs: on the latest record of that name that began before."""
+def _input_dependencies(events: Events, columns: Columns) -> Ints:
+    """Link each named input to the latest earlier record of that name."""
     if not events.inputs:
         return NO_DEPENDENCIES
     names = [label[0] for label in events.table.labels]
@@ -651,9 +662,9 @@ def _inputs(events: Events, columns: Columns) -> Ints:
 
 
 def _nanoseconds(microseconds: float) -> int:
-    """Of a time; what a double tells of a late one is kept."""
-    whole = int(microseconds // 1)
-    return whole * 1000 + round((microseconds - whole) * 1000)
+    """Convert to nanoseconds without losing precision for large timestamps."""
+    integer_part = int(microseconds // 1)
+    return integer_part * 1000 + round((microseconds - integer_part) * 1000)
 
 
 def _rank(about: Mapping[str, Any]) -> int:

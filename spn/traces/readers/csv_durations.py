@@ -1,10 +1,9 @@
-"""CSV of durations: a header names the columns, and the unit is in the name (``duration_us``,
-``step [ms]``, ``seconds``).
+"""Reader for CSV tables of durations.
 
-The duration is a column with a unit of time that is not a point in time, or the difference of a
-start and an end column. Columns named op, operation, name or event, worker or rank, step, and bytes
-fill the like columns of the table. ``column=`` picks a column where several would do; ``unit=``
-gives the unit where no header does.
+Column names carry the unit: ``duration_us``, ``step [ms]``, ``seconds``. The duration is the time
+column that is not a timestamp, or the difference of an end and a start column. Optional columns
+give the operation (op, operation, name, event), rank (rank, worker), step and bytes. The options
+``column`` and ``unit`` resolve ambiguous headers.
 """
 
 from __future__ import annotations
@@ -40,19 +39,17 @@ _OPERATION = ("op", "operation", "name", "event", "optype", "comm_type")
 _RANK = ("rank", "worker", "node")
 _GROUP = ("group_size", "comm_group_size")
 _BARE = ("duration", "dur", "time", "latency", "elapsed", "elapsed_time")
-# characters of a column's name, and columns, that a message shows: prose may look like a header
-_LONG, _MANY = 40, 20
-# lines by which a table is recognised; characters and words of a column's name
-_LOOKED_AT, _LONGEST_NAME, _WORDS = 32, 60, 4
-LATEST = 2.0**62  # nanoseconds
-EXACT = 2.0**45  # nanoseconds of which doubles hold a hundredth
+# Limits for error messages, since prose may be mistaken for a header.
+_MAX_SHOWN_LENGTH, _MAX_SHOWN_COLUMNS = 40, 20
+# Format detection: lines inspected, and maximum characters and words per column name.
+_SNIFF_LINES, _LONGEST_NAME, _WORDS = 32, 60, 4
+MAX_TIME_NS = 2.0**62  # nanoseconds
+MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Column:
-    """A header: its whole text, the part before the unit, and nanoseconds per unit (None if it has
-    none).
-    """
+    """A column header. ``base`` omits the unit; ``scale`` is nanoseconds per unit, if any."""
 
     text: str
     base: str
@@ -62,9 +59,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layout:
-    """Which columns mean what; ``minus`` is the start column where durations are differences, and
-    ``start`` any start column.
-    """
+    """Roles of the columns. If set, ``minus`` is subtracted from the ``duration`` column."""
 
     duration: Column
     scale: int
@@ -78,17 +73,15 @@ class Layout:
 
 
 def recognises(head: bytes) -> bool:
-    """Text in columns: its first line that is no comment holds numbers; or names, one of which is
-    that of a duration or another column that is read, or below which there are numbers.
-    """
+    """Detect a table by a numeric first row, a known column name, or names above numbers."""
     text = head.decode("utf-16" if head[:2] in UTF16 else "utf-8-sig", errors="replace")
     lines = [
         line
-        for line in text.splitlines()[:_LOOKED_AT]
+        for line in text.splitlines()[:_SNIFF_LINES]
         if line.strip() and not line.lstrip().startswith("#")
     ]
     if not lines:
-        return True  # nothing but comments, which reading refuses
+        return True  # only comments: read() reports this
     if lines[0].lstrip()[:1] in tuple("{[<") or not lines[0].replace("\t", " ").isprintable():
         return False
     delimiter = _delimiter(lines[0])
@@ -97,18 +90,18 @@ def recognises(head: bytes) -> bool:
         return 2 * sum(map(_is_number, first)) >= len(first)
     if not all(len(name) <= _LONGEST_NAME and len(name.split()) <= _WORDS for name in first):
         return False  # prose
-    return any(map(_meant, first)) or any(
+    return any(map(_is_known_column, first)) or any(
         len(row) == len(first) and any(map(_is_number, row)) for row in rest
     )
 
 
-def _meant(name: str) -> bool:
-    """Whether a header's name is that of a column that is read."""
+def _is_known_column(name: str) -> bool:
+    """Check whether the reader assigns a role to this column name."""
     column = _column(0, name)
-    known = (*_OPERATION, *_RANK, *_GROUP, *_BARE, "step")
+    column_names = (*_OPERATION, *_RANK, *_GROUP, *_BARE, "step")
     return bool(name) and (
         column.scale is not None
-        or column.base.lower().strip("_") in known
+        or column.base.lower().strip("_") in column_names
         or _START.match(column.base) is not None
     )
 
@@ -118,10 +111,11 @@ def _delimiter(line: str) -> str:
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """One record per row; DataError E0806 where the layout is not clear, E0807 where a cell is no
-    number.
+    """Read one record per row.
+
+    Raises DataError for ambiguous columns (E0806) and non-numeric cells (E0807).
     """
-    rows = numbered(source)
+    rows = numbered_rows(source)
     first = next(rows, None)
     if first is None:
         raise make_error(DataError, "E0803", f"{source.path} holds nothing but comments")
@@ -129,34 +123,37 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     body = rows if header is not None else chain([first], rows)
     bare = Column(text="duration", base="duration", scale=None, index=0)
     layout = layout_of([bare] if header is None else header, source.path, options)
-    return fill(layout, body, source.path, "CSV", lambda: source.sha256)
+    return build_trace(layout, body, source.path, "CSV", lambda: source.sha256)
 
 
-def numbered(source: Source) -> Iterator[tuple[int, list[str]]]:
-    """Number and cells of the lines that are neither blank nor comments."""
+def numbered_rows(source: Source) -> Iterator[tuple[int, list[str]]]:
+    """Yield line numbers and cells, skipping blank lines and comments."""
     delimiter = ""
     for number, line in enumerate(source.lines(), 1):
         if not line.strip() or line.lstrip().startswith("#"):
             continue
         delimiter = delimiter or _delimiter(line)
-        cells = _quoted(line, delimiter, source.path) if '"' in line else line.split(delimiter)
+        cells = (
+            _split_quoted(line, delimiter, source.path) if '"' in line else line.split(delimiter)
+        )
         yield number, [cell.strip() for cell in cells]
 
 
-def headed(source: Source) -> list[Column] | None:
-    """The columns that the first line names, None where it is of numbers or there is none."""
-    first = next(numbered(source), None)
+def read_header(source: Source) -> list[Column] | None:
+    """Return the header columns, or None if the first row is numeric or missing."""
+    first = next(numbered_rows(source), None)
     return None if first is None or any(_is_number(c) for c in first[1]) else header_of(first[1])
 
 
-def tells_operations(header: Sequence[Column]) -> bool:
-    """Whether a column holds the names of operations, so that every line is of one."""
+def has_operation_column(header: Sequence[Column]) -> bool:
+    """Check whether the table has a column of operation names."""
     return any(c.text.lower() in _OPERATION for c in header)
 
 
 def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
-    """Nanoseconds per unit of a column: of the unit asked for, else of the one it names. DataError
-    E0806 where there is neither.
+    """Return nanoseconds per unit, preferring the ``unit`` option to the column name.
+
+    Raises DataError (E0806) if neither gives a unit.
     """
     scale = _unit(options["unit"], path) if "unit" in options else column.scale
     if scale is None:
@@ -170,17 +167,17 @@ def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
 
 
 def nanoseconds(row: Sequence[str], column: Column, scale: int, line: int, path: str) -> int:
-    """A duration that may be 0. DataError E0807 for what is no such number."""
-    found = _nanoseconds(row, column, scale, line, path)
-    if found is None or found < 0:
+    """Parse a finite, non-negative duration, or raise DataError (E0807)."""
+    duration = _nanoseconds(row, column, scale, line, path)
+    if duration is None or duration < 0:
         problem = (
             f"{path}, line {line}: {_cell(row, column)!r} in column {column.text} is no duration"
         )
         raise make_error(DataError, "E0807", problem, help="a duration is finite and not negative")
-    return round(found)
+    return round(duration)
 
 
-def _quoted(line: str, delimiter: str, path: str) -> list[str]:
+def _split_quoted(line: str, delimiter: str, path: str) -> list[str]:
     if line.count('"') % 2:
         raise make_error(
             DataError, "E0802", f"{path} has a quoted cell that runs over several lines"
@@ -192,7 +189,7 @@ def _quoted(line: str, delimiter: str, path: str) -> list[str]:
 
 
 def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[Column] | None:
-    """The columns that a first line names, or None where it is a duration itself."""
+    """Parse the first row as a header, or return None if it is a single duration."""
     if not any(_is_number(c) for c in row):
         return header_of(row)
     if len(row) > 1:
@@ -223,7 +220,7 @@ def layout_of(header: Sequence[Column], path: str, options: Mapping[str, str]) -
     duration, minus = _duration(header, path, options)
     scale = scale_of(duration, options, path)
 
-    def called(*names: str) -> Column | None:
+    def find_column(*names: str) -> Column | None:
         return next(
             (c for n in names for c in header if c.text.lower() == n and c is not duration), None
         )
@@ -245,10 +242,10 @@ def layout_of(header: Sequence[Column], path: str, options: Mapping[str, str]) -
         scale=scale,
         minus=minus,
         start=minus or next(starts, None),
-        group=called(*_GROUP),
-        operation=called(*_OPERATION),
-        rank=called(*_RANK),
-        step=called("step"),
+        group=find_column(*_GROUP),
+        operation=find_column(*_OPERATION),
+        rank=find_column(*_RANK),
+        step=find_column("step"),
         bytes=next(sizes, None),
     )
 
@@ -257,7 +254,7 @@ def _duration(
     header: Sequence[Column], path: str, options: Mapping[str, str]
 ) -> tuple[Column, Column | None]:
     if "column" in options:
-        return _named(header, options["column"], path), None
+        return _find_column(header, options["column"], path), None
     timed = [c for c in header if c.scale is not None]
     spans = [c for c in timed if not _START.match(c.base) and not _END.match(c.base)]
     if len(spans) == 1:
@@ -276,7 +273,8 @@ def _duration(
     if not timed and len(bare) == 1:
         return bare[0], None
     choice = ", ".join(
-        c.text if len(c.text) <= _LONG else f"{c.text[:_LONG]}…" for c in (spans or header)[:_MANY]
+        c.text if len(c.text) <= _MAX_SHOWN_LENGTH else f"{c.text[:_MAX_SHOWN_LENGTH]}…"
+        for c in (spans or header)[:_MAX_SHOWN_COLUMNS]
     )
     raise make_error(
         DataError,
@@ -286,17 +284,18 @@ def _duration(
     )
 
 
-def _named(header: Sequence[Column], name: str, path: str) -> Column:
+def _find_column(header: Sequence[Column], name: str, path: str) -> Column:
     for column in header:
         if name in (column.text, column.base):
             return column
-    known = [c.text for c in header]
-    near = closest_match(name, known)
+    column_names = [c.text for c in header]
+    suggestion = closest_match(name, column_names)
     raise make_error(
         DataError,
         "E0806",
         f"{path} has no column {name!r}",
-        help=f"{f'did you mean {near}? ' if near else ''}columns: {', '.join(known)}",
+        help=f"{f'did you mean {suggestion}? ' if suggestion else ''}columns: "
+        f"{', '.join(column_names)}",
     )
 
 
@@ -315,80 +314,85 @@ def header_of(names: Sequence[str]) -> list[Column]:
     return [_column(i, name) for i, name in enumerate(names)]
 
 
-def fill(
+def build_trace(
     layout: Layout,
     rows: Iterable[tuple[int, Sequence[str]]],
     path: str,
     format_: str,
     digest: Callable[[], str],
 ) -> Trace:
-    """One record per row (number of its line, cells)."""
+    """Build a trace from (line number, cells) rows."""
     table = Table()
-    more = array("q")  # rank and step of every record
+    ranks_and_steps = array("q")  # rank and step of every record
     thread = table.thread("", "")
     columns = (layout.rank, layout.step, layout.bytes, layout.group)
     labels: dict[str, int] = {}
-    entry, left = -1, iter(rows)
+    entry, remaining = -1, iter(rows)
     if not any((*columns, layout.minus, layout.start, layout.operation)):
-        entry, left = _only_durations(layout, left, path, table, thread)
-        more.extend([-1] * (2 * (entry + 1)))
-    for line, row in left:
+        entry, remaining = _add_duration_blocks(layout, remaining, path, table, thread)
+        ranks_and_steps.extend([-1] * (2 * (entry + 1)))
+    for line, row in remaining:
         entry += 1
-        start, duration, name = _timed(layout, row, line, path)
-        if duration is None or not _kept(start, duration):
-            _odd(table, duration, name)
+        start, duration, name = _parse_row(layout, row, line, path)
+        if duration is None or not _is_valid(start, duration):
+            _report_invalid(table, duration, name)
             continue
-        rank, step, size, group = (-1 if c is None else _whole(_cell(row, c)) for c in columns)
+        rank, step, size, group = (
+            -1 if c is None else _parse_integer(_cell(row, c)) for c in columns
+        )
         label = labels[name] if name in labels else labels.setdefault(name, _label(table, name))
-        moment = NO_TIME if start is None else round(start)
+        start_ns = NO_TIME if start is None else round(start)
         table.add(
             label,
             thread,
-            moment,
+            start_ns,
             max(1, round(duration)),
             size,
             min(group, 2**31 - 1),
-            len(more) // 2,
+            len(ranks_and_steps) // 2,
             entry,
         )
-        more.extend((rank, step))
+        ranks_and_steps.extend((rank, step))
     origin = Origin(path=path, format=format_, events=entry + 1, sha256=digest())
-    return with_ranks_and_steps(table, np.array(more, dtype=np.int64).reshape(-1, 2), origin)
+    return with_ranks_and_steps(
+        table, np.array(ranks_and_steps, dtype=np.int64).reshape(-1, 2), origin
+    )
 
 
-def _only_durations(
+def _add_duration_blocks(
     layout: Layout, rows: Iterator[tuple[int, Sequence[str]]], path: str, table: Table, thread: int
 ) -> tuple[int, Iterator[tuple[int, Sequence[str]]]]:
-    """The records of a file that tells nothing else, block by block, five times as fast as row by
-    row, up to the block that holds something odd; the number of the last row taken, and the rows
-    that are left.
+    """Add duration-only rows in vectorised blocks, which is five times faster.
+
+    Stops at the first block that needs row-by-row handling. Returns the index of the last row added
+    and the remaining rows.
     """
     entry = -1
     while block := list(islice(rows, BLOCK)):
-        found = _block(layout, block, path)
-        if found is None:
+        durations = _parse_block(layout, block, path)
+        if durations is None:
             return entry, chain(block, rows)
-        table.extend(_label(table, layout.duration.base), thread, found, entry + 1)
+        table.extend(_label(table, layout.duration.base), thread, durations, entry + 1)
         entry += len(block)
     return entry, rows
 
 
-def _block(layout: Layout, block: Sequence[tuple[int, Sequence[str]]], path: str) -> Ints | None:
-    """Whole nanoseconds, as :func:`_nanoseconds` tells them; None where some duration is none, or
-    too long for doubles to tell them.
-    """
+def _parse_block(
+    layout: Layout, block: Sequence[tuple[int, Sequence[str]]], path: str
+) -> Ints | None:
+    """Convert a block to integer nanoseconds; None if any value is invalid or too large."""
     column = layout.duration
     try:
         exact = np.array([float(row[column.index]) for _, row in block]) * layout.scale
     except (ValueError, IndexError):
         return None
-    if not np.all((exact > 0) & (exact < EXACT)):
+    if not np.all((exact > 0) & (exact < MAX_PRECISE_NS)):
         return None
-    whole = np.rint(exact)
-    # which way it goes depends on what a double cannot hold
-    for i in np.flatnonzero(np.abs(np.abs(exact - whole) - 0.5) < 0.01).tolist():
-        whole[i] = round(_nanoseconds(block[i][1], column, layout.scale, block[i][0], path) or 0)
-    return np.asarray(np.maximum(whole, 1).astype(np.int64))
+    rounded = np.rint(exact)
+    # Resolve near-ties in decimal arithmetic.
+    for i in np.flatnonzero(np.abs(np.abs(exact - rounded) - 0.5) < 0.01).tolist():
+        rounded[i] = round(_nanoseconds(block[i][1], column, layout.scale, block[i][0], path) or 0)
+    return np.asarray(np.maximum(rounded, 1).astype(np.int64))
 
 
 def _label(table: Table, name: str) -> int:
@@ -399,10 +403,11 @@ def _label(table: Table, name: str) -> int:
 
 
 def flags(source: Source, column: str, operation: str, options: Mapping[str, str]) -> list[bool]:
-    """What a column of a CSV says, 1 or 0, of each row that :func:`read` makes a record of this
-    operation of. DataError E0806 for a column that is not there, E0807 for a cell that is neither.
+    """Read a 0/1 column for the rows that :func:`read` keeps for an operation.
+
+    Raises DataError for a missing column (E0806) or any other cell value (E0807).
     """
-    rows = numbered(source)
+    rows = numbered_rows(source)
     header = _header(next(rows, (0, []))[1], source.path, options)
     if header is None:
         raise make_error(
@@ -411,27 +416,27 @@ def flags(source: Source, column: str, operation: str, options: Mapping[str, str
             f"{source.path} has no column {column!r}",
             help="put a first line that names the columns",
         )
-    layout, asked, found = (
+    layout, flag_column, values = (
         layout_of(header, source.path, options),
-        _named(header, column, source.path),
+        _find_column(header, column, source.path),
         [],
     )
     for line, row in rows:
-        start, duration, name = _timed(layout, row, line, source.path)
-        if duration is None or not _kept(start, duration) or name != operation:
+        start, duration, name = _parse_row(layout, row, line, source.path)
+        if duration is None or not _is_valid(start, duration) or name != operation:
             continue
-        cell = _cell(row, asked)
+        cell = _cell(row, flag_column)
         if cell not in ("0", "1"):
             text = f"{source.path}, line {line}: {cell!r} in column {column} is neither 0 nor 1"
             raise make_error(DataError, "E0807", text, help="1: cut short, 0: complete")
-        found.append(cell == "1")
-    return found
+        values.append(cell == "1")
+    return values
 
 
-def _timed(
+def _parse_row(
     layout: Layout, row: Sequence[str], line: int, path: str
 ) -> tuple[Decimal | None, Decimal | None, str]:
-    """Start and duration of a row in nanoseconds, None where unknown, and its operation."""
+    """Return a row's start and duration in nanoseconds (None if unknown) and its operation."""
     start = (
         _nanoseconds(row, layout.start, (layout.start.scale or layout.scale), line, path)
         if layout.start
@@ -447,12 +452,12 @@ def _timed(
     )
 
 
-def _kept(start: Decimal | None, duration: Decimal) -> bool:
-    return 0 < duration < LATEST and (start is None or abs(start) < LATEST)
+def _is_valid(start: Decimal | None, duration: Decimal) -> bool:
+    return 0 < duration < MAX_TIME_NS and (start is None or abs(start) < MAX_TIME_NS)
 
 
-def _odd(table: Table, duration: Decimal | None, name: str) -> None:
-    if duration is None or duration >= LATEST:
+def _report_invalid(table: Table, duration: Decimal | None, name: str) -> None:
+    if duration is None or duration >= MAX_TIME_NS:
         table.problem("duration that is not finite", name)
     elif duration == 0:
         table.problem("duration of 0", name)
@@ -461,34 +466,36 @@ def _odd(table: Table, duration: Decimal | None, name: str) -> None:
         table.problem("negative duration", name)
 
 
-def with_ranks_and_steps(table: Table, more: Ints, origin: Origin) -> Trace:
-    """The trace of a table whose keys are rows of (rank, number of the step), -1 where unknown. A
-    step of a rank lasts from the first start to the last end of its records; without starts nobody
-    knows how long it took.
+def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) -> Trace:
+    """Build a trace whose record keys index (rank, step number) rows, -1 meaning unknown.
+
+    A step extends from the first start to the last end of its records. Without start times its
+    duration is unknown.
     """
     columns = table.columns()
-    own = more[columns.key]
-    pairs, step = np.unique(own, axis=0, return_inverse=True)
+    per_record = ranks_and_steps[columns.key]
+    pairs, step = np.unique(per_record, axis=0, return_inverse=True)
     step = step.reshape(-1)
     start, end = np.full(len(pairs), 2**62), np.full(len(pairs), NO_TIME)
     np.minimum.at(start, step, columns.start_ns)
     np.maximum.at(end, step, columns.start_ns + columns.duration_ns)
-    numbered, told = pairs[:, 1] >= 0, start > NO_TIME
+    numbered, has_start = pairs[:, 1] >= 0, start > NO_TIME
     place = np.where(numbered, np.cumsum(numbered) - 1, -1)
     marks = Marks(
         number=pairs[numbered, 1],
-        start_ns=np.where(told, start, NO_TIME)[numbered],
-        duration_ns=np.where(told, end - np.where(told, start, 0), -1)[numbered],
+        start_ns=np.where(has_start, start, NO_TIME)[numbered],
+        duration_ns=np.where(has_start, end - np.where(has_start, start, 0), -1)[numbered],
     )
-    rank = np.minimum(own[:, 0], 2**31 - 1)
+    rank = np.minimum(per_record[:, 0], 2**31 - 1)
     return finish(table, columns, origin, rank=rank, step=place[step].astype(np.int32), marks=marks)
 
 
 def _nanoseconds(
     row: Sequence[str], column: Column, scale: int, line: int, path: str
 ) -> Decimal | None:
-    """The exact product, for a double does not tell the nanoseconds of a date; None for what is not
-    finite.
+    """Parse a cell as nanoseconds, or return None if it is not finite.
+
+    Decimal arithmetic is needed because doubles cannot resolve nanoseconds in Unix timestamps.
     """
     text = _cell(row, column)
     if not _is_number(text):
@@ -497,7 +504,7 @@ def _nanoseconds(
         value = Decimal(text.replace("_", ""))
     except InvalidOperation:
         value = Decimal(float(text))
-    return value * scale if value.is_finite() and abs(value) < LATEST else None
+    return value * scale if value.is_finite() and abs(value) < MAX_TIME_NS else None
 
 
 def _bad_cell(text: str, column: Column, line: int, path: str) -> SpnError:
@@ -514,11 +521,11 @@ def _cell(row: Sequence[str], column: Column | None) -> str:
     return row[column.index] if column is not None and column.index < len(row) else ""
 
 
-def _whole(text: str) -> int:
+def _parse_integer(text: str) -> int:
     if not _is_number(text):
         return -1
     value = float(text)
-    return int(value) if math.isfinite(value) and 0 <= value < LATEST else -1
+    return int(value) if math.isfinite(value) and 0 <= value < MAX_TIME_NS else -1
 
 
 def _is_number(text: str) -> bool:

@@ -1,10 +1,10 @@
-"""Graphs of execution: the PyTorch Execution Trace (all its schemas to 1.1.1-chakra) and Chakra in
-JSON and as protocol buffers.
+"""Readers for PyTorch Execution Traces (up to schema 1.1.1-chakra) and Chakra graphs.
 
-An Execution Trace tells no times: its records have neither start nor duration, but sizes and
-dependencies (of a node on its parent, and of an operator on those that wrote its input tensors).
-Chakra nodes may have durations, in microseconds. Schemas: https://github.com/mlcommons/chakra
-(schema/protobuf/et_def.proto), https://github.com/facebookresearch/param (et_replay).
+Execution Traces have sizes and dependencies but no times. A node depends on its parent and on the
+writers of its input tensors. Chakra nodes, in JSON or binary, may have durations in microseconds.
+
+Schemas: https://github.com/mlcommons/chakra (schema/protobuf/et_def.proto) and
+https://github.com/facebookresearch/param (et_replay).
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _PATTERNS = {
     0: Collective.ALL_REDUCE, 1: Collective.REDUCE, 2: Collective.ALL_GATHER, 3: Collective.GATHER, 4: Collective.SCATTER,
     5: Collective.BROADCAST, 6: Collective.ALL_TO_ALL, 7: Collective.REDUCE_SCATTER, 8: Collective.REDUCE_SCATTER, 9: Collective.BARRIER,
 }  # fmt: skip
-_LARGEST = 2**62
+_MAX_INTEGER = 2**62
 _SCHEMA = Schema(
     GlobalMetadata=["bytes version = 1", "repeated bytes attr = 2"],
     Node=[
@@ -73,22 +73,20 @@ _SCHEMA = Schema(
 
 @dataclass(slots=True)
 class Graph:
-    """Nodes under construction; ``waits`` are pairs of identities (node, node that it waited
-    for).
-    """
+    """Graph under construction. ``dependencies`` holds (node ID, predecessor ID) pairs."""
 
     table: Table = field(default_factory=Table)
-    waits: list[tuple[int, int]] = field(default_factory=list)
+    dependencies: list[tuple[int, int]] = field(default_factory=list)
     # tensor -> the node that wrote it last
     writer: dict[tuple[Any, ...], int] = field(default_factory=dict)
-    identities: set[int] = field(default_factory=set)
+    ids: set[int] = field(default_factory=set)
     nodes: int = 0
     rank: int = -1
 
     def trace(self, source: Source, format_: str, about: Mapping[str, Any]) -> Trace:
         if not self.nodes:
             self.table.problem("trace without any events", source.path)
-        missing = {b for _, b in self.waits if b not in self.identities}
+        missing = {b for _, b in self.dependencies if b not in self.ids}
         if missing:
             self.table.problem(
                 "dependency on a node that is not there", f"node {min(missing)}", len(missing)
@@ -102,10 +100,10 @@ class Graph:
         )
 
     def _dependencies(self, columns: Columns) -> Ints:
-        if not self.waits or not len(columns.key):
+        if not self.dependencies or not len(columns.key):
             return NO_DEPENDENCIES
         pairs = np.array(
-            [(a, b) for a, b in dict.fromkeys(self.waits) if a != b and b in self.identities],
+            [(a, b) for a, b in dict.fromkeys(self.dependencies) if a != b and b in self.ids],
             dtype=np.int64,
         ).reshape(-1, 2)
         order = np.argsort(columns.key, kind="stable")
@@ -113,7 +111,7 @@ class Graph:
 
 
 class ExecutionConsumer:
-    """``nodes`` of a PyTorch Execution Trace."""
+    """Consumer of the ``nodes`` array of a PyTorch Execution Trace."""
 
     def __init__(self) -> None:
         self.graph = Graph()
@@ -123,14 +121,14 @@ class ExecutionConsumer:
             if (
                 isinstance(node, dict)
                 and isinstance(node.get("id"), int)
-                and 0 <= node["id"] < _LARGEST
+                and 0 <= node["id"] < _MAX_INTEGER
             ):
                 self._node(node)
             else:
                 self.graph.table.problem("node without an identity", str(node)[:60])
 
     def _node(self, node: Mapping[str, Any]) -> None:
-        graph, table, identity, name = (
+        graph, table, node_id, name = (
             self.graph,
             self.graph.table,
             node["id"],
@@ -138,11 +136,11 @@ class ExecutionConsumer:
         )
         attributes = _attributes(node)
         graph.nodes += 1
-        graph.identities.add(identity)
+        graph.ids.add(node_id)
         kind, layer = _execution_kind(name, attributes)
-        told = attributes.get("collective_name")
+        collective_name = attributes.get("collective_name")
         pattern = (
-            classify.collective(str(told or name))
+            classify.collective(str(collective_name or name))
             if kind is Kind.COMMUNICATION
             else Collective.NONE
         )
@@ -157,18 +155,19 @@ class ExecutionConsumer:
             -1,
             size,
             group if isinstance(group, int) and 0 < group < 2**31 else -1,
-            identity,
+            node_id,
             graph.nodes - 1,
         )
         parent = node.get("ctrl_deps", node.get("parent"))
-        known = isinstance(parent, int) and 1 < parent < _LARGEST  # the root is in no file
-        if known and parent != identity:
-            graph.waits.append((identity, int(parent)))
+        # the root node is never recorded
+        has_parent = isinstance(parent, int) and 1 < parent < _MAX_INTEGER
+        if has_parent and parent != node_id:
+            graph.dependencies.append((node_id, int(parent)))
         for tensor in _tensors(_values(node, "inputs")):
             if tensor in graph.writer:
-                graph.waits.append((identity, graph.writer[tensor]))
+                graph.dependencies.append((node_id, graph.writer[tensor]))
         for tensor in _tensors(_values(node, "outputs")):
-            graph.writer[tensor] = identity
+            graph.writer[tensor] = node_id
 
     def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
         if cut:
@@ -192,23 +191,24 @@ def _attributes(node: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _values(node: Mapping[str, Any], name: str) -> Any:
-    told = node.get(name)
-    return told.get("values") if isinstance(told, dict) else told
+    entry = node.get(name)
+    return entry.get("values") if isinstance(entry, dict) else entry
 
 
 def _types(node: Mapping[str, Any]) -> Any:
-    told = node.get("inputs")
-    return told.get("types") if isinstance(told, dict) else node.get("input_types")
+    entry = node.get("inputs")
+    return entry.get("types") if isinstance(entry, dict) else node.get("input_types")
 
 
 def _tensors(values: Any) -> list[tuple[Any, ...]]:
-    """Identities of tensors (identity, storage, offset, elements, bytes of one, device), also
-    inside lists.
+    """Collect the (storage, offset, device) keys of the tensors in nested lists.
+
+    A tensor is encoded as [ID, storage, offset, element count, item size, device].
     """
-    found: list[tuple[Any, ...]] = []
-    waiting = [values]
-    while waiting:
-        value = waiting.pop()
+    tensors: list[tuple[Any, ...]] = []
+    stack = [values]
+    while stack:
+        value = stack.pop()
         if not isinstance(value, list):
             continue
         if (
@@ -216,10 +216,10 @@ def _tensors(values: Any) -> list[tuple[Any, ...]]:
             and isinstance(value[5], str)
             and all(isinstance(v, int) for v in value[:5])
         ):
-            found.append((*value[1:3], value[5]))
+            tensors.append((*value[1:3], value[5]))
         else:
-            waiting += value[:1000]
-    return found
+            stack += value[:1000]
+    return tensors
 
 
 def _execution_kind(name: str, attributes: Mapping[str, Any]) -> tuple[Kind, Layer]:
@@ -240,15 +240,15 @@ def _execution_size(node: Mapping[str, Any], attributes: Mapping[str, Any]) -> i
     elements, kind = attributes.get("in_msg_nelems"), str(attributes.get("dtype", "")).lower()
     width = classify.width(kind)
     if isinstance(elements, int) and elements >= 0 and width:
-        return elements * width if elements * width < _LARGEST else -1
+        return elements * width if elements * width < _MAX_INTEGER else -1
     values, types = _values(node, "inputs"), _types(node)
     sizes = (
         [_bytes_of(v) for v in values]
         if isinstance(values, list) and isinstance(types, list)
         else []
     )
-    known = [s for s in sizes if s >= 0]
-    return sum(known) if known and sum(known) < _LARGEST else -1
+    known_sizes = [s for s in sizes if s >= 0]
+    return sum(known_sizes) if known_sizes and sum(known_sizes) < _MAX_INTEGER else -1
 
 
 def _bytes_of(value: Any) -> int:
@@ -263,8 +263,8 @@ def _bytes_of(value: Any) -> int:
     ):
         return int(value[3]) * int(value[4]) if value[3] >= 0 and value[4] >= 0 else -1
     inner = [_bytes_of(v) for v in value[:1000] if isinstance(v, list)]
-    known = [size for size in inner if size >= 0]
-    return sum(known) if known else -1
+    known_sizes = [size for size in inner if size >= 0]
+    return sum(known_sizes) if known_sizes else -1
 
 
 # --- Chakra ---------------------------------------------------------------------------------------
@@ -274,24 +274,24 @@ def _bytes_of(value: Any) -> int:
 class Node:
     """A Chakra node."""
 
-    identity: int = -1
+    id: int = -1
     name: str = ""
     type: int = 0
-    waits: list[int] = field(default_factory=list)
+    dependencies: list[int] = field(default_factory=list)
     start_us: int = 0
     duration_us: float = 0
     attributes: dict[str, Any] = field(default_factory=dict)
 
 
 def _add_chakra(graph: Graph, node: Node) -> None:
-    if not 0 <= node.identity < _LARGEST:
+    if not 0 <= node.id < _MAX_INTEGER:
         graph.table.problem("node without an identity", node.name)
         return
-    if node.identity in graph.identities:
-        graph.table.problem("identity of a node that is there twice", str(node.identity))
+    if node.id in graph.ids:
+        graph.table.problem("identity of a node that is there twice", str(node.id))
         return
     graph.nodes += 1
-    graph.identities.add(node.identity)
+    graph.ids.add(node.id)
     kind = _KINDS.get(node.type, Kind.OTHER)
     pattern = _chakra_pattern(node, kind)
     size, duration = node.attributes.get("comm_size"), node.duration_us
@@ -308,12 +308,14 @@ def _add_chakra(graph: Graph, node: Node) -> None:
         graph.table.thread("", "host" if layer is Layer.HOST else "device"),
         node.start_us * 1000 if 0 < node.start_us < 2**52 else NO_TIME,
         round(duration * 1000) if 0 < duration < 2.0**52 else -1,
-        size if isinstance(size, int) and 0 <= size < _LARGEST else -1,
+        size if isinstance(size, int) and 0 <= size < _MAX_INTEGER else -1,
         -1,
-        node.identity,
+        node.id,
         graph.nodes - 1,
     )
-    graph.waits += [(node.identity, other) for other in node.waits if 0 <= other < _LARGEST]
+    graph.dependencies += [
+        (node.id, other) for other in node.dependencies if 0 <= other < _MAX_INTEGER
+    ]
 
 
 def _chakra_pattern(node: Node, kind: Kind) -> Collective:
@@ -321,18 +323,16 @@ def _chakra_pattern(node: Node, kind: Kind) -> Collective:
         return Collective.NONE
     if node.type in (_SEND, _RECV):
         return Collective.SEND if node.type == _SEND else Collective.RECV
-    told = node.attributes.get("comm_type")
+    comm_type = node.attributes.get("comm_type")
     return (
-        _PATTERNS.get(told, Collective.NONE)
-        if isinstance(told, int)
-        else classify.collective(str(told or node.name))
+        _PATTERNS.get(comm_type, Collective.NONE)
+        if isinstance(comm_type, int)
+        else classify.collective(str(comm_type or node.name))
     )
 
 
 class ChakraConsumer:
-    """``workload_graph`` of Chakra in JSON; names of fields in any case, with or without
-    underscores.
-    """
+    """Consumer of Chakra's ``workload_graph`` array, ignoring case and underscores in keys."""
 
     def __init__(self) -> None:
         self.graph = Graph()
@@ -353,30 +353,30 @@ class ChakraConsumer:
 
 
 def _from_json(element: Mapping[str, Any]) -> Node:
-    told = {key.lower().replace("_", ""): value for key, value in element.items()}
+    fields = {key.lower().replace("_", ""): value for key, value in element.items()}
     attributes = {
         key: value
         for key, value in element.items()
         if key in ("comm_size", "comm_type", "is_cpu_op")
     }
-    for a in told.get("attr", ()) if isinstance(told.get("attr"), list) else ():
+    for a in fields.get("attr", ()) if isinstance(fields.get("attr"), list) else ():
         if isinstance(a, dict):
             attributes[str(a.get("name"))] = next(
                 (v for k, v in a.items() if k not in ("name", "docString", "doc_string")), None
             )
-    waits = [
+    dependencies = [
         d
-        for listed in (told.get("ctrldeps"), told.get("datadeps"))
+        for listed in (fields.get("ctrldeps"), fields.get("datadeps"))
         if isinstance(listed, list)
         for d in listed
     ]
-    duration = told.get("durationmicros", told.get("runtime", 0))
+    duration = fields.get("durationmicros", fields.get("runtime", 0))
     return Node(
-        identity=_int(told.get("id"), -1),
-        name=str(told.get("name", "")),
-        type=_int(told.get("nodetype", told.get("type")), 0),
-        waits=[_int(d, -1) for d in waits],
-        start_us=_int(told.get("starttimemicros"), 0),
+        id=_int(fields.get("id"), -1),
+        name=str(fields.get("name", "")),
+        type=_int(fields.get("nodetype", fields.get("type")), 0),
+        dependencies=[_int(d, -1) for d in dependencies],
+        start_us=_int(fields.get("starttimemicros"), 0),
         duration_us=float(duration)
         if isinstance(duration, int | float) and abs(duration) < 2.0**52
         else 0,
@@ -392,9 +392,7 @@ def _int(value: Any, missing: int) -> int:
 
 
 def recognises(head: bytes) -> bool:
-    """Length-delimited messages, the first of which is nothing but a version such as "0.0.4" (and
-    attributes).
-    """
+    """Detect a length-prefixed metadata message with a version such as "0.0.4"."""
     try:
         start, end = record_bounds(head, 0)
         metadata = _SCHEMA.parse("GlobalMetadata", head[start:end])
@@ -407,8 +405,9 @@ def recognises(head: bytes) -> bool:
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """Chakra as protocol buffers; what follows a cut is left out and reported. DataError E0802
-    where the first node is broken.
+    """Read a binary Chakra trace up to the first damaged node, which is reported.
+
+    Raises DataError (E0802) if no valid node precedes the damage.
     """
     graph, data, at = Graph(), source.all(), 0
     about: dict[str, Any] = {}
@@ -441,10 +440,10 @@ def _from_protobuf(node: Any) -> Node:
         if descriptor.name != "name"
     }
     return Node(
-        identity=node.id,
+        id=node.id,
         name=decode_text(node.name),
         type=node.type,
-        waits=[*node.ctrl_deps, *node.data_deps],
+        dependencies=[*node.ctrl_deps, *node.data_deps],
         start_us=node.start_time_micros,
         duration_us=node.duration_micros,
         attributes=attributes,

@@ -1,9 +1,8 @@
-"""JSON of traces in a stream: one element of a long array at a time, what the Trace Event Format
-allows beyond JSON, and the place where a file is broken.
+"""Streaming JSON parser that tolerates unterminated arrays and trailing commas.
 
-orjson reads the elements of a window of the text that slides, all at once, and the C scanner of the
-standard library what orjson refuses. That was measured against reading the whole file: as fast, and
-the memory is that of a window.
+The array elements in a sliding window are parsed in one call to orjson. The standard library's
+scanner handles input that orjson rejects. This is as fast as parsing the entire file, while
+memory use is bounded by the window.
 """
 
 from __future__ import annotations
@@ -18,19 +17,19 @@ import orjson
 from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.files import HEAD, Source
 
-SHOWN = 30  # characters shown on either side of a broken place
-LARGEST = 1 << 28  # characters of one value
-AHEAD = 64  # an error this near to the end of the window may be one of the window
+CONTEXT_LENGTH = 30  # characters shown on each side of a syntax error
+MAX_VALUE_LENGTH = 1 << 28  # characters of one value
+AHEAD = 64  # errors this close to the window's end may vanish after a refill
 _SCAN: Any = json.JSONDecoder(strict=False).scan_once  # type: ignore[attr-defined]  # control characters inside strings are taken as they are
-_WORTH = 1 << 12  # characters
+_MIN_FAST_LENGTH = 1 << 12  # characters
 _SPACE = re.compile(r"[ \t\r\n]*").match
 _BETWEEN = re.compile(r"[ \t\r\n]*(,?)[ \t\r\n]*").match
 
 
 class Item(NamedTuple):
-    """A value of the file under ``key`` of the outermost object, or a run of the elements of the
-    array under it (``elements``). The key is None for elements of an outermost array and for values
-    a line.
+    """A top-level value or, if ``elements`` is true, a batch of array elements.
+
+    ``key`` is the member name in the top-level object; None for a top-level array or JSON Lines.
     """
 
     key: str | None
@@ -39,36 +38,38 @@ class Item(NamedTuple):
 
 
 class Window:
-    """The part of the text that is at hand; ``at`` is where reading goes on."""
+    """The buffered part of the text, with the read position ``at``."""
 
     def __init__(self, source: Source) -> None:
         self.source = source
         self.chunks = source.text()
         self.text, self.at, self.ended = "", 0, False
-        # characters, line ends, and characters since the last line end that went by
-        self.gone = self.lines = self.column = 0
+        # Position of the window's start in the file.
+        self.consumed = self.lines = self.column = 0
 
-    def more(self) -> bool:
-        """Make the window at least as large again; whether there was more."""
+    def refill(self) -> bool:
+        """Read enough to double the unread text, and return whether any was added."""
         if self.ended:
             return False
         parts = [self.text[self.at :]]
-        self._forget(self.text[: self.at])
-        wanted = max(1, len(parts[0]))
-        if wanted > LARGEST:
-            raise self.broken(f"one value has more than {LARGEST >> 20} million characters")
-        while wanted > 0:
+        self._advance_position(self.text[: self.at])
+        needed = max(1, len(parts[0]))
+        if needed > MAX_VALUE_LENGTH:
+            raise self.syntax_error(
+                f"one value has more than {MAX_VALUE_LENGTH >> 20} million characters"
+            )
+        while needed > 0:
             chunk = next(self.chunks, None)
             if chunk is None:
                 self.ended = True
                 break
             parts.append(chunk)
-            wanted -= len(chunk)
+            needed -= len(chunk)
         self.text, self.at = "".join(parts), 0
         return not self.ended or len(self.text) > len(parts[0])
 
-    def _forget(self, text: str) -> None:
-        self.gone += len(text)
+    def _advance_position(self, text: str) -> None:
+        self.consumed += len(text)
         if (ends := text.count("\n")) > 0:
             self.lines += ends
             self.column = len(text) - text.rfind("\n") - 1
@@ -76,25 +77,23 @@ class Window:
             self.column += len(text)
 
     def peek(self) -> str:
-        """The next character that is no space, or "" at the end."""
+        """Skip whitespace and return the next character, or "" at the end."""
         while True:
             self.at = _SPACE(self.text, self.at).end()  # type: ignore[union-attr]  # the pattern matches everywhere
             if self.at < len(self.text):
                 return self.text[self.at]
-            if not self.more():
+            if not self.refill():
                 return ""
 
     def value(self) -> Any:
-        """The value that begins here. EOFError where the text ends within it; DataError E0802 where
-        it is broken.
-        """
+        """Parse one value. Raise EOFError if truncated, or DataError (E0802) if malformed."""
         while True:
             try:
                 value, end = _SCAN(self.text, self.at)
             except StopIteration as stop:
-                message, place = "a value was expected", int(stop.value)
+                message, position = "a value was expected", int(stop.value)
             except json.JSONDecodeError as error:
-                message, place = error.msg, error.pos
+                message, position = error.msg, error.pos
             except RecursionError:
                 raise make_error(
                     DataError,
@@ -105,47 +104,47 @@ class Window:
                 if end < len(self.text) or self.ended or isinstance(value, dict | list | str):
                     self.at = end
                     return value
-                message, place = "", end
-            if "Unterminated" not in message and place < len(self.text) - AHEAD:
-                raise self.broken(message, place)
+                message, position = "", end
+            if "Unterminated" not in message and position < len(self.text) - AHEAD:
+                raise self.syntax_error(message, position)
             if not self.ended:
-                self.more()
-            elif "}" in self.text[place:]:  # more follows: not the torn end of a file
-                raise self.broken(message, place)
+                self.refill()
+            elif "}" in self.text[position:]:  # a syntax error rather than truncation
+                raise self.syntax_error(message, position)
             else:
                 raise EOFError(message)
 
-    def broken(self, message: str, place: int | None = None) -> SpnError:
-        at = self.at if place is None else place
+    def syntax_error(self, message: str, position: int | None = None) -> SpnError:
+        at = self.at if position is None else position
         before = self.text[:at]
         line = self.lines + before.count("\n") + 1
         column = at - before.rfind("\n") if "\n" in before else self.column + at + 1
-        around = self.text[max(0, at - SHOWN) : at] + " <here> " + self.text[at : at + SHOWN]
+        context = (
+            self.text[max(0, at - CONTEXT_LENGTH) : at]
+            + " <here> "
+            + self.text[at : at + CONTEXT_LENGTH]
+        )
         return make_error(
             DataError,
             "E0802",
             f"{self.source.path} is not valid JSON: {message}, at line {line}, column {column} "
-            f"(character {self.gone + at})",
+            f"(character {self.consumed + at})",
             help="the trace was cut off or written wrongly; record it again, or mend that place",
-            notes=(f"around it: {' '.join(around.split())}",),
+            notes=(f"around it: {' '.join(context.split())}",),
         )
 
 
 class Document:
-    """The values of a file in order; ``cut`` whether the file ended within one (what was whole has
-    been given).
-    """
+    """A stream of JSON values. ``cut`` is set if the file ends inside a value."""
 
     def __init__(self, source: Source) -> None:
         self.window = Window(source)
         self.cut = False
-        self.several = False  # values a line
+        self.several = False  # JSON Lines
         self.empty = False  # an array without elements
 
     def items(self) -> Iterator[Item]:
-        """Elements of the outermost array, values of the outermost object (elements where they are
-        arrays), or values a line.
-        """
+        """Yield the top-level values, splitting arrays into batches."""
         try:
             yield from self._items()
         except EOFError:
@@ -159,7 +158,7 @@ class Document:
             for item in self._array(None):
                 self.empty = False
                 yield item
-        elif first == "{" and self._one_a_line():
+        elif first == "{" and self._is_json_lines():
             yield from self._lines()
             return
         elif first == "{":
@@ -167,14 +166,12 @@ class Document:
         else:
             yield Item(None, window.value(), False)
         if window.peek():
-            raise window.broken("something follows the end of the JSON value")
+            raise window.syntax_error("something follows the end of the JSON value")
 
-    def _one_a_line(self) -> bool:
-        """Whether a whole object ends within the first characters and another one begins after
-        it.
-        """
+    def _is_json_lines(self) -> bool:
+        """Check whether the file starts with a complete object followed by another."""
         window = self.window
-        while len(window.text) - window.at < HEAD and window.more():
+        while len(window.text) - window.at < HEAD and window.refill():
             pass
         text = window.text[window.at : window.at + HEAD]
         try:
@@ -187,13 +184,11 @@ class Document:
         self.several = True
         window = self.window
         while window.peek():
-            run, window.at = _run(window.text, window.at, comma=False)
-            yield Item(None, run or [window.value()], True)
+            batch, window.at = _parse_batch(window.text, window.at, comma=False)
+            yield Item(None, batch or [window.value()], True)
 
     def _array(self, key: str | None) -> Iterator[Item]:
-        """Elements; the bracket that closes may be missing at the end of the file, with or without
-        a comma before it.
-        """
+        """Yield batches of elements, allowing a trailing comma and a missing final bracket."""
         window = self.window
         window.at += 1
         while (following := window.peek()) != "]":
@@ -201,13 +196,13 @@ class Document:
                 if key is not None:
                     raise EOFError
                 return
-            run, window.at = _run(window.text, window.at, comma=True)
-            yield Item(key, run or [window.value()], True)
+            batch, window.at = _parse_batch(window.text, window.at, comma=True)
+            yield Item(key, batch or [window.value()], True)
             after = window.peek()
             if after == ",":
                 window.at += 1
             elif after not in ("]", ""):
-                raise window.broken("expected a comma or the end of the array")
+                raise window.syntax_error("expected a comma or the end of the array")
         window.at += 1
 
     def _object(self) -> Iterator[Item]:
@@ -217,10 +212,10 @@ class Document:
             if not first:
                 raise EOFError
             if first != '"':
-                raise window.broken("a name in quotes was expected")
+                raise window.syntax_error("a name in quotes was expected")
             key = window.value()
             if (colon := window.peek()) != ":":
-                raise window.broken("a colon was expected") if colon else EOFError()
+                raise window.syntax_error("a colon was expected") if colon else EOFError()
             window.at += 1
             if window.peek() == "[":
                 yield Item(key, [], True)
@@ -232,17 +227,18 @@ class Document:
                 window.at += 1
             elif after != "}":
                 raise (
-                    window.broken("expected a comma or the end of the object")
+                    window.syntax_error("expected a comma or the end of the object")
                     if after
                     else EOFError()
                 )
         window.at += 1
 
 
-def _quick_run(text: str, at: int) -> tuple[list[Any], int] | None:
-    """What :func:`_run` finds, by parsing all at once, which is twice as fast: elements as far as
-    the last place that looks like the one between the first two. Where that place was none (it lay
-    in a string or in an element), or the parser is stricter, the answer is None.
+def _parse_batch_fast(text: str, at: int) -> tuple[list[Any], int] | None:
+    """Parse a batch in one call to orjson, which is twice as fast as scanning.
+
+    The batch is assumed to end at the last occurrence of the text that separates the first two
+    elements. Returns None if that guess is wrong or orjson rejects the input.
     """
     try:
         _, last = _SCAN(text, at)
@@ -260,12 +256,13 @@ def _quick_run(text: str, at: int) -> tuple[list[Any], int] | None:
         return None
 
 
-def _run(text: str, at: int, comma: bool) -> tuple[list[Any], int]:
-    """The objects that lie whole in the text from ``at`` on, with a ``comma`` or else space between
-    them, and where the last one ends. Whatever is odd ends the run, to be looked at again where
-    errors are told.
+def _parse_batch(text: str, at: int, comma: bool) -> tuple[list[Any], int]:
+    """Return the complete objects from ``at`` onward and the position after the last.
+
+    Objects are separated by commas if ``comma`` is true, otherwise by whitespace. Anything
+    unexpected ends the batch and is left for the caller to diagnose.
     """
-    quick = _quick_run(text, at) if comma and len(text) - at > _WORTH else None
+    quick = _parse_batch_fast(text, at) if comma and len(text) - at > _MIN_FAST_LENGTH else None
     if quick is not None and all(value.__class__ is dict for value in quick[0]):
         return quick
     values: list[Any] = []
@@ -284,7 +281,5 @@ def _run(text: str, at: int, comma: bool) -> tuple[list[Any], int]:
 
 
 def is_json(head: bytes) -> bool:
-    """Whether the first character that is no space, after a byte order mark, begins an object or an
-    array.
-    """
+    """Check whether the text starts with a bracket or brace, after any BOM and whitespace."""
     return head.replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xff\xfe \t\r\n")[:1] in (b"{", b"[")

@@ -1,4 +1,4 @@
-"""Traces in JSON: which of the formats it is shows in the names under which the long arrays lie."""
+"""Dispatch of JSON traces to a reader, based on the name of the event array."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from spn.traces.readers import chrome, execution_graphs, stepstats
 from spn.traces.readers.jsonstream import Document, is_json
 from spn.traces.records import Trace
 
-_KEPT = (
+_METADATA_KEYS = (
     "distributedInfo",
     "baseTimeNanoseconds",
     "displayTimeUnit",
@@ -28,7 +28,7 @@ _KEPT = (
 
 
 class Consumer(Protocol):
-    """Takes the elements of an array run by run, and makes the trace of them at the end."""
+    """Builds a trace from batches of array elements."""
 
     def take(self, elements: Sequence[Any]) -> None: ...
 
@@ -68,16 +68,14 @@ def recognises(head: bytes) -> bool:
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """The trace in a JSON file of any of the formats; DataError E0802 where the file is none."""
-    with _uncollected():
+    """Read any supported JSON trace. Raise DataError (E0802) for other JSON."""
+    with _pause_gc():
         return _read(source)
 
 
 @contextmanager
-def _uncollected() -> Iterator[None]:
-    """Without the collector of cycles: events are trees that go by the million, and looking through
-    them again and again for cycles, of which they have none, takes a third of the time.
-    """
+def _pause_gc() -> Iterator[None]:
+    """Suspend garbage collection, which would spend a third of the time on acyclic events."""
     was_on = gc.isenabled()
     gc.disable()
     try:
@@ -104,14 +102,14 @@ def _read(source: Source) -> Trace:
             consumer.take(devices if isinstance(devices, list) else [])
         elif elements and consumer is not None and key == key_of_consumer:
             consumer.take(value)
-        elif key in _KEPT or key == "deviceProperties":
+        elif key in _METADATA_KEYS or key == "deviceProperties":
             about[key] = value if not elements else len(value)
         elif key == "otherData" and isinstance(value, dict) and value.get("writer") == TIMELINE:
             about["writer"] = TIMELINE
     if consumer is None and document.empty:
         consumer = ChromeConsumer()
     if consumer is None:
-        raise _no_trace(source, document, keys)
+        raise _not_a_trace_error(source, document, keys)
     return consumer.finish(about, source, document.cut)
 
 
@@ -124,7 +122,7 @@ def _consumer(key: str | None, value: Any, elements: bool) -> Consumer | None:
     return None
 
 
-def _no_trace(source: Source, document: Document, keys: Sequence[str]) -> SpnError:
+def _not_a_trace_error(source: Source, document: Document, keys: Sequence[str]) -> SpnError:
     if document.cut:
         message = (
             f"{source.path} ends in the middle of its JSON, before any trace event: is it cut off?"
@@ -135,8 +133,10 @@ def _no_trace(source: Source, document: Document, keys: Sequence[str]) -> SpnErr
             "events (objects with ph, ts, dur)"
         )
     elif keys:
-        found = ", ".join(sorted(set(keys))[:8])
-        message = f"{source.path} is JSON, but no trace: it has no traceEvents (found: {found})"
+        listed_keys = ", ".join(sorted(set(keys))[:8])
+        message = (
+            f"{source.path} is JSON, but no trace: it has no traceEvents (found: {listed_keys})"
+        )
     else:
         message = (
             f"{source.path} is a JSON array, but not of trace events (objects with ph, ts, dur)"

@@ -1,10 +1,9 @@
-"""Step times in the lines that training programs print: "iter 3: loss 10.8, time 469.40ms", "(0.123
-sec/step)", "30ms/step", "elapsed time per iteration (ms): 834.2", "1.23it/s", "global_step/sec:
-12.5", "457.8 examples/sec".
+"""Reader for step times in training logs.
 
-A rate of examples gives a step time only where the log tells the batch size. Means that a program
-printed over several steps are read as they are: their spread is not that of single steps, which is
-reported.
+Supported forms include "iter 3: loss 10.8, time 469.40ms", "(0.123 sec/step)", "30ms/step",
+"elapsed time per iteration (ms): 834.2", "1.23it/s", "global_step/sec: 12.5" and, if the batch
+size is logged, "457.8 examples/sec". Averages over several steps are read unchanged and reported
+as a problem, because they understate the variance.
 """
 
 from __future__ import annotations
@@ -50,43 +49,41 @@ _EXAMPLES: Final = tuple(
     )
 )
 _BATCH: Final = re.compile(r"\b(?:global[ _])?batch[ _]?size\s*[:=]?\s*(\d{1,12})\b", re.IGNORECASE)
-_WHICH: Final = re.compile(
+_STEP_NUMBER: Final = re.compile(
     r"\b(?:global[ _])?(?:step|iter(?:ation)?)s?\s*[:=#\[]?\s*(\d{1,18})\b", re.IGNORECASE
 )
-_LINE = 2000  # characters of a line that are looked at
-_LEAST = 2  # lines that make a log
-_OF_NUMBERS = "0123456789+-.,;eE \t"  # a line of nothing else tells no step: it has no unit
+_MAX_LINE_LENGTH = 2000  # the rest of a line is ignored
+_MIN_MATCHES = 2  # matching lines needed to detect a log
+_NUMERIC_CHARACTERS = "0123456789+-.,;eE \t"  # purely numeric lines have no unit
 
 
 def recognises(head: bytes) -> bool:
-    """At least two lines that tell a step time or a rate, and no character that text does not
-    have.
-    """
+    """Detect text with at least two lines that contain a step time or rate."""
     if b"\0" in head and head[:2] not in UTF16:
         return False
     lines = head.decode(
         "utf-16" if head[:2] in UTF16 else "utf-8-sig", errors="replace"
     ).splitlines()
-    found = 0
+    matches = 0
     for line in lines:
-        if not line.strip(_OF_NUMBERS):
+        if not line.strip(_NUMERIC_CHARACTERS):
             continue
-        found += any(pattern.search(line[:_LINE]) for pattern in (*_TIMES, *_RATES, *_EXAMPLES))
-        if found >= _LEAST:
+        matches += any(
+            pattern.search(line[:_MAX_LINE_LENGTH]) for pattern in (*_TIMES, *_RATES, *_EXAMPLES)
+        )
+        if matches >= _MIN_MATCHES:
             return True
     return False
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """A record "step" for every line that tells a step time; DataError E0803 where in the end there
-    is none.
-    """
-    table, told = Table(), list[int]()
+    """Read one "step" record per matching line. Raise DataError (E0803) if there is none."""
+    table, step_numbers = Table(), list[int]()
     thread, label = table.thread("", ""), table.label("step", Kind.OTHER, Layer.RANGE)
     batch, lines = 0, 0
     for line in source.lines():
         lines += 1
-        text = line[:_LINE]
+        text = line[:_MAX_LINE_LENGTH]
         size = _BATCH.search(text)
         if size:
             batch = int(size[1])
@@ -100,47 +97,47 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             )
             table.zeros["step"] += duration == 0
             continue
-        which = _WHICH.search(text)
+        step_match = _STEP_NUMBER.search(text)
         table.add(label, thread, NO_TIME, max(1, round(duration)), -1, -1, -1, lines - 1)
-        told.append(int(which[1]) if which else -1)
-    if not told:
+        step_numbers.append(int(step_match[1]) if step_match else -1)
+    if not step_numbers:
         help = "; ".join(f"{n} x {what}" for what, n in table.problems.items())
         raise make_error(DataError, "E0803", f"{source.path} tells no step time", help=help)
-    _report_gaps(table, told)
+    _report_gaps(table, step_numbers)
     origin = Origin(path=source.path, format="training log", events=lines, sha256=source.sha256)
-    return _steps(table, np.array(told, dtype=np.int64), origin)
+    return _build_trace(table, np.array(step_numbers, dtype=np.int64), origin)
 
 
-def _steps(table: Table, told: Ints, origin: Origin) -> Trace:
-    """Every line is a step, with the number that it tells where these go upwards, else its place;
-    when it began nobody knows.
-    """
-    columns, place = table.columns(), np.arange(len(told))
-    number = told if told[0] >= 0 and (np.diff(told) > 0).all() else place
+def _build_trace(table: Table, step_numbers: Ints, origin: Origin) -> Trace:
+    """Create one step per record, using the logged step numbers if they are increasing."""
+    columns, position = table.columns(), np.arange(len(step_numbers))
+    number = (
+        step_numbers if step_numbers[0] >= 0 and (np.diff(step_numbers) > 0).all() else position
+    )
     marks = Marks(number=number, start_ns=columns.start_ns, duration_ns=columns.duration_ns)
-    return finish(table, columns, origin, step=place.astype(np.int32), marks=marks)
+    return finish(table, columns, origin, step=position.astype(np.int32), marks=marks)
 
 
 def _duration(line: str, batch: int, table: Table) -> float | None:
-    """Nanoseconds of a step that a line tells, or None."""
+    """Parse a line's step time in nanoseconds, or return None."""
     for pattern in _TIMES:
-        if found := pattern.search(line):
-            return float(found["value"]) * UNITS[found["unit"].lower()]
+        if match := pattern.search(line):
+            return float(match["value"]) * UNITS[match["unit"].lower()]
     for pattern in _RATES:
-        if found := pattern.search(line):
-            return 1e9 / float(found["value"]) if float(found["value"]) else float("inf")
+        if match := pattern.search(line):
+            return 1e9 / float(match["value"]) if float(match["value"]) else float("inf")
     for pattern in _EXAMPLES:
-        if found := pattern.search(line):
+        if match := pattern.search(line):
             if not batch:
                 table.problem("rate of examples without a batch size", line.strip()[:80])
                 return None
-            return 1e9 * batch / float(found["value"]) if float(found["value"]) else float("inf")
+            return 1e9 * batch / float(match["value"]) if float(match["value"]) else float("inf")
     return None
 
 
-def _report_gaps(table: Table, told: list[int]) -> None:
-    """Lines that are several steps apart tell the mean of these, or one of them: nobody knows."""
-    numbers = [step for step in told if step >= 0]
+def _report_gaps(table: Table, step_numbers: list[int]) -> None:
+    """Report logs that skip steps, since their times may be averages."""
+    numbers = [step for step in step_numbers if step >= 0]
     gaps = [b - a for a, b in pairwise(numbers) if b > a]
     if gaps and min(gaps) > 1:
         table.problem(

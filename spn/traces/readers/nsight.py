@@ -1,10 +1,8 @@
-"""Nsight Systems: the SQLite database that ``nsys export --type sqlite`` writes. Times are
-nanoseconds.
+"""Reader for Nsight Systems databases written by ``nsys export --type sqlite``.
 
-Kernels, copies and fills of the device, calls of the CUDA runtime (which launched what: the
-correlation), synchronisations and NVTX ranges. Columns differ between versions of the schema; those
-that are missing are unknown. Source: https://docs.nvidia.com/nsight-systems/UserGuide/ (SQLite
-schema).
+Reads kernels, memory copies and fills, CUDA runtime calls, synchronisations and NVTX ranges.
+Times are in nanoseconds. Columns missing from a schema version are treated as unknown.
+See the SQLite schema in https://docs.nvidia.com/nsight-systems/UserGuide/.
 """
 
 from __future__ import annotations
@@ -37,7 +35,7 @@ _CALL, _SYNC, _NVTX = (
 )
 _TABLES = (_CALL, _KERNEL, _COPY, _FILL, _SYNC, _NVTX)
 _STEP = re.compile(r"(?:iteration|iter|step)[\s_#:]*(\d{1,18})$", re.IGNORECASE)
-_LATEST = 2**61  # nanoseconds
+_MAX_TIME = 2**61  # nanoseconds
 _DIRECTIONS = {1: "HtoD", 2: "DtoH", 8: "DtoD", 10: "PtoP"}
 
 
@@ -46,9 +44,7 @@ def recognises(head: bytes) -> bool:
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """The records of a database; DataError E0802 where it is damaged, packed, or none of Nsight
-    Systems.
-    """
+    """Read a database. Raise DataError (E0802) if it is damaged, compressed or unrelated."""
     if source.plain is None:
         raise make_error(
             DataError,
@@ -81,7 +77,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
                 if "StringIds" in present
                 else {}
             )
-            entry = _rows(connection, present, names, table, marks, pairs)
+            entry = _add_rows(connection, present, names, table, marks, pairs)
         finally:
             connection.close()
     except sqlite3.Error as error:
@@ -91,10 +87,10 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             f"{source.path} is a damaged SQLite database: {error}",
             help="export it again",
         ) from None
-    return _trace(source, table, marks, pairs, entry)
+    return _build_trace(source, table, marks, pairs, entry)
 
 
-def _rows(
+def _add_rows(
     connection: sqlite3.Connection,
     present: set[str],
     names: Mapping[int, str],
@@ -102,22 +98,22 @@ def _rows(
     marks: list[tuple[int, int, int]],
     pairs: list[tuple[int, int]],
 ) -> int:
-    """Every row of the tables that are there; the number of rows."""
+    """Add the rows of all event tables and return the index of the last row."""
     entry = -1
     for name in (t for t in _TABLES if t in present):
         for row in _select(connection, name):
             entry += 1
-            start, end, text = row.get("start"), row.get("end"), _text(name, row, names)
+            start, end, text = row.get("start"), row.get("end"), _event_name(name, row, names)
             if name == _NVTX and (end is None or start is None):
-                continue  # a mark, or a range's other half: no duration
+                continue  # instant marks and unmatched ranges have no duration
             if (
                 not isinstance(start, int)
                 or not isinstance(end, int)
-                or max(abs(start), abs(end)) > _LATEST
+                or max(abs(start), abs(end)) > _MAX_TIME
             ):
                 table.problem("event without a time or duration", text)
             elif end <= start:
-                _odd(table, text, end - start)
+                _report_invalid(table, text, end - start)
             elif name == _NVTX and (mark := _STEP.search(text)):
                 marks.append((start, int(mark[1]), end - start))
             else:
@@ -127,7 +123,10 @@ def _rows(
                 if name == _CALL and key >= 0:
                     pairs.append((key, start))
                 size = row.get("bytes")
-                label, thread = _label(table, name, row, text), table.thread(*_place(name, row))
+                label, thread = (
+                    _label(table, name, row, text),
+                    table.thread(*_node_and_thread(name, row)),
+                )
                 table.add(
                     label,
                     thread,
@@ -148,7 +147,7 @@ def _select(connection: sqlite3.Connection, table: str) -> Iterator[dict[str, An
         yield dict(zip(columns, row, strict=True))
 
 
-def _text(table: str, row: Mapping[str, Any], names: Mapping[int, str]) -> str:
+def _event_name(table: str, row: Mapping[str, Any], names: Mapping[int, str]) -> str:
     if table == _COPY:
         return f"Memcpy {_DIRECTIONS.get(row.get('copyKind', 0), '')}".strip()
     if table == _FILL:
@@ -164,13 +163,13 @@ def _text(table: str, row: Mapping[str, Any], names: Mapping[int, str]) -> str:
     return "kernel" if table == _KERNEL else "call"
 
 
-def _odd(table: Table, name: str, duration: int) -> None:
+def _report_invalid(table: Table, name: str, duration: int) -> None:
     table.problem("negative duration" if duration < 0 else "duration of 0", name)
     if duration == 0:
         table.zeros[name] += 1
 
 
-def _label(table: Table, of: str, row: Mapping[str, Any], name: str) -> int:
+def _label(table: Table, table_name: str, row: Mapping[str, Any], name: str) -> int:
     categories = {
         _KERNEL: "kernel",
         _COPY: "gpu_memcpy",
@@ -179,7 +178,7 @@ def _label(table: Table, of: str, row: Mapping[str, Any], name: str) -> int:
         _SYNC: "cuda_sync",
         _NVTX: "nvtx",
     }
-    kind, layer = classify.classify(categories[of], name)
+    kind, layer = classify.classify(categories[table_name], name)
     return table.label(
         name,
         kind,
@@ -188,16 +187,16 @@ def _label(table: Table, of: str, row: Mapping[str, Any], name: str) -> int:
     )
 
 
-def _place(of: str, row: Mapping[str, Any]) -> tuple[str, str]:
-    if of in (_KERNEL, _COPY, _FILL):
+def _node_and_thread(table_name: str, row: Mapping[str, Any]) -> tuple[str, str]:
+    if table_name in (_KERNEL, _COPY, _FILL):
         return f"GPU {row.get('deviceId', '')}", f"stream {row.get('streamId', '')}"
-    identity = row.get("globalTid", row.get("globalPid"))
-    if not isinstance(identity, int):
+    global_id = row.get("globalTid", row.get("globalPid"))
+    if not isinstance(global_id, int):
         return "host", ""
-    return f"process {identity >> 24 & 0xFFFFFF}", f"thread {identity & 0xFFFFFF}"
+    return f"process {global_id >> 24 & 0xFFFFFF}", f"thread {global_id & 0xFFFFFF}"
 
 
-def _trace(
+def _build_trace(
     source: Source,
     table: Table,
     rows: list[tuple[int, int, int]],

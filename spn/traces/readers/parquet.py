@@ -1,4 +1,4 @@
-"""Parquet of durations: the columns mean what they mean in CSV. Needs pyarrow."""
+"""Reader for Parquet tables with the same columns as CSV tables. Requires pyarrow."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 from spn.core.errors import DataError, make_error
 from spn.traces.files import PARQUET, Source, digest_of
-from spn.traces.readers.csv_durations import fill, header_of, layout_of
+from spn.traces.readers.csv_durations import build_trace, header_of, layout_of
 from spn.traces.records import Trace
 
 
@@ -16,8 +16,9 @@ def recognises(head: bytes) -> bool:
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """One record a row; DataError E0802 where the file is damaged or pyarrow is missing, E0806
-    where the layout is not clear.
+    """Read one record per row.
+
+    Raises DataError for a damaged file or missing pyarrow (E0802) and ambiguous columns (E0806).
     """
     try:
         import pyarrow
@@ -30,13 +31,13 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             help="pip install 'spn[parquet]'",
         ) from None
     try:
-        opened: Any = (
+        stream: Any = (
             str(source.plain) if source.plain is not None else pyarrow.BufferReader(source.all())
         )
-        file = pyarrow.parquet.ParquetFile(opened)
+        file = pyarrow.parquet.ParquetFile(stream)
         layout = layout_of(header_of(file.schema_arrow.names), source.path, options)
         digest = digest_of(source.plain).hexdigest() if source.plain is not None else source.sha256
-        return fill(layout, _rows(file), source.path, "Parquet", lambda: digest)
+        return build_trace(layout, _rows(file), source.path, "Parquet", lambda: digest)
     except (pyarrow.ArrowException, OSError) as error:
         raise make_error(
             DataError,
@@ -47,7 +48,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
 
 
 def _rows(file: Any) -> Iterator[tuple[int, list[str]]]:
-    """Row number (from 1) and the cells as text, batch by batch."""
+    """Yield 1-based row numbers and cells as text, reading in batches."""
     number = 0
     for batch in file.iter_batches(batch_size=1 << 14):
         for row in zip(*(column.to_pylist() for column in batch.columns), strict=True):

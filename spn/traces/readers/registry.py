@@ -1,4 +1,4 @@
-"""The table of trace formats. A reader recognises a file by its content and never by its name."""
+"""Registry of trace formats, which are detected by content rather than file name."""
 
 from __future__ import annotations
 
@@ -24,9 +24,7 @@ from spn.traces.records import Trace
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reader:
-    """A format: its name, whether the first bytes of a file look like it, and how to read it with
-    which options.
-    """
+    """A trace format with its detector, reader and accepted options."""
 
     name: str
     recognises: Callable[[bytes], bool]
@@ -57,18 +55,30 @@ READERS: tuple[Reader, ...] = (
 
 
 def read(path: str | Path | Sequence[str | Path], **options: str) -> Trace:
-    """Read a trace of any known format, gzipped or not, or one table from several files (a list of
-    them, or a tar archive).
+    """Read one or more profiler traces into a single table.
 
-    ``options`` are the reader's own: for tables ``column`` (which one holds the durations) and
-    ``unit`` (ns, us, ms, s, min, h). Times come out in whole nanoseconds. What is odd in the data
-    but does not stop the reading is listed in ``problems`` (see :func:`sound`); zero and negative
-    durations of a timeline are counted there and are in no record. Raises DataError: E0801 no such
-    file, E0802 broken or unknown format, E0803 empty, E0806 unclear columns or units, E0807 a cell
-    that is no number.
+    Parameters
+    ----------
+    path : str, Path or sequence of these
+        Trace files or tar archives, optionally gzipped. The format is detected from the content.
+    **options : str
+        For CSV and Parquet, ``column`` names the duration column and ``unit`` gives its unit
+        (ns, us, ms, s, min or h).
+
+    Returns
+    -------
+    Trace
+        Records with times in integer nanoseconds. Non-fatal defects are listed in ``problems``,
+        including timeline events discarded for a zero or negative duration.
+
+    Raises
+    ------
+    DataError
+        If a file is missing (E0801), damaged or of unknown format (E0802), or empty (E0803), or a
+        table has ambiguous columns or units (E0806) or a non-numeric cell (E0807).
     """
     paths = [path] if isinstance(path, str | Path) else list(path)
-    traces = [_read(source, options) for given in paths for source in open_sources(given)]
+    traces = [_read(source, options) for file in paths for source in open_sources(file)]
     if not traces:
         raise make_error(DataError, "E0801", "no trace was named", help="name at least one file")
     return combine(traces, str(path) if isinstance(path, str | Path) else f"{len(paths)} files")
@@ -78,7 +88,7 @@ read_trace = read  # as `spn.read_trace`
 
 
 def sound(trace: Trace) -> Trace:
-    """The trace itself; DataError E0809 where its reader found anything wrong with the data."""
+    """Return the trace unchanged, or raise DataError (E0809) if it has any problems."""
     if trace.problems:
         raise make_error(
             DataError,
@@ -95,19 +105,21 @@ def _read(source: Source, options: Mapping[str, str]) -> Trace:
         if reader.recognises(source.head):
             _check_options(reader, options, source.path)
             return reader.read(source, options)
-    known = ", ".join(reader.name for reader in READERS)
+    formats = ", ".join(reader.name for reader in READERS)
     what = (
         "a binary file of an unknown kind" if b"\0" in source.head[:4096] else "of no known format"
     )
-    raise make_error(DataError, "E0802", f"{source.path} is {what}", help=f"what is read: {known}")
+    raise make_error(
+        DataError, "E0802", f"{source.path} is {what}", help=f"what is read: {formats}"
+    )
 
 
 def _check_options(reader: Reader, options: Mapping[str, str], path: str) -> None:
     for option in options:
         if option not in reader.options:
-            near = closest_match(option, reader.options)
+            suggestion = closest_match(option, reader.options)
             listed = ", ".join(sorted(reader.options)) or "none"
-            help = f"did you mean {near}?" if near else f"options: {listed}"
+            help = f"did you mean {suggestion}?" if suggestion else f"options: {listed}"
             raise make_error(
                 DataError,
                 "E0806",

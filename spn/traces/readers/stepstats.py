@@ -1,12 +1,11 @@
-"""TensorFlow's StepStats: what every operation of one ``session.run`` took, from RunMetadata
-(protocol buffer, or JSON of the same).
+"""Reader for TensorFlow StepStats in RunMetadata files, either binary or JSON.
 
-A file is one step. The times are those of the executor in nanoseconds where it tells them, else in
-microseconds. The record of a received tensor (RecvTensor) is named "RecvTensor TENSOR", lies on the
-node that received it, and has the exact bytes of the tensor. Its duration is no service time: many
-tensors share one connection; see :func:`spn.traces.transfers`. Field numbers:
-tensorflow/core/framework/step_stats.proto, tensor_description.proto, allocation_description.proto;
-protobuf/config.proto.
+Each file holds one ``session.run`` call. Nanosecond times are used if present, otherwise
+microseconds. A received tensor becomes a record named "RecvTensor TENSOR" on the receiving node,
+with its exact size. Its duration is not a service time; see :mod:`spn.traces.transfers`.
+
+The schema is a subset of step_stats.proto, tensor_description.proto and
+allocation_description.proto in tensorflow/core/framework, and of protobuf/config.proto.
 """
 
 from __future__ import annotations
@@ -31,8 +30,8 @@ _RECEIVED = re.compile(
     r"(?:\[[^\]]*\] )*(?:edge_\d+_)?(?P<tensor>\S+) from (?P<source>/\S+) to (?P<target>/\S+)"
 )
 _TASK = re.compile(r"/job:(?P<job>[^/]+)(?:/replica:\d+)?/task:(?P<task>\d+)")
-_LATEST = 2**61  # nanoseconds, and bytes
-_CLIENT = re.compile(r"_S\d+$|/_\d+$")  # how a partition's graph calls a tensor that it received
+_MAX_INTEGER = 2**61  # nanoseconds, and bytes
+_CLIENT = re.compile(r"_S\d+$|/_\d+$")  # suffix of received tensors in a partition
 # Times and sizes are read as unsigned, so that negative values fail the range checks.
 _SCHEMA = Schema(
     RunMetadata=["StepStats step_stats = 1"],
@@ -58,7 +57,7 @@ _SCHEMA = Schema(
 
 @dataclass(slots=True)
 class Node:
-    """What is told of one execution of an operation."""
+    """Statistics of one execution of an operation."""
 
     name: str = ""
     label: str = ""
@@ -81,23 +80,25 @@ class Run:
     ranks: dict[int, int] = field(default_factory=dict)  # thread -> rank
 
     def add(self, device: str, node: Node) -> None:
-        """One execution; those without any time are counted."""
+        """Add an execution, or report it if its times are invalid."""
         self.entry += 1
         label, inputs = self._label(node)
         start, duration = _time(node)
-        if not 0 < start < _LATEST or not 0 <= duration < _LATEST:
+        if not 0 < start < _MAX_INTEGER or not 0 <= duration < _MAX_INTEGER:
             self.table.problem("event without a time or duration", node.name)
             return
         if inputs:
             self.inputs[self.entry] = inputs
-        thread = self.table.thread(short(device), f"{device.rpartition('/')[2]} ({node.thread})")
+        thread = self.table.thread(
+            task_name(device), f"{device.rpartition('/')[2]} ({node.thread})"
+        )
         self.ranks.setdefault(thread, rank_of(device))
         self.table.add(
             label,
             thread,
             start,
             duration,
-            node.size if self.entry in self.sent and node.size < _LATEST else -1,
+            node.size if self.entry in self.sent and node.size < _MAX_INTEGER else -1,
             -1,
             -1,
             self.entry,
@@ -112,14 +113,14 @@ class Run:
             return self.table.label(name, Kind.COMMUNICATION, Layer.RANGE, Collective.RECV), (
                 received["tensor"],
             )
-        told = _LABEL.match(node.label)
-        op = told["op"] if told else node.name
+        match = _LABEL.match(node.label)
+        op = match["op"] if match else node.name
         kind = classify.tensorflow_kind(op)
         self.table.types.setdefault(node.name, op)
         layer = Layer.RANGE if kind is Kind.COMMUNICATION else Layer.HOST
         inputs = (
-            tuple(i.strip().lstrip("^").partition(":")[0] for i in told["inputs"].split(","))
-            if told and told["inputs"]
+            tuple(i.strip().lstrip("^").partition(":")[0] for i in match["inputs"].split(","))
+            if match and match["inputs"]
             else ()
         )
         return self.table.label(
@@ -131,9 +132,7 @@ class Run:
 
 
 def recognises(head: bytes) -> bool:
-    """RunMetadata whose first field is StepStats with a device first: the name of a device lies
-    within its first bytes.
-    """
+    """Detect RunMetadata by a leading StepStats field that contains a device name."""
     match = re.match(
         rb"\x0a[\x80-\xff]{0,4}[\x00-\x7f]\x0a[\x80-\xff]{0,4}[\x00-\x7f]\x0a[\x00-\x7f](/|[a-z])",
         head[:32],
@@ -148,9 +147,7 @@ def recognises(head: bytes) -> bool:
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """The step of a RunMetadata file; DataError E0802 where it is broken (a file cut off at its end
-    keeps what is whole).
-    """
+    """Read one step. Raise DataError (E0802) if the StepStats field is damaged."""
     run = Run()
     try:
         for part in _SCHEMA.parse_incrementally("RunMetadata", source.all()):
@@ -184,7 +181,7 @@ def _from_protobuf(stats: Any) -> Node:
     )
 
 
-def _sum(size: int, more: int) -> int:
+def _add_size(size: int, more: int) -> int:
     return size if more < 0 else more + max(size, 0)
 
 
@@ -195,9 +192,7 @@ def _time(node: Node) -> tuple[int, int]:
 
 
 def trace(run: Run, source: Source) -> Trace:
-    """The records of a step; its one mark has the number -1, for the file does not tell which step
-    it is.
-    """
+    """Build the trace. Its single mark is numbered -1, as the step number is not recorded."""
     columns = run.table.columns()
     if not len(columns.start_ns):
         run.table.problem("trace without any events", source.path)
@@ -212,7 +207,7 @@ def trace(run: Run, source: Source) -> Trace:
         [run.ranks.get(i, -1) for i in range(len(run.table.threads))] or [-1], dtype=np.int32
     )
     workers = sorted({r for r in run.ranks.values() if r >= 0})
-    # what servers did, they did for this worker's step
+    # With a single worker, server activity is attributed to that worker.
     rank: Ints | int = ranks[columns.thread] if len(workers) != 1 else workers[0]
     return finish(
         run.table, columns, origin, rank=rank, marks=marks, dependencies=_dependencies(run, columns)
@@ -236,26 +231,24 @@ def _mark(columns: Columns) -> Marks:
 
 
 def _dependencies(run: Run, columns: Columns) -> Ints:
-    """Operations wait for the operations that they name: on the same node, else for the tensor
-    received from another node.
-    """
+    """Link each operation to the local producers or received tensors of its inputs."""
     names = [label[0] for label in run.table.labels]
     node_of = [node for node, _ in run.table.threads]
-    own = {
+    by_node = {
         (node_of[t], names[label]): i
         for i, (t, label) in enumerate(
             zip(columns.thread.tolist(), columns.label.tolist(), strict=True)
         )
     }
-    anywhere = {name: i for (_, name), i in own.items()}
+    by_name = {name: i for (_, name), i in by_node.items()}
     pairs = []
     for i, (thread, entry) in enumerate(
         zip(columns.thread.tolist(), columns.entry.tolist(), strict=True)
     ):
         for name in run.inputs.get(entry, ()):
-            found = _producer(name, node_of[thread], entry in run.sent, own, anywhere)
-            if found is not None and found != i:
-                pairs.append((i, found))
+            producer = _producer(name, node_of[thread], entry in run.sent, by_node, by_name)
+            if producer is not None and producer != i:
+                pairs.append((i, producer))
     return np.array(pairs, dtype=np.int64).reshape(-1, 2) if pairs else NO_DEPENDENCIES
 
 
@@ -263,26 +256,26 @@ def _producer(
     name: str,
     node: str,
     received: bool,
-    own: Mapping[tuple[str, str], int],
-    anywhere: Mapping[str, int],
+    by_node: Mapping[tuple[str, str], int],
+    by_name: Mapping[str, int],
 ) -> int | None:
     bare = _CLIENT.sub("", name)
     if received:
-        return anywhere.get(bare)
-    for known in (name, f"RecvTensor {bare}", bare):
-        if (node, known) in own:
-            return own[node, known]
+        return by_name.get(bare)
+    for candidate in (name, f"RecvTensor {bare}", bare):
+        if (node, candidate) in by_node:
+            return by_node[node, candidate]
     return None
 
 
-def short(device: str) -> str:
-    """The job and task of a device, or the device."""
+def task_name(device: str) -> str:
+    """Shorten a device name to its job and task, if it has them."""
     task = _TASK.match(device)
     return f"/job:{task['job']}/task:{task['task']}" if task else device
 
 
 def rank_of(device: str) -> int:
-    """The task of a worker; -1 for servers and all others."""
+    """Return a worker's task index, or -1 for any other device."""
     task = _TASK.match(device)
     return (
         int(task["task"])
@@ -297,9 +290,7 @@ def rank_of(device: str) -> int:
 
 
 class JsonConsumer:
-    """``devStats`` of StepStats, alone or inside RunMetadata, as protocol buffers write JSON
-    (numbers of 64 bits are strings).
-    """
+    """Consumer of ``devStats`` in the protobuf JSON mapping (64-bit integers are strings)."""
 
     def __init__(self) -> None:
         self.run = Run()
@@ -319,45 +310,53 @@ class JsonConsumer:
         return trace(self.run, source)
 
 
-def _from_json(told: Mapping[str, Any]) -> Node:
-    node = {_snake(key): value for key, value in told.items()}
+def _from_json(element: Mapping[str, Any]) -> Node:
+    node = {_snake_case(key): value for key, value in element.items()}
     size = -1
     outputs = node.get("output")
     for output in outputs if isinstance(outputs, list) else ():
-        size = _sum(
+        size = _add_size(
             size,
-            _whole(
-                _inside(output, "tensor_description", "allocation_description", "requested_bytes"),
+            _parse_integer(
+                _nested_value(
+                    output, "tensor_description", "allocation_description", "requested_bytes"
+                ),
                 -1,
             ),
         )
     return Node(
         name=str(node.get("node_name", "")),
         label=str(node.get("timeline_label", "")),
-        start_us=_whole(node.get("all_start_micros")),
-        end_us=max(_whole(node.get("op_end_rel_micros")), _whole(node.get("all_end_rel_micros"))),
-        start_ns=_whole(node.get("all_start_nanos")),
-        end_ns=max(_whole(node.get("op_end_rel_nanos")), _whole(node.get("all_end_rel_nanos"))),
-        thread=_whole(node.get("thread_id")),
+        start_us=_parse_integer(node.get("all_start_micros")),
+        end_us=max(
+            _parse_integer(node.get("op_end_rel_micros")),
+            _parse_integer(node.get("all_end_rel_micros")),
+        ),
+        start_ns=_parse_integer(node.get("all_start_nanos")),
+        end_ns=max(
+            _parse_integer(node.get("op_end_rel_nanos")),
+            _parse_integer(node.get("all_end_rel_nanos")),
+        ),
+        thread=_parse_integer(node.get("thread_id")),
         size=size,
     )
 
 
-def _inside(value: Any, *path: str) -> Any:
+def _nested_value(value: Any, *path: str) -> Any:
     for name in path:
         value = (
-            next((v for k, v in value.items() if _snake(k) == name), None)
+            next((v for k, v in value.items() if _snake_case(k) == name), None)
             if isinstance(value, dict)
             else None
         )
     return value
 
 
-def _snake(name: str) -> str:
+def _snake_case(name: str) -> str:
     return re.sub(r"[A-Z]", lambda m: "_" + m[0].lower(), name)
 
 
-def _whole(value: Any, missing: int = 0) -> int:
+def _parse_integer(value: Any, missing: int = 0) -> int:
     try:
         number = int(value)
     except (TypeError, ValueError, OverflowError):

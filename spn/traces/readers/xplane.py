@@ -1,9 +1,8 @@
-"""TensorFlow 2 and JAX profiles as XSpace protocol buffers: planes (hosts, devices) of lines
-(threads) of events.
+"""Reader for TensorFlow 2 and JAX profiles in the XSpace format.
 
-Times are picoseconds from the line's own start, rounded to nanoseconds. A step is an event with a
-``step_num`` (the context that a training loop opens for every step) where there are any.
-Field numbers: tsl/profiler/protobuf/xplane.proto.
+Planes (hosts and devices) contain lines (threads) of events. Times are picoseconds from the start
+of the line and are rounded to nanoseconds. Events with a ``step_num`` statistic mark the steps.
+The schema is a subset of tsl/profiler/protobuf/xplane.proto.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from spn.traces.records import Collective, Kind, Layer, Origin, Trace
 from spn.traces.table import Table, finish, marks_of
 
 _STEP = "step_num"
-_LATEST = 2**62
+_MAX_INTEGER = 2**62
 _SCHEMA = Schema(
     XSpace=[
         "repeated XPlane planes = 1",
@@ -71,7 +70,7 @@ class Space:
 
 
 def recognises(head: bytes) -> bool:
-    """A first field (a plane) that begins with an identity or a name."""
+    """Detect a leading plane with an optional ID and a typical name."""
     if head[:1] != b"\x0a":
         return False
     try:
@@ -93,8 +92,9 @@ def recognises(head: bytes) -> bool:
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """All planes; DataError E0802 where the file is broken before the first of its events (one cut
-    off later keeps what is whole).
+    """Read all planes up to the first damaged one.
+
+    Raises DataError (E0802) if no event precedes the damaged plane.
     """
     space = Space()
     try:
@@ -154,14 +154,14 @@ def _add_event(
     name = plane.events.get(event.metadata_id, f"event {event.metadata_id}")
     duration = event.duration_ps
     start_ns, duration_ns = line_start + round(event.offset_ps / 1000), round(duration / 1000)
-    if duration < 0 or not abs(start_ns) < _LATEST:
+    if duration < 0 or not abs(start_ns) < _MAX_INTEGER:
         space.table.problem(
             "negative duration" if duration < 0 else "event without a time or duration", name
         )
     elif duration == 0:
         space.table.problem("duration of 0", name)
         space.table.zeros[name] += 1
-    elif _STEP in stats and stats[_STEP] < _LATEST:
+    elif _STEP in stats and stats[_STEP] < _MAX_INTEGER:
         space.marks.append((start_ns, max(0, stats[_STEP]), max(1, duration_ns)))
     else:
         size = stats.get("bytes_accessed", stats.get("bytes", -1)) if "Memcpy" in name else -1
@@ -171,7 +171,7 @@ def _add_event(
             thread,
             start_ns,
             max(1, duration_ns),
-            size if 0 <= size < _LATEST else -1,
+            size if 0 <= size < _MAX_INTEGER else -1,
             -1,
             -1,
             space.entry,
@@ -190,7 +190,7 @@ def _label(table: Table, plane: str, line: str, name: str) -> int:
             kind = Kind.COMMUNICATION
         kind = Kind.MEMORY if name.lower().startswith(("memcpy", "memset")) else kind
     elif on_device:
-        # the steps, modules and scopes that a device's line tells again
+        # Other device lines repeat the same work as steps, modules and scopes.
         kind, layer = Kind.OTHER, Layer.HOST
     else:
         kind, layer = _host_kind(name), Layer.HOST
@@ -199,7 +199,7 @@ def _label(table: Table, plane: str, line: str, name: str) -> int:
 
 
 def _host_kind(name: str) -> Kind:
-    """Operations are told as NAME:TYPE or by their type; the rest is the runtime's own."""
+    """Classify a host event. Operations are named NAME:TYPE or TYPE; others are internal."""
     op = name.rpartition(":")[2] if ":" in name and "::" not in name else name
     kind = classify.tensorflow_kind(op)
     if kind is Kind.COMPUTE and ("::" in name or " " in op or not op[:1].isupper()):

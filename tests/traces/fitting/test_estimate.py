@@ -25,7 +25,7 @@ from spn.core.distributions.families import (
     Weibull,
 )
 from spn.traces.fitting.density import log_density
-from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.errors import FitError
 from spn.traces.fitting.estimate import (
     ESTIMATORS,
     erlang,
@@ -107,7 +107,7 @@ def test_no_neighbour_is_likelier(name: str, estimate: Callable[[Floats], Distri
     x = SAMPLES[name]
     try:
         distribution = estimate(x)
-    except Unfit:
+    except FitError:
         assert estimate is hyperexponential
         assert x.std() <= x.mean()
         return
@@ -218,11 +218,11 @@ def test_a_change_of_unit_changes_the_scale_alone(values: list[float], factor: f
 def test_families_that_cannot_be_fitted_say_why() -> None:
     same = np.full(10, 0.5)
     for estimate in (gamma, lognormal, weibull, erlang):
-        with pytest.raises(Unfit, match="equal"):
+        with pytest.raises(FitError, match="equal"):
             estimate(same)
-    with pytest.raises(Unfit, match=r"vary less than an exponential \(cv 0\.09858\)"):
+    with pytest.raises(FitError, match=r"vary less than an exponential \(cv 0\.09858\)"):
         hyperexponential(STEP_TIMES)
-    with pytest.raises(Unfit, match="stages"):
+    with pytest.raises(FitError, match="stages"):
         erlang(SAMPLES["nearly constant"])
 
 

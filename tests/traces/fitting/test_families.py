@@ -35,10 +35,10 @@ from spn.core.distributions.families import (
 from spn.core.errors import DataError
 from spn.io.loading import parse
 from spn.traces.fitting import fit
-from spn.traces.fitting.binning import grouped
+from spn.traces.fitting.binning import bin_durations
 from spn.traces.fitting.bounded import beta, normal, pareto, triangular, uniform
 from spn.traces.fitting.density import evaluate_cdf, log_density, log_survival
-from spn.traces.fitting.errors import Unfit
+from spn.traces.fitting.errors import FitError
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.goodness_of_fit import draws
 from spn.traces.fitting.method_of_moments import MOMENTS, by_moments
@@ -100,7 +100,7 @@ def test_chains_of_phases_keep_their_digits_over_many_steps_of_their_shortest_ph
     distribution = HypoExponential(rates=tuple(map(float, rates)))
     assert log_density(distribution, np.array(x)) == pytest.approx(density, abs=1e-8)
     assert log_survival(distribution, np.array(x)) == pytest.approx(survival, abs=1e-8)
-    with pytest.raises(Unfit, match="times the mean of its shortest phase"):
+    with pytest.raises(FitError, match="times the mean of its shortest phase"):
         log_survival(HypoExponential(rates=(1.0, 1e15)), np.array([1.0]))
 
 
@@ -147,7 +147,7 @@ def test_the_normal_distribution_cut_at_0_agrees_with_a_search_of_the_likelihood
         pytest.approx(x.mean(), rel=1e-9),
         pytest.approx(x.std(), rel=1e-9),
     )
-    with pytest.raises(Unfit, match="varies less"):
+    with pytest.raises(FitError, match="varies less"):
         normal(RNG(1).exponential(1, 500) ** 1.5)
 
 
@@ -290,12 +290,12 @@ def test_em_is_not_below_a_direct_search() -> None:
 
 def test_groups_keep_the_sum_and_do_not_cross_gaps() -> None:
     x = np.concatenate((RNG(8).normal(1, 0.01, 5000), RNG(9).normal(5, 0.01, 5000)))
-    groups = grouped(x, 300)
+    groups = bin_durations(x, 300)
     assert len(groups.values) <= 320
     assert groups.n == 10000
     assert groups.values @ groups.weights == pytest.approx(x.sum(), rel=1e-13)
     assert not np.any((groups.values > 2) & (groups.values < 4))
-    tied = grouped(np.array([1.0, 1.0, 2.0]), 10)
+    tied = bin_durations(np.array([1.0, 1.0, 2.0]), 10)
     assert tied.values.tolist() == [1, 2]
     assert tied.weights.tolist() == [2, 1]
 

@@ -25,10 +25,10 @@ from spn.core.distributions.families import (
 from spn.core.errors import DataError
 from spn.traces.fitting import bootstrap, fit
 from spn.traces.fitting.censored import censored_likelihood, kaplan_meier
-from spn.traces.fitting.cross_validation import cross_validated
+from spn.traces.fitting.cross_validation import cross_validate
 from spn.traces.fitting.estimate import exponential
 from spn.traces.fitting.families import ESTIMATED
-from spn.traces.fitting.goodness_of_fit import assess, grid_of, rounded, statistics, steps_of
+from spn.traces.fitting.goodness_of_fit import assess, grid_of, round_to_grid, statistics, steps_of
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.smooth import smooth
 
@@ -74,14 +74,14 @@ def test_rounded_durations_are_compared_with_rounded_samples() -> None:
     """Exponential durations rounded to a third of their mean: as steps they lie far from any
     density, and yet nothing is wrong.
     """
-    x = rounded(RNG(3).exponential(3e-6, 2000), 1e-6)
+    x = round_to_grid(RNG(3).exponential(3e-6, 2000), 1e-6)
     assert grid_of(x) == 1e-6
     distribution = exponential(x)
     assert assess(distribution, x, exponential, RNG(4), 100).ks_p == pytest.approx(1 / 101)
     honest = assess(distribution, x, exponential, RNG(4), 100, grid_of(x))
     assert honest.ks_p is not None
     assert honest.ks_p > 0.05
-    wrong = rounded(RNG(3).gamma(4, 1e-6, 2000), 1e-6)
+    wrong = round_to_grid(RNG(3).gamma(4, 1e-6, 2000), 1e-6)
     assert assess(
         exponential(wrong), wrong, exponential, RNG(4), 100, grid_of(wrong)
     ).ks_p == pytest.approx(1 / 101)
@@ -243,7 +243,7 @@ def test_smoothing_follows_the_durations() -> None:
 def test_cross_validation_prefers_the_distribution_and_sees_an_end_of_the_support() -> None:
     x = RNG(14).gamma(3, 1, 1000)
     score = {
-        name: cross_validated(lambda part, n=name: ESTIMATED[n].estimate(part, "aicc"), x, RNG(1))
+        name: cross_validate(lambda part, n=name: ESTIMATED[n].estimate(part, "aicc"), x, RNG(1))
         for name in ("gamma", "exp", "uniform")
     }
     assert score["gamma"] > score["exp"] + 0.05

@@ -565,7 +565,7 @@ def test_the_fast_parser_changes_nothing(tmp_path: Path, monkeypatch: pytest.Mon
     ]
     path = put(tmp_path, '{"traceEvents": [' + ", ".join(events[:90] + odd + events[90:]) + "]}")
     quick = read(path)
-    monkeypatch.setattr("spn.traces.readers.jsonstream._quick_run", lambda text, at: None)
+    monkeypatch.setattr("spn.traces.readers.jsonstream._parse_batch_fast", lambda text, at: None)
     slow = read(path)
     assert quick.operations == slow.operations
     assert quick.start_ns.tolist() == slow.start_ns.tolist()
@@ -576,7 +576,7 @@ def test_a_gzip_bomb_is_read_in_pieces(tmp_path: Path, monkeypatch: pytest.Monke
     """50 MB of blanks in 50 kB, and a value of that size: the first is an empty trace, the second
     is refused before it is whole.
     """
-    monkeypatch.setattr("spn.traces.readers.jsonstream.LARGEST", 1 << 22)
+    monkeypatch.setattr("spn.traces.readers.jsonstream.MAX_VALUE_LENGTH", 1 << 22)
     blanks = put(tmp_path, gzip.compress(b"[" + b" " * 50_000_000 + b"]", compresslevel=9))
     assert len(read(blanks)) == 0
     long = put(tmp_path, gzip.compress(b'{"traceEvents": ["' + b"a" * 50_000_000, compresslevel=1))

@@ -97,7 +97,7 @@ def test_both_parsers_agree_on_a_long_array(monkeypatch: pytest.MonkeyPatch) -> 
     ]
     text = json.dumps({"traceEvents": objects}, indent=2)
     assert elements(text, 5000)[0] == objects
-    monkeypatch.setattr(jsonstream, "_quick_run", lambda text, at: None)
+    monkeypatch.setattr(jsonstream, "_parse_batch_fast", lambda text, at: None)
     assert elements(text, 5000)[0] == objects
 
 
