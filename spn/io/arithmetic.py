@@ -8,9 +8,13 @@ One small grammar serves the formats; which names there are, and whether tokens 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
+from functools import cache
+from typing import Any
+
+import lark
 
 from spn.core.errors import ModelError, SpnError, closest_match, make_error
 from spn.core.expr.evaluate import fold
@@ -32,25 +36,24 @@ from spn.core.source import Span
 LONGEST = 10_000  # characters: no expression of a model is longer
 DEEPEST = 40  # parentheses inside each other
 LARGEST_EXPONENT = 300  # of a number: 1e300 is still a float
-_TOKEN = re.compile(
-    r"\s*(?:(\d+\.?\d*(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?)|(#?[^\W\d]\w*)|(<=|>=|==|!=|&&|\|\||.))",
-    re.DOTALL,
-)
-_LEVELS: Sequence[Mapping[str, BinaryOp]] = (
-    {"||": BinaryOp.OR, "|": BinaryOp.OR},
-    {"&&": BinaryOp.AND, "&": BinaryOp.AND},
-    {
-        "==": BinaryOp.EQ,
-        "=": BinaryOp.EQ,
-        "!=": BinaryOp.NE,
-        "<": BinaryOp.LT,
-        "<=": BinaryOp.LE,
-        ">": BinaryOp.GT,
-        ">=": BinaryOp.GE,
-    },
-    {"+": BinaryOp.ADD, "-": BinaryOp.SUB},
-    {"*": BinaryOp.MUL, "/": BinaryOp.DIV},
-)
+_GRAMMAR = r"""
+!?start: conjunction (("||" | "|") conjunction)*
+!?conjunction: comparison (("&&" | "&") comparison)*
+!?comparison: sum (("==" | "=" | "!=" | "<" | "<=" | ">" | ">=") sum)*
+!?sum: product (("+" | "-") product)*
+!?product: unary (("*" | "/") unary)*
+!?unary: ("+" | "-" | "!") unary | power
+?power: atom ("^" unary)?
+?atom: NUMBER -> number
+     | NAME -> name
+     | NAME "(" start ("," start)* ")" -> call
+     | "(" start ")" -> group
+
+NUMBER: /(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?/
+NAME: /#?[^\W\d]\w*/
+%ignore /\s+/
+"""
+_ALIASES = {"||": "or", "|": "or", "&&": "and", "&": "and", "=": "=="}
 _FUNCTIONS = ("min", "max", "abs", "floor", "ceil", "sqrt", "ln", "exp")
 
 
@@ -69,7 +72,7 @@ def parse(text: str, names: Names, what: str, span: Span | None = None) -> Node:
     """The expression in a text, constant parts reduced to numbers. ModelError E0831 with ``what``
     it is for and where, if it is none.
     """
-    found = fold(_Reader(text, names, what, span).whole())
+    found = _Reader(text, names, what, span).read()
     if not isinstance(found, Number) and not places_of(found):  # a division by 0, say
         raise make_error(
             ModelError, "E0831", f"{what} is {_short(text)!r}, which has no value", span=span
@@ -112,79 +115,56 @@ def _short(text: str) -> str:
     return text if len(text) <= 40 else f"{text[:39]}…"
 
 
+@cache
+def _parser() -> lark.Lark:
+    return lark.Lark(_GRAMMAR, parser="lalr", lexer="basic")
+
+
+@dataclass(frozen=True)
 class _Reader:
-    """Recursive descent over the tokens of one text."""
+    """Converts the parse tree of ``text`` to an expression, resolving its names."""
 
-    def __init__(self, text: str, names: Names, what: str, span: Span | None) -> None:
-        self.text, self.names, self.what, self.span = text, names, what, span
-        if len(text) > LONGEST:
+    text: str
+    names: Names
+    what: str
+    span: Span | None
+
+    def read(self) -> Node:
+        if len(self.text) > LONGEST:
             raise self._wrong(f"is longer than {LONGEST:,} characters")
-        self.tokens = [m for m in _TOKEN.finditer(text.rstrip()) if m[0].strip()]
-        self.at = 0
-        self.depth = 0
+        try:
+            return fold(self._convert(_parser().parse(self.text), 0))
+        except RecursionError:
+            raise self._wrong("has too many operators") from None
+        except lark.UnexpectedCharacters as error:
+            unexpected = error.char
+        except lark.UnexpectedToken as error:
+            unexpected = str(error.token)
+        raise self._wrong(f"has an unexpected {unexpected!r}" if unexpected else "is incomplete")
 
-    def whole(self) -> Node:
-        found = self._level(0)
-        if self.at < len(self.tokens):
-            raise self._wrong(f"goes on with {self._next()!r} where it should end")
-        return found
-
-    def _next(self) -> str:
-        return self.tokens[self.at][0].strip() if self.at < len(self.tokens) else ""
-
-    def _take(self, expected: str) -> None:
-        if self._next() != expected:
-            raise self._wrong(f"has {self._next() or 'its end'!r} where {expected!r} is due")
-        self.at += 1
-
-    def _level(self, level: int) -> Node:
-        """Operators of one level, grouped to the left."""
-        if level == len(_LEVELS):
-            return self._signed()
-        found = self._level(level + 1)
-        while (op := _LEVELS[level].get(self._next())) is not None:
-            self.at += 1
-            found = Binary(op, found, self._level(level + 1))
-        return found
-
-    def _signed(self) -> Node:
-        if self._next() in ("-", "+", "!"):
-            sign = self._next()
-            self.at += 1
-            operand = self._nested(self._signed)
-            return (
-                operand
-                if sign == "+"
-                else Unary(UnaryOp.NEGATE if sign == "-" else UnaryOp.NOT, operand)
-            )
-        base = self._atom()
-        if self._next() != "^":
-            return base
-        self.at += 1
-        return Binary(BinaryOp.POW, base, self._nested(self._signed))
-
-    def _nested(self, rule: Callable[[], Node]) -> Node:
-        self.depth += 1
-        if self.depth > DEEPEST:
+    def _convert(self, tree: Any, depth: int) -> Node:
+        depth += tree.data in ("group", "call", "unary", "power")
+        if depth > DEEPEST:
             raise self._wrong(f"is more than {DEEPEST} levels deep")
-        found = rule()
-        self.depth -= 1
-        return found
-
-    def _atom(self) -> Node:
-        if self.at == len(self.tokens):
-            raise self._wrong("ends where a number or a name is due")
-        token = self.tokens[self.at]
-        self.at += 1
-        if token[1]:
-            return Number(self._exact(token[1]))
-        if token[2]:
-            return self._name(token[2])
-        if token[3] != "(":
-            raise self._wrong(f"has {token[3]!r} where a number or a name is due")
-        found = self._nested(lambda: self._level(0))
-        self._take(")")
-        return found
+        words = [str(child) for child in tree.children if isinstance(child, str)]
+        operands = [self._convert(c, depth) for c in tree.children if not isinstance(c, str)]
+        match tree.data:
+            case "number":
+                return Number(self._exact(words[0]))
+            case "name":
+                return self._name(words[0])
+            case "call":
+                return self._call(words[0].lower(), operands)
+            case "power":
+                return Binary(BinaryOp.POW, operands[0], operands[1])
+            case "unary" if words[0] != "+":
+                return Unary(UnaryOp.NEGATE if words[0] == "-" else UnaryOp.NOT, operands[0])
+            case "unary" | "group":
+                return operands[0]
+        left = operands[0]
+        for word, right in zip(words, operands[1:], strict=True):
+            left = Binary(BinaryOp(_ALIASES.get(word, word)), left, right)
+        return left
 
     def _exact(self, digits: str) -> Fraction:
         _, _, exponent = digits.lower().partition("e")
@@ -195,8 +175,6 @@ class _Reader:
     def _name(self, name: str) -> Node:
         if name.startswith("#"):
             return self._tokens(name[1:])
-        if name.lower() in _FUNCTIONS and self._next() == "(":
-            return self._call(name.lower())
         if name in self.names.values:
             return Number(self.names.values[name])
         if self.names.bare and name in self.names.places:
@@ -216,13 +194,9 @@ class _Reader:
             )
         return Tokens(self.names.places[name])
 
-    def _call(self, function: str) -> Node:
-        self._take("(")
-        arguments = [self._nested(lambda: self._level(0))]
-        while self._next() == ",":
-            self.at += 1
-            arguments.append(self._nested(lambda: self._level(0)))
-        self._take(")")
+    def _call(self, function: str, arguments: list[Node]) -> Node:
+        if function not in _FUNCTIONS:
+            raise self._wrong(f"calls the unknown function {function!r}")
         if function not in ("min", "max") and len(arguments) != 1:
             raise self._wrong(f"gives {function} {len(arguments)} arguments; it takes one")
         return call(function, *arguments)
