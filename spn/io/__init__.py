@@ -1,6 +1,4 @@
-"""Nets in the formats of other tools: one format a file, and these two tables of them, of what is
-read and of what is written.
-"""
+"""Model import and export, with registries of the readable and writable formats."""
 
 from __future__ import annotations
 
@@ -18,9 +16,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Choice:
-    """What a caller chooses of a file: which of several nets (empty: the only one), and values of
-    its parameters.
-    """
+    """The net to read from a file (empty for its only net) and parameter overrides."""
 
     net: str = ""
     values: Mapping[str, object] = field(default_factory=dict)
@@ -28,10 +24,19 @@ class Choice:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Format:
-    """``recognises`` looks at the first bytes of a file, ``suffixes`` say what a file is meant to
-    be that shows nothing; ``read`` takes the bytes, the name that messages show, a title and the
-    choice, and raises ModelError or DataError with the place of what is wrong. ``settable`` names
-    the parameters of a net; None for a format that has none.
+    """A readable format.
+
+    Attributes
+    ----------
+    suffixes : tuple of str
+        Used if no format recognises the content.
+    recognises : callable
+        Tests the first bytes of a file.
+    read : callable
+        Takes the content, a file name for messages, a default title and a :class:`Choice`.
+        Raises ModelError or DataError with a source location.
+    settable : callable or None
+        Lists a net's parameters; None if the format has no parameters.
     """
 
     name: str
@@ -100,7 +105,7 @@ def _is_xml(head: bytes) -> bool:
 
 
 def _is_greatspn(head: bytes) -> bool:
-    """A project of the editor; one in UTF-16 is told by its suffix alone."""
+    """Detect a GreatSPN project. UTF-16 projects are detected only by their suffix."""
     return (
         _is_xml(head)
         and re.search(rb"<(project|gspn)\b", head) is not None
@@ -153,9 +158,7 @@ FORMATS = (
 
 
 def format_of(data: bytes, name: str) -> Format | None:
-    """The format of a file by its content, else by its suffix; None for a text of the model
-    language, which never begins with ``<``.
-    """
+    """Detect the format by content, then by suffix. Return None for the model language."""
     by_content = next((f for f in FORMATS if f.recognises(data[:1024])), None)
     return by_content or next(
         (f for f in FORMATS if PurePath(name).suffix.lower() in f.suffixes), None
@@ -163,9 +166,7 @@ def format_of(data: bytes, name: str) -> Format | None:
 
 
 def as_bytes(text: str) -> bytes:
-    """A text as the file that it would be: in UTF-8, whatever encoding an XML declaration in it
-    names.
-    """
+    """Encode text as UTF-8, removing any encoding from its XML declaration."""
     return re.sub(
         r"\A(\s*<\?xml[^>]*?)\s+encoding\s*=\s*(\"[^\"]*\"|'[^']*')", r"\1", text
     ).encode()
@@ -176,7 +177,7 @@ def as_bytes(text: str) -> bytes:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """A format that models are written in, by ``key``; ``suffixes`` of a file that mean it."""
+    """A writable format, selected by ``key`` or by one of its file ``suffixes``."""
 
     key: str
     name: str
@@ -238,8 +239,6 @@ TARGETS = (
 
 
 def target_of(key: str, path: str = "") -> Target | None:
-    """The target called ``key``, or the one that the suffix of a path means; None where there is
-    none.
-    """
+    """Look up a writable format by key or, if the key is empty, by file suffix."""
     suffix = PurePath(path).suffix.lower()
     return next((t for t in TARGETS if t.key == key or (not key and suffix in t.suffixes)), None)

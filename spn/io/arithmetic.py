@@ -1,8 +1,6 @@
-"""Expressions as other tools write them in attributes and files: numbers, names, ``#place``,
-arithmetic, comparisons, calls.
+"""Parser for the arithmetic expressions embedded in other tools' file formats.
 
-One small grammar serves the formats; which names there are, and whether tokens are written
-``#place``, the caller says. Nothing is evaluated as code.
+The caller supplies the names in scope. Input is never evaluated as Python code.
 """
 
 from __future__ import annotations
@@ -33,9 +31,9 @@ from spn.core.expr.nodes import (
 )
 from spn.core.source import Span
 
-LONGEST = 10_000  # characters: no expression of a model is longer
-DEEPEST = 40  # parentheses inside each other
-LARGEST_EXPONENT = 300  # of a number: 1e300 is still a float
+MAX_LENGTH = 10_000  # characters
+MAX_DEPTH = 40  # nested parentheses, calls and prefix operators
+LARGEST_EXPONENT = 300  # keeps literals within floating-point range
 _GRAMMAR = r"""
 !?start: conjunction (("||" | "|") conjunction)*
 !?conjunction: comparison (("&&" | "&") comparison)*
@@ -59,8 +57,9 @@ _FUNCTIONS = ("min", "max", "abs", "floor", "ceil", "sqrt", "ln", "exp")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Names:
-    """``values`` of constants, and the ``places`` that ``#name`` may mean, under the name that the
-    net gives them; with ``bare`` the name alone means its tokens too.
+    """Constants and places in scope.
+
+    ``places`` maps the names used in ``#name`` to net names. If ``bare``, the ``#`` is optional.
     """
 
     values: Mapping[str, Exact]
@@ -69,49 +68,50 @@ class Names:
 
 
 def parse(text: str, names: Names, what: str, span: Span | None = None) -> Node:
-    """The expression in a text, constant parts reduced to numbers. ModelError E0831 with ``what``
-    it is for and where, if it is none.
+    """Parse an expression and fold its constants.
+
+    Invalid input raises ModelError (E0831), which describes it as ``what`` and points to ``span``.
     """
-    found = _Reader(text, names, what, span).read()
-    if not isinstance(found, Number) and not places_of(found):  # a division by 0, say
+    expression = _Reader(text, names, what, span).read()
+    # for example, division by zero
+    if not isinstance(expression, Number) and not places_of(expression):
         raise make_error(
-            ModelError, "E0831", f"{what} is {_short(text)!r}, which has no value", span=span
+            ModelError, "E0831", f"{what} is {_abbreviate(text)!r}, which has no value", span=span
         )
-    return found
+    return expression
 
 
 def number(text: str, names: Names, what: str, span: Span | None = None) -> Exact:
-    """The constant value of an expression; ModelError E0831 where it depends on the marking or is
-    undefined.
-    """
-    found = constant(parse(text, names, what, span))
-    if found is None:
+    """Evaluate a constant expression, or raise ModelError (E0831)."""
+    value = constant(parse(text, names, what, span))
+    if value is None:
         raise make_error(
-            ModelError, "E0831", f"{what} is {_short(text)!r}, not a constant number", span=span
+            ModelError,
+            "E0831",
+            f"{what} is {_abbreviate(text)!r}, not a constant number",
+            span=span,
         )
-    return found
+    return value
 
 
-def called(text: str, opening: str, closing: str) -> tuple[str, list[str]] | None:
-    """The name and the arguments of ``Name[a, b]``, None where a text is no call; commas inside
-    parentheses separate nothing.
-    """
-    found = re.fullmatch(
+def split_call(text: str, opening: str, closing: str) -> tuple[str, list[str]] | None:
+    """Split ``Name[a, b]`` into its name and top-level arguments; None if it is not a call."""
+    match = re.fullmatch(
         rf"\s*([^\W\d]\w*)\s*{re.escape(opening)}(.*){re.escape(closing)}\s*", text, re.DOTALL
     )
-    if found is None:
+    if match is None:
         return None
     parts, depth = [""], 0
-    for c in found[2]:
+    for c in match[2]:
         depth += (c in "([") - (c in ")]")
         if c == "," and depth == 0:
             parts.append("")
         else:
             parts[-1] += c
-    return found[1], [p.strip() for p in parts]
+    return match[1], [p.strip() for p in parts]
 
 
-def _short(text: str) -> str:
+def _abbreviate(text: str) -> str:
     return text if len(text) <= 40 else f"{text[:39]}…"
 
 
@@ -130,22 +130,22 @@ class _Reader:
     span: Span | None
 
     def read(self) -> Node:
-        if len(self.text) > LONGEST:
-            raise self._wrong(f"is longer than {LONGEST:,} characters")
+        if len(self.text) > MAX_LENGTH:
+            raise self._error(f"is longer than {MAX_LENGTH:,} characters")
         try:
             return fold(self._convert(_parser().parse(self.text), 0))
         except RecursionError:
-            raise self._wrong("has too many operators") from None
+            raise self._error("has too many operators") from None
         except lark.UnexpectedCharacters as error:
             unexpected = error.char
         except lark.UnexpectedToken as error:
             unexpected = str(error.token)
-        raise self._wrong(f"has an unexpected {unexpected!r}" if unexpected else "is incomplete")
+        raise self._error(f"has an unexpected {unexpected!r}" if unexpected else "is incomplete")
 
     def _convert(self, tree: Any, depth: int) -> Node:
         depth += tree.data in ("group", "call", "unary", "power")
-        if depth > DEEPEST:
-            raise self._wrong(f"is more than {DEEPEST} levels deep")
+        if depth > MAX_DEPTH:
+            raise self._error(f"is more than {MAX_DEPTH} levels deep")
         words = [str(child) for child in tree.children if isinstance(child, str)]
         operands = [self._convert(c, depth) for c in tree.children if not isinstance(c, str)]
         match tree.data:
@@ -169,7 +169,7 @@ class _Reader:
     def _exact(self, digits: str) -> Fraction:
         _, _, exponent = digits.lower().partition("e")
         if len(digits) > 400 or (exponent and abs(int(exponent)) > LARGEST_EXPONENT):
-            raise self._wrong("has a number that is beyond all measure")
+            raise self._error("has a number that is beyond all measure")
         return Fraction(digits)
 
     def _name(self, name: str) -> Node:
@@ -179,33 +179,36 @@ class _Reader:
             return Number(self.names.values[name])
         if self.names.bare and name in self.names.places:
             return Tokens(self.names.places[name])
-        near = closest_match(name, self.names.places if self.names.bare else self.names.values)
+        suggestion = closest_match(
+            name, self.names.places if self.names.bare else self.names.values
+        )
         what = "place" if self.names.bare else "constant"
-        raise self._wrong(
-            f"has the name {name!r}, which is no {what}", f"did you mean {near}?" if near else ""
+        raise self._error(
+            f"has the name {name!r}, which is no {what}",
+            f"did you mean {suggestion}?" if suggestion else "",
         )
 
     def _tokens(self, name: str) -> Node:
         if name not in self.names.places:
-            near = closest_match(name, self.names.places)
-            raise self._wrong(
+            suggestion = closest_match(name, self.names.places)
+            raise self._error(
                 f"has #{name}, but there is no place {name}",
-                f"did you mean #{near}?" if near else "",
+                f"did you mean #{suggestion}?" if suggestion else "",
             )
         return Tokens(self.names.places[name])
 
     def _call(self, function: str, arguments: list[Node]) -> Node:
         if function not in _FUNCTIONS:
-            raise self._wrong(f"calls the unknown function {function!r}")
+            raise self._error(f"calls the unknown function {function!r}")
         if function not in ("min", "max") and len(arguments) != 1:
-            raise self._wrong(f"gives {function} {len(arguments)} arguments; it takes one")
+            raise self._error(f"gives {function} {len(arguments)} arguments; it takes one")
         return call(function, *arguments)
 
-    def _wrong(self, how: str, help: str = "") -> SpnError:
+    def _error(self, problem: str, help: str = "") -> SpnError:
         return make_error(
             ModelError,
             "E0831",
-            f"{self.what} is {_short(self.text)!r}: it {how}",
+            f"{self.what} is {_abbreviate(self.text)!r}: it {problem}",
             span=self.span,
             help=help,
         )

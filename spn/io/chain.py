@@ -1,13 +1,11 @@
-"""The Markov chain of a model, state by state: MatrixMarket, the explicit files of PRISM, and
-Storm's DRN.
+"""Export of the underlying CTMC as MatrixMarket, PRISM explicit files or Storm DRN.
 
-The chain is that on the tangible markings, vanishing ones eliminated and distributions of phase
-type expanded into phases (whose places come last in the list of states). Measures that are averages
-of markings (``E``, ``P``) or throughputs become state rewards, whose long-run average is the
-measure; a model without measures gets the tokens of its places. Rates are printed in full (17
-digits where needed), so that what is read back is the same number. Sources: the PRISM manual,
-"Explicit Model Files" and "Explicit Model Import"; N. I. S. T. Matrix Market exchange formats; the
-DRN format of Storm's documentation.
+Vanishing markings are eliminated and phase-type distributions are expanded, with the phase places
+listed last. Averages (``E``, ``P``) and throughputs become state rewards. Without measures, the
+rewards are the token counts. Rates are written with enough digits to round-trip.
+
+References: the PRISM manual, "Explicit Model Files" and "Explicit Model Import"; the NIST Matrix
+Market exchange formats; the DRN format in Storm's documentation.
 """
 
 from __future__ import annotations
@@ -23,7 +21,15 @@ from spn.core.measure import Average, FiringRate, Measure, Primitive, Throughput
 from spn.core.model import Model
 from spn.core.net.model import Memory, Timed
 from spn.core.net.phase_expansion import Expansion, expand
-from spn.io.plain import ExportedModel, cannot, identifiers, lost, no_links, renamed, unwritten
+from spn.io.plain import (
+    ExportedModel,
+    export_error,
+    export_warning,
+    identifiers,
+    omission_warnings,
+    reject_transfers,
+    rename_warnings,
+)
 from spn.statespace.explore import explore
 from spn.statespace.space import Floats, Ints, StateSpace
 
@@ -32,9 +38,7 @@ PRISM, DRN, MATRIX = "the explicit files", "DRN", "MatrixMarket"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chain:
-    """``places`` are identifiers, ``rewards`` state rewards by identifier, ``initial`` the states
-    that the chain may begin in.
-    """
+    """A CTMC with place identifiers, named state rewards and initial states."""
 
     space: StateSpace
     places: tuple[str, ...]
@@ -48,16 +52,18 @@ class Chain:
         return self.space.rates.n
 
 
-def chain_of(model: Model, to: str) -> Chain:
-    """The chain of a model. E0851 where a distribution is not phase-type, where work goes over
-    links, and where it begins in several markings at random, which none of the formats can say.
+def build_chain(model: Model, to: str) -> Chain:
+    """Build a model's CTMC.
+
+    Raises ModelError (E0851) for distributions that are not phase-type, for link transfers, and for
+    a random initial marking.
     """
-    no_links(model.net, to)
+    reject_transfers(model.net, to)
     for t in model.net.transitions:
         if isinstance(t, Timed) and (
             t.distribution.phase_type() is None or t.memory is Memory.REPEAT
         ):
-            raise cannot(
+            raise export_error(
                 to,
                 f"the distribution of {t.name}, {t.distribution.describe()}, under memory "
                 f"{t.memory}",
@@ -67,30 +73,30 @@ def chain_of(model: Model, to: str) -> Chain:
     try:
         expansion = expand(model.net)
     except ValueError as error:
-        raise cannot(to, f"this net: {error}", model.net.span) from None
-    asked, left = _rewards(model, expansion)
-    space = explore(expansion.net, [p for parts in asked.values() for p in parts])
+        raise export_error(to, f"this net: {error}", model.net.span) from None
+    reward_terms, omissions = _rewards(model, expansion)
+    space = explore(expansion.net, [p for parts in reward_terms.values() for p in parts])
     initial = np.flatnonzero(space.initial > 0)
     if len(initial) != 1:
-        raise cannot(
+        raise export_error(
             to,
             f"that the chain begins in one of {len(initial)} markings at random",
             model.net.span,
             "put a timed transition first",
         )
     names = identifiers(p.name for p in expansion.net.places)
-    titles = identifiers(asked)
+    titles = identifiers(reward_terms)
     zero = np.zeros(space.rates.n)
     rewards = {
         titles[n]: sum((np.asarray(space.rewards[p]) for p in parts), zero)
-        for n, parts in asked.items()
+        for n, parts in reward_terms.items()
     }
     out = np.diff(space.rates.indptr)
     warnings = (
-        *left,
-        *unwritten(model, to, measures=True),
-        *renamed(names, to),
-        *renamed(titles, to),
+        *omissions,
+        *omission_warnings(model, to, measures=True),
+        *rename_warnings(names, to),
+        *rename_warnings(titles, to),
     )
     dead = frozenset(np.flatnonzero(out == 0).tolist())
     return Chain(
@@ -106,28 +112,30 @@ def chain_of(model: Model, to: str) -> Chain:
 def _rewards(
     model: Model, expansion: Expansion
 ) -> tuple[dict[str, list[Primitive]], list[Diagnostic]]:
-    """The primitives whose sum is a reward, by the name of its measure; and warnings of the
-    measures that are no rewards.
-    """
+    """Return the reward terms of each measure, and warnings for unsupported measures."""
     measures: Sequence[Measure] = model.measures or [
         Measure(name=p.name, body=Average(Tokens(p.name))) for p in model.net.places
     ]
-    found: dict[str, list[Primitive]] = {}
+    terms: dict[str, list[Primitive]] = {}
     other = []
     for m in measures:
         match m.body:
             case Average(value=v, given=None):
-                found[m.name] = [TimeAverage(v)]
+                terms[m.name] = [TimeAverage(v)]
             case Throughput(transition=t):
-                found[m.name] = [FiringRate(u) for u in expansion.completions.get(t, (t,))]
+                terms[m.name] = [FiringRate(u) for u in expansion.completions.get(t, (t,))]
             case _:
                 other.append(m.name)
-    left = (
-        [lost(f"measures that are no average of a reward are left out: {', '.join(other)}")]
+    omissions = (
+        [
+            export_warning(
+                f"measures that are no average of a reward are left out: {', '.join(other)}"
+            )
+        ]
         if other
         else []
     )
-    return found, left
+    return terms, omissions
 
 
 def _number(x: float) -> str:
@@ -147,18 +155,16 @@ def _entries(chain: Chain) -> list[tuple[int, int, str]]:
 
 
 def _rows(chain: Chain) -> list[list[int]]:
-    found: list[list[int]] = chain.space.markings[:].tolist()
-    return found
+    markings: list[list[int]] = chain.space.markings[:].tolist()
+    return markings
 
 
 # --- PRISM ----------------------------------------------------------------------------------------
 
 
 def write_prism(model: Model) -> ExportedModel:
-    """``.tra`` (rates), ``.sta`` (markings), ``.lab`` (``init`` and ``deadlock``) and one
-    ``.NAME.srew`` for each reward.
-    """
-    chain = chain_of(model, PRISM)
+    """Export ``.tra`` rates, ``.sta`` markings, ``.lab`` labels and ``.NAME.srew`` rewards."""
+    chain = build_chain(model, PRISM)
     entries = _entries(chain)
     tra = [f"{chain.n} {len(entries)}", *(f"{i} {j} {q}" for i, j, q in entries)]
     rows = _rows(chain)
@@ -175,10 +181,10 @@ def write_prism(model: Model) -> ExportedModel:
     ]
     files = {"": tra, ".sta": sta, ".lab": lab}
     for name, values in chain.rewards.items():
-        some = np.flatnonzero(values).tolist()
+        nonzero = np.flatnonzero(values).tolist()
         files[f".{name}.srew"] = [
-            f"{chain.n} {len(some)}",
-            *(f"{i} {_number(values[i])}" for i in some),
+            f"{chain.n} {len(nonzero)}",
+            *(f"{i} {_number(values[i])}" for i in nonzero),
         ]
     return ExportedModel(
         files={k: "\n".join(lines) + "\n" for k, lines in files.items()}, warnings=chain.warnings
@@ -189,8 +195,8 @@ def write_prism(model: Model) -> ExportedModel:
 
 
 def write_matrix(model: Model) -> ExportedModel:
-    """The generator (rows sum to 0, counted from 1), and the markings in ``.sta``."""
-    chain = chain_of(model, MATRIX)
+    """Export the generator matrix with 1-based indices, and the markings as ``.sta``."""
+    chain = build_chain(model, MATRIX)
     exits = chain.space.rates.exits()
     entries = [(i + 1, j + 1, q) for i, j, q in _entries(chain)]
     entries += [(i + 1, i + 1, _number(-exits[i])) for i in np.flatnonzero(exits).tolist()]
@@ -205,9 +211,9 @@ def write_matrix(model: Model) -> ExportedModel:
     ]
     rows = _rows(chain)
     sta = [" ".join(chain.places), *(" ".join(map(str, row)) for row in rows)]
-    left = (
+    omissions = (
         [
-            lost(
+            export_warning(
                 f"{MATRIX}: rewards of measures are left out; the explicit files (--to tra) hold "
                 "them"
             )
@@ -217,7 +223,7 @@ def write_matrix(model: Model) -> ExportedModel:
     )
     return ExportedModel(
         files={"": "\n".join(lines) + "\n", ".sta": "\n".join(sta) + "\n"},
-        warnings=(*chain.warnings, *left),
+        warnings=(*chain.warnings, *omissions),
     )
 
 
@@ -225,8 +231,8 @@ def write_matrix(model: Model) -> ExportedModel:
 
 
 def write_drn(model: Model) -> ExportedModel:
-    """One file: rates, state rewards, and the labels ``init`` and ``deadlock``."""
-    chain = chain_of(model, DRN)
+    """Export rates, state rewards and the labels ``init`` and ``deadlock`` in one file."""
+    chain = build_chain(model, DRN)
     rates, exits = chain.space.rates, chain.space.rates.exits()
     lines = [
         "@type: CTMC",

@@ -1,14 +1,13 @@
-"""Nets of the GreatSPN editor: projects in PNPRO (XML), in and out.
+"""Import and export of GreatSPN projects (PNPRO).
 
-A project holds several nets, constants (``<constant>``) and parameters without a value
-(``<template>``); both become parameters of the model, which ``-p name=value`` sets. Semantics as in
-GreatSPN: ``delay`` of an exponential transition is its rate, ``nservers`` that is missing means
-infinitely many servers, immediate transitions have priorities (higher first) and weights. General
-transitions (GEN) have one server and a distribution in brackets: ``I[d]`` (constant), ``Uniform[a,
-b]``, ``Triangular[a, b]`` (symmetric), ``Erlang[rate, stages]``; the other densities that the
-editor takes are refused. Meaning of the names: header of alphaFactory, the tool that GreatSPN
-solves them with (E. G. Amparore, https://github.com/amparore/alphaFactory). Coloured and fluid nets
-are refused; what is drawn only is passed over.
+A project may contain several nets. ``<constant>`` and ``<template>`` elements become model
+parameters. As in GreatSPN, an exponential transition's ``delay`` is its rate and ``nservers``
+defaults to infinity. Immediate transitions have weights and priorities (highest first).
+
+General transitions default to one server and support ``I[d]`` (constant), ``Uniform[a, b]``,
+``Triangular[a, b]`` (symmetric) and ``Erlang[rate, stages]``, as defined by alphaFactory
+(E. G. Amparore, https://github.com/amparore/alphaFactory). Other distributions, coloured nets and
+fluid nets are rejected. Graphics are ignored.
 """
 
 from __future__ import annotations
@@ -64,26 +63,26 @@ from spn.core.net.model import (
     Transition,
 )
 from spn.core.source import Span
-from spn.io.arithmetic import Names, called, number, parse
+from spn.io.arithmetic import Names, number, parse, split_call
 from spn.io.plain import (
     ExportedModel,
-    cannot,
     capacities,
+    constant_arcs,
+    export_error,
+    export_warning,
     identifiers,
-    lost,
-    no_links,
-    plain,
+    omission_warnings,
     rational,
-    renamed,
+    reject_transfers,
+    rename_warnings,
     scale_of,
-    unwritten,
     without_tests,
 )
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml
 from spn.structural.symmetry.trees import map_expression
 
-MOST = 2**63 - 1
+MAX_INTEGER = 2**63 - 1
 _OPERATORS = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.DIV, BinaryOp.POW})
 KINDS = {"INPUT": ArcKind.INPUT, "OUTPUT": ArcKind.OUTPUT, "INHIBITOR": ArcKind.INHIBITOR}
 
@@ -91,20 +90,21 @@ KINDS = {"INPUT": ArcKind.INPUT, "OUTPUT": ArcKind.OUTPUT, "INHIBITOR": ArcKind.
 def read(
     data: bytes, name: str, title: str, net: str = "", values: Mapping[str, object] | None = None
 ) -> Model:
-    """The model of one net of a project: the one called ``net``, or the only one. ``values`` set
-    constants and parameters, as numbers or as texts. DataError E0822 where the file is no project,
-    E0830 where it does not say which net is meant; ModelError with the place of what is wrong.
+    """Read the net named ``net``, or the only net, with parameter overrides in ``values``.
+
+    Raises DataError if the file is not a project (E0822) or the net is ambiguous (E0830), and
+    ModelError if the net is invalid.
     """
     root = parse_xml(data, name)
-    chosen = _chosen(root, net)
-    return _Reader(chosen, title, values or {}, _measures(root, chosen)).model(
+    chosen = _select_net(root, net)
+    return _Reader(chosen, title, values or {}, _count_formulas(root, chosen)).model(
         partial(_variant, data, name, title, net, values or {})
     )
 
 
 def settable(data: bytes, name: str, net: str = "") -> tuple[str, ...]:
-    """The names of the constants and parameters of a net."""
-    return tuple(_label(e, "name") for e in _declared(_chosen(parse_xml(data, name), net)))
+    """Return the names of a net's constants and templates."""
+    return tuple(_label(e, "name") for e in _declarations(_select_net(parse_xml(data, name), net)))
 
 
 def _variant(
@@ -113,53 +113,55 @@ def _variant(
     title: str,
     net: str,
     values: Mapping[str, object],
-    more: Mapping[str, Exact],
+    overrides: Mapping[str, Exact],
 ) -> Model:
-    return read(data, name, title, net, {**values, **more})
+    return read(data, name, title, net, {**values, **overrides})
 
 
-def _chosen(root: Element, wanted: str) -> Element:
+def _select_net(root: Element, name: str) -> Element:
     nets = [e for e in (root, *root.children) if e.name == "gspn"]
     if not nets:
         raise make_error(
             DataError, "E0822", "there is no net (<gspn>) in this project", span=root.span
         )
-    named = [e.attributes.get("name", "") for e in nets]
-    if wanted:
-        found = [e for e, n in zip(nets, named, strict=True) if n == wanted]
-        if len(found) == 1:
-            return found[0]
-        near = closest_match(wanted, named)
-        help = (f"did you mean {near}? " if near else "") + f"there are {', '.join(named)}"
+    net_names = [e.attributes.get("name", "") for e in nets]
+    if name:
+        matches = [e for e, n in zip(nets, net_names, strict=True) if n == name]
+        if len(matches) == 1:
+            return matches[0]
+        suggestion = closest_match(name, net_names)
+        help = (
+            f"did you mean {suggestion}? " if suggestion else ""
+        ) + f"there are {', '.join(net_names)}"
         what = (
-            f"{len(found)} nets are called {wanted}"
-            if found
-            else f"there is no net {wanted} in this project"
+            f"{len(matches)} nets are called {name}"
+            if matches
+            else f"there is no net {name} in this project"
         )
         raise make_error(DataError, "E0830", what, span=root.span, help=help)
     if len(nets) > 1:
-        help = f"say which one after the name of the file: {root.span.source.name}#{named[0]}"
+        help = f"say which one after the name of the file: {root.span.source.name}#{net_names[0]}"
         raise make_error(
             DataError,
             "E0830",
-            f"there are {len(nets)} nets in this project: {', '.join(named)}",
+            f"there are {len(nets)} nets in this project: {', '.join(net_names)}",
             span=nets[1].span,
             help=help,
         )
     return nets[0]
 
 
-def _measures(root: Element, net: Element) -> int:
-    """How many formulas the project asks of a net."""
-    asked = (
+def _count_formulas(root: Element, net: Element) -> int:
+    """Count the project's measure formulas for a net."""
+    sections = (
         e
         for e in root.all("measures")
         if e.attributes.get("gspn-name") == net.attributes.get("name")
     )
-    return sum(len(list(f.all("formula"))) for e in asked for f in e.all("formulas"))
+    return sum(len(list(f.all("formula"))) for e in sections for f in e.all("formulas"))
 
 
-def _declared(net: Element) -> list[Element]:
+def _declarations(net: Element) -> list[Element]:
     nodes = net.first("nodes")
     return [e for e in (nodes.children if nodes else []) if e.name in ("constant", "template")]
 
@@ -169,10 +171,10 @@ def _label(e: Element, key: str) -> str:
 
 
 class _Reader:
-    """One net: its constants first, then what is written with them."""
+    """Converts one net, evaluating its constants first."""
 
     def __init__(
-        self, net: Element, title: str, given: Mapping[str, object], formulas: int
+        self, net: Element, title: str, overrides: Mapping[str, object], formulas: int
     ) -> None:
         self.net, self.title, self.formulas = net, title, formulas
         nodes, edges = net.first("nodes"), net.first("edges")
@@ -181,82 +183,86 @@ class _Reader:
         self.warnings: list[Diagnostic] = []
         self.parameters: list[Parameter] = []
         self.values: dict[str, Exact] = {}
-        self._constants(given)
+        self._constants(overrides)
         places = [_label(e, "name") for e in self.nodes if e.name == "place"]
         self.names = Names(values=self.values, places={p: p for p in places})
-        self.taking: dict[str, str] = {}
+        self.node_kinds: dict[str, str] = {}
         for e in self.nodes:
             if e.name in ("place", "transition"):
-                if (name := self._name(e)) in self.taking:
-                    raise _wrong(
+                if (name := self._name(e)) in self.node_kinds:
+                    raise _model_error(
                         "E0824",
                         f"the name {name} is used twice",
                         e,
                         "arcs name places and transitions: names are unique in a net",
                     )
-                self.taking[name] = e.name
+                self.node_kinds[name] = e.name
 
-    def _constants(self, given: Mapping[str, object]) -> None:
-        declared = {_label(e, "name"): e for e in _declared(self.net)}
-        for name in given:
+    def _constants(self, overrides: Mapping[str, object]) -> None:
+        declared = {_label(e, "name"): e for e in _declarations(self.net)}
+        for name in overrides:
             if name not in declared:
-                near = closest_match(name, declared)
-                known = f"there are {', '.join(declared)}" if declared else "it has none"
+                suggestion = closest_match(name, declared)
+                available = f"there are {', '.join(declared)}" if declared else "it has none"
                 raise make_error(
                     ModelError,
                     "E0828",
                     f"this net has no parameter {name}",
-                    help=f"did you mean {near}?" if near else known,
+                    help=f"did you mean {suggestion}?" if suggestion else available,
                 )
         for name, e in declared.items():
-            self.values[name] = self._value(name, e, given.get(name))
+            self.values[name] = self._value(name, e, overrides.get(name))
             kind = (
                 "count" if (_label(e, "consttype") or _label(e, "type")) == "INTEGER" else "number"
             )
             if kind == "count" and self.values[name] != int(self.values[name]):
-                raise _wrong(
+                raise _model_error(
                     "E0831",
                     f"{name} is {float(self.values[name]):g}; it is declared as an integer",
                     e,
                 )
             self.parameters.append(
                 Parameter(
-                    name=name, kind=kind, value=self.values[name], given=name in given, span=e.span
+                    name=name,
+                    kind=kind,
+                    value=self.values[name],
+                    given=name in overrides,
+                    span=e.span,
                 )
             )
 
-    def _value(self, name: str, e: Element, given: object) -> Exact:
+    def _value(self, name: str, e: Element, override: object) -> Exact:
         names = Names(values=self.values, places={})
-        if given is not None:
+        if override is not None:
             text = (
-                given
-                if isinstance(given, str)
-                else str(given)
-                if isinstance(given, int | float | Fraction)
+                override
+                if isinstance(override, str)
+                else str(override)
+                if isinstance(override, int | float | Fraction)
                 else None
             )
             if text is None:
                 raise make_error(
                     ModelError,
                     "E0831",
-                    f"{name} is given as {type(given).__name__}; it is a number",
+                    f"{name} is given as {type(override).__name__}; it is a number",
                 )
             return number(text, names, f"the value given for {name}")
-        written = _label(e, "value")
-        if not written:
-            raise _wrong(
+        attribute = _label(e, "value")
+        if not attribute:
+            raise _model_error(
                 "E0833",
                 f"the parameter {name} has no value in the file",
                 e,
                 f"give it one: -p {name}=1",
             )
-        return number(written, names, f"the constant {name}", e.span)
+        return number(attribute, names, f"the constant {name}", e.span)
 
     def model(self, variant: partial[Model]) -> Model:
-        self._coloured()
+        self._reject_colours()
         name = _label(self.net, "name") or self.title
         arcs: dict[str, list[Arc]] = {
-            n: [] for n, kind in self.taking.items() if kind == "transition"
+            n: [] for n, kind in self.node_kinds.items() if kind == "transition"
         }
         for e in self.edges:
             transition, arc = self._arc(e)
@@ -287,12 +293,12 @@ class _Reader:
             variant=variant if self.parameters else None,
         )
 
-    def _coloured(self) -> None:
+    def _reject_colours(self) -> None:
         for e in self.nodes:
             if e.name in ("color-class", "color-var") or (
                 e.name == "place" and _label(e, "domain")
             ):
-                raise _wrong(
+                raise _model_error(
                     "E0823",
                     f"the net is coloured ({e.name} {_label(e, 'name')})",
                     e,
@@ -311,38 +317,38 @@ class _Reader:
     def _name(self, e: Element) -> str:
         name = _label(e, "name")
         if not name:
-            raise _wrong("E0824", f"a {e.name} has no name", e)
+            raise _model_error("E0824", f"a {e.name} has no name", e)
         return name
 
     def _place(self, e: Element) -> Place:
         name = self._name(e)
         if _label(e, "type").upper() in ("CONTINUOUS", "FLUID"):
-            raise _wrong(
+            raise _model_error(
                 "E0832", f"place {name} is a fluid one", e, "only places that hold tokens are read"
             )
-        initial = self._whole(
+        initial = self._parse_integer(
             _label(e, "marking") or "0", f"the initial marking of place {name}", e
         )
         return Place(name=name, initial=initial, span=e.span)
 
-    def _whole(self, text: str, what: str, e: Element, least: int = 0) -> int:
+    def _parse_integer(self, text: str, what: str, e: Element, minimum: int = 0) -> int:
         value = number(text, self.names, what, e.span)
-        if not math.isfinite(value) or value != int(value) or not least <= value <= MOST:
-            raise _wrong(
-                "E0825", f"{what} is {float(value):g}; it is an integer from {least} on", e
+        if not math.isfinite(value) or value != int(value) or not minimum <= value <= MAX_INTEGER:
+            raise _model_error(
+                "E0825", f"{what} is {float(value):g}; it is an integer from {minimum} on", e
             )
         return int(value)
 
     def _transition(self, e: Element, arcs: tuple[Arc, ...]) -> Transition:
         name = self._name(e)
         if guard := _label(e, "guard"):
-            raise _wrong(
+            raise _model_error(
                 "E0832", f"{name} has a guard ({guard}), which belongs to coloured nets", e
             )
         kind = _label(e, "type").upper() or "EXP"
         if kind == "IMM":
-            priority = self._whole(
-                _label(e, "priority") or "1", f"the priority of {name}", e, least=1
+            priority = self._parse_integer(
+                _label(e, "priority") or "1", f"the priority of {name}", e, minimum=1
             )
             weight = self._positive(
                 _label(e, "weight") or "1", f"the weight of {name}", e, zero=True
@@ -360,14 +366,16 @@ class _Reader:
                 span=e.span,
             )
         if kind != "EXP":
-            raise _wrong("E0832", f"{name} is of the type {kind}; EXP, IMM and GEN are read", e)
+            raise _model_error(
+                "E0832", f"{name} is of the type {kind}; EXP, IMM and GEN are read", e
+            )
         return self._exponential(name, e, arcs)
 
     def _exponential(self, name: str, e: Element, arcs: tuple[Arc, ...]) -> Timed:
         rate = self._positive(_label(e, "delay") or "1", f"the rate of {name}", e)
-        value, written = constant(rate), _label(e, "nservers")
+        value, attribute = constant(rate), _label(e, "nservers")
         if value is not None:
-            servers = self._servers(written or "Infinite", name, e)
+            servers = self._servers(attribute or "Infinite", name, e)
             return Timed(
                 name=name,
                 distribution=Exponential(rate=float(value)),
@@ -375,7 +383,7 @@ class _Reader:
                 arcs=arcs,
                 span=e.span,
             )
-        if not written:
+        if not attribute:
             self._warn(
                 f"the rate of {name} depends on the marking: taken as its whole rate, with a "
                 "single server",
@@ -386,29 +394,29 @@ class _Reader:
             name=name,
             distribution=Exponential(rate=1.0),
             speed=rate,
-            servers=self._servers(written or "1", name, e),
+            servers=self._servers(attribute or "1", name, e),
             arcs=arcs,
             span=e.span,
         )
 
     def _positive(self, text: str, what: str, e: Element, *, zero: bool = False) -> Node:
-        found = parse(text, self.names, what, e.span)
-        value = constant(found)
+        expression = parse(text, self.names, what, e.span)
+        value = constant(expression)
         if value is not None and not (0 < value < math.inf or (zero and value == 0)):
-            raise _wrong("E0825", f"{what} is {float(value):g}; it is a positive number", e)
-        return found
+            raise _model_error("E0825", f"{what} is {float(value):g}; it is a positive number", e)
+        return expression
 
     def _servers(self, text: str, name: str, e: Element) -> Servers:
         if text.lower() in ("infinite", "inf"):
             return INFINITE
-        return self._whole(text, f"the number of servers of {name}", e, least=1)
+        return self._parse_integer(text, f"the number of servers of {name}", e, minimum=1)
 
     # --- arcs
 
     def _arc(self, e: Element) -> tuple[str, Arc]:
         kind = (_label(e, "kind") or _label(e, "type")).upper()
         if kind not in KINDS:
-            raise _wrong(
+            raise _model_error(
                 "E0827",
                 f"arcs of the kind {kind or '(none)'} are not read",
                 e,
@@ -418,33 +426,38 @@ class _Reader:
         place, transition = (
             (ends["head"], ends["tail"]) if kind == "OUTPUT" else (ends["tail"], ends["head"])
         )
-        for name, wanted in ((place, "place"), (transition, "transition")):
-            if self.taking.get(name) != wanted:
-                near = closest_match(name, [n for n, k in self.taking.items() if k == wanted])
-                raise _wrong(
+        for name, expected_kind in ((place, "place"), (transition, "transition")):
+            if self.node_kinds.get(name) != expected_kind:
+                suggestion = closest_match(
+                    name, [n for n, k in self.node_kinds.items() if k == expected_kind]
+                )
+                raise _model_error(
                     "E0824",
-                    f"there is no {wanted} {name or '(without a name)'} for this arc",
+                    f"there is no {expected_kind} {name or '(without a name)'} for this arc",
                     e,
-                    f"did you mean {near}?" if near else "",
+                    f"did you mean {suggestion}?" if suggestion else "",
                 )
         what = f"the multiplicity of the arc between {place} and {transition}"
         weight = parse(
             _label(e, "mult") or _label(e, "multiplicity") or "1", self.names, what, e.span
         )
         if (value := constant(weight)) is not None and (value != int(value) or value < 1):
-            raise _wrong("E0825", f"{what} is {float(value):g}; it is an integer from 1 on", e)
+            raise _model_error(
+                "E0825", f"{what} is {float(value):g}; it is an integer from 1 on", e
+            )
         return transition, Arc(kind=KINDS[kind], place=place, multiplicity=weight, span=e.span)
 
 
 def distribution(text: str, names: Names, what: str, span: Span | None) -> Distribution:
-    """The distribution that a text of the editor means: ``I[d]``, ``Uniform[a, b]`` and so on.
-    ModelError E0832 for others, E0831 for bad numbers.
+    """Parse a GreatSPN distribution such as ``Uniform[a, b]``.
+
+    Raises ModelError for an unsupported family (E0832) or invalid arguments (E0831).
     """
-    found = called(text, "[", "]") or called(text, "(", ")")
+    signature = split_call(text, "[", "]") or split_call(text, "(", ")")
     if (
-        found is None
-        or found[0] not in _DISTRIBUTIONS
-        or len(found[1]) != _DISTRIBUTIONS[found[0]][0]
+        signature is None
+        or signature[0] not in _DISTRIBUTIONS
+        or len(signature[1]) != _DISTRIBUTIONS[signature[0]][0]
     ):
         help = (
             "read are I[d], Uniform[a, b], Triangular[a, b] and Erlang[rate, stages]; write the "
@@ -453,9 +466,9 @@ def distribution(text: str, names: Names, what: str, span: Span | None) -> Distr
         raise make_error(
             ModelError, "E0832", f"{what} is {text!r}, which is not read", span=span, help=help
         )
-    values = [number(a, names, what, span) for a in found[1]]
+    values = [number(a, names, what, span) for a in signature[1]]
     try:
-        return _DISTRIBUTIONS[found[0]][1](values)
+        return _DISTRIBUTIONS[signature[0]][1](values)
     except (ValueError, OverflowError) as error:
         raise make_error(ModelError, "E0831", f"{what}, {text}: {error}", span=span) from None
 
@@ -483,26 +496,27 @@ def _inputs_first(arcs: list[Arc]) -> tuple[Arc, ...]:
     return tuple(sorted(arcs, key=lambda a: a.kind is ArcKind.OUTPUT))
 
 
-def _wrong(code: str, message: str, e: Element, help: str = "") -> SpnError:
+def _model_error(code: str, message: str, e: Element, help: str = "") -> SpnError:
     return make_error(ModelError, code, message, span=e.span, help=help)
 
 
 # --- writing --------------------------------------------------------------------------------------
 
 NAME = "GreatSPN"
-COLUMNS = 10  # nodes beside each other in the drawing
+COLUMNS = 10  # nodes per row in the exported drawing
 
 
 def write(model: Model) -> ExportedModel:
-    """A model as a project of one net. Refused (E0851) are guards, flush arcs, multiplicities that
-    depend on the marking, transfers, memory other than restart of distributions that are not
-    exponential, and distributions that the format has no name for.
+    """Export a model as a project with one net.
+
+    Raises ModelError (E0851) for guards, flush arcs, marking-dependent multiplicities, transfers,
+    unsupported distributions, and general transitions whose memory policy is not restart.
     """
     net = model.net
-    no_links(net, NAME)
-    places, most = {p.name for p in net.places}, capacities(net)
+    reject_transfers(net, NAME)
+    places, place_capacities = {p.name for p in net.places}, capacities(net)
     if shared := [t.name for t in net.transitions if t.name in places]:
-        raise cannot(
+        raise export_error(
             NAME,
             f"that a place and a transition have one name, {shared[0]}",
             net.span,
@@ -526,7 +540,7 @@ def write(model: Model) -> ExportedModel:
                 y=_y(2 * (i // COLUMNS) + 1),
             )
         )
-        edges += _edges(t, most, names)
+        edges += _edges(t, place_capacities, names)
     title = quoteattr(model.name or "net")
     head = (
         f'<?xml version="1.0" encoding="UTF-8" standalone="no"?>\n<project name={title} '
@@ -552,7 +566,7 @@ def write(model: Model) -> ExportedModel:
     ]
     extra = (
         [
-            lost(
+            export_warning(
                 f"{NAME}: priority and weight of timed transitions are left out: "
                 f"{', '.join(clashing)}"
             )
@@ -561,7 +575,8 @@ def write(model: Model) -> ExportedModel:
         else []
     )
     return ExportedModel(
-        files={"": text}, warnings=(*unwritten(model, NAME), *renamed(names, NAME), *extra)
+        files={"": text},
+        warnings=(*omission_warnings(model, NAME), *rename_warnings(names, NAME), *extra),
     )
 
 
@@ -577,19 +592,21 @@ def _line(element: str, **attributes: str) -> str:
     return f"      <{element} {' '.join(f'{k}={quoteattr(v)}' for k, v in attributes.items())}/>"
 
 
-def _edges(t: Transition, most: Mapping[str, int], names: Mapping[str, str]) -> list[str]:
-    arcs = without_tests(plain(t, most, NAME), t, NAME)
-    here = names[t.name]
-    found = [
-        _line("arc", kind="INPUT", tail=names[p], head=here, mult=str(n))
+def _edges(
+    t: Transition, place_capacities: Mapping[str, int], names: Mapping[str, str]
+) -> list[str]:
+    arcs = without_tests(constant_arcs(t, place_capacities, NAME), t, NAME)
+    transition_id = names[t.name]
+    lines = [
+        _line("arc", kind="INPUT", tail=names[p], head=transition_id, mult=str(n))
         for p, n in arcs.takes.items()
     ]
-    found += [
-        _line("arc", kind="OUTPUT", tail=here, head=names[p], mult=str(n))
+    lines += [
+        _line("arc", kind="OUTPUT", tail=transition_id, head=names[p], mult=str(n))
         for p, n in arcs.gives.items()
     ]
-    return found + [
-        _line("arc", kind="INHIBITOR", tail=names[p], head=here, mult=str(n))
+    return lines + [
+        _line("arc", kind="INHIBITOR", tail=names[p], head=transition_id, mult=str(n))
         for p, n in arcs.below.items()
     ]
 
@@ -600,16 +617,16 @@ def _attributes(t: Transition, names: Mapping[str, str]) -> dict[str, str]:
     servers = "Infinite" if t.servers == INFINITE else str(t.servers)
     if isinstance(t.distribution, Exponential):
         rate = Number(rational(t.distribution.rate) / scale_of(t, NAME))
-        whole = (
+        total_rate = (
             rate
             if t.speed == ONE
             else t.speed
             if rate == ONE
             else Binary(BinaryOp.MUL, rate, t.speed)
         )
-        return {"type": "EXP", "nservers": servers, "delay": _text(whole, names)}
+        return {"type": "EXP", "nservers": servers, "delay": _text(total_rate, names)}
     if t.memory is not Memory.RESTART or t.resets or t.speed != ONE or t.scale != ONE:
-        raise cannot(
+        raise export_error(
             NAME,
             f"the memory, resets, speed or scale of {t.name}",
             t.span,
@@ -619,14 +636,12 @@ def _attributes(t: Transition, names: Mapping[str, str]) -> dict[str, str]:
 
 
 def _text(node: Node, names: Mapping[str, str]) -> str:
-    """An expression in the editor's language, which has sums, products, powers, min, max and
-    tokens.
-    """
+    """Format an expression in GreatSPN's syntax."""
     for part in walk(node):
         if (isinstance(part, Binary) and part.op not in _OPERATORS) or not isinstance(
             part, Number | Tokens | Binary | Unary | Call
         ):
-            raise cannot(
+            raise export_error(
                 NAME,
                 f"the expression {to_text(node)}",
                 getattr(node, "span", None),
@@ -645,7 +660,7 @@ def _distribution_text(t: Timed) -> str:
             return f"Erlang[{decimal(rate)},{k}]"
         case Triangular(low=low, mode=mode, high=high) if mode == (low + high) / 2:
             return f"Triangular[{decimal(low)},{decimal(high)}]"
-    raise cannot(
+    raise export_error(
         NAME,
         f"the distribution of {t.name}, {t.distribution.describe()}",
         t.distribution_span or t.span,

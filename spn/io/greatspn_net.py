@@ -1,11 +1,11 @@
-"""Nets of GreatSPN in its older files, ``NAME.net`` with ``NAME.def`` beside it.
+"""Import of GreatSPN's legacy ``NAME.net`` and ``NAME.def`` files.
 
-The ``.net`` holds counts, then parameters of markings, places, parameters of rates, groups of
-immediates (with their priorities) and transitions with their arcs, all by number; what depends on
-the marking stands in the ``.def``, for each transition by its number. A rate is that of one clock,
-0 servers are infinitely many; a transition of group 0 is exponential, of group 127 deterministic,
-of any other immediate. Coloured nets are refused. Behaviour as of the editor of GreatSPN
-(https://github.com/greatspn/SOURCES).
+The ``.net`` file lists counts, marking parameters, places, rate parameters, priority groups and
+transitions with their arcs, all referenced by index. Marking-dependent rates are in the ``.def``
+file. Rates are per server, and 0 servers means infinitely many. Group 0 is exponential, group 127
+is deterministic and all others are immediate. Coloured nets are rejected.
+
+The semantics follow the GreatSPN editor (https://github.com/greatspn/SOURCES).
 """
 
 from __future__ import annotations
@@ -29,42 +29,41 @@ from spn.core.source import Source, Span
 from spn.io.arithmetic import Names, number, parse
 from spn.io.greatspn import distribution
 
-MOST = 2**63 - 1
-COUNTED = 100_000  # nodes or arcs of one kind: no net drawn by hand has as many
-OPEN = -7134  # the value of a parameter that has none
-ELSEWHERE = -510.0  # the rate of a transition whose rate stands in the .def
+MAX_INTEGER = 2**63 - 1
+MAX_NODES = 100_000  # per kind of node
+UNSET = -7134  # sentinel for a parameter without a value
+IN_DEF_FILE = -510.0  # sentinel for a rate that is defined in the .def file
 DETERMINISTIC = 127  # the group of deterministic transitions
 KINDS = (ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.INHIBITOR)
 
 
 def read(data: bytes, name: str, title: str, values: Mapping[str, object] | None = None) -> Model:
-    """The model in a ``.net`` file; the ``.def`` beside it is read where the net needs it.
-    ``values`` set its parameters. DataError E0822 for a file that ends too soon or has something
-    else where a number is due; ModelError E0823 for coloured nets, E0832 for what is not read.
+    """Read a ``.net`` file, and the adjacent ``.def`` if needed, overriding ``values``.
+
+    Raises DataError for a malformed file (E0822), and ModelError for coloured nets (E0823) or other
+    unsupported features (E0832).
     """
-    given = values or {}
-    return _Reader(_Words(data, name), title, given).model(
-        partial(_variant, data, name, title, given)
+    overrides = values or {}
+    return _Reader(_Scanner(data, name), title, overrides).model(
+        partial(_variant, data, name, title, overrides)
     )
 
 
 def settable(data: bytes, name: str) -> tuple[str, ...]:
-    """The names of the parameters of markings and of rates."""
-    reader = _Reader(_Words(data, name), "", {}, lenient=True)
-    reader.declared()
+    """Return the names of the marking and rate parameters."""
+    reader = _Reader(_Scanner(data, name), "", {}, lenient=True)
+    reader.read_declarations()
     return tuple(reader.values)
 
 
 def _variant(
-    data: bytes, name: str, title: str, values: Mapping[str, object], more: Mapping[str, Exact]
+    data: bytes, name: str, title: str, values: Mapping[str, object], overrides: Mapping[str, Exact]
 ) -> Model:
-    return read(data, name, title, {**values, **more})
+    return read(data, name, title, {**values, **overrides})
 
 
-class _Words:
-    """The words of a file from the line ``|`` on, one after the other, with their places; a line's
-    rest can be taken whole.
-    """
+class _Scanner:
+    """Reads whitespace-separated words, with source spans, after the ``|`` line."""
 
     def __init__(self, data: bytes, name: str) -> None:
         text = data.decode("utf-8-sig", "backslashreplace").replace("\r\n", "\n")
@@ -79,8 +78,8 @@ class _Words:
         self.at = begin.end()
 
     def word(self, what: str) -> str:
-        found = re.compile(r"\s*(\S+)").match(self.source.text, self.at)
-        if found is None:
+        match = re.compile(r"\s*(\S+)").match(self.source.text, self.at)
+        if match is None:
             raise make_error(
                 DataError,
                 "E0822",
@@ -88,41 +87,39 @@ class _Words:
                 span=self._end(),
                 help="was it cut off?",
             )
-        self.span = Span(self.source, found.start(1), found.end(1))
-        self.at = found.end()
-        return found[1]
+        self.span = Span(self.source, match.start(1), match.end(1))
+        self.at = match.end()
+        return match[1]
 
     def rest(self) -> str:
-        """What is left of the line."""
+        """Consume the rest of the line."""
         end = self.source.text.find("\n", self.at)
         end = len(self.source.text) if end < 0 else end
-        found, self.at = self.source.text[self.at : end], end
-        return found.strip()
+        text, self.at = self.source.text[self.at : end], end
+        return text.strip()
 
     def real(self, what: str) -> float:
         word = self.word(what)
         try:
-            found = float(word)
+            value = float(word)
         except ValueError:
-            found = math.nan
-        if not math.isfinite(found):
+            value = math.nan
+        if not math.isfinite(value):
             raise make_error(
                 DataError, "E0822", f"{word!r} stands where {what} is due", span=self.span
             )
-        return found
+        return value
 
-    def integer(self, what: str, least: int = -MOST) -> int:
-        found = self.real(what)
-        if found != int(found) or not least <= found <= MOST:
+    def integer(self, what: str, minimum: int = -MAX_INTEGER) -> int:
+        value = self.real(what)
+        if value != int(value) or not minimum <= value <= MAX_INTEGER:
             raise make_error(
-                DataError, "E0822", f"{found:g} stands where {what} is due", span=self.span
+                DataError, "E0822", f"{value:g} stands where {what} is due", span=self.span
             )
-        return int(found)
+        return int(value)
 
     def layers(self) -> str:
-        """Layers of the drawing up to their 0, and what follows on the line: colours, as a rule
-        nothing.
-        """
+        """Skip a zero-terminated layer list and return any colour annotation after it."""
         while self.integer("a layer"):
             pass
         return self.rest()
@@ -134,7 +131,7 @@ class _Words:
 
 @dataclass(slots=True)
 class _Reader:
-    words: _Words
+    words: _Scanner
     title: str
     given: Mapping[str, object]
     lenient: bool = False
@@ -143,11 +140,11 @@ class _Reader:
     places: list[Place] = field(default_factory=list)
 
     def model(self, variant: partial[Model]) -> Model:
-        transitions = self.whole()
+        transitions = self.read_net()
         if unknown := [n for n in self.given if n not in self.values]:
-            near = closest_match(unknown[0], self.values)
-            known = f"there are {', '.join(self.values)}" if self.values else "it has none"
-            help = f"did you mean {near}?" if near else known
+            suggestion = closest_match(unknown[0], self.values)
+            available = f"there are {', '.join(self.values)}" if self.values else "it has none"
+            help = f"did you mean {suggestion}?" if suggestion else available
             raise make_error(
                 ModelError, "E0828", f"this net has no parameter {unknown[0]}", help=help
             )
@@ -163,10 +160,8 @@ class _Reader:
             variant=variant if self.parameters else None,
         )
 
-    def declared(self) -> tuple[list[str], int, int]:
-        """Parameters and places, and how many groups and transitions follow; the names of the
-        parameters of rates.
-        """
+    def read_declarations(self) -> tuple[list[str], int, int]:
+        """Read parameters and places; return the rate names and group and transition counts."""
         w = self.words
         if (word := w.word("f")) != "f":
             raise make_error(
@@ -176,11 +171,11 @@ class _Reader:
                 span=w.span,
             )
         counts = [w.integer("a count", 0) for _ in range(5)]
-        if max(counts) > COUNTED:
+        if max(counts) > MAX_NODES:
             raise make_error(
                 DataError,
                 "E0821",
-                f"there are more than {COUNTED:,} nodes; no net needs as many",
+                f"there are more than {MAX_NODES:,} nodes; no net needs as many",
                 span=w.span,
             )
         w.rest()
@@ -189,23 +184,23 @@ class _Reader:
         self.places += [self._place(tokens) for _ in range(places)]
         return [self._parameter("number") for _ in range(rates)], groups, transitions
 
-    def whole(self) -> tuple[Transition, ...]:
-        speeds, groups, transitions = self.declared()
+    def read_net(self) -> tuple[Transition, ...]:
+        speeds, groups, transitions = self.read_declarations()
         priorities = [self._group() for _ in range(groups)]
         return tuple(self._transition(i + 1, speeds, priorities) for i in range(transitions))
 
     def _parameter(self, kind: str) -> str:
         name = self.words.word("the name of a parameter")
-        written, span = self.words.real(f"the value of {name}"), self.words.span
+        literal, span = self.words.real(f"the value of {name}"), self.words.span
         self.words.rest()
-        value: Exact = Fraction(str(written))
+        value: Exact = Fraction(str(literal))
         if name in self.given:
             value = number(
                 str(self.given[name]),
                 Names(values=self.values, places={}),
                 f"the value given for {name}",
             )
-        elif written == OPEN and not self.lenient:
+        elif literal == UNSET and not self.lenient:
             raise make_error(
                 ModelError,
                 "E0833",
@@ -229,7 +224,7 @@ class _Reader:
     def _place(self, tokens: list[str]) -> Place:
         w = self.words
         name, span = w.word("the name of a place").partition("|")[0], w.span
-        held = w.integer(f"the initial marking of {name}")
+        initial = w.integer(f"the initial marking of {name}")
         for _ in range(4):
             w.real("a coordinate")
         if colour := w.layers():
@@ -240,11 +235,11 @@ class _Reader:
                 span=span,
                 help="unfold it first",
             )
-        if held < 0:
-            held = int(self.values[self._which(tokens, -held, name)])
-        return Place(name=name, initial=held, span=span)
+        if initial < 0:
+            initial = int(self.values[self._parameter_name(tokens, -initial, name)])
+        return Place(name=name, initial=initial, span=span)
 
-    def _which(self, names: list[str], i: int, of: str) -> str:
+    def _parameter_name(self, names: list[str], i: int, of: str) -> str:
         if not 1 <= i <= len(names):
             raise make_error(
                 DataError,
@@ -258,17 +253,17 @@ class _Reader:
         self.words.word("the name of a group")
         self.words.real("a coordinate")
         self.words.real("a coordinate")
-        found = self.words.integer("a priority", 1)
+        priority = self.words.integer("a priority", 1)
         self.words.rest()
-        return found
+        return priority
 
     def _transition(self, i: int, speeds: list[str], priorities: list[int]) -> Transition:
         w = self.words
         name, span = w.word("the name of a transition").partition("|")[0], w.span
-        written = w.real(f"the rate of {name}")
+        literal = w.real(f"the rate of {name}")
         servers, group = w.integer(f"the servers of {name}"), w.integer(f"the group of {name}", 0)
         inputs = w.integer(f"the number of arcs to {name}", 0)
-        for _ in range(7):  # the way that it is turned, and three positions
+        for _ in range(7):  # rotation and three positions
             w.real("a coordinate")
         if guard := w.layers():
             raise make_error(
@@ -278,8 +273,8 @@ class _Reader:
                 span=span,
             )
         arcs = tuple(self._arcs(name, inputs))
-        if written == ELSEWHERE and group == DETERMINISTIC:
-            text = self._elsewhere(i, name, span)
+        if literal == IN_DEF_FILE and group == DETERMINISTIC:
+            text = self._read_definition(i, name, span)
             return Timed(
                 name=name,
                 distribution=distribution(
@@ -288,10 +283,10 @@ class _Reader:
                 arcs=arcs,
                 span=span,
             )
-        if written == ELSEWHERE:
+        if literal == IN_DEF_FILE:
             places = {p.name: p.name for p in self.places}
             rate = parse(
-                self._elsewhere(i, name, span),
+                self._read_definition(i, name, span),
                 Names(values=self.values, places=places),
                 f"the rate of {name}",
                 span,
@@ -299,9 +294,9 @@ class _Reader:
             servers = 1
         else:
             rate = Number(
-                self.values[self._which(speeds, -int(written), name)]
-                if written < 0
-                else Fraction(str(written))
+                self.values[self._parameter_name(speeds, -int(literal), name)]
+                if literal < 0
+                else Fraction(str(literal))
             )
         value = constant(rate)
         if value is not None and (value < 0 or (value == 0 and not group)) and not self.lenient:
@@ -333,33 +328,31 @@ class _Reader:
             return Immediate(
                 name=name, arcs=arcs, weight=rate, priority=priorities[group - 1], span=span
             )
-        many = INFINITE if servers == 0 else servers
+        server_count = INFINITE if servers == 0 else servers
         if value is None:
             return Timed(
                 name=name,
                 distribution=Exponential(rate=1.0),
                 speed=rate,
-                servers=many,
+                servers=server_count,
                 arcs=arcs,
                 span=span,
             )
         return Timed(
             name=name,
             distribution=Exponential(rate=float(value) or 1.0),
-            servers=many,
+            servers=server_count,
             arcs=arcs,
             span=span,
         )
 
     def _arcs(self, name: str, count: int) -> Iterator[Arc]:
-        """Arcs from places, to places, and inhibitor arcs, each kind with its number before it (the
-        first stands with the transition).
-        """
+        """Read the input, output and inhibitor arcs. The input ``count`` was read earlier."""
         w = self.words
         for kind in KINDS:
-            many = count if kind is ArcKind.INPUT else w.integer(f"a number of arcs of {name}", 0)
-            for _ in range(many):
-                n, span = abs(w.integer("a multiplicity")), w.span  # a negative one is drawn broken
+            n_arcs = count if kind is ArcKind.INPUT else w.integer(f"a number of arcs of {name}", 0)
+            for _ in range(n_arcs):
+                n, span = abs(w.integer("a multiplicity")), w.span  # the sign only affects drawing
                 place, points = (
                     w.integer("the number of a place", 1),
                     w.integer("a number of points", 0),
@@ -392,27 +385,27 @@ class _Reader:
                     span=span,
                 )
 
-    # --- what stands in the .def
+    # --- the .def file
 
-    def _elsewhere(self, i: int, name: str, span: Span) -> str:
-        """The text that the ``.def`` has for a transition."""
-        beside = Path(self.words.source.name).with_suffix(".def")
+    def _read_definition(self, i: int, name: str, span: Span) -> str:
+        """Return a transition's entry in the ``.def`` file."""
+        def_path = Path(self.words.source.name).with_suffix(".def")
         try:
-            text = beside.read_text(errors="backslashreplace")
+            text = def_path.read_text(errors="backslashreplace")
         except (OSError, ValueError):
             help = "GreatSPN writes the two files together"
             raise self._missing(
-                f"the rate of {name} depends on the marking and stands in {beside.name}, which "
+                f"the rate of {name} depends on the marking and stands in {def_path.name}, which "
                 "cannot be read",
                 span,
                 help,
             ) from None
-        found = re.search(rf"^\|{i}\s*\n([^\n|]+)", text.replace("\r\n", "\n"), re.MULTILINE)
-        if found is None:
+        match = re.search(rf"^\|{i}\s*\n([^\n|]+)", text.replace("\r\n", "\n"), re.MULTILINE)
+        if match is None:
             raise self._missing(
-                f"the rate of {name} is to stand in {beside.name} after |{i}, but does not", span
+                f"the rate of {name} is to stand in {def_path.name} after |{i}, but does not", span
             )
-        return found[1].strip().rstrip(";")
+        return match[1].strip().rstrip(";")
 
     def _missing(self, message: str, span: Span, help: str = "") -> SpnError:
         return make_error(DataError, "E0801", message, span=span, help=help)

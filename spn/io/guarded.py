@@ -1,9 +1,6 @@
-"""A net as guarded commands: variables with bounds, and for each transition when it fires, at which
-rate, and what follows.
+"""Translation of exponential nets to guarded commands, for PRISM and JANI.
 
-Only nets with exponential distributions are of this kind, and without immediate transitions where
-the format has none; the bounds of the variables are those of the reachable markings, so that the
-net is explored first.
+Variable bounds are determined by exploring the reachable markings.
 """
 
 from __future__ import annotations
@@ -31,16 +28,25 @@ from spn.core.measure import Average, Passage, Throughput
 from spn.core.model import Model
 from spn.core.net.enabling import clock_count_expression, enabling_condition
 from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition
-from spn.io.plain import cannot, identifiers, lost, no_links, rational, renamed, scale_of, unwritten
+from spn.io.plain import (
+    export_error,
+    export_warning,
+    identifiers,
+    omission_warnings,
+    rational,
+    reject_transfers,
+    rename_warnings,
+    scale_of,
+)
 from spn.statespace import Limits
 from spn.statespace.graph import explore_graph
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Command:
-    """``rate`` in the marking where ``guard`` holds, of an immediate transition its weight;
-    ``updates`` of places to their tokens afterwards. ``priority`` is that of an immediate, 0 of a
-    timed one.
+    """A guarded command whose ``updates`` map places to their new token counts.
+
+    For immediate transitions ``rate`` is the weight. Timed transitions have ``priority`` 0.
     """
 
     name: str
@@ -59,10 +65,8 @@ class Variable:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Guarded:
-    """``averages`` and ``firings`` are the measures that are rewards, by identifier: of a marking,
-    and of the firings of a command.
-    """
+class GuardedModel:
+    """Variables and commands with state (``averages``) and impulse (``firings``) rewards."""
 
     variables: tuple[Variable, ...]
     commands: tuple[Command, ...]
@@ -80,26 +84,28 @@ class Guarded:
         return {v.place: v.name for v in self.variables}
 
 
-def guarded(
+def to_guarded_commands(
     model: Model, to: str, reserved: frozenset[str], *, immediates: bool = False
-) -> Guarded:
-    """The model as commands. E0851 for immediates (unless the format takes them), distributions
-    that are not exponential, and transfers; the errors of exploration for a net that is unbounded.
+) -> GuardedModel:
+    """Translate a bounded model to guarded commands.
+
+    Raises ModelError (E0851) for non-exponential distributions, transfers and, unless
+    ``immediates`` is true, immediate transitions. Exploration errors propagate.
     """
     net = model.net
-    no_links(net, to)
+    reject_transfers(net, to)
     for t in net.transitions:
         if isinstance(t, Immediate):
             if immediates:
                 continue
-            raise cannot(
+            raise export_error(
                 to,
                 f"immediate transitions, such as {t.name}",
                 t.span,
                 "export the chain (--to tra, --to drn), which is without them",
             )
         if not isinstance(t.distribution, Exponential):
-            raise cannot(
+            raise export_error(
                 to,
                 f"the distribution of {t.name}, {t.distribution.describe()}",
                 t.distribution_span or t.span,
@@ -107,12 +113,14 @@ def guarded(
             )
     places = identifiers((p.name for p in net.places), reserved)
     names = identifiers((t.name for t in net.transitions), reserved | set(places.values()))
-    most = explore_graph(net, Limits()).markings.most().tolist()
+    bounds = explore_graph(net, Limits()).markings.most().tolist()
     variables = [
         Variable(place=p.name, name=places[p.name], initial=p.initial, most=max(1, k))
-        for p, k in zip(net.places, most, strict=True)
+        for p, k in zip(net.places, bounds, strict=True)
     ]
-    commands = _waiting([_command(t, names[t.name], net, to) for t in net.transitions])
+    commands = _prioritise_immediates(
+        [_command(t, names[t.name], net, to) for t in net.transitions]
+    )
     titles = identifiers(
         (m.name for m in model.measures), reserved | set(places.values()) | set(names.values())
     )
@@ -127,9 +135,9 @@ def guarded(
     other = [
         m.name for m in model.measures if not {titles[m.name]} & {*averages, *firings, *passages}
     ]
-    left = (
+    omissions = (
         [
-            lost(
+            export_warning(
                 f"{to}: measures that are no average, throughput or mean time are left out: "
                 f"{', '.join(other)}"
             )
@@ -137,14 +145,14 @@ def guarded(
         if other
         else []
     )
-    changed = [r for table in (places, names, titles) for r in renamed(table, to)]
-    return Guarded(
+    changed = [r for table in (places, names, titles) for r in rename_warnings(table, to)]
+    return GuardedModel(
         variables=tuple(variables),
         commands=tuple(commands),
         averages=averages,
         firings=firings,
         passages=passages,
-        warnings=(*unwritten(model, to, measures=True), *left, *changed),
+        warnings=(*omission_warnings(model, to, measures=True), *omissions, *changed),
     )
 
 
@@ -158,7 +166,7 @@ def _command(t: Transition, name: str, net: Net, to: str) -> Command:
             updates=_updates(t),
         )
     assert isinstance(t.distribution, Exponential)
-    rate = _times(Number(rational(t.distribution.rate) / scale_of(t, to)), t.speed)
+    rate = _multiply(Number(rational(t.distribution.rate) / scale_of(t, to)), t.speed)
     clocks = (
         ONE
         if t.servers == 1 or not any(a.kind is ArcKind.INPUT for a in t.arcs)
@@ -167,30 +175,28 @@ def _command(t: Transition, name: str, net: Net, to: str) -> Command:
     return Command(
         name=name,
         guard=fold(enabling_condition(t, net)),
-        rate=_times(rate, clocks),
+        rate=_multiply(rate, clocks),
         updates=_updates(t),
     )
 
 
-def _waiting(commands: list[Command]) -> list[Command]:
-    """Timed commands wait for immediate ones: said in their guards, since not every reader takes it
-    for granted.
-    """
-    now = [c.guard for c in commands if c.priority]
-    if not now:
+def _prioritise_immediates(commands: list[Command]) -> list[Command]:
+    """Disable timed commands in vanishing markings, which not every tool does implicitly."""
+    immediate_guards = [c.guard for c in commands if c.priority]
+    if not immediate_guards:
         return commands
-    none = ~reduce(operator.or_, now)
-    return [c if c.priority else replace(c, guard=fold(c.guard & none)) for c in commands]
+    tangible = ~reduce(operator.or_, immediate_guards)
+    return [c if c.priority else replace(c, guard=fold(c.guard & tangible)) for c in commands]
 
 
 def _clocks(t: Timed, net: Net) -> Node:
-    """The number of running clocks where the transition is enabled."""
+    """Return an expression for the number of active clocks of an enabled transition."""
     inputs = [a for a in t.arcs if a.kind is ArcKind.INPUT]
     if len({a.place for a in inputs}) < len(inputs) or any(
         not isinstance(a.multiplicity, Number) for a in inputs
     ):
-        found = clock_count_expression(t, net)
-        return fold(found.then if isinstance(found, Conditional) else found)
+        count = clock_count_expression(t, net)
+        return fold(count.then if isinstance(count, Conditional) else count)
     limits: list[Node] = [
         Tokens(a.place) if a.multiplicity == ONE else Tokens(a.place) // a.multiplicity
         for a in inputs
@@ -199,28 +205,30 @@ def _clocks(t: Timed, net: Net) -> Node:
     return limits[0] if len(limits) == 1 else call("min", *limits)
 
 
-def _times(a: Node, b: Node) -> Node:
+def _multiply(a: Node, b: Node) -> Node:
     return fold(b if a == ONE else a if b == ONE else Binary(BinaryOp.MUL, a, b))
 
 
 def _updates(t: Transition) -> dict[str, Node]:
-    """Flushed places are emptied, inputs taken, outputs added."""
+    """Compute the new token counts by applying flush, input and output arcs in order."""
     flushed = {a.place for a in t.arcs if a.kind is ArcKind.FLUSH}
-    found: dict[str, Node] = {p: Number(exact(0)) for p in flushed}
+    updates: dict[str, Node] = {p: Number(exact(0)) for p in flushed}
     for arc in t.arcs:
-        before = found.get(arc.place, Tokens(arc.place))
+        before = updates.get(arc.place, Tokens(arc.place))
         if arc.kind is ArcKind.INPUT and arc.place not in flushed:
-            found[arc.place] = before - arc.multiplicity
+            updates[arc.place] = before - arc.multiplicity
     for arc in t.arcs:
         if arc.kind is ArcKind.OUTPUT:
-            found[arc.place] = found.get(arc.place, Tokens(arc.place)) + arc.multiplicity
+            updates[arc.place] = updates.get(arc.place, Tokens(arc.place)) + arc.multiplicity
     return {
-        p: fold(_net_effect(p, n)) for p, n in found.items() if fold(_net_effect(p, n)) != Tokens(p)
+        p: fold(_net_effect(p, n))
+        for p, n in updates.items()
+        if fold(_net_effect(p, n)) != Tokens(p)
     }
 
 
 def _net_effect(place: str, node: Node) -> Node:
-    """``#p - 1 + 2`` as ``#p + 1``."""
+    """Simplify ``#p - 1 + 2`` to ``#p + 1``."""
     change, at = exact(0), node
     while (
         isinstance(at, Binary)

@@ -1,14 +1,13 @@
-"""Nets as JANI models (jani-specification 1): one automaton with a location and an edge for each
-timed transition, a CTMC.
+"""Export to JANI (version 1) as a CTMC or, with immediate transitions, a Markov automaton.
 
-With immediate transitions it is a Markov automaton. An edge without a rate stands for all
-immediates of one priority: what is chance among them in a net would be a free choice among edges.
-Its destinations have the weights, divided by their sum, as probabilities.
+The automaton has one location and one edge per timed transition. Immediate transitions of equal
+priority share one probabilistic edge, because separate edges would be nondeterministic. Rates are
+exact fractions. Averages and throughputs become transient variables on locations and edges.
 
-Rates are exact quotients. A reward is a transient variable: of a marking where the measure is an
-average, of an edge for a throughput. Source: C. E. Budde, C. Dehnert, E. M. Hahn, A. Hartmanns, S.
-Junges, A. Turrini, JANI: Quantitative Model and Tool Interaction, TACAS 2017,
-https://doi.org/10.1007/978-3-662-54580-5_9, and its specification at jani-spec.org.
+References
+----------
+C. E. Budde, C. Dehnert, E. M. Hahn, A. Hartmanns, S. Junges, A. Turrini, JANI: Quantitative Model
+and Tool Interaction, TACAS 2017, https://doi.org/10.1007/978-3-662-54580-5_9; jani-spec.org.
 """
 
 from __future__ import annotations
@@ -37,8 +36,8 @@ from spn.core.expr.nodes import (
     conditional,
 )
 from spn.core.model import Model
-from spn.io.guarded import Command, Guarded, guarded
-from spn.io.plain import ExportedModel, cannot
+from spn.io.guarded import Command, GuardedModel, to_guarded_commands
+from spn.io.plain import ExportedModel, export_error
 from spn.io.prism import is_condition
 
 NAME = "JANI"
@@ -57,11 +56,9 @@ _E = 2.718281828459045
 
 
 def write(model: Model) -> ExportedModel:
-    """A model as a CTMC in JANI, with immediate transitions a Markov automaton. E0851 for
-    distributions that are not exponential and for transfers; see :mod:`spn.io.guarded`.
-    """
-    net = guarded(model, NAME, frozenset({TIME, "net", "here"}), immediates=True)
-    named = [] if net.immediates else [c.name for c in net.commands]
+    """Export a model. Raise ModelError (E0851) for transfers or non-exponential delays."""
+    net = to_guarded_commands(model, NAME, frozenset({TIME, "net", "here"}), immediates=True)
+    actions = [] if net.immediates else [c.name for c in net.commands]
     names = net.names
     rewards = [*net.averages, *net.firings, *([TIME] if net.passages else [])]
     document = {
@@ -69,7 +66,7 @@ def write(model: Model) -> ExportedModel:
         "name": model.name or "net",
         "type": "ma" if net.immediates else "ctmc",
         "features": ["derived-operators"],
-        "actions": [{"name": n} for n in named],
+        "actions": [{"name": n} for n in actions],
         "variables": [
             {
                 "name": v.name,
@@ -83,7 +80,7 @@ def write(model: Model) -> ExportedModel:
         "automata": [_automaton(net, names)],
         "system": {
             "elements": [{"automaton": "net"}],
-            "syncs": [{"synchronise": [n], "result": n} for n in named],
+            "syncs": [{"synchronise": [n], "result": n} for n in actions],
         },
     }
     return ExportedModel(
@@ -91,33 +88,33 @@ def write(model: Model) -> ExportedModel:
     )
 
 
-def _automaton(net: Guarded, names: Mapping[str, str]) -> dict[str, Any]:
-    here = [{"ref": n, "value": value(body, names)} for n, body in net.averages.items()]
-    here += [{"ref": TIME, "value": 1}] if net.passages else []
-    location = {"name": "here", "transient-values": here} if here else {"name": "here"}
+def _automaton(net: GuardedModel, names: Mapping[str, str]) -> dict[str, Any]:
+    state_rewards = [{"ref": n, "value": value(body, names)} for n, body in net.averages.items()]
+    state_rewards += [{"ref": TIME, "value": 1}] if net.passages else []
+    location = (
+        {"name": "here", "transient-values": state_rewards} if state_rewards else {"name": "here"}
+    )
     return {
         "name": "net",
         "locations": [location],
         "initial-locations": ["here"],
         "edges": [
-            *_choices(net, names),
+            *_immediate_edges(net, names),
             *(_edge(c, net, names) for c in net.commands if not c.priority),
         ],
     }
 
 
-def _choices(net: Guarded, names: Mapping[str, str]) -> Iterator[dict[str, Any]]:
-    """An edge for the immediates of each priority, taken where one of them is enabled and none of a
-    higher priority.
-    """
+def _immediate_edges(net: GuardedModel, names: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    """Yield one edge per priority, enabled only if no higher priority is."""
     above: list[Node] = []
     for level in sorted({c.priority for c in net.commands if c.priority}, reverse=True):
         group = [c for c in net.commands if c.priority == level]
         weights = [c.rate if len(group) == 1 else conditional(c.guard, c.rate, 0) for c in group]
         total = reduce(operator.add, weights)
-        some = reduce(operator.or_, (c.guard for c in group))
-        guard = reduce(lambda g, higher: g & ~higher, above, some)
-        ends = [
+        any_enabled = reduce(operator.or_, (c.guard for c in group))
+        guard = reduce(lambda g, higher: g & ~higher, above, any_enabled)
+        destinations = [
             {
                 "location": "here",
                 "probability": {"exp": value(fold(w / total), names)},
@@ -128,22 +125,20 @@ def _choices(net: Guarded, names: Mapping[str, str]) -> Iterator[dict[str, Any]]
         yield {
             "location": "here",
             "guard": {"exp": condition(fold(guard), names)},
-            "destinations": ends,
+            "destinations": destinations,
         }
-        above.append(some)
+        above.append(any_enabled)
 
 
-def _changes(c: Command, net: Guarded, names: Mapping[str, str]) -> list[dict[str, Any]]:
+def _changes(c: Command, net: GuardedModel, names: Mapping[str, str]) -> list[dict[str, Any]]:
     changes = [{"ref": names[p], "value": value(n, names)} for p, n in c.updates.items()]
     return changes + [
         {"ref": n, "value": 1} for n, command in net.firings.items() if command == c.name
     ]
 
 
-def _edge(c: Command, net: Guarded, names: Mapping[str, str]) -> dict[str, Any]:
-    """Of a Markov automaton without an action: its edges with a rate are one choice, which has no
-    name (Storm insists).
-    """
+def _edge(c: Command, net: GuardedModel, names: Mapping[str, str]) -> dict[str, Any]:
+    """Build a timed edge. Storm requires it to have no action in a Markov automaton."""
     action = "comment" if net.immediates else "action"
     return {
         "location": "here",
@@ -154,9 +149,9 @@ def _edge(c: Command, net: Guarded, names: Mapping[str, str]) -> dict[str, Any]:
     }
 
 
-def _properties(net: Guarded) -> list[dict[str, Any]]:
-    found = [
-        {"name": n, "expression": _asked({"op": "Smin", "exp": n})}
+def _properties(net: GuardedModel) -> list[dict[str, Any]]:
+    properties = [
+        {"name": n, "expression": _initial_state_filter({"op": "Smin", "exp": n})}
         for n in (*net.averages, *net.firings)
     ]
     for n, body in net.passages.items():
@@ -166,11 +161,11 @@ def _properties(net: Guarded) -> list[dict[str, Any]]:
             "accumulate": ["time"],
             "reach": condition(body, net.names),
         }
-        found.append({"name": n, "expression": _asked(reach)})
-    return found
+        properties.append({"name": n, "expression": _initial_state_filter(reach)})
+    return properties
 
 
-def _asked(values: dict[str, Any]) -> dict[str, Any]:
+def _initial_state_filter(values: dict[str, Any]) -> dict[str, Any]:
     return {"op": "filter", "fun": "values", "values": values, "states": {"op": "initial"}}
 
 
@@ -178,7 +173,7 @@ def _asked(values: dict[str, Any]) -> dict[str, Any]:
 
 
 def condition(node: Node, names: Mapping[str, str]) -> Any:
-    """An expression where a truth value is due; a number is compared with 0."""
+    """Convert an expression in boolean context, where non-zero is true."""
     match node:
         case Number(value=v):
             return v != 0
@@ -192,7 +187,7 @@ def condition(node: Node, names: Mapping[str, str]) -> Any:
 
 
 def value(node: Node, names: Mapping[str, str]) -> Any:
-    """An expression where a number is due; a condition counts 1 or 0."""
+    """Convert an expression in numeric context, where true is 1 and false is 0."""
     if is_condition(node):
         return {"op": "ite", "if": condition(node, names), "then": 1, "else": 0}
     match node:
@@ -218,7 +213,7 @@ def value(node: Node, names: Mapping[str, str]) -> Any:
             }
         case Call(function=f, arguments=arguments):
             return _call(f, [value(a, names) for a in arguments])
-    raise cannot(NAME, f"the expression {node!r}", getattr(node, "span", None))
+    raise export_error(NAME, f"the expression {node!r}", getattr(node, "span", None))
 
 
 def _binary(op: BinaryOp, a: Any, b: Any) -> dict[str, Any]:
@@ -228,10 +223,10 @@ def _binary(op: BinaryOp, a: Any, b: Any) -> dict[str, Any]:
 def _call(f: Function, a: list[Any]) -> Any:
     match f:
         case Function.MIN | Function.MAX:
-            found = a[0]
+            expression = a[0]
             for x in a[1:]:
-                found = {"op": f.value, "left": found, "right": x}
-            return found
+                expression = {"op": f.value, "left": expression, "right": x}
+            return expression
         case Function.SQRT:
             return {"op": "pow", "left": a[0], "right": 0.5}
         case Function.EXP:

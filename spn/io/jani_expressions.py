@@ -1,6 +1,4 @@
-"""Expressions of JANI (jani-specification 1) over the tokens of places: guards, rates and values
-for :mod:`spn.io.jani_in`.
-"""
+"""Conversion of JANI expressions to marking expressions."""
 
 from __future__ import annotations
 
@@ -27,7 +25,7 @@ from spn.core.expr.nodes import (
 )
 from spn.core.source import Source, Span
 
-DEEPEST = 200  # operators inside each other
+MAX_DEPTH = 200  # nested operators or calls
 _OPERATORS: Mapping[str, BinaryOp] = {
     "∨": BinaryOp.OR,
     "∧": BinaryOp.AND,
@@ -49,15 +47,15 @@ _FUNCTIONS = {
 }
 
 
-def entries(of: Any, key: str) -> list[dict[str, Any]]:
-    """The objects in an array of an object; none where there is no such array."""
-    found = of.get(key) if isinstance(of, dict) else None
-    return [x for x in found if isinstance(x, dict)] if isinstance(found, list) else []
+def entries(parent: Any, key: str) -> list[dict[str, Any]]:
+    """Return the objects in the array ``parent[key]``, or an empty list."""
+    array = parent.get(key) if isinstance(parent, dict) else None
+    return [x for x in array if isinstance(x, dict)] if isinstance(array, list) else []
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Variable:
-    """A variable as a place; ``low`` is the value of no tokens."""
+    """A JANI variable whose value is ``low`` plus the token count of ``place``."""
 
     place: str
     low: int
@@ -65,21 +63,21 @@ class Variable:
 
 @dataclass(slots=True, kw_only=True)
 class Scope:
-    """What names mean: constants with and without a value, variables, functions."""
+    """The constants, variables and functions of a JANI model."""
 
     source: Source
     functions: list[dict[str, Any]]
     values: dict[str, Exact] = field(default_factory=dict)
     open: set[str] = field(default_factory=set)  # constants without a value
     variables: dict[str, Variable] = field(default_factory=dict)
-    # parameters of the function that is written out
+    # arguments of the function being inlined
     bound: dict[str, Node] = field(default_factory=dict)
     calls: int = 0
 
     def expression(self, e: Any, depth: int = 0) -> Node:
-        """An expression of JANI over tokens and numbers; conditions count 1 and 0."""
-        if depth > DEEPEST:
-            raise self.unread(f"an expression is more than {DEEPEST} levels deep", "")
+        """Convert a JANI expression, representing booleans as 1 and 0."""
+        if depth > MAX_DEPTH:
+            raise self.unsupported(f"an expression is more than {MAX_DEPTH} levels deep", "")
         match e:
             case bool() | int() | Fraction():
                 return Number(Fraction(e))
@@ -89,7 +87,7 @@ class Scope:
                 return Number(math.e if which == "e" else math.pi)
             case {"op": str(op)}:
                 return self._operation(op, e, lambda key: self.expression(e.get(key), depth + 1))
-        raise self.unread(f"{json.dumps(e, default=str)[:60]} is no expression", "")
+        raise self.unsupported(f"{json.dumps(e, default=str)[:60]} is no expression", "")
 
     def _operation(self, op: str, e: Mapping[str, Any], part: Callable[[str], Node]) -> Node:
         if op in _OPERATORS and "left" in e:
@@ -109,29 +107,31 @@ class Scope:
                 return Conditional(part("if"), part("then"), part("else"))
             case "log":
                 return Call(Function.LN, (part("left"),)) / Call(Function.LN, (part("right"),))
-        raise self.unread(f"the operator {op} is not read", "")
+        raise self.unsupported(f"the operator {op} is not read", "")
 
     def _call(self, e: Mapping[str, Any], arguments: Sequence[Node]) -> Node:
-        """A function of the model, written out."""
+        """Inline a call to a user-defined function."""
         name = e.get("function")
-        found = next((f for f in self.functions if f.get("name") == name), None)
-        if found is None or len(entries(found, "parameters")) != len(arguments):
-            raise self.unread(f"{name} is no function of {len(arguments)} arguments", "", str(name))
+        function = next((f for f in self.functions if f.get("name") == name), None)
+        if function is None or len(entries(function, "parameters")) != len(arguments):
+            raise self.unsupported(
+                f"{name} is no function of {len(arguments)} arguments", "", str(name)
+            )
         outer, self.bound = (
             self.bound,
             {
                 str(p["name"]): a
-                for p, a in zip(entries(found, "parameters"), arguments, strict=True)
+                for p, a in zip(entries(function, "parameters"), arguments, strict=True)
             },
         )
         self.calls += 1
-        if self.calls > DEEPEST:
-            raise self.unread(
-                f"{name} calls itself, or functions are more than {DEEPEST} levels deep",
+        if self.calls > MAX_DEPTH:
+            raise self.unsupported(
+                f"{name} calls itself, or functions are more than {MAX_DEPTH} levels deep",
                 "",
                 str(name),
             )
-        body = self.expression(found.get("body"))
+        body = self.expression(function.get("body"))
         self.bound, self.calls = outer, self.calls - 1
         return body
 
@@ -148,17 +148,19 @@ class Scope:
             raise make_error(
                 ModelError, "E0833", message, span=self.at(name), help=f"give it one: -p {name}=1"
             )
-        near = closest_match(name, [*self.values, *self.variables])
-        raise self.unread(
-            f"{name} is no constant or variable", f"did you mean {near}?" if near else "", name
+        suggestion = closest_match(name, [*self.values, *self.variables])
+        raise self.unsupported(
+            f"{name} is no constant or variable",
+            f"did you mean {suggestion}?" if suggestion else "",
+            name,
         )
 
     def at(self, name: str) -> Span | None:
-        """Where a name stands first in the file."""
+        """Locate the first occurrence of a name in the file."""
         at = self.source.text.find(json.dumps(name, ensure_ascii=False))
         return None if at < 0 else Span(self.source, at, at + len(name) + 2)
 
-    def unread(self, message: str, help: str, name: str = "") -> SpnError:
+    def unsupported(self, message: str, help: str, name: str = "") -> SpnError:
         return make_error(
             ModelError, "E0832", message, span=self.at(name) if name else None, help=help
         )

@@ -1,13 +1,12 @@
-"""JANI models (jani-specification 1) as nets: continuous-time Markov chains, and Markov automata
-whose choices are left to chance.
+"""Import of JANI (version 1) CTMCs and Markov automata as nets.
 
-A variable is a place that holds its value above its lower bound; an automaton with several
-locations gets a place for each; an edge, or the edges of several automata that synchronise, becomes
-a transition for each of its destinations, with the product of the rates. ``x := x + 1`` is an arc,
-any other assignment a flush arc with an arc back of as many tokens as the new value. Edges without
-a rate (Markov automata) are immediate transitions; where several of them are enabled at once, JANI
-leaves the choice open, and here each is equally likely, which is told. Source as in
-:mod:`spn.io.jani`.
+Each variable becomes a place that holds its offset from the lower bound. Automata with several
+locations get a place per location. Each destination of an edge, or of a set of synchronised edges,
+becomes a transition with the product of the rates. Constant increments become arcs; other
+assignments flush and refill the place.
+
+Edges without a rate become immediate transitions. Nondeterminism among them is resolved uniformly,
+with a warning. See :mod:`spn.io.jani` for references.
 """
 
 from __future__ import annotations
@@ -52,38 +51,41 @@ from spn.core.source import Source, Span
 from spn.io.arithmetic import LARGEST_EXPONENT
 from spn.io.jani_expressions import Scope, Variable, entries
 
-MOST = 10_000  # transitions that the automata may make together
+MAX_TRANSITIONS = 10_000  # after composing the automata
 ZERO = Number(Fraction(0))
 
 
 def read(data: bytes, name: str, title: str, values: Mapping[str, object] | None = None) -> Model:
-    """The model in a JANI file. ``values`` set its constants. DataError E0820 where it is no JSON,
-    E0822 where it is no JANI model; ModelError E0832 for kinds of models and expressions that no
-    net says, E0833 for a constant without a value.
+    """Read a JANI model, overriding its constants with ``values``.
+
+    Raises DataError if the file is not JSON (E0820) or not JANI (E0822), and ModelError for
+    unsupported features (E0832) or a constant without a value (E0833).
     """
     document, source = _document(data, name)
-    given = values or {}
+    overrides = values or {}
     scope = Scope(source=source, functions=entries(document, "functions"))
-    return _Reader(document, title, given, scope).model(partial(_variant, data, name, title, given))
+    return _Reader(document, title, overrides, scope).model(
+        partial(_variant, data, name, title, overrides)
+    )
 
 
 def settable(data: bytes, name: str) -> tuple[str, ...]:
-    """The names of the constants."""
+    """Return the names of the constants."""
     document, _ = _document(data, name)
     return tuple(str(c.get("name")) for c in entries(document, "constants"))
 
 
 def _variant(
-    data: bytes, name: str, title: str, values: Mapping[str, object], more: Mapping[str, Exact]
+    data: bytes, name: str, title: str, values: Mapping[str, object], overrides: Mapping[str, Exact]
 ) -> Model:
-    return read(data, name, title, {**values, **more})
+    return read(data, name, title, {**values, **overrides})
 
 
 def _document(data: bytes, name: str) -> tuple[dict[str, Any], Source]:
     text = data.decode("utf-8-sig", "backslashreplace")
     source = Source(name, text)
     try:
-        found = json.loads(text, parse_float=_decimal, parse_constant=_no_number)
+        document = json.loads(text, parse_float=_decimal, parse_constant=_reject_constant)
     except json.JSONDecodeError as error:
         at = min(error.pos, max(0, len(text) - 1))
         help = "was the file cut off, or edited by hand?"
@@ -98,26 +100,26 @@ def _document(data: bytes, name: str) -> tuple[dict[str, Any], Source]:
         raise make_error(
             DataError, "E0820", f"{name} cannot be read as JSON: {error or 'too many levels'}"
         ) from None
-    if not isinstance(found, dict) or "automata" not in found:
+    if not isinstance(document, dict) or "automata" not in document:
         help = (
             "a profiling trace is read by `spn trace`"
-            if isinstance(found, dict) and "traceEvents" in found
+            if isinstance(document, dict) and "traceEvents" in document
             else ""
         )
         raise make_error(
             DataError, "E0822", f"{name} is JSON, not a model: JANI has automata", help=help
         )
-    return found, source
+    return document, source
 
 
 def _decimal(digits: str) -> Fraction:
-    """An exact decimal; ValueError beyond all floats, whose digits would fill the memory."""
+    """Parse an exact decimal, rejecting exponents that could exhaust memory."""
     if abs(int(digits.lower().partition("e")[2] or "0")) > LARGEST_EXPONENT:
         raise ValueError(f"{digits[:40]} is beyond all measure")
     return Fraction(digits)
 
 
-def _no_number(word: str) -> float:
+def _reject_constant(word: str) -> float:
     raise ValueError(f"{word} is no number")
 
 
@@ -140,14 +142,14 @@ class _Reader:
     rewards: set[str] = field(default_factory=set)
     places: list[Place] = field(default_factory=list)
     warnings: list[Diagnostic] = field(default_factory=list)
-    held: dict[str, Node] = field(default_factory=dict)  # of a reward: its value in a marking
-    # of a reward: transitions, and what a firing of each gives
-    gains: dict[str, list[tuple[str, Node]]] = field(default_factory=dict)
+    state_rewards: dict[str, Node] = field(default_factory=dict)  # reward -> rate
+    # reward -> (transition, reward per firing) pairs
+    impulse_rewards: dict[str, list[tuple[str, Node]]] = field(default_factory=dict)
 
     def model(self, variant: Callable[[Mapping[str, Exact]], Model]) -> Model:
         kind = self.document.get("type")
         if kind not in ("ctmc", "ma"):
-            raise self.scope.unread(
+            raise self.scope.unsupported(
                 f"this is a model of the type {kind}",
                 "read are ctmc (Markov chains in continuous time) and ma",
             )
@@ -158,8 +160,8 @@ class _Reader:
         for a in automata:
             for v in entries(a, "variables"):
                 self._variable(v)
-        several = {str(a.get("name")): self._locations(a) for a in automata}
-        transitions = tuple(self._transitions(automata, several, kind))
+        location_places = {str(a.get("name")): self._locations(a) for a in automata}
+        transitions = tuple(self._transitions(automata, location_places, kind))
         net = Net(
             name=str(self.document.get("name") or self.title),
             places=tuple(self.places),
@@ -167,7 +169,7 @@ class _Reader:
         )
         if problems := check(net):
             raise ModelError(*problems)
-        measures = tuple(self._measures(automata, several))
+        measures = tuple(self._measures(automata, location_places))
         return Model(
             name=net.name,
             net=net,
@@ -179,27 +181,27 @@ class _Reader:
             variant=variant if parameters else None,
         )
 
-    # --- what is declared
+    # --- declarations
 
     def _constants(self) -> Iterator[Parameter]:
         declared = {str(c.get("name")): c for c in entries(self.document, "constants")}
         for name in self.given:
             if name not in declared:
-                near = closest_match(name, declared)
-                known = f"there are {', '.join(declared)}" if declared else "it has none"
+                suggestion = closest_match(name, declared)
+                available = f"there are {', '.join(declared)}" if declared else "it has none"
                 raise make_error(
                     ModelError,
                     "E0828",
                     f"this model has no constant {name}",
-                    help=f"did you mean {near}?" if near else known,
+                    help=f"did you mean {suggestion}?" if suggestion else available,
                 )
         for name, c in declared.items():
             value = (
-                self._given(name)
+                self._override(name)
                 if name in self.given
                 else self._constant(c.get("value"), f"the constant {name}")
             )
-            if value is None:  # which only matters where it is used
+            if value is None:  # an error only if the constant is used
                 self.scope.open.add(name)
                 continue
             self.scope.values[name] = value
@@ -216,7 +218,7 @@ class _Reader:
                 span=self.scope.at(name),
             )
 
-    def _given(self, name: str) -> Exact:
+    def _override(self, name: str) -> Exact:
         value = self.given[name]
         try:
             return (
@@ -227,19 +229,19 @@ class _Reader:
                 ModelError, "E0831", f"the value given for {name} is {value!r}, which is no number"
             ) from None
 
-    def _constant(self, written: Any, what: str) -> Exact | None:
-        return None if written is None else constant(self._known(written, what))
+    def _constant(self, expression: Any, what: str) -> Exact | None:
+        return None if expression is None else constant(self._fold_constant(expression, what))
 
-    def _known(self, written: Any, what: str) -> Node:
-        found = fold(self.scope.expression(written))
-        if constant(found) is None:
-            raise self.scope.unread(f"{what} is no constant", "")
-        return found
+    def _fold_constant(self, expression: Any, what: str) -> Node:
+        node = fold(self.scope.expression(expression))
+        if constant(node) is None:
+            raise self.scope.unsupported(f"{what} is no constant", "")
+        return node
 
     def _variable(self, v: dict[str, Any]) -> None:
         name, kind = str(v.get("name")), v.get("type")
         if name in self.scope.variables or name in self.scope.values:
-            raise self.scope.unread(
+            raise self.scope.unsupported(
                 f"the name {name} is used twice",
                 "local variables are read where their names are unique",
                 name,
@@ -251,14 +253,14 @@ class _Reader:
         if isinstance(kind, dict) and kind.get("kind") == "bounded" and kind.get("base") == "int":
             low = int(self._constant(kind.get("lower-bound"), f"the lower bound of {name}") or 0)
         elif kind not in ("int", "bool"):
-            raise self.scope.unread(f"the variable {name} is neither int nor bool", "", name)
+            raise self.scope.unsupported(f"the variable {name} is neither int nor bool", "", name)
         start = self._constant(v.get("initial-value"), f"the initial value of {name}")
         if start is None:
-            raise self.scope.unread(
+            raise self.scope.unsupported(
                 f"the variable {name} has no initial value", "nets begin in one marking", name
             )
         if start != int(start) or start < low:
-            raise self.scope.unread(
+            raise self.scope.unsupported(
                 f"the initial value of {name} is {float(start):g}; it is an integer from {low} on",
                 "",
                 name,
@@ -267,19 +269,19 @@ class _Reader:
         self.places.append(Place(name=name, initial=int(start) - low, span=self.scope.at(name)))
 
     def _locations(self, a: dict[str, Any]) -> dict[str, str]:
-        """The place of each location, none where there is only one."""
+        """Create a place for each location, unless there is only one."""
         names = [str(x.get("name")) for x in entries(a, "locations")]
         initial = a.get("initial-locations") or []
         if len(initial) != 1:
-            raise self.scope.unread(
+            raise self.scope.unsupported(
                 f"the automaton {a.get('name')} has {len(initial)} initial locations",
                 "nets begin in one marking",
             )
         if len(names) < 2:
             return {}
-        found = {n: f"{a.get('name')}.{n}" for n in names}
-        self.places += [Place(name=p, initial=int(n == initial[0])) for n, p in found.items()]
-        return found
+        places = {n: f"{a.get('name')}.{n}" for n in names}
+        self.places += [Place(name=p, initial=int(n == initial[0])) for n, p in places.items()]
+        return places
 
     # --- transitions
 
@@ -294,20 +296,20 @@ class _Reader:
         }
         raw = {str(a.get("name")): entries(a, "edges") for a in automata}
         used: set[str] = set()
-        count = waiting = 0
+        count = n_immediate = 0
         for name, group in self._groups(edges, raw):
-            for ends in product(*(e.destinations for e in group)):
+            for destinations in product(*(e.destinations for e in group)):
                 count += 1
-                if count > MOST:
-                    raise self.scope.unread(
-                        f"the automata make more than {MOST:,} transitions together",
+                if count > MAX_TRANSITIONS:
+                    raise self.scope.unsupported(
+                        f"the automata make more than {MAX_TRANSITIONS:,} transitions together",
                         "synchronise fewer edges",
                     )
-                t = self._transition(_fresh(name, used), group, ends, places, kind)
+                t = self._transition(_unique_name(name, used), group, destinations, places, kind)
                 if t is not None:
-                    waiting += isinstance(t, Immediate) and len(group[0].destinations) == 1
+                    n_immediate += isinstance(t, Immediate) and len(group[0].destinations) == 1
                     yield t
-        if waiting > 1:
+        if n_immediate > 1:
             message = (
                 "where several edges without a rate are enabled at once, JANI leaves the choice "
                 "open; here they are equally likely"
@@ -318,60 +320,64 @@ class _Reader:
 
     def _edge(self, automaton: str, i: int, e: dict[str, Any]) -> _Edge:
         rate = e.get("rate")
-        ends = []
+        destinations = []
         for d in entries(e, "destinations"):
-            chance = (
+            probability = (
                 self.scope.expression(d["probability"].get("exp"))
                 if isinstance(d.get("probability"), dict)
                 else ONE
             )
-            assigned = entries(d, "assignments")
-            if len({a.get("index", 0) for a in assigned}) > 1:
-                raise self.scope.unread(f"edge {i + 1} of {automaton} assigns in several steps", "")
-            ends.append(
+            assignments = entries(d, "assignments")
+            if len({a.get("index", 0) for a in assignments}) > 1:
+                raise self.scope.unsupported(
+                    f"edge {i + 1} of {automaton} assigns in several steps", ""
+                )
+            destinations.append(
                 (
-                    fold(chance),
+                    fold(probability),
                     str(d.get("location")),
-                    {str(a.get("ref")): a.get("value") for a in assigned},
+                    {str(a.get("ref")): a.get("value") for a in assignments},
                 )
             )
-        guard, said = e.get("guard"), str(e.get("comment", ""))
+        guard, comment = e.get("guard"), str(e.get("comment", ""))
         return _Edge(
             automaton=automaton,
-            name=str(e.get("action") or (said if said.isidentifier() else f"{automaton}.{i + 1}")),
+            name=str(
+                e.get("action") or (comment if comment.isidentifier() else f"{automaton}.{i + 1}")
+            ),
             source=str(e.get("location")),
             guard=fold(self.scope.expression(guard.get("exp"))) if isinstance(guard, dict) else ONE,
             rate=fold(self.scope.expression(rate.get("exp"))) if isinstance(rate, dict) else None,
-            destinations=tuple(ends),
+            destinations=tuple(destinations),
         )
 
     def _groups(
         self, edges: Mapping[str, list[_Edge]], raw: Mapping[str, list[dict[str, Any]]]
     ) -> Iterator[tuple[str, tuple[_Edge, ...]]]:
-        """Edges that are taken together: one without an action alone, others as the composition
-        says.
-        """
-        for name, own in edges.items():
+        """Yield the sets of edges that fire together. Edges without an action fire alone."""
+        for name, automaton_edges in edges.items():
             yield from (
-                (e.name, (e,)) for e, r in zip(own, raw[name], strict=True) if not r.get("action")
+                (e.name, (e,))
+                for e, r in zip(automaton_edges, raw[name], strict=True)
+                if not r.get("action")
             )
         system = self.document.get("system") or {}
         elements = [str(e.get("automaton")) for e in entries(system, "elements")] or list(edges)
         if unknown := [e for e in elements if e not in edges]:
-            raise self.scope.unread(
+            raise self.scope.unsupported(
                 f"the composition names {unknown[0]}, which is no automaton", ""
             )
         if sorted(elements) != sorted(edges):
-            raise self.scope.unread(
+            raise self.scope.unsupported(
                 "an automaton stands several times in the composition, or not at all",
                 "write it out",
             )
         by_action = {
             n: {
-                a: [e for e, r in zip(own, raw[n], strict=True) if r.get("action") == a]
+                a: [e for e, r in zip(automaton_edges, raw[n], strict=True) if r.get("action") == a]
                 for a in {r.get("action") for r in raw[n]}
             }
-            for n, own in edges.items()
+            for n, automaton_edges in edges.items()
         }
         syncs = system.get("syncs")
         if syncs is None:
@@ -397,43 +403,47 @@ class _Reader:
         self,
         name: str,
         group: Sequence[_Edge],
-        ends: Sequence[tuple[Node, str, Mapping[str, Any]]],
+        destinations: Sequence[tuple[Node, str, Mapping[str, Any]]],
         places: Mapping[str, Mapping[str, str]],
         kind: str,
     ) -> Transition | None:
-        """One transition; None where it is never taken."""
-        chance = _product([c for c, _, _ in ends])
-        guard = reduce(_both, (e.guard for e in group))
-        if ZERO in (chance, guard):
+        """Build a transition, or return None if it can never fire."""
+        probability = _product([c for c, _, _ in destinations])
+        guard = reduce(_conjoin, (e.guard for e in group))
+        if ZERO in (probability, guard):
             return None
         arcs = []
-        for e, (_, to, _) in zip(group, ends, strict=True):
-            here = places[e.automaton]
-            if here:
-                for at, way in ((e.source, ArcKind.INPUT), (to, ArcKind.OUTPUT)):
-                    if at not in here:
-                        raise self.scope.unread(
+        for e, (_, to, _) in zip(group, destinations, strict=True):
+            locations = places[e.automaton]
+            if locations:
+                for at, arc_kind in ((e.source, ArcKind.INPUT), (to, ArcKind.OUTPUT)):
+                    if at not in locations:
+                        raise self.scope.unsupported(
                             f"an edge of {e.automaton} leads to {at}, which is no location", ""
                         )
-                    arcs.append(Arc(kind=way, place=here[at]))
-        assigned = [(ref, value) for _, _, changes in ends for ref, value in changes.items()]
-        if len({ref for ref, _ in assigned if ref not in self.rewards}) < sum(
-            ref not in self.rewards for ref, _ in assigned
+                    arcs.append(Arc(kind=arc_kind, place=locations[at]))
+        assignments = [
+            (ref, value) for _, _, changes in destinations for ref, value in changes.items()
+        ]
+        if len({ref for ref, _ in assignments if ref not in self.rewards}) < sum(
+            ref not in self.rewards for ref, _ in assignments
         ):
-            raise self.scope.unread(f"the edges of {name} assign one variable twice", "")
-        for ref, value in assigned:
+            raise self.scope.unsupported(f"the edges of {name} assign one variable twice", "")
+        for ref, value in assignments:
             if ref in self.rewards:
-                self.gains.setdefault(ref, []).append((name, fold(self.scope.expression(value))))
+                self.impulse_rewards.setdefault(ref, []).append(
+                    (name, fold(self.scope.expression(value)))
+                )
             else:
-                arcs += self._assigned(ref, value, name)
+                arcs += self._assignment_arcs(ref, value, name)
         when = None if guard == ONE else guard
         if all(e.rate is None for e in group):
             if kind == "ctmc":
-                raise self.scope.unread(
+                raise self.scope.unsupported(
                     f"the edges of {name} have no rate", "in a ctmc every edge has one"
                 )
-            return Immediate(name=name, arcs=tuple(arcs), guard=when, weight=chance)
-        rate = fold(_product([chance, *(e.rate for e in group if e.rate is not None)]))
+            return Immediate(name=name, arcs=tuple(arcs), guard=when, weight=probability)
+        rate = fold(_product([probability, *(e.rate for e in group if e.rate is not None)]))
         value = constant(rate)
         if value is None:
             return Timed(
@@ -457,12 +467,10 @@ class _Reader:
             else None
         )
 
-    def _assigned(self, ref: str, value: Any, name: str) -> Iterator[Arc]:
-        """An assignment as arcs: a constant change, or all tokens taken and the new number
-        given.
-        """
+    def _assignment_arcs(self, ref: str, value: Any, name: str) -> Iterator[Arc]:
+        """Encode an assignment as a constant change, or as a flush followed by an output arc."""
         if ref not in self.scope.variables:
-            raise self.scope.unread(f"{name} assigns {ref}, which is no variable", "", ref)
+            raise self.scope.unsupported(f"{name} assigns {ref}, which is no variable", "", ref)
         v = self.scope.variables[ref]
         new = fold(self.scope.expression(value) - Number(Fraction(v.low)))
         change = _change(new, v.place)
@@ -477,25 +485,25 @@ class _Reader:
                 multiplicity=Number(abs(change)),
             )
 
-    # --- what is asked
+    # --- properties
 
     def _measures(
         self, automata: Sequence[dict[str, Any]], places: Mapping[str, Mapping[str, str]]
     ) -> Iterator[Measure]:
-        self.held = self._held(automata, places)
-        left = []
+        self.state_rewards = self._read_state_rewards(automata, places)
+        omitted = []
         for p in entries(self.document, "properties"):
-            body = self._asked(p.get("expression"))
+            body = self._convert_property(p.get("expression"))
             if body is None:
-                left.append(str(p.get("name")))
+                omitted.append(str(p.get("name")))
             else:
                 yield Measure(
                     name=str(p.get("name")), body=body, span=self.scope.at(str(p.get("name")))
                 )
-        if left:
+        if omitted:
             message = (
                 "properties that are no averages, times until a condition, or chances of it "
-                f"within a time are left out: {', '.join(left)}"
+                f"within a time are left out: {', '.join(omitted)}"
             )
             if self.scope.open:
                 message += f" (without a value: {', '.join(sorted(self.scope.open))})"
@@ -503,23 +511,23 @@ class _Reader:
                 Diagnostic(code="W0503", message=message, severity=Severity.WARNING)
             )
 
-    def _held(
+    def _read_state_rewards(
         self, automata: Sequence[dict[str, Any]], places: Mapping[str, Mapping[str, str]]
     ) -> dict[str, Node]:
-        found: dict[str, Node] = {}
+        rewards: dict[str, Node] = {}
         for a in automata:
-            here = places[str(a.get("name"))]
+            locations = places[str(a.get("name"))]
             for at in entries(a, "locations"):
                 for v in entries(at, "transient-values"):
                     value = self.scope.expression(v.get("value"))
-                    if here:
-                        value = Tokens(here[str(at.get("name"))]) * value
+                    if locations:
+                        value = Tokens(locations[str(at.get("name"))]) * value
                     ref = str(v.get("ref"))
-                    found[ref] = found[ref] + value if ref in found else value
-        return found
+                    rewards[ref] = rewards[ref] + value if ref in rewards else value
+        return rewards
 
-    def _asked(self, e: Any) -> Node | None:
-        """The measure that a property asks; None for one that is none."""
+    def _convert_property(self, e: Any) -> Node | None:
+        """Convert a property to a measure, or return None if it is unsupported."""
         if (
             not isinstance(e, dict)
             or e.get("op") != "filter"
@@ -535,14 +543,14 @@ class _Reader:
                 case "Smin" | "Smax":
                     return self._average(inner)
                 case "Pmin" | "Pmax":
-                    return self._reached(inner)
+                    return self._bounded_reachability(inner)
                 case "Emin" | "Emax" if (
                     values.get("accumulate") == ["time"]
                     and "reach" in values
                     and self._is_time(inner)
                 ):
                     return Passage(fold(self.scope.expression(values["reach"])))
-        except SpnError:  # says more than a marking expression does
+        except SpnError:  # not expressible as a marking expression
             return None
         return None
 
@@ -551,21 +559,23 @@ class _Reader:
             return Average(fold(self.scope.expression(inner)))
         parts: list[Node] = [
             Throughput(t) if gain == ONE else Throughput(t) * gain
-            for t, gain in self.gains.get(inner, [])
+            for t, gain in self.impulse_rewards.get(inner, [])
         ]
-        if inner in self.held:
-            parts.append(Average(fold(self.held[inner])))
-        if any(places_of(gain) for _, gain in self.gains.get(inner, [])) or not parts:
-            raise self.scope.unread("a reward of an edge that depends on the marking", "")
+        if inner in self.state_rewards:
+            parts.append(Average(fold(self.state_rewards[inner])))
+        if any(places_of(gain) for _, gain in self.impulse_rewards.get(inner, [])) or not parts:
+            raise self.scope.unsupported("a reward of an edge that depends on the marking", "")
         return reduce(lambda a, b: a + b, parts)
 
     def _is_time(self, inner: Any) -> bool:
         return inner == 1 or (
-            isinstance(inner, str) and self.held.get(inner) == ONE and inner not in self.gains
+            isinstance(inner, str)
+            and self.state_rewards.get(inner) == ONE
+            and inner not in self.impulse_rewards
         )
 
-    def _reached(self, path: Any) -> Node | None:
-        """``P(F condition)`` within a time."""
+    def _bounded_reachability(self, path: Any) -> Node | None:
+        """Convert a time-bounded ``P(F condition)``."""
         if not isinstance(path, dict) or path.get("op") != "F":
             return None
         bounds = path.get("time-bounds") or {}
@@ -579,15 +589,15 @@ class _Reader:
         )
 
 
-def _fresh(name: str, used: set[str]) -> str:
-    found, k = name, 2
-    while found in used:
-        found, k = f"{name}_{k}", k + 1
-    used.add(found)
-    return found
+def _unique_name(name: str, used: set[str]) -> str:
+    candidate, k = name, 2
+    while candidate in used:
+        candidate, k = f"{name}_{k}", k + 1
+    used.add(candidate)
+    return candidate
 
 
-def _both(a: Node, b: Node) -> Node:
+def _conjoin(a: Node, b: Node) -> Node:
     return b if a == ONE else a if b == ONE else fold(Binary(BinaryOp.AND, a, b))
 
 
@@ -597,7 +607,7 @@ def _product(factors: Sequence[Node]) -> Node:
 
 
 def _change(node: Node, place: str) -> Fraction | None:
-    """c where an expression is ``#place + c`` or ``c + #place``."""
+    """Return c if the expression is ``#place + c`` for an integer c, otherwise None."""
     match node:
         case Tokens(place=p) if p == place:
             return Fraction(0)

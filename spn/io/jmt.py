@@ -1,12 +1,8 @@
-"""Petri nets of JMT, the Java Modelling Tools (``.jsimg``, ``.jsim``): places and transitions of
-its simulator.
+"""Import of Petri nets from Java Modelling Tools (``.jsimg``, ``.jsim``).
 
-A transition has modes, each with what it takes, what inhibits it, its servers, its distribution or
-none (immediate), a priority (higher first) and a weight; every mode becomes a transition of its
-own. Classes of customers are colours: with several, every place becomes one for each class,
-``place.class``. Sources whose arrivals go straight to a place are read too, and sinks; queues and
-other stations are refused. Distributions and their parameters as in JMT's user manual
-(https://jmt.sourceforge.net).
+Each transition mode becomes a separate transition. With several customer classes, each place is
+unfolded into ``place.class``. Sinks and sources that feed a single place are supported; queues
+and other stations are rejected. Distributions follow the manual at https://jmt.sourceforge.net.
 """
 
 from __future__ import annotations
@@ -29,12 +25,13 @@ from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Net, Place, Ti
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml
 
-MOST = 2**63 - 1
+MAX_INTEGER = 2**63 - 1
 
 
 def read(data: bytes, name: str, title: str) -> Model:
-    """The model in a file of JMT. DataError E0822 where it is none; ModelError E0832 for what is no
-    Petri net in it, with its place.
+    """Read a JMT model.
+
+    Raises DataError (E0822) if there is none, and ModelError (E0832) for unsupported elements.
     """
     root = parse_xml(data, name)
     sim = root if root.name == "sim" else root.first("sim")
@@ -61,23 +58,23 @@ class _Reader:
         places = tuple(
             p for n, e in nodes.items() if kinds[n] == "place" for p in self._places(n, e)
         )
-        known = {p.name for p in places}
+        place_names = {p.name for p in places}
         sinks = frozenset(n for n, kind in kinds.items() if kind == "sink")
         transitions: list[Transition] = []
         modes: dict[tuple[str, str], str] = {}
         for n, e in nodes.items():
             if kinds[n] == "transition":
-                found = self._modes(n, e, known, sinks)
-                modes.update({(n, mode): t.name for mode, t in found.items()})
-                transitions += found.values()
+                by_mode = self._modes(n, e, place_names, sinks)
+                modes.update({(n, mode): t.name for mode, t in by_mode.items()})
+                transitions += by_mode.values()
             elif kinds[n] == "source":
-                transitions += self._arrivals(n, e, known)
+                transitions += self._arrivals(n, e, place_names)
         net = Net(
             name=self.title, places=places, transitions=tuple(transitions), span=self.sim.span
         )
         if problems := check(net):
             raise ModelError(*problems)
-        measures = tuple(self._measures(known, modes))
+        measures = tuple(self._measures(place_names, modes))
         return Model(
             name=self.title,
             net=net,
@@ -89,38 +86,38 @@ class _Reader:
 
     # --- places
 
-    def _coloured(self, station: str, name: str) -> str:
-        """The name of the place that holds the customers of one class."""
+    def _place_name(self, station: str, name: str) -> str:
+        """Return the name of the place for one customer class at a station."""
         return station if len(self.classes) == 1 else f"{station}.{name}"
 
     def _places(self, name: str, e: Element) -> Iterator[Place]:
         storage = _section(e, "Storage")
-        for c, most in {
+        for c, capacity in {
             "": _value(_parameter(storage, "totalCapacity"), -1),
             **_by_class(_parameter(storage, "capacities")),
         }.items():
-            if most >= 0:
-                raise _unread(
+            if capacity >= 0:
+                raise _unsupported(
                     f"place {name} has a capacity{f' for {c}' if c else ''}, beyond which "
                     "customers are lost or wait",
                     e,
                 )
-        held = self._preloaded(name)
+        tokens = self._initial_tokens(name)
         for c in self.classes:
-            yield Place(name=self._coloured(name, c), initial=held.get(c, 0), span=e.span)
+            yield Place(name=self._place_name(name, c), initial=tokens.get(c, 0), span=e.span)
 
-    def _preloaded(self, station: str) -> dict[str, int]:
+    def _initial_tokens(self, station: str) -> dict[str, int]:
         preload = self.sim.first("preload")
-        here = [
+        populations = [
             p
             for p in (preload.children if preload else [])
             if p.attributes.get("stationName") == station
         ]
         return {
             c.attributes.get("refClass", ""): int(
-                _number(c.attributes.get("population", "0"), c, whole=True)
+                _number(c.attributes.get("population", "0"), c, integer=True)
             )
-            for p in here
+            for p in populations
             for c in p.children
         }
 
@@ -131,39 +128,39 @@ class _Reader:
     ) -> dict[str, Transition]:
         enabling, timing, firing = (_section(e, s) for s in ("Enabling", "Timing", "Firing"))
         names = [_text(m) for m in _items(_parameter(timing, "modeNames"))]
-        found = {}
+        by_mode = {}
         for i, mode in enumerate(names):
             arcs = [
                 *self._arcs(_item(enabling, "enablingConditions", i), ArcKind.INPUT, places),
                 *self._arcs(_item(enabling, "inhibitingConditions", i), ArcKind.INHIBITOR, places),
                 *self._arcs(_item(firing, "firingOutcomes", i), ArcKind.OUTPUT, places, sinks),
             ]
-            found[mode] = self._mode(
+            by_mode[mode] = self._mode(
                 name if len(names) == 1 else f"{name}.{mode}", timing, i, tuple(arcs)
             )
-        return found
+        return by_mode
 
     def _mode(self, name: str, timing: Element, i: int, arcs: tuple[Arc, ...]) -> Transition:
         strategy = _item(timing, "timingStrategies", i)
         priority, weight = (_item(timing, k, i) for k in ("firingPriorities", "firingWeights"))
-        chance = Number(Fraction(_number(_text(weight) or "1", weight)))
+        firing_weight = Number(Fraction(_number(_text(weight) or "1", weight)))
         if _class(strategy) == "ZeroServiceTimeStrategy":
             return Immediate(
                 name=name,
                 arcs=arcs,
                 priority=max(0, _value(priority, 0)) + 1,
-                weight=chance,
+                weight=firing_weight,
                 span=strategy.span,
             )
         servers = _value(_item(timing, "numbersOfServers", i), 1)
         if servers == 0 or servers < -1:
-            raise _unread(f"{name} has {servers} servers", strategy)
+            raise _unsupported(f"{name} has {servers} servers", strategy)
         return Timed(
             name=name,
             distribution=_distribution(strategy, name),
             arcs=arcs,
             servers=INFINITE if servers == -1 else servers,
-            weight=chance,
+            weight=firing_weight,
             span=strategy.span,
         )
 
@@ -174,9 +171,7 @@ class _Reader:
         places: set[str],
         sinks: frozenset[str] = frozenset(),
     ) -> Iterator[Arc]:
-        """The arcs of one condition or outcome: a number for each station and class; 0 is no
-        arc.
-        """
+        """Yield an arc for each station and class with a positive multiplicity."""
         for vector in (v for inner in _items(condition) for v in _items(inner)):
             station = next(
                 (_text(p) for p in vector.children if p.attributes.get("name") == "stationName"), ""
@@ -187,9 +182,9 @@ class _Reader:
             for c, n in _by_class(entries).items():
                 if n <= 0 or station in sinks:
                     continue
-                place = self._coloured(station, c)
+                place = self._place_name(station, c)
                 if place not in places:
-                    raise _unread(
+                    raise _unsupported(
                         f"an arc joins a transition and {station or 'nothing'}, which is no place",
                         vector,
                     )
@@ -204,18 +199,18 @@ class _Reader:
             if c.attributes.get("source") == name
         ]
         strategies = _parameter(_section(e, "RandomSource"), "ServiceStrategy")
-        for c, strategy in _paired(strategies):
+        for c, strategy in _class_entries(strategies):
             if _class(strategy) != "ServiceTimeStrategy":
                 continue  # customers of this class do not come from here
-            if len(targets) != 1 or self._coloured(targets[0], c) not in places:
-                raise _unread(
+            if len(targets) != 1 or self._place_name(targets[0], c) not in places:
+                raise _unsupported(
                     f"the source {name} sends customers to {', '.join(targets) or 'nowhere'}; "
                     "one place is read",
                     e,
                 )
-            arc = Arc(kind=ArcKind.OUTPUT, place=self._coloured(targets[0], c), span=e.span)
+            arc = Arc(kind=ArcKind.OUTPUT, place=self._place_name(targets[0], c), span=e.span)
             yield Timed(
-                name=self._coloured(name, c),
+                name=self._place_name(name, c),
                 distribution=_distribution(strategy, name),
                 arcs=(arc,),
                 span=e.span,
@@ -226,28 +221,28 @@ class _Reader:
     def _measures(
         self, places: set[str], modes: Mapping[tuple[str, str], str]
     ) -> Iterator[Measure]:
-        left = []
+        omitted = []
         for e in self.sim.all("measure"):
-            kind, station, of = (
+            kind, station, user_class = (
                 e.attributes.get(k, "") for k in ("type", "referenceNode", "referenceUserClass")
             )
             title = e.attributes.get("name", kind)
-            held: list[Node] = [
+            tokens: list[Node] = [
                 Tokens(p)
                 for c in self.classes
-                if (p := self._coloured(station, c)) in places and of in ("", c)
+                if (p := self._place_name(station, c)) in places and user_class in ("", c)
             ]
-            if kind == "Number of Customers" and held:
-                total = reduce(operator.add, held[1:], held[0])
+            if kind == "Number of Customers" and tokens:
+                total = reduce(operator.add, tokens[1:], tokens[0])
                 yield Measure(name=title, body=Average(total), span=e.span)
-            elif kind == "Firing Throughput" and (station, of) in modes:
-                yield Measure(name=title, body=Throughput(modes[station, of]), span=e.span)
+            elif kind == "Firing Throughput" and (station, user_class) in modes:
+                yield Measure(name=title, body=Throughput(modes[station, user_class]), span=e.span)
             else:
-                left.append(title)
-        if left:
+                omitted.append(title)
+        if omitted:
             message = (
                 "measures that are no numbers of customers or throughputs of a mode are left "
-                f"out: {', '.join(left)}"
+                f"out: {', '.join(omitted)}"
             )
             self.warnings.append(
                 Diagnostic(
@@ -260,7 +255,7 @@ class _Reader:
 
 
 def _kind(e: Element) -> str:
-    """What a node is, by the sections that it is made of."""
+    """Classify a node by its sections."""
     sections = {s.attributes.get("className", "") for s in e.all("section")}
     for section, kind in (
         ("Storage", "place"),
@@ -271,7 +266,7 @@ def _kind(e: Element) -> str:
         if section in sections:
             return kind
     name = e.attributes.get("name", "")
-    raise _unread(
+    raise _unsupported(
         f"{name} is no place, transition, source or sink but made of "
         f"{', '.join(sorted(sections)) or 'nothing'}",
         e,
@@ -279,10 +274,10 @@ def _kind(e: Element) -> str:
 
 
 def _section(e: Element, name: str) -> Element:
-    found = next((s for s in e.all("section") if s.attributes.get("className") == name), None)
-    if found is None:
-        raise _unread(f"{e.attributes.get('name', '')} has no section {name}", e)
-    return found
+    section = next((s for s in e.all("section") if s.attributes.get("className") == name), None)
+    if section is None:
+        raise _unsupported(f"{e.attributes.get('name', '')} has no section {name}", e)
+    return section
 
 
 def _parameter(section: Element, name: str) -> Element | None:
@@ -294,15 +289,17 @@ def _items(array: Element | None) -> list[Element]:
 
 
 def _item(section: Element, name: str, i: int) -> Element:
-    """What an array of a section says of mode ``i``."""
-    found = _items(_parameter(section, name))
-    if i >= len(found):
-        raise _unread(f"{name} has {len(found)} entries, fewer than there are modes", section)
-    return found[i]
+    """Return the entry for mode ``i`` of an array parameter."""
+    entries = _items(_parameter(section, name))
+    if i >= len(entries):
+        raise _unsupported(
+            f"{name} has {len(entries)} entries, fewer than there are modes", section
+        )
+    return entries[i]
 
 
-def _paired(array: Element | None) -> Iterator[tuple[str, Element]]:
-    """The entries of an array by class: names (``refClass``) and entries in turn."""
+def _class_entries(array: Element | None) -> Iterator[tuple[str, Element]]:
+    """Pair each array entry with the ``refClass`` that precedes it."""
     name = ""
     for e in array.children if array else []:
         if e.name == "refClass":
@@ -312,7 +309,7 @@ def _paired(array: Element | None) -> Iterator[tuple[str, Element]]:
 
 
 def _by_class(array: Element | None) -> dict[str, int]:
-    return {name: _value(e, 0) for name, e in _paired(array)}
+    return {name: _value(e, 0) for name, e in _class_entries(array)}
 
 
 def _text(e: Element) -> str:
@@ -321,19 +318,19 @@ def _text(e: Element) -> str:
 
 
 def _value(e: Element | None, missing: int) -> int:
-    return missing if e is None or not _text(e) else int(_number(_text(e), e, whole=True))
+    return missing if e is None or not _text(e) else int(_number(_text(e), e, integer=True))
 
 
-def _number(text: str, e: Element, *, whole: bool = False) -> float:
+def _number(text: str, e: Element, *, integer: bool = False) -> float:
     try:
-        found = float(text)
+        value = float(text)
     except ValueError:
-        found = math.nan
-    if not math.isfinite(found) or (whole and (found != int(found) or abs(found) > MOST)):
+        value = math.nan
+    if not math.isfinite(value) or (integer and (value != int(value) or abs(value) > MAX_INTEGER)):
         raise make_error(
-            ModelError, "E0825", f"{text!r} is no {'whole ' if whole else ''}number", span=e.span
+            ModelError, "E0825", f"{text!r} is no {'whole ' if integer else ''}number", span=e.span
         )
-    return found
+    return value
 
 
 def _class(e: Element) -> str:
@@ -357,25 +354,25 @@ _DISTRIBUTIONS: Mapping[str, Callable[[Mapping[str, float]], Distribution]] = {
 
 
 def _distribution(strategy: Element, name: str) -> Distribution:
-    """The distribution of a strategy: its class, and the parameters in the entry after it."""
+    """Convert a service strategy, which lists a distribution class and then its parameters."""
     parts = _items(strategy)
     family = _class(parts[0]) if parts else ""
     if family not in _DISTRIBUTIONS:
-        raise _unread(
+        raise _unsupported(
             f"the times of {name} are {family or _class(strategy) or 'missing'}; read are "
             f"{', '.join(_DISTRIBUTIONS)}",
             strategy,
         )
-    given = {
+    parameters = {
         p.attributes.get("name", ""): _number(_text(p), p) for p in _items(parts[-1]) if _text(p)
     }
     try:
-        return _DISTRIBUTIONS[family](given)
+        return _DISTRIBUTIONS[family](parameters)
     except KeyError as missing:
-        raise _unread(
+        raise _unsupported(
             f"the distribution of {name}, {family}, has no parameter {missing.args[0]}", strategy
         ) from None
 
 
-def _unread(message: str, e: Element) -> SpnError:
+def _unsupported(message: str, e: Element) -> SpnError:
     return make_error(ModelError, "E0832", message, span=e.span)

@@ -1,6 +1,4 @@
-"""From files and texts to models: the one place that joins the language with what it reads from
-data files.
-"""
+"""Loading and exporting of models, including the data files that they reference."""
 
 from __future__ import annotations
 
@@ -34,7 +32,7 @@ from spn.core.model import RECORDED_STEPS, Model
 from spn.core.net.model import timed_transitions
 from spn.core.source import Source
 from spn.io import TARGETS, Choice, Format, as_bytes, format_of, target_of
-from spn.io.plain import ExportedModel, unwritten
+from spn.io.plain import ExportedModel, omission_warnings
 from spn.lang.ast import File
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
@@ -44,7 +42,7 @@ from spn.lang.parameters import Declared, Given
 from spn.lang.parse import parse as parse_text
 
 MAX_FILE = 32 * 2**20  # bytes
-LANGUAGE = "spn"  # as the name of a format
+LANGUAGE = "spn"  # format key of the model language
 STDIN = Path("/dev/stdin")  # the path that means standard input, on every system
 
 __all__ = [
@@ -64,25 +62,45 @@ __all__ = [
 
 
 def load(
-    path: str | os.PathLike[str], /, *, params: Mapping[str, Setting] | None = None, **more: Setting
+    path: str | os.PathLike[str],
+    /,
+    *,
+    params: Mapping[str, Setting] | None = None,
+    **overrides: Setting,
 ) -> Model:
-    """The model in a file, with parameter values as given: ``load("ps.spn", workers=8, nic="25
-    Gbit/s")``.
+    """Load a model from a file.
 
-    Numbers are in base units (seconds, bytes), texts are read as in a model. A ``dist`` takes a
-    distribution, as text or as a :class:`spn.core.distributions.base.Distribution`:
-    ``step="exp(mean = 3 ms)"``. ``params`` takes the same as a mapping, for names that are no
-    Python names. Files that distributions read (``fit``, ``empirical``) are looked for beside the
-    model, then in the current folder. A path that does not exist is looked for among the models
-    that come with the package. Nets in other formats (PNML, GreatSPN, ORIS, JMT, JANI) are
-    recognised by their content; of a file that holds several, ``FILE#NAME`` means one.
-    DataError where the file cannot be read, ModelError with all that is wrong where it is no model.
+    Parameters
+    ----------
+    path : str or path-like
+        A model file, or a PNML, GreatSPN, ORIS, JMT or JANI file. ``FILE#NAME`` selects one of
+        several nets. A path that does not exist is looked up among the bundled models.
+    params : mapping, optional
+        Parameter overrides. Numbers are in seconds or bytes. Strings use the model language, as in
+        ``"25 Gbit/s"`` or ``"exp(mean = 3 ms)"``. A ``dist`` also accepts a distribution object.
+    **overrides : number, str or Distribution
+        Further overrides, as in ``load("ps.spn", workers=8)``.
+
+    Returns
+    -------
+    Model
+        The elaborated model. Its data files are looked up next to it, then in the working
+        directory.
+
+    Raises
+    ------
+    DataError
+        If a file cannot be read.
+    ModelError
+        If the model is invalid. All diagnostics are included.
     """
     file, net = parted(path)
-    data, given = _bytes(file), {**(params or {}), **more}
-    other = format_of(data, file.name)
-    if other is not None:
-        return _foreign(other, data, _shown(file), file.stem, Choice(net=net, values=given))
+    data, settings = _read_bytes(file), {**(params or {}), **overrides}
+    file_format = format_of(data, file.name)
+    if file_format is not None:
+        return _import_model(
+            file_format, data, _display_name(file), file.stem, Choice(net=net, values=settings)
+        )
     if net:
         raise make_error(
             ModelError,
@@ -90,11 +108,11 @@ def load(
             f"{file} is a text of the model language, which holds one model",
             help=f"leave out #{net}",
         )
-    return _model(
-        parse_text(_source(_shown(file), _decoded(data, _shown(file)))),
+    return _build_model(
+        parse_text(_source(_display_name(file), _decode(data, _display_name(file)))),
         file.stem,
         file.parent,
-        given,
+        settings,
     )
 
 
@@ -105,26 +123,55 @@ def parse(
     name: str = "<text>",
     base: str | os.PathLike[str] | None = None,
     params: Mapping[str, Setting] | None = None,
-    **more: Setting,
+    **overrides: Setting,
 ) -> Model:
-    """The model in a text; ``name`` is what messages show, ``base`` the folder of the files it
-    reads (default: the current one).
+    """Parse a model from a string.
+
+    Parameters
+    ----------
+    text : str
+        Model source, in any format that :func:`load` accepts.
+    name : str, optional
+        File name shown in diagnostics.
+    base : str or path-like, optional
+        Directory of the model's data files; by default the working directory.
+    params : mapping, optional
+        Parameter overrides, as in :func:`load`.
+    **overrides : number, str or Distribution
+        Further overrides.
+
+    Returns
+    -------
+    Model
+        The elaborated model.
+
+    Raises
+    ------
+    ModelError
+        If the model is invalid.
     """
     if not isinstance(text, str):
         raise TypeError(
             f"the text of a model is a str, not {type(text).__name__}; spn.load(path) reads a file"
         )
-    if (other := format_of(text[:1024].encode(), "")) is not None:
-        return _foreign(
-            other, as_bytes(text), name, _title(name), Choice(values={**(params or {}), **more})
+    if (file_format := format_of(text[:1024].encode(), "")) is not None:
+        return _import_model(
+            file_format,
+            as_bytes(text),
+            name,
+            _title(name),
+            Choice(values={**(params or {}), **overrides}),
         )
-    return _model(
-        parse_text(_source(name, text)), _title(name), Path(base or "."), {**(params or {}), **more}
+    return _build_model(
+        parse_text(_source(name, text)),
+        _title(name),
+        Path(base or "."),
+        {**(params or {}), **overrides},
     )
 
 
-def _foreign(format: Format, data: bytes, name: str, title: str, choice: Choice) -> Model:
-    """The model in another format, most of which have no parameters."""
+def _import_model(format: Format, data: bytes, name: str, title: str, choice: Choice) -> Model:
+    """Read another tool's format, rejecting overrides if it has no parameters."""
     if choice.values and format.settable is None:
         raise make_error(
             ModelError,
@@ -137,53 +184,50 @@ def _foreign(format: Format, data: bytes, name: str, title: str, choice: Choice)
 
 
 def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ...]:
-    """The names that :func:`load` takes values for: the parameters and the distributions (``dist``)
-    of a file, or of a text.
-    """
+    """Return the parameter and ``dist`` names that :func:`load` can override."""
     if isinstance(path, Source):
         return names(parse_text(path))
     file, net = parted(path)
-    data = _bytes(file)
-    if (other := format_of(data, file.name)) is not None:
-        return () if other.settable is None else other.settable(data, str(file), net)
+    data = _read_bytes(file)
+    if (file_format := format_of(data, file.name)) is not None:
+        return () if file_format.settable is None else file_format.settable(data, str(file), net)
     return names(parse_text(_read(file)))
 
 
 def source(data: bytes, name: str) -> Source:
-    """The text of a model that comes from elsewhere than a file; ``name`` is what messages show."""
-    return _source(name, _decoded(data, name))
+    """Decode model source from bytes, using ``name`` in diagnostics."""
+    return _source(name, _decode(data, name))
 
 
 def format_model(
     what: str | os.PathLike[str] | Source, /, *, freeze: bool = False
 ) -> tuple[Source, str]:
-    """A model file (or text) as it is, and its canonical text; ``freeze``: with every ``fit(…)``
-    replaced by the distribution it gives.
+    """Return the original source and its canonical form.
+
+    If ``freeze`` is true, each ``fit(...)`` is replaced by the fitted distribution.
     """
     from spn.lang.format import format_source as canonical
     from spn.lang.freeze import freeze_distributions
 
-    source, base, _ = _opened(what)
+    source, base, _ = _open_source(what)
     return source, freeze_distributions(source, Files(base)) if freeze else canonical(source)
 
 
 def unroll_model(
     what: str | os.PathLike[str] | Source, /, *, params: Mapping[str, Setting] | None = None
 ) -> tuple[Source, str]:
-    """A model file (or text) as it is, and the text of its flat model: components, loops and
-    parameters written out.
-    """
+    """Return the original source and a version with components, loops and parameters expanded."""
     from spn.lang.unroll import unroll_file as flat
 
-    source, base, name = _opened(what)
+    source, base, name = _open_source(what)
     files = Files(base)
     return source, flat(
         parse_text(source), name=name, given=params or {}, resolver=files, reader=files
     )
 
 
-def _opened(what: str | os.PathLike[str] | Source) -> tuple[Source, Path, str]:
-    """The text, the folder of the files that it reads, and the name of the model."""
+def _open_source(what: str | os.PathLike[str] | Source) -> tuple[Source, Path, str]:
+    """Return the source, its data directory and the model name."""
     if isinstance(what, Source):
         return what, Path("."), _title(what.name)
     file = find(what)
@@ -191,23 +235,21 @@ def _opened(what: str | os.PathLike[str] | Source) -> tuple[Source, Path, str]:
 
 
 def elaborate_file(file: File, base: Path) -> Model:
-    """The model of a syntax tree with its default parameters; ``base`` is the folder of the files
-    it reads.
-    """
-    return _model(file, _title(file.source.name), base, {})
+    """Elaborate a syntax tree with default parameters, reading data files from ``base``."""
+    return _build_model(file, _title(file.source.name), base, {})
 
 
-def _model(file: File, name: str, base: Path, given: Mapping[str, Setting]) -> Model:
+def _build_model(file: File, name: str, base: Path, settings: Mapping[str, Setting]) -> Model:
     files = Files(base)
-    model = elaborate(file, name=name, given=given, resolver=files, reader=files)
+    model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
     model = _flag_extrapolation(
         model,
-        [*files.sample_sizes, *(getattr(value, "sample_size", 0) for value in given.values())],
+        [*files.sample_sizes, *(getattr(value, "sample_size", 0) for value in settings.values())],
     )
     return replace(
         model,
-        variant=partial(_variant, file, name, base, given),
-        reader=partial(_question, file, name, base, given),
+        variant=partial(_variant, file, name, base, settings),
+        reader=partial(_parse_query, file, name, base, settings),
     )
 
 
@@ -236,7 +278,7 @@ def _flag_extrapolation(model: Model, sample_sizes: list[int]) -> Model:
 
 
 def _count_measured_clocks(model: Model) -> int:
-    """How many clocks with a measured distribution run at once in the first markings."""
+    """Count the concurrent clocks with measured distributions near the initial marking."""
     from spn.statespace.bounded_search import max_concurrent_clocks
 
     def is_measured(distribution: Distribution) -> bool:
@@ -253,28 +295,32 @@ def _count_measured_clocks(model: Model) -> int:
     )
 
 
-def _question(file: File, name: str, base: Path, given: Mapping[str, Setting], text: str) -> Node:
-    """A question about the model, read as the body of a measure is."""
-    fresh = "question"
-    while fresh in file.source.text:
-        fresh += "_"
-    asked = parse_text(_source("<question>", f"measure {fresh} = {text}"))
-    if len(asked.statements) != 1:
+def _parse_query(
+    file: File, name: str, base: Path, settings: Mapping[str, Setting], text: str
+) -> Node:
+    """Parse a measure expression in the scope of the model."""
+    unique_name = "question"
+    while unique_name in file.source.text:
+        unique_name += "_"
+    query = parse_text(_source("<question>", f"measure {unique_name} = {text}"))
+    if len(query.statements) != 1:
         raise make_error(ModelError, "E0101", f"one question is due, not {text!r}")
     files = Files(base)
-    both = replace(file, statements=(*file.statements, *asked.statements))
+    extended = replace(file, statements=(*file.statements, *query.statements))
     return next(
         m.body
-        for m in elaborate(both, name=name, given=given, resolver=files, reader=files).measures
-        if m.name == fresh
+        for m in elaborate(
+            extended, name=name, given=settings, resolver=files, reader=files
+        ).measures
+        if m.name == unique_name
     )
 
 
 def _variant(
-    file: File, name: str, base: Path, given: Mapping[str, Setting], values: Mapping[str, Exact]
+    file: File, name: str, base: Path, settings: Mapping[str, Setting], values: Mapping[str, Exact]
 ) -> Model:
-    """The model with some parameters at other values than those given."""
-    return _model(file, name, base, {**given, **values})
+    """Rebuild the model with additional parameter overrides."""
+    return _build_model(file, name, base, {**settings, **values})
 
 
 def _title(name: str) -> str:
@@ -282,20 +328,20 @@ def _title(name: str) -> str:
 
 
 def serialize_model(model: Model, to: str = "", path: str = "") -> ExportedModel:
-    """The model in another format: that called ``to``, else the one that the suffix of ``path``
-    means. ModelError E0850 where there is none, E0851 where the format cannot say what the model
-    does.
+    """Convert a model to the format ``to``, or to that implied by the suffix of ``path``.
+
+    Raises ModelError if the format is unknown (E0850) or cannot express the model (E0851).
     """
     if to == LANGUAGE or (not to and Path(path).suffix == f".{LANGUAGE}"):
         from spn.lang.netfile import net_text
 
         return ExportedModel(
-            files={"": net_text(model.net)}, warnings=tuple(unwritten(model, "the text"))
+            files={"": net_text(model.net)}, warnings=tuple(omission_warnings(model, "the text"))
         )
     target = target_of(to, path)
     if target is None:
-        known = [LANGUAGE, *(t.key for t in TARGETS)]
-        near = closest_match(to, known)
+        formats = [LANGUAGE, *(t.key for t in TARGETS)]
+        suggestion = closest_match(to, formats)
         what = (
             f"models cannot be written as {to!r}"
             if to
@@ -305,8 +351,8 @@ def serialize_model(model: Model, to: str = "", path: str = "") -> ExportedModel
             ModelError,
             "E0850",
             what,
-            help=(f"did you mean {near}? " if near else "")
-            + f"formats for --to: {', '.join(known)}",
+            help=(f"did you mean {suggestion}? " if suggestion else "")
+            + f"formats for --to: {', '.join(formats)}",
         )
     return target.write(model)
 
@@ -315,64 +361,75 @@ def serialize_model(model: Model, to: str = "", path: str = "") -> ExportedModel
 def export(
     model: Model, path: str | os.PathLike[str], /, *, to: str = ""
 ) -> tuple[Diagnostic, ...]:
-    """Write a model in another format: ``export(model, "net.pnpro")``, ``export(model,
-    "chain.tra")``; ``to`` is one of spn, pnpro, pnml, tra, drn, mtx, prism, jani where the suffix
-    does not say it.
+    """Write a model in another format.
 
-    Formats of several files put the others beside it, with suffixes of their own. Returns warnings
-    (W0504) of what the format leaves out. ModelError E0850 for an unknown format, E0851 for what
-    the format cannot say; DataError where a file cannot be written.
+    Parameters
+    ----------
+    model : Model
+        Model to export.
+    path : str or path-like
+        Output file. Formats with several files write the others next to it.
+    to : {"spn", "pnpro", "pnml", "tra", "drn", "mtx", "prism", "jani"}, optional
+        Output format; by default inferred from the suffix.
+
+    Returns
+    -------
+    tuple of Diagnostic
+        Warnings (W0504) about information that the format omits.
+
+    Raises
+    ------
+    ModelError
+        If the format is unknown (E0850) or cannot express the model (E0851).
+    DataError
+        If a file cannot be written.
     """
     from spn.core.files import write
 
-    found = serialize_model(model, to, os.fspath(path))
-    for file, text in found.placed(Path(path)).items():
+    exported = serialize_model(model, to, os.fspath(path))
+    for file, text in exported.placed(Path(path)).items():
         write(text.encode(), file)
-    return found.warnings
+    return exported.warnings
 
 
 # --- reading --------------------------------------------------------------------------------------
 
 
 def find(path: str | os.PathLike[str]) -> Path:
-    """The path itself if it exists, else the shipped model of that name (``models/sgd/ring.spn``,
-    ``sgd/ring.spn``) if there is one.
-    """
-    given = Path(path)
-    if given.exists() or given.is_absolute():
-        return given
-    parts = given.parts[1:] if given.parts[:1] == ("models",) else given.parts
+    """Resolve a path, falling back to a bundled model such as ``sgd/ring.spn``."""
+    file = Path(path)
+    if file.exists() or file.is_absolute():
+        return file
+    parts = file.parts[1:] if file.parts[:1] == ("models",) else file.parts
     shipped = resources.folder("models").joinpath(*parts)
-    return shipped if parts and ".." not in parts and shipped.is_file() else given
+    return shipped if parts and ".." not in parts and shipped.is_file() else file
 
 
 def parted(path: str | os.PathLike[str]) -> tuple[Path, str]:
-    """The file that a path names, and which of its nets: ``project.PNPRO#name`` where there is no
-    file of that whole name.
-    """
-    whole = find(path)
+    """Split ``FILE#NET`` into a path and a net name, unless a file has that exact name."""
+    full_path = find(path)
     before, mark, net = os.fspath(path).rpartition("#")
-    if not mark or whole.exists():
-        return whole, ""
+    if not mark or full_path.exists():
+        return full_path, ""
     return find(before), net
 
 
 def _read(path: Path) -> Source:
-    """A text of the model language; ModelError for a net in another format."""
-    data = _bytes(path)
-    if (other := format_of(data, path.name)) is not None:
+    """Read model language source. Raise ModelError for other formats."""
+    data = _read_bytes(path)
+    if (file_format := format_of(data, path.name)) is not None:
         raise make_error(
             ModelError,
             "E0829",
-            f"{path} is a net in {other.name}, not a text of the model language",
+            f"{path} is a net in {file_format.name}, not a text of the model language",
             help="solve, check, draw it",
         )
-    return _source(str(path), _decoded(data, path))
+    return _source(str(path), _decode(data, path))
 
 
-def _bytes(path: Path) -> bytes:
+def _read_bytes(path: Path) -> bytes:
     if path == STDIN:
-        return _given(sys.stdin)
+        return _read_stdin(sys.stdin)
     try:
         status = path.stat()
         if stat.S_ISDIR(status.st_mode):
@@ -388,7 +445,7 @@ def _bytes(path: Path) -> bytes:
             data = stream.read(MAX_FILE + 1)
     except FileNotFoundError:
         raise make_error(
-            DataError, "E0801", f"there is no file {path}", help=_beside(path)
+            DataError, "E0801", f"there is no file {path}", help=_suggest_file(path)
         ) from None
     except (OSError, ValueError) as e:
         raise make_error(
@@ -403,13 +460,13 @@ def _bytes(path: Path) -> bytes:
     return data
 
 
-def _shown(path: Path) -> str:
-    """What messages call a file."""
+def _display_name(path: Path) -> str:
+    """Return the file name used in diagnostics."""
     return "<stdin>" if path == STDIN else str(path)
 
 
-@lru_cache(maxsize=1)  # what is read once is gone, and models are read for their parameters first
-def _given(stream: TextIO) -> bytes:
+@lru_cache(maxsize=1)  # stdin can be consumed only once, but models are read repeatedly
+def _read_stdin(stream: TextIO) -> bytes:
     data = stream.buffer.read(MAX_FILE + 1)
     if len(data) > MAX_FILE:
         raise make_error(
@@ -420,20 +477,20 @@ def _given(stream: TextIO) -> bytes:
     return data
 
 
-def _beside(path: Path) -> str:
-    """The file in the same folder whose name is nearest."""
+def _suggest_file(path: Path) -> str:
+    """Suggest a similarly named model in the same directory."""
     try:
         names = [p.name for p in path.parent.iterdir() if p.suffix == ".spn"]
     except OSError:
         return f"there is no folder {path.parent} either"
-    near = closest_match(path.name, names)
-    return f"did you mean {path.parent / near}?" if near else ""
+    suggestion = closest_match(path.name, names)
+    return f"did you mean {path.parent / suggestion}?" if suggestion else ""
 
 
-def _decoded(data: bytes, path: Path | str) -> str:
-    """The text of a model file; DataError where it is something else."""
-    if data.lstrip()[:1] in (b"{", b"["):  # no statement begins so
-        raise _no_model(path, "JSON")
+def _decode(data: bytes, path: Path | str) -> str:
+    """Decode a model file. Raise DataError for JSON, archives and invalid UTF-8."""
+    if data.lstrip()[:1] in (b"{", b"["):  # cannot start a statement
+        raise _not_a_model_error(path, "JSON")
     try:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError as e:
@@ -447,7 +504,7 @@ def _decoded(data: bytes, path: Path | str) -> str:
             ),
             None,
         ):
-            raise _no_model(path, kind) from None
+            raise _not_a_model_error(path, kind) from None
         line = data.count(b"\n", 0, e.start) + 1
         raise make_error(
             DataError,
@@ -457,7 +514,7 @@ def _decoded(data: bytes, path: Path | str) -> str:
         ) from None
 
 
-def _no_model(path: Path | str, kind: str) -> SpnError:
+def _not_a_model_error(path: Path | str, kind: str) -> SpnError:
     help = (
         "a model is a text in the model language; profiling traces are for spn trace, fit and "
         "calibrate"
@@ -466,9 +523,7 @@ def _no_model(path: Path | str, kind: str) -> SpnError:
 
 
 def _source(name: str, text: str) -> Source:
-    """The text with one kind of line break, and accents in one of their two encodings, so that
-    equal names are equal.
-    """
+    """Normalise line endings and Unicode (NFC), so that identical-looking names match."""
     text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
     return Source(name, unicodedata.normalize("NFC", text))
 
@@ -477,18 +532,16 @@ def _source(name: str, text: str) -> Source:
 
 
 class Files(Resolver, Reader):
-    """Reads the files of ``fit``, ``empirical`` and ``joint``, relative to a folder; those of
-    ``import``, to the importing file.
-    """
+    """File access for ``fit``, ``empirical``, ``joint`` and ``import``."""
 
     def __init__(self, base: Path) -> None:
         self.base = base
         self.sample_sizes: list[int] = []
 
     def library(self, file: str, importer: Source) -> Source:
-        """The text of an imported file: looked for beside the file that imports it, then in the
-        current folder, then among the shipped models (``library/sgd.spn``). DataError where it is
-        nowhere.
+        """Read an imported file, or raise DataError.
+
+        The search order is the importer's directory, the working directory and the bundled models.
         """
         beside = Path(importer.name).parent if importer.name.endswith(".spn") else self.base
         for path in (beside / file, Path(file)):
@@ -497,7 +550,7 @@ class Files(Resolver, Reader):
         shipped = find(file)
         if shipped.is_file():
             return _read(shipped)
-        help = _beside(beside / file) if (beside / file).parent.is_dir() else ""
+        help = _suggest_file(beside / file) if (beside / file).parent.is_dir() else ""
         places = (
             f"looked for beside {importer.name}, in the current folder and among the models of "
             "the package"
@@ -517,21 +570,23 @@ class Files(Resolver, Reader):
     def fit(self, file: str, options: Mapping[str, str]) -> Fitted:
         from spn.traces.fitting import fit_file
 
-        given: dict[str, Any] = dict(options)
-        found = fit_file(self._find(file), **given)
-        self.sample_sizes.append(found.n)
+        keywords: dict[str, Any] = dict(options)
+        fitted = fit_file(self._find(file), **keywords)
+        self.sample_sizes.append(fitted.n)
         return Fitted(
-            distribution=found.distribution, description=found.describe(), warnings=found.warnings
+            distribution=fitted.distribution,
+            description=fitted.describe(),
+            warnings=fitted.warnings,
         )
 
     def rows(self, file: str, options: Mapping[str, str]) -> dict[str, tuple[Exact, ...]]:
         from spn.traces import read_rows
 
-        found = read_rows(self._find(file), options.get("mark"), options.get("unit"))
-        self.sample_sizes.extend(len(values) for values in found.values())
+        columns = read_rows(self._find(file), options.get("mark"), options.get("unit"))
+        self.sample_sizes.extend(len(values) for values in columns.values())
         return {
             name: tuple(Fraction(v, 10**9) for v in values.tolist())
-            for name, values in found.items()
+            for name, values in columns.items()
         }
 
     def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:

@@ -1,14 +1,15 @@
-"""Nets of the ORIS tool (``.xpn``), stochastic time Petri nets, in.
+"""Import of stochastic time Petri nets from ORIS (``.xpn``).
 
-Places and transitions have ids, which arcs name, and names, which expressions use; arcs may run
-through joints, which only bend them. A transition has a distribution (uniform, constant,
-exponential or Erlang) and one server, its clock begins anew whenever it is enabled anew, and it may
-have an enabling function over the marking and a set of transitions that its firing resets.
-Immediate ones have priorities (higher first) and weights. Expolynomial distributions, marking
-updates, and transitions of time Petri nets or with resources are refused. The meaning is that of
-Sirio, the library of ORIS (M. Paolieri, M. Biagi, L. Carnevali, E. Vicario, The ORIS Tool:
-Quantitative Evaluation of Non-Markovian Systems, IEEE Trans. Softw. Eng. 47, 2021,
-https://doi.org/10.1109/TSE.2019.2917202).
+Arcs refer to nodes by ID and may pass through purely graphical joints. Expressions refer to places
+by name. Timed transitions have one server, enabling memory and a uniform, deterministic,
+exponential or Erlang distribution. Enabling functions, reset sets, priorities (highest first) and
+weights are supported. Expolynomials, marking updates, resources and non-stochastic transitions are
+rejected. The semantics follow Sirio, the library behind ORIS.
+
+References
+----------
+M. Paolieri, M. Biagi, L. Carnevali, E. Vicario, The ORIS Tool: Quantitative Evaluation of
+Non-Markovian Systems, IEEE Trans. Softw. Eng. 47, 2021, https://doi.org/10.1109/TSE.2019.2917202.
 """
 
 from __future__ import annotations
@@ -38,9 +39,7 @@ _DISTRIBUTIONS: Mapping[str, Callable[[Callable[[str], Exact]], Distribution]] =
 
 
 def read(data: bytes, name: str, title: str) -> Model:
-    """The model in a file of ORIS. DataError E0822 where there is no net in it; ModelError with the
-    place of what is wrong.
-    """
+    """Read an ORIS net. Raise DataError (E0822) if there is none, or ModelError if invalid."""
     root = parse_xml(data, name)
     entities = root if root.name == "tpn-entities" else root.first("tpn-entities")
     if entities is None:
@@ -82,10 +81,12 @@ class _Reader:
         return Net(name=title, places=places, transitions=transitions, span=self.entities.span)
 
     def _place(self, e: Element) -> Place:
-        held = _property(e, "default.marking", "marking") or "0"
+        marking = _property(e, "default.marking", "marking") or "0"
         return Place(
             name=_name(e),
-            initial=_whole(self._number(held, f"the marking of {_name(e)}", e), e, least=0),
+            initial=_require_integer(
+                self._number(marking, f"the marking of {_name(e)}", e), e, minimum=0
+            ),
             span=e.span,
         )
 
@@ -97,7 +98,7 @@ class _Reader:
     def _transition(self, e: Element, arcs: tuple[Arc, ...]) -> Transition:
         name = _name(e)
         if update := _property(e, "11.default.markingUpdate", "marking-update"):
-            raise _unread(
+            raise _unsupported(
                 f"{name} changes the marking by {update!r} when it fires",
                 e,
                 "write the change with arcs",
@@ -109,22 +110,22 @@ class _Reader:
             else None
         )
         resets = tuple(
-            self._known(n, e)
+            self._require_transition(n, e)
             for n in re.split(
                 r"[;,\s]+", _property(e, "12.default.resetTransitions", "reset-transitions")
             )
             if n
         )
-        times = next(
+        timing = next(
             (p for p in _properties(e) if p.attributes.get("id") == "transition.stochastic"), None
         )
         kind = (
             ""
-            if times is None
-            else times.attributes.get("property-data-type", "").rpartition(".")[2]
+            if timing is None
+            else timing.attributes.get("property-data-type", "").rpartition(".")[2]
         )
-        if times is None or kind not in ("immediate", *_DISTRIBUTIONS):
-            raise _unread(
+        if timing is None or kind not in ("immediate", *_DISTRIBUTIONS):
+            raise _unsupported(
                 f"{name} has "
                 f"{f'the distribution {kind}' if kind else 'no distribution of its times'}",
                 e,
@@ -132,19 +133,19 @@ class _Reader:
             )
 
         def value(key: str) -> Exact:
-            return self._number(times.attributes.get(key, ""), f"{key} of {name}", e)
+            return self._number(timing.attributes.get(key, ""), f"{key} of {name}", e)
 
         weight: Node = parse(
-            times.attributes.get("weight") or "1", self.names, f"the weight of {name}", e.span
+            timing.attributes.get("weight") or "1", self.names, f"the weight of {name}", e.span
         )
         if kind == "immediate" or (kind == "deterministic" and value("value") == 0):
             priority = (
-                _whole(
+                _require_integer(
                     self._number(
-                        times.attributes.get("priority") or "0", f"the priority of {name}", e
+                        timing.attributes.get("priority") or "0", f"the priority of {name}", e
                     ),
                     e,
-                    least=0,
+                    minimum=0,
                 )
                 + 1
             )
@@ -167,7 +168,7 @@ class _Reader:
             span=e.span,
         )
 
-    def _known(self, name: str, e: Element) -> str:
+    def _require_transition(self, name: str, e: Element) -> str:
         if name not in {_name(t) for t in self.entities.all("transition")}:
             raise make_error(
                 ModelError,
@@ -180,12 +181,10 @@ class _Reader:
     # --- arcs
 
     def _arcs(self) -> dict[str, list[Arc]]:
-        """The arcs of each transition, by its id; several between the same two nodes are one of
-        that multiplicity.
-        """
-        found: Counter[tuple[str, str, ArcKind]] = Counter()
+        """Group arcs by transition ID, merging parallel arcs into a multiplicity."""
+        multiplicities: Counter[tuple[str, str, ArcKind]] = Counter()
         spans = {}
-        for e, source, target in self._joined():
+        for e, source, target in self._resolve_joints():
             first, last = self.nodes[source], self.nodes[target]
             if {first.name, last.name} != {"place", "transition"}:
                 raise make_error(
@@ -210,10 +209,10 @@ class _Reader:
                 else ArcKind.INPUT
             )
             key = (source, target, kind) if leaving else (target, source, kind)
-            found[key] += 1
+            multiplicities[key] += 1
             spans[key] = e.span
         arcs: dict[str, list[Arc]] = {}
-        for (transition, place, kind), n in found.items():
+        for (transition, place, kind), n in multiplicities.items():
             arc = Arc(
                 kind=kind,
                 place=_name(self.nodes[place]),
@@ -223,26 +222,26 @@ class _Reader:
             arcs.setdefault(transition, []).append(arc)
         return arcs
 
-    def _joined(self) -> Iterator[tuple[Element, str, str]]:
-        """Every arc from its first node to its last, with the joints between them left out."""
-        drawn = [e for e in self.entities.children if e.name in ("arc", "inhibitor-arc")]
-        ends = [(e, self._end(e, "from"), self._end(e, "to")) for e in drawn]
+    def _resolve_joints(self) -> Iterator[tuple[Element, str, str]]:
+        """Yield each arc with its end nodes, skipping intermediate joints."""
+        segments = [e for e in self.entities.children if e.name in ("arc", "inhibitor-arc")]
+        ends = [(e, self._end(e, "from"), self._end(e, "to")) for e in segments]
         following: dict[str, list[tuple[Element, str]]] = {}
         for e, source, target in ends:
             following.setdefault(source, []).append((e, target))
         for e, source, first in ends:
             if self.nodes[source].name == "joint":
                 continue
-            last, target, passed = e, first, {source}
+            last, target, visited = e, first, {source}
             while self.nodes[target].name == "joint":
-                if target in passed or len(following.get(target, ())) != 1:
+                if target in visited or len(following.get(target, ())) != 1:
                     raise make_error(
                         ModelError,
                         "E0826",
                         "an arc ends at a joint, or parts there",
                         span=last.span,
                     )
-                passed.add(target)
+                visited.add(target)
                 last, target = following[target][0]
             yield last if last.name == "inhibitor-arc" else e, source, target
 
@@ -264,7 +263,7 @@ def _properties(e: Element) -> list[Element]:
 
 
 def _property(e: Element, id: str, attribute: str) -> str:
-    """What a property of a node says, empty where it has none."""
+    """Return an attribute of a node property, or "" if it is missing."""
     return next(
         (
             p.attributes.get(attribute, "").strip()
@@ -279,16 +278,16 @@ def _name(e: Element) -> str:
     return _property(e, "0.default.name", "name") or e.attributes.get("uuid", "")
 
 
-def _whole(value: Exact, e: Element, least: int) -> int:
-    if value != int(value) or not least <= value < 2**63:
+def _require_integer(value: Exact, e: Element, minimum: int) -> int:
+    if value != int(value) or not minimum <= value < 2**63:
         raise make_error(
             ModelError,
             "E0825",
-            f"{_name(e)} has {float(value):g} where an integer from {least} on is due",
+            f"{_name(e)} has {float(value):g} where an integer from {minimum} on is due",
             span=e.span,
         )
     return int(value)
 
 
-def _unread(message: str, e: Element, help: str) -> SpnError:
+def _unsupported(message: str, e: Element, help: str) -> SpnError:
     return make_error(ModelError, "E0832", message, span=e.span, help=help)

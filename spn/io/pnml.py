@@ -1,17 +1,13 @@
-"""Place/transition nets in PNML, the interchange format of Petri nets (ISO/IEC 15909-2), in its
-grammar of 2009 and the older ones.
+"""Import of place/transition nets from PNML (ISO/IEC 15909-2), 2009 grammar or older.
 
-Read are places, transitions and arcs on pages, with references to nodes of other pages; names,
-initial markings, inscriptions, capacities, and the kinds of arcs that tools add (inhibitor, test or
-read, reset). What is inside ``toolspecific`` and the graphics is passed over. A net of this kind
-says nothing of time: every transition becomes an exponential one of rate 1 with a single server,
-and a warning says so. Where transitions carry PIPE's labels (``timed``, ``rate``,
-``infiniteServer``, ``priority``) these are read: a rate, or for an immediate transition its weight
-and priority. Coloured (high-level) and timed-arc nets are refused.
+Pages, reference nodes, capacities and inhibitor, test and reset arcs are supported. Graphics and
+``toolspecific`` elements are ignored. Coloured and timed-arc nets are rejected.
 
-A node is called by its name where it has one, else by its id; where several places (or several
-transitions) have one name, the id is added: ``buffer (p2)``. ``doc`` tells the id wherever it is
-not the name.
+Timing is read from PIPE's labels (``timed``, ``rate``, ``infiniteServer``, ``priority``). Other
+transitions become single-server exponential transitions of rate 1, with a warning.
+
+Unnamed nodes use their ID, and duplicate names get it as a suffix: ``buffer (p2)``. An ID that
+differs from the name is kept in ``doc``.
 """
 
 from __future__ import annotations
@@ -64,10 +60,10 @@ UNLIMITED = ("0", "inf", "infinity", "omega")  # as a capacity: PIPE writes 0
 
 
 def read(data: bytes, name: str, title: str, net: str = "") -> Model:
-    """The model in a PNML file; ``name`` is what messages show, ``title`` the name of a net that
-    has none, ``net`` the id or name of the net that is meant where there are several.
+    """Read the net with ID or name ``net``, or the only net.
 
-    DataError where the file is not PNML, ModelError with the line for what is wrong in it.
+    ``name`` appears in diagnostics, and ``title`` is the default net name. Raises DataError if the
+    file is not PNML and ModelError if the net is invalid.
     """
     root = parse(data, name)
     if root.name != "pnml":
@@ -78,23 +74,23 @@ def read(data: bytes, name: str, title: str, net: str = "") -> Model:
             span=root.span,
             help="is it a net in PNML?",
         )
-    return _Net(_single(root, net), title).model()
+    return _Net(_select_net(root, net), title).model()
 
 
-def _single(root: Element, wanted: str) -> Element:
-    """The one net of a document, or the one called so."""
+def _select_net(root: Element, name: str) -> Element:
+    """Select the named net, or the only one."""
     nets = list(root.all("net"))
-    if wanted:
-        named = [e.attributes.get("id", "") for e in nets]
-        nets = [e for e in nets if wanted in (e.attributes.get("id", ""), _label(e, "name"))]
+    if name:
+        net_ids = [e.attributes.get("id", "") for e in nets]
+        nets = [e for e in nets if name in (e.attributes.get("id", ""), _label(e, "name"))]
         if len(nets) != 1:
             what = (
-                f"{len(nets)} nets are called {wanted}"
+                f"{len(nets)} nets are called {name}"
                 if nets
-                else f"there is no net {wanted} in this file"
+                else f"there is no net {name} in this file"
             )
             raise make_error(
-                DataError, "E0830", what, span=root.span, help=f"there are {', '.join(named)}"
+                DataError, "E0830", what, span=root.span, help=f"there are {', '.join(net_ids)}"
             )
     if not nets:
         raise make_error(DataError, "E0822", "there is no <net> in this file", span=root.span)
@@ -124,7 +120,7 @@ def _single(root: Element, wanted: str) -> Element:
 
 
 class _Net:
-    """The nodes of one net by id, and what becomes of them."""
+    """Converts the elements of one PNML net to a model."""
 
     def __init__(self, net: Element, title: str) -> None:
         self.net, self.title = net, title
@@ -132,40 +128,40 @@ class _Net:
         self.arcs: list[Element] = []
         self.seen: dict[str, Element] = {}
         for element in _members(net):
-            self._enter(element)
-        self.names = {**self._named("place"), **self._named("transition")}
+            self._register(element)
+        self.names = {**self._unique_names("place"), **self._unique_names("transition")}
 
-    def _enter(self, element: Element) -> None:
-        identity = element.attributes.get("id", "").strip()
+    def _register(self, element: Element) -> None:
+        node_id = element.attributes.get("id", "").strip()
         if element.name in NODES:
-            if not identity:
-                raise _wrong(
+            if not node_id:
+                raise _model_error(
                     "E0824",
                     f"a {element.name} has no id",
                     element,
                     'write <place id="…">; arcs name it',
                 )
-            if identity in self.seen:
-                raise _wrong(
-                    "E0824", f"the id {identity} is used twice", element, "ids are unique in a file"
+            if node_id in self.seen:
+                raise _model_error(
+                    "E0824", f"the id {node_id} is used twice", element, "ids are unique in a file"
                 )
-            self.nodes[identity] = element
-        if identity:
-            self.seen.setdefault(identity, element)
+            self.nodes[node_id] = element
+        if node_id:
+            self.seen.setdefault(node_id, element)
         if element.name == "arc":
             self.arcs.append(element)
 
-    def _named(self, kind: str) -> dict[str, str]:
-        """The names of the places or of the transitions, by id, made unique."""
-        wanted = {i: _label(e, "name") or i for i, e in self.nodes.items() if e.name == kind}
-        wanted = {
+    def _unique_names(self, kind: str) -> dict[str, str]:
+        """Map the IDs of places or transitions to unique names."""
+        labels = {i: _label(e, "name") or i for i, e in self.nodes.items() if e.name == kind}
+        labels = {
             i: " ".join(unicodedata.normalize("NFC", n).replace("`", "'").split()) or i
-            for i, n in wanted.items()
+            for i, n in labels.items()
         }
-        times = Counter(wanted.values())
-        unique = {i: n if times[n] == 1 else f"{n} ({i})" for i, n in wanted.items()}
-        again = Counter(unique.values())
-        return {i: n if again[n] == 1 else i for i, n in unique.items()}
+        counts = Counter(labels.values())
+        unique = {i: n if counts[n] == 1 else f"{n} ({i})" for i, n in labels.items()}
+        final_counts = Counter(unique.values())
+        return {i: n if final_counts[n] == 1 else i for i, n in unique.items()}
 
     def model(self) -> Model:
         arcs: dict[str, list[Arc]] = {
@@ -185,17 +181,17 @@ class _Net:
         problems = check(net)
         if problems:
             raise ModelError(*problems)
-        bare = sum(not _has_times(e) for e in self.nodes.values() if e.name == "transition")
+        n_untimed = sum(not _has_times(e) for e in self.nodes.values() if e.name == "transition")
         return Model(
             name=name,
             net=net,
             unitless=True,
-            warnings=tuple(self._warnings(bare)),
+            warnings=tuple(self._warnings(n_untimed)),
             source=self.net.span.source,
         )
 
-    def _place(self, identity: str, e: Element) -> Place:
-        name = self.names[identity]
+    def _place(self, node_id: str, e: Element) -> Place:
+        name = self.names[node_id]
         tokens = _number(e, "initialMarking", f"the initial marking of place {name}", 0)
         capacity = (
             None
@@ -203,11 +199,11 @@ class _Net:
             else _number(e, "capacity", f"the capacity of place {name}", 0)
         )
         return Place(
-            name=name, initial=tokens, capacity=capacity, doc=self._doc(identity), span=e.span
+            name=name, initial=tokens, capacity=capacity, doc=self._doc(node_id), span=e.span
         )
 
-    def _transition(self, identity: str, e: Element, arcs: tuple[Arc, ...]) -> Transition:
-        name, doc = self.names[identity], self._doc(identity)
+    def _transition(self, node_id: str, e: Element, arcs: tuple[Arc, ...]) -> Transition:
+        name, doc = self.names[node_id], self._doc(node_id)
         rate = _rate(e, name)
         if _flag(e, "timed") is False:
             priority = _number(e, "priority", f"the priority of {name}", 1)
@@ -229,14 +225,15 @@ class _Net:
             span=e.span,
         )
 
-    def _doc(self, identity: str) -> str:
-        return "" if self.names[identity] == identity else f"id {identity}"
+    def _doc(self, node_id: str) -> str:
+        return "" if self.names[node_id] == node_id else f"id {node_id}"
 
-    def _warnings(self, bare: int) -> Iterator[Diagnostic]:
-        if bare:
+    def _warnings(self, n_untimed: int) -> Iterator[Diagnostic]:
+        if n_untimed:
             yield Diagnostic(
                 code="W0501",
-                message=f"the file gives no times for {count(bare, 'transition')}: taken to be "
+                message=f"the file gives no times for {count(n_untimed, 'transition')}: taken to "
+                "be "
                 "exponential of rate 1 with a single server",
                 span=self.net.span,
                 help="what depends on time (throughput, mean tokens) is that of this "
@@ -247,12 +244,12 @@ class _Net:
             n for i, n in self.names.items() if n == f"{_label(self.nodes[i], 'name')} ({i})"
         )
         if renamed:
-            shown = ", ".join(renamed[:3]) + (
+            excerpt = ", ".join(renamed[:3]) + (
                 f" and {len(renamed) - 3} more" if len(renamed) > 3 else ""
             )
             yield Diagnostic(
                 code="W0502",
-                message=f"several nodes have one name; their ids tell them apart: {shown}",
+                message=f"several nodes have one name; their ids tell them apart: {excerpt}",
                 span=self.net.span,
                 severity=Severity.WARNING,
             )
@@ -260,11 +257,11 @@ class _Net:
     # --- arcs
 
     def _arc(self, e: Element) -> tuple[str, Arc]:
-        """The transition that holds an arc, by id, and the arc."""
+        """Return the ID of an arc's transition and the converted arc."""
         ends = [self._end(e, side) for side in ("source", "target")]
         kinds = [self.nodes[i].name for i in ends]
         if sorted(kinds) != ["place", "transition"]:
-            raise _wrong(
+            raise _model_error(
                 "E0826", f"an arc joins two {kinds[0]}s; it joins a place and a transition", e
             )
         to_transition = kinds[0] == "place"
@@ -275,58 +272,56 @@ class _Net:
         return transition, Arc(kind=kind, place=self.names[place], multiplicity=weight, span=e.span)
 
     def _kind(self, e: Element, to_transition: bool) -> ArcKind:
-        written = e.attributes.get("type") or _kind_text(e) or "normal"
-        kind = KINDS.get(written.strip().lower())
+        kind_name = e.attributes.get("type") or _kind_text(e) or "normal"
+        kind = KINDS.get(kind_name.strip().lower())
         if kind is None:
-            raise _wrong(
+            raise _model_error(
                 "E0827",
-                f"arcs of the kind {written!r} are not read",
+                f"arcs of the kind {kind_name!r} are not read",
                 e,
                 f"known are {', '.join(sorted(set(KINDS)))}",
             )
         if kind is ArcKind.INPUT:
             return kind if to_transition else ArcKind.OUTPUT
         if not to_transition:
-            raise _wrong(
+            raise _model_error(
                 "E0826",
-                f"the {written} arc goes from a transition to a place; it goes the other way",
+                f"the {kind_name} arc goes from a transition to a place; it goes the other way",
                 e,
             )
         return kind
 
     def _end(self, e: Element, side: str) -> str:
-        """The id of the node at one end, references followed."""
-        identity = e.attributes.get(side, "").strip()
-        if not identity:
-            raise _wrong("E0824", f"an arc has no {side}", e)
-        passed: set[str] = set()
+        """Resolve one end of an arc to a node ID, following reference nodes."""
+        node_id = e.attributes.get(side, "").strip()
+        if not node_id:
+            raise _model_error("E0824", f"an arc has no {side}", e)
+        visited: set[str] = set()
         while True:
-            node = self.nodes.get(identity)
+            node = self.nodes.get(node_id)
             if node is None:
-                near = closest_match(identity, self.nodes)
-                raise _wrong(
+                suggestion = closest_match(node_id, self.nodes)
+                raise _model_error(
                     "E0824",
-                    f"there is no node {identity}, the {side} of this arc",
+                    f"there is no node {node_id}, the {side} of this arc",
                     e,
-                    f"did you mean {near}?" if near else "",
+                    f"did you mean {suggestion}?" if suggestion else "",
                 )
             if node.name in ("place", "transition"):
-                return identity
-            if identity in passed:
-                raise _wrong(
+                return node_id
+            if node_id in visited:
+                raise _model_error(
                     "E0826",
-                    f"the references {' -> '.join([*sorted(passed), identity])} go round in a "
+                    f"the references {' -> '.join([*sorted(visited), node_id])} go round in a "
                     "circle",
                     node,
                 )
-            passed.add(identity)
-            identity = node.attributes.get("ref", "").strip()
+            visited.add(node_id)
+            node_id = node.attributes.get("ref", "").strip()
 
 
 def _members(net: Element) -> Iterator[Element]:
-    """Nodes and arcs on all pages, in the order of the file; nothing of a foreign namespace or
-    inside ``toolspecific``.
-    """
+    """Yield the nodes and arcs of all pages in document order, skipping extensions."""
     stack = [net]
     while stack:
         top = stack.pop()
@@ -345,7 +340,7 @@ def _members(net: Element) -> Iterator[Element]:
 
 
 def _label(e: Element, name: str) -> str | None:
-    """The text of a label: ``<name><text>…</text></name>``, or ``<value>`` in older files."""
+    """Return a label's ``<text>``, or its ``<value>`` in older files."""
     label = e.first(name)
     if label is None:
         return None
@@ -362,25 +357,25 @@ def _kind_text(e: Element) -> str | None:
 
 
 def _number(e: Element, label: str, what: str, default: int) -> int:
-    """An integer that is not negative; PIPE writes ``Default,3`` for three tokens of its one
-    colour.
-    """
+    """Parse a non-negative integer label, also in PIPE's form ``Default,3``."""
     text = _label(e, label)
     if not text:
         return default
     digits = text.removeprefix("Default,").strip()
     at = e.first(label) or e
     if len(digits) > 40 or not digits.removeprefix("-").removeprefix("+").isdecimal():
-        shown = digits if len(digits) <= 40 else f"{digits[:37]}…"
-        raise _wrong("E0825", f"{what} is {shown!r}, not an integer", at, _why_no_number(digits))
+        excerpt = digits if len(digits) <= 40 else f"{digits[:37]}…"
+        raise _model_error(
+            "E0825", f"{what} is {excerpt!r}, not an integer", at, _number_hint(digits)
+        )
     number = int(digits)
     if not 0 <= number <= MAX_TOKENS:
         limit = "a count is never negative" if number < 0 else "at most 2^63 - 1 is counted"
-        raise _wrong("E0825", f"{what} is {number}; {limit}", at)
+        raise _model_error("E0825", f"{what} is {number}; {limit}", at)
     return number
 
 
-def _why_no_number(text: str) -> str:
+def _number_hint(text: str) -> str:
     if "inf" in text or text.startswith("["):
         return "time intervals on arcs (timed-arc nets) are not read"
     return "" if not any(c.isalpha() for c in text) else "expressions and colours are not read"
@@ -391,17 +386,19 @@ def _has_times(e: Element) -> bool:
 
 
 def _flag(e: Element, label: str) -> bool | None:
-    """``<timed><value>true</value></timed>``; None where it is not there."""
+    """Parse a boolean label, or return None if it is absent."""
     text = _label(e, label)
     if text is None:
         return None
     if text.lower() not in ("true", "false"):
-        raise _wrong("E0825", f"{label} is {text!r}; it is true or false", e.first(label) or e)
+        raise _model_error(
+            "E0825", f"{label} is {text!r}; it is true or false", e.first(label) or e
+        )
     return text.lower() == "true"
 
 
 def _rate(e: Element, name: str) -> Fraction:
-    """The rate of a timed transition, the weight of an immediate one; 1 where there is none."""
+    """Parse a transition's rate or weight, which defaults to 1."""
     text = _label(e, "rate")
     if not text:
         return Fraction(1)
@@ -411,9 +408,9 @@ def _rate(e: Element, name: str) -> Fraction:
         size = math.nan
     if size == 0 and _flag(e, "timed") is False:
         return Fraction(0)
-    # an exponent beyond floats is never made a fraction
+    # Check the range first, because Fraction would expand a huge exponent.
     if len(text) > 40 or not 0 < size < math.inf:
-        raise _wrong(
+        raise _model_error(
             "E0825",
             f"the rate of {name} is {text[:40]!r}; it is a positive number",
             e.first("rate") or e,
@@ -421,5 +418,5 @@ def _rate(e: Element, name: str) -> Fraction:
     return Fraction(text)
 
 
-def _wrong(code: str, message: str, e: Element, help: str = "") -> SpnError:
+def _model_error(code: str, message: str, e: Element, help: str = "") -> SpnError:
     return make_error(ModelError, code, message, span=e.span, help=help)

@@ -1,10 +1,8 @@
-"""Place/transition nets as PNML (ISO/IEC 15909-2), with the labels by which PIPE says times.
+"""Export to PNML (ISO/IEC 15909-2) with PIPE's timing labels.
 
-The standard has no times and no kinds of arcs. Exponential distributions of constant rate and
-immediates get PIPE's labels (``timed``, ``rate``, ``infiniteServer``, ``priority``), which
-:mod:`spn.io.pnml` reads again and other tools pass over; other times are left out, and a warning
-says so. Inhibitor arcs carry ``type``, as PIPE and TAPAAL write them; test arcs become pairs of
-arcs, capacities inhibitor arcs.
+Standard PNML has no timing or arc types. Immediate and constant-rate exponential transitions get
+PIPE's labels, which other tools ignore. Other timing is omitted with a warning. Inhibitor arcs
+use ``type``, as in PIPE and TAPAAL. Test arcs become self-loops and capacities inhibitor arcs.
 """
 
 from __future__ import annotations
@@ -20,83 +18,86 @@ from spn.core.net.model import INFINITE, Immediate, Net, Timed, Transition
 from spn.io.plain import (
     ExportedModel,
     capacities,
+    constant_arcs,
+    export_warning,
     identifiers,
-    lost,
-    no_links,
-    plain,
+    omission_warnings,
+    reject_transfers,
     scale_of,
-    unwritten,
     without_tests,
 )
 
 NAME = "PNML"
-SPACE = "http://www.pnml.org/version-2009/grammar/pnml"
-KIND = "http://www.pnml.org/version-2009/grammar/ptnet"
+NAMESPACE = "http://www.pnml.org/version-2009/grammar/pnml"
+NET_TYPE = "http://www.pnml.org/version-2009/grammar/ptnet"
 
 
 def write(model: Model) -> ExportedModel:
-    """A model as a net on one page. E0851 for guards, flush arcs, multiplicities that depend on the
-    marking, and transfers.
+    """Export a model as a single-page net.
+
+    Raises ModelError (E0851) for guards, flush arcs, marking-dependent multiplicities and
+    transfers.
     """
     net = model.net
-    no_links(net, NAME)
+    reject_transfers(net, NAME)
     places = identifiers(p.name for p in net.places)
     transitions = identifiers((t.name for t in net.transitions), taken=places.values())
     lines = [
         '<?xml version="1.0" encoding="UTF-8"?>',
-        f"<pnml xmlns={quoteattr(SPACE)}>",
-        f'  <net id="net" type={quoteattr(KIND)}>',
+        f"<pnml xmlns={quoteattr(NAMESPACE)}>",
+        f'  <net id="net" type={quoteattr(NET_TYPE)}>',
     ]
-    lines += [f"    {_named(model.name or 'net')}", '    <page id="page">']
+    lines += [f"    {_name_element(model.name or 'net')}", '    <page id="page">']
     for p in net.places:
         marking = f"<initialMarking><text>{p.initial}</text></initialMarking>" if p.initial else ""
-        lines.append(f'      <place id="{places[p.name]}">{_named(p.name)}{marking}</place>')
+        lines.append(f'      <place id="{places[p.name]}">{_name_element(p.name)}{marking}</place>')
     for t in net.transitions:
         lines.append(
-            f'      <transition id="{transitions[t.name]}">{_named(t.name)}'
+            f'      <transition id="{transitions[t.name]}">{_name_element(t.name)}'
             f"{_labels(t)}</transition>"
         )
     lines += _arcs(net, places, transitions)
     lines += ["    </page>", "  </net>", "</pnml>", ""]
     return ExportedModel(
-        files={"": "\n".join(lines)}, warnings=(*unwritten(model, NAME), *_untimed(net))
+        files={"": "\n".join(lines)},
+        warnings=(*omission_warnings(model, NAME), *_timing_warnings(net)),
     )
 
 
-def _named(name: str) -> str:
+def _name_element(name: str) -> str:
     return f"<name><text>{escape(name)}</text></name>"
 
 
 def _arcs(net: Net, places: dict[str, str], transitions: dict[str, str]) -> list[str]:
     used = {*places.values(), *transitions.values(), "net", "page"}
-    found: list[str] = []
+    lines: list[str] = []
     prefix = "a"
     while any(x.startswith(prefix) and x[len(prefix) :].isdigit() for x in used):
         prefix += "_"
-    most = capacities(net)
+    place_capacities = capacities(net)
     for t in net.transitions:
-        arcs = without_tests(plain(t, most, NAME), t, NAME)
-        here = transitions[t.name]
+        arcs = without_tests(constant_arcs(t, place_capacities, NAME), t, NAME)
+        transition_id = transitions[t.name]
         for kind, side in (("", arcs.takes), ("inhibitor", arcs.below)):
-            found += [
-                _arc(f"{prefix}{len(found) + k}", places[p], here, n, kind)
+            lines += [
+                _arc(f"{prefix}{len(lines) + k}", places[p], transition_id, n, kind)
                 for k, (p, n) in enumerate(side.items())
             ]
-        found += [
-            _arc(f"{prefix}{len(found) + k}", here, places[p], n, "")
+        lines += [
+            _arc(f"{prefix}{len(lines) + k}", transition_id, places[p], n, "")
             for k, (p, n) in enumerate(arcs.gives.items())
         ]
-    return found
+    return lines
 
 
-def _arc(identity: str, source: str, target: str, n: int, kind: str) -> str:
+def _arc(arc_id: str, source: str, target: str, n: int, kind: str) -> str:
     inside = f"<inscription><text>{n}</text></inscription>" if n != 1 else ""
     inside += f'<type value="{kind}"/>' if kind else ""
-    return f'      <arc id="{identity}" source="{source}" target="{target}">{inside}</arc>'
+    return f'      <arc id="{arc_id}" source="{source}" target="{target}">{inside}</arc>'
 
 
 def _rate(t: Transition) -> Exact | None:
-    """The rate or the weight that PIPE's labels can say; None where they cannot."""
+    """Return the rate or weight, or None if PIPE's labels cannot express it."""
     if isinstance(t, Immediate):
         return constant(t.weight)
     if (
@@ -124,26 +125,26 @@ def _labels(t: Transition) -> str:
 
 
 def _decimal(x: Exact) -> str:
-    """A number as a decimal, to 17 digits where it has more."""
+    """Format a decimal, rounding long expansions to double precision."""
     text = decimal(x)
     return text if "/" not in text and len(text) <= 30 else repr(float(x))
 
 
-def _untimed(net: Net) -> list[Diagnostic]:
-    without = [t.name for t in net.transitions if _rate(t) is None]
+def _timing_warnings(net: Net) -> list[Diagnostic]:
+    untimed = [t.name for t in net.transitions if _rate(t) is None]
     clashing = [
         t.name
         for t in net.transitions
         if isinstance(t, Timed) and (t.priority != 1 or t.weight != ONE)
     ]
-    found = (
-        [lost(f"{NAME}: the times or weights of {', '.join(without)} are left out")]
-        if without
+    warnings = (
+        [export_warning(f"{NAME}: the times or weights of {', '.join(untimed)} are left out")]
+        if untimed
         else []
     )
-    return found + (
+    return warnings + (
         [
-            lost(
+            export_warning(
                 f"{NAME}: priority and weight of timed transitions are left out: "
                 f"{', '.join(clashing)}"
             )

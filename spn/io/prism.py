@@ -1,9 +1,8 @@
-"""Nets in the language of PRISM: one module, a variable for each place, a command for each
-transition.
+"""Export to the PRISM language, with a variable per place and a command per transition.
 
-Rates are exact (quotients as such). Measures become rewards: the long-run average ``R{"name"}=?
-[S]`` (Storm: ``[LRA]``) of an ``E``, a ``P`` or a throughput is the measure, and a mean time until
-a condition is ``R{"time"}=? [F "name"]``. Source: the PRISM manual, "The PRISM Language".
+Rates are exact fractions. Averages and throughputs become long-run rewards, ``R{"name"}=? [S]``
+(``[LRA]`` in Storm). Mean passage times become ``R{"time"}=? [F "name"]``. See "The PRISM Language"
+in the PRISM manual.
 """
 
 from __future__ import annotations
@@ -28,8 +27,8 @@ from spn.core.expr.nodes import (
     UnaryOp,
 )
 from spn.core.model import Model
-from spn.io.guarded import Command, Guarded, guarded
-from spn.io.plain import ExportedModel, cannot
+from spn.io.guarded import Command, GuardedModel, to_guarded_commands
+from spn.io.plain import ExportedModel, export_error
 
 NAME = "PRISM"
 _WORDS = """
@@ -57,14 +56,12 @@ _SIGNS = {
     BinaryOp.AND: "&",
     BinaryOp.OR: "|",
 }
-_NEITHER = frozenset({BinaryOp.POW, BinaryOp.MOD, BinaryOp.IDIV})
+_FUNCTION_OPERATORS = frozenset({BinaryOp.POW, BinaryOp.MOD, BinaryOp.IDIV})
 
 
 def write(model: Model) -> ExportedModel:
-    """A model as a CTMC in PRISM's language. E0851 for what is no net of exponential transitions;
-    see :mod:`spn.io.guarded`.
-    """
-    net = guarded(model, NAME, RESERVED)
+    """Export a CTMC. Raise ModelError (E0851) unless all transitions are exponential."""
+    net = to_guarded_commands(model, NAME, RESERVED)
     names = net.names
     lines = ["ctmc", "", "module net"]
     lines += [f"  {v.name} : [0..{v.most}] init {v.initial};" for v in net.variables]
@@ -80,8 +77,8 @@ def write(model: Model) -> ExportedModel:
     )
 
 
-def properties(net: Guarded) -> str:
-    """The measures as properties, one a line."""
+def properties(net: GuardedModel) -> str:
+    """Format the measures as properties, one per line."""
     lines = [f'R{{"{name}"}}=? [ S ]' for name in (*net.averages, *net.firings)]
     lines += [f'R{{"time"}}=? [ F "{name}" ]' for name in net.passages]
     return "".join(f"{line}\n" for line in lines)
@@ -100,14 +97,14 @@ def _command(c: Command, names: Mapping[str, str]) -> str:
 
 
 def is_condition(node: Node) -> bool:
-    """Whether the value of an expression is a truth value."""
+    """Check whether an expression is boolean."""
     if isinstance(node, Binary):
         return node.op in COMPARISONS or node.op in LOGICAL
     return isinstance(node, Unary) and node.op is UnaryOp.NOT
 
 
 def condition(node: Node, names: Mapping[str, str]) -> str:
-    """An expression where PRISM wants a truth value; a number is compared with 0."""
+    """Format an expression in boolean context, where non-zero is true."""
     match node:
         case Number(value=v):
             return "true" if v != 0 else "false"
@@ -121,7 +118,7 @@ def condition(node: Node, names: Mapping[str, str]) -> str:
 
 
 def value(node: Node, names: Mapping[str, str]) -> str:
-    """An expression where a number is due; a condition counts 1 or 0."""
+    """Format an expression in numeric context, where true is 1 and false is 0."""
     if is_condition(node):
         return f"({condition(node, names)} ? 1 : 0)"
     match node:
@@ -131,7 +128,7 @@ def value(node: Node, names: Mapping[str, str]) -> str:
             return names[p]
         case Unary(operand=x):
             return f"(-{value(x, names)})"
-        case Binary(op=op, left=a, right=b) if op in _NEITHER:
+        case Binary(op=op, left=a, right=b) if op in _FUNCTION_OPERATORS:
             return _by_function(op, value(a, names), value(b, names))
         case Binary(op=op, left=a, right=b):
             return f"({value(a, names)} {_SIGNS[op]} {value(b, names)})"
@@ -139,7 +136,7 @@ def value(node: Node, names: Mapping[str, str]) -> str:
             return f"({condition(c, names)} ? {value(a, names)} : {value(b, names)})"
         case Call(function=f, arguments=arguments):
             return _call(f, [value(a, names) for a in arguments])
-    raise _unsaid(node)
+    raise _unsupported_expression(node)
 
 
 def _by_function(op: BinaryOp, a: str, b: str) -> str:
@@ -174,5 +171,5 @@ def _constant(v: Exact) -> str:
     return f"({text})" if exact < 0 else text
 
 
-def _unsaid(node: Node) -> SpnError:
-    return cannot(NAME, f"the expression {node!r}", getattr(node, "span", None))
+def _unsupported_expression(node: Node) -> SpnError:
+    return export_error(NAME, f"the expression {node!r}", getattr(node, "span", None))

@@ -1,5 +1,6 @@
-"""XML to a small tree with the place of every element: bounded in size and depth, without document
-types, entities or anything fetched.
+"""Safe XML parsing with source spans.
+
+Size and depth are limited. Document types, entities and external references are rejected.
 """
 
 from __future__ import annotations
@@ -22,9 +23,7 @@ MAX_ELEMENTS = 2_000_000
 
 @dataclass(slots=True)
 class Element:
-    """``name`` is the local name, ``space`` its namespace or empty; ``text`` the characters
-    directly inside.
-    """
+    """An XML element with its local ``name``, namespace (``space``) and direct ``text``."""
 
     name: str
     space: str
@@ -41,8 +40,9 @@ class Element:
 
 
 def parse(data: bytes, name: str) -> Element:
-    """The root element of a document. DataError E0820 where it is not well-formed, E0821 for
-    document types, entities, and size.
+    """Parse a document and return its root.
+
+    Raises DataError if it is malformed (E0820), or is too large or has a DTD or entities (E0821).
     """
     return _Reader(data, name).root()
 
@@ -51,7 +51,7 @@ class _Reader:
     def __init__(self, data: bytes, name: str) -> None:
         self.data = data
         self.source = Source(name, _text(data))
-        self.lines = [0, *(found.end() for found in re.finditer("\n", self.source.text))]
+        self.lines = [0, *(match.end() for match in re.finditer("\n", self.source.text))]
         self.open: list[Element] = []
         self.top: Element | None = None
         self.count = 0
@@ -71,15 +71,15 @@ class _Reader:
         try:
             self.parser.Parse(self.data, True)
         except expat.ExpatError as error:
-            raise self._broken(error) from None
-        except (ValueError, LookupError) as error:  # an encoding that nobody knows
+            raise self._syntax_error(error) from None
+        except (ValueError, LookupError) as error:  # unknown encoding
             raise make_error(
                 DataError, "E0820", f"{self.source.name} cannot be read as XML: {error}"
             ) from None
         assert self.top is not None
         return self.top
 
-    def _broken(self, error: expat.ExpatError) -> SpnError:
+    def _syntax_error(self, error: expat.ExpatError) -> SpnError:
         what = expat.errors.messages.get(error.code, "not well-formed")
         span = self._span(error.lineno, error.offset, mark=False)
         return make_error(
@@ -90,19 +90,19 @@ class _Reader:
             help="was the file cut off, or edited by hand?",
         )
 
-    # --- places
+    # --- source locations
 
     def _span(self, line: int, column: int, *, mark: bool) -> Span:
-        """The tag that begins at a line and column, or a single character."""
+        """Return the span of the tag (if ``mark``) or character at a line and column."""
         text = self.source.text
         start = min(self.lines[min(line, len(self.lines)) - 1] + column, max(0, len(text) - 1))
         last = text.find(">", start) if mark else start
         return Span(self.source, start, (start if last < 0 else last) + 1)
 
-    def _here(self) -> Span:
+    def _current_span(self) -> Span:
         return self._span(self.parser.CurrentLineNumber, self.parser.CurrentColumnNumber, mark=True)
 
-    # --- what the parser calls
+    # --- expat callbacks
 
     def _start(self, name: str, attributes: dict[str, str]) -> None:
         space, _, local = name.rpartition(" ")
@@ -117,9 +117,9 @@ class _Reader:
                 DataError,
                 "E0821",
                 f"there are more than {limit}; no net needs as many",
-                span=self._here(),
+                span=self._current_span(),
             )
-        element = Element(local, space, attributes, self._here())
+        element = Element(local, space, attributes, self._current_span())
         if self.open:
             self.open[-1].children.append(element)
         else:
@@ -138,7 +138,7 @@ class _Reader:
                 DataError,
                 "E0822",
                 "this is a web page (HTML), not a net",
-                span=self._here(),
+                span=self._current_span(),
                 help="was it an error page?",
             )
         help = "remove the <!DOCTYPE …> with all it declares; a net needs none"
@@ -146,7 +146,7 @@ class _Reader:
             DataError,
             "E0821",
             "document types are not read, for the entities they may declare",
-            span=self._here(),
+            span=self._current_span(),
             help=help,
         )
 
@@ -155,7 +155,7 @@ class _Reader:
             DataError,
             "E0821",
             f"the entity {name} is declared; entities are not read",
-            span=self._here(),
+            span=self._current_span(),
         )
 
     def _external(self, *_: object) -> int:
@@ -163,14 +163,12 @@ class _Reader:
             DataError,
             "E0821",
             "this refers to another file; nothing is read from there",
-            span=self._here(),
+            span=self._current_span(),
         )
 
 
 def _text(data: bytes) -> str:
-    """The text for messages: as its declaration says, with other bytes shown as such; one kind of
-    line break.
-    """
+    """Decode for diagnostics, escaping invalid bytes and normalising line endings."""
     encoding = "utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"
     declared = _DECLARED.match(data[:200])
     if declared is not None:
