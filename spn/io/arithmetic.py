@@ -169,7 +169,7 @@ class _Reader:
     def _exact(self, digits: str) -> Fraction:
         _, _, exponent = digits.lower().partition("e")
         if len(digits) > 400 or (exponent and abs(int(exponent)) > LARGEST_EXPONENT):
-            raise self._error("has a number that is beyond all measure")
+            raise self._error("has a number that is out of range")
         return Fraction(digits)
 
     def _name(self, name: str) -> Node:
@@ -184,7 +184,7 @@ class _Reader:
         )
         what = "place" if self.names.bare else "constant"
         raise self._error(
-            f"has the name {name!r}, which is no {what}",
+            f"has the name {name!r}, which is not a {what}",
             f"did you mean {suggestion}?" if suggestion else "",
         )
 

@@ -68,7 +68,7 @@ def build_chain(model: Model, to: str) -> Chain:
                 f"the distribution of {t.name}, {t.distribution.describe()}, under memory "
                 f"{t.memory}",
                 t.distribution_span or t.span,
-                "it is no Markov chain",
+                "the model is not a Markov chain",
             )
     try:
         expansion = expand(model.net)
@@ -129,7 +129,7 @@ def _rewards(
     omissions = (
         [
             export_warning(
-                f"measures that are no average of a reward are left out: {', '.join(other)}"
+                f"measures other than averages of a reward are left out: {', '.join(other)}"
             )
         ]
         if other

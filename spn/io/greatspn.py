@@ -245,7 +245,7 @@ class _Reader:
                 raise make_error(
                     ModelError,
                     "E0831",
-                    f"{name} is given as {type(override).__name__}; it is a number",
+                    f"{name} is given as {type(override).__name__}; it must be a number",
                 )
             return number(text, names, f"the value given for {name}")
         attribute = _label(e, "value")
@@ -335,7 +335,7 @@ class _Reader:
         value = number(text, self.names, what, e.span)
         if not math.isfinite(value) or value != int(value) or not minimum <= value <= MAX_INTEGER:
             raise _model_error(
-                "E0825", f"{what} is {float(value):g}; it is an integer from {minimum} on", e
+                "E0825", f"{what} is {float(value):g}; it must be an integer >= {minimum}", e
             )
         return int(value)
 
@@ -403,7 +403,9 @@ class _Reader:
         expression = parse(text, self.names, what, e.span)
         value = constant(expression)
         if value is not None and not (0 < value < math.inf or (zero and value == 0)):
-            raise _model_error("E0825", f"{what} is {float(value):g}; it is a positive number", e)
+            raise _model_error(
+                "E0825", f"{what} is {float(value):g}; it must be a positive number", e
+            )
         return expression
 
     def _servers(self, text: str, name: str, e: Element) -> Servers:
@@ -420,7 +422,7 @@ class _Reader:
                 "E0827",
                 f"arcs of the kind {kind or '(none)'} are not read",
                 e,
-                f"known are {', '.join(KINDS)}",
+                f"supported: {', '.join(KINDS)}",
             )
         ends = {side: _label(e, side) for side in ("tail", "head")}
         place, transition = (
@@ -443,7 +445,7 @@ class _Reader:
         )
         if (value := constant(weight)) is not None and (value != int(value) or value < 1):
             raise _model_error(
-                "E0825", f"{what} is {float(value):g}; it is an integer from 1 on", e
+                "E0825", f"{what} is {float(value):g}; it must be a positive integer", e
             )
         return transition, Arc(kind=KINDS[kind], place=place, multiplicity=weight, span=e.span)
 
@@ -460,7 +462,7 @@ def distribution(text: str, names: Names, what: str, span: Span | None) -> Distr
         or len(signature[1]) != _DISTRIBUTIONS[signature[0]][0]
     ):
         help = (
-            "read are I[d], Uniform[a, b], Triangular[a, b] and Erlang[rate, stages]; write the "
+            "supported: I[d], Uniform[a, b], Triangular[a, b] and Erlang[rate, stages]; write the "
             "distribution in the model language"
         )
         raise make_error(

@@ -83,7 +83,7 @@ class _Scanner:
             raise make_error(
                 DataError,
                 "E0822",
-                f"the file ends where {what} is due",
+                f"the file ends where {what} is expected",
                 span=self._end(),
                 help="was it cut off?",
             )
@@ -106,7 +106,7 @@ class _Scanner:
             value = math.nan
         if not math.isfinite(value):
             raise make_error(
-                DataError, "E0822", f"{word!r} stands where {what} is due", span=self.span
+                DataError, "E0822", f"{word!r} appears where {what} is expected", span=self.span
             )
         return value
 
@@ -114,7 +114,7 @@ class _Scanner:
         value = self.real(what)
         if value != int(value) or not minimum <= value <= MAX_INTEGER:
             raise make_error(
-                DataError, "E0822", f"{value:g} stands where {what} is due", span=self.span
+                DataError, "E0822", f"{value:g} appears where {what} is expected", span=self.span
             )
         return int(value)
 
@@ -167,7 +167,7 @@ class _Reader:
             raise make_error(
                 DataError,
                 "E0822",
-                f"{word!r} stands where the counts of a net (f …) are due",
+                f"{word!r} appears where the node counts (f …) are expected",
                 span=w.span,
             )
         counts = [w.integer("a count", 0) for _ in range(5)]
@@ -175,7 +175,7 @@ class _Reader:
             raise make_error(
                 DataError,
                 "E0821",
-                f"there are more than {MAX_NODES:,} nodes; no net needs as many",
+                f"there are more than {MAX_NODES:,} nodes, which exceeds the reader's limit",
                 span=w.span,
             )
         w.rest()
@@ -212,7 +212,7 @@ class _Reader:
             raise make_error(
                 ModelError,
                 "E0825",
-                f"{name} is {float(value):g}; it is a number of tokens",
+                f"{name} is {float(value):g}; it must be a number of tokens",
                 span=span,
             )
         self.values[name] = value
@@ -303,7 +303,7 @@ class _Reader:
             raise make_error(
                 ModelError,
                 "E0825",
-                f"the rate of {name} is {float(value):g}; it is a positive number",
+                f"the rate of {name} is {float(value):g}; it must be a positive number",
                 span=span,
             )
         if servers < 0:

@@ -138,7 +138,7 @@ def to_guarded_commands(
     omissions = (
         [
             export_warning(
-                f"{to}: measures that are no average, throughput or mean time are left out: "
+                f"{to}: measures other than an average, throughput or mean time are left out: "
                 f"{', '.join(other)}"
             )
         ]

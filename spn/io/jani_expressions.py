@@ -87,7 +87,7 @@ class Scope:
                 return Number(math.e if which == "e" else math.pi)
             case {"op": str(op)}:
                 return self._operation(op, e, lambda key: self.expression(e.get(key), depth + 1))
-        raise self.unsupported(f"{json.dumps(e, default=str)[:60]} is no expression", "")
+        raise self.unsupported(f"{json.dumps(e, default=str)[:60]} is not an expression", "")
 
     def _operation(self, op: str, e: Mapping[str, Any], part: Callable[[str], Node]) -> Node:
         if op in _OPERATORS and "left" in e:
@@ -115,7 +115,7 @@ class Scope:
         function = next((f for f in self.functions if f.get("name") == name), None)
         if function is None or len(entries(function, "parameters")) != len(arguments):
             raise self.unsupported(
-                f"{name} is no function of {len(arguments)} arguments", "", str(name)
+                f"{name} is not a function of {len(arguments)} arguments", "", str(name)
             )
         outer, self.bound = (
             self.bound,
@@ -150,7 +150,7 @@ class Scope:
             )
         suggestion = closest_match(name, [*self.values, *self.variables])
         raise self.unsupported(
-            f"{name} is no constant or variable",
+            f"{name} is not a constant or variable",
             f"did you mean {suggestion}?" if suggestion else "",
             name,
         )

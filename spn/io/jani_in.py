@@ -115,12 +115,12 @@ def _document(data: bytes, name: str) -> tuple[dict[str, Any], Source]:
 def _decimal(digits: str) -> Fraction:
     """Parse an exact decimal, rejecting exponents that could exhaust memory."""
     if abs(int(digits.lower().partition("e")[2] or "0")) > LARGEST_EXPONENT:
-        raise ValueError(f"{digits[:40]} is beyond all measure")
+        raise ValueError(f"{digits[:40]} is out of range")
     return Fraction(digits)
 
 
 def _reject_constant(word: str) -> float:
-    raise ValueError(f"{word} is no number")
+    raise ValueError(f"{word} is not a number")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -151,7 +151,7 @@ class _Reader:
         if kind not in ("ctmc", "ma"):
             raise self.scope.unsupported(
                 f"this is a model of the type {kind}",
-                "read are ctmc (Markov chains in continuous time) and ma",
+                "supported: ctmc (Markov chains in continuous time) and ma",
             )
         parameters = tuple(self._constants())
         automata = entries(self.document, "automata")
@@ -226,7 +226,9 @@ class _Reader:
             )
         except (ValueError, ZeroDivisionError):
             raise make_error(
-                ModelError, "E0831", f"the value given for {name} is {value!r}, which is no number"
+                ModelError,
+                "E0831",
+                f"the value given for {name} is {value!r}, which is not a number",
             ) from None
 
     def _constant(self, expression: Any, what: str) -> Exact | None:
@@ -235,7 +237,7 @@ class _Reader:
     def _fold_constant(self, expression: Any, what: str) -> Node:
         node = fold(self.scope.expression(expression))
         if constant(node) is None:
-            raise self.scope.unsupported(f"{what} is no constant", "")
+            raise self.scope.unsupported(f"{what} is not a constant", "")
         return node
 
     def _variable(self, v: dict[str, Any]) -> None:
@@ -261,7 +263,7 @@ class _Reader:
             )
         if start != int(start) or start < low:
             raise self.scope.unsupported(
-                f"the initial value of {name} is {float(start):g}; it is an integer from {low} on",
+                f"the initial value of {name} is {float(start):g}; it must be an integer >= {low}",
                 "",
                 name,
             )
@@ -365,7 +367,7 @@ class _Reader:
         elements = [str(e.get("automaton")) for e in entries(system, "elements")] or list(edges)
         if unknown := [e for e in elements if e not in edges]:
             raise self.scope.unsupported(
-                f"the composition names {unknown[0]}, which is no automaton", ""
+                f"the composition names {unknown[0]}, which is not an automaton", ""
             )
         if sorted(elements) != sorted(edges):
             raise self.scope.unsupported(
@@ -419,7 +421,7 @@ class _Reader:
                 for at, arc_kind in ((e.source, ArcKind.INPUT), (to, ArcKind.OUTPUT)):
                     if at not in locations:
                         raise self.scope.unsupported(
-                            f"an edge of {e.automaton} leads to {at}, which is no location", ""
+                            f"an edge of {e.automaton} leads to {at}, which is not a location", ""
                         )
                     arcs.append(Arc(kind=arc_kind, place=locations[at]))
         assignments = [
@@ -457,7 +459,7 @@ class _Reader:
             raise make_error(
                 ModelError,
                 "E0825",
-                f"the rate of {name} is {float(value):g}; it is a positive number",
+                f"the rate of {name} is {float(value):g}; it must be a positive number",
             )
         return (
             Timed(
@@ -470,7 +472,7 @@ class _Reader:
     def _assignment_arcs(self, ref: str, value: Any, name: str) -> Iterator[Arc]:
         """Encode an assignment as a constant change, or as a flush followed by an output arc."""
         if ref not in self.scope.variables:
-            raise self.scope.unsupported(f"{name} assigns {ref}, which is no variable", "", ref)
+            raise self.scope.unsupported(f"{name} assigns {ref}, which is not a variable", "", ref)
         v = self.scope.variables[ref]
         new = fold(self.scope.expression(value) - Number(Fraction(v.low)))
         change = _change(new, v.place)
@@ -502,7 +504,7 @@ class _Reader:
                 )
         if omitted:
             message = (
-                "properties that are no averages, times until a condition, or chances of it "
+                "properties other than averages, passage times, or reachability probabilities "
                 f"within a time are left out: {', '.join(omitted)}"
             )
             if self.scope.open:

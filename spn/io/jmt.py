@@ -185,7 +185,8 @@ class _Reader:
                 place = self._place_name(station, c)
                 if place not in places:
                     raise _unsupported(
-                        f"an arc joins a transition and {station or 'nothing'}, which is no place",
+                        f"an arc joins a transition and {station or 'nothing'}, which is not a "
+                        "place",
                         vector,
                     )
                 yield Arc(
@@ -241,7 +242,7 @@ class _Reader:
                 omitted.append(title)
         if omitted:
             message = (
-                "measures that are no numbers of customers or throughputs of a mode are left "
+                "measures other than numbers of customers or throughputs of a mode are left "
                 f"out: {', '.join(omitted)}"
             )
             self.warnings.append(
@@ -267,7 +268,7 @@ def _kind(e: Element) -> str:
             return kind
     name = e.attributes.get("name", "")
     raise _unsupported(
-        f"{name} is no place, transition, source or sink but made of "
+        f"{name} is not a place, transition, source or sink but made of "
         f"{', '.join(sorted(sections)) or 'nothing'}",
         e,
     )
@@ -328,7 +329,10 @@ def _number(text: str, e: Element, *, integer: bool = False) -> float:
         value = math.nan
     if not math.isfinite(value) or (integer and (value != int(value) or abs(value) > MAX_INTEGER)):
         raise make_error(
-            ModelError, "E0825", f"{text!r} is no {'whole ' if integer else ''}number", span=e.span
+            ModelError,
+            "E0825",
+            f"{text!r} is not {'an integer' if integer else 'a number'}",
+            span=e.span,
         )
     return value
 
@@ -359,7 +363,7 @@ def _distribution(strategy: Element, name: str) -> Distribution:
     family = _class(parts[0]) if parts else ""
     if family not in _DISTRIBUTIONS:
         raise _unsupported(
-            f"the times of {name} are {family or _class(strategy) or 'missing'}; read are "
+            f"the times of {name} are {family or _class(strategy) or 'missing'}; supported: "
             f"{', '.join(_DISTRIBUTIONS)}",
             strategy,
         )

@@ -304,7 +304,7 @@ def _parse_query(
         unique_name += "_"
     query = parse_text(_source("<question>", f"measure {unique_name} = {text}"))
     if len(query.statements) != 1:
-        raise make_error(ModelError, "E0101", f"one question is due, not {text!r}")
+        raise make_error(ModelError, "E0101", f"expected one measure expression, got {text!r}")
     files = Files(base)
     extended = replace(file, statements=(*file.statements, *query.statements))
     return next(

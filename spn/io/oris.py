@@ -129,7 +129,7 @@ class _Reader:
                 f"{name} has "
                 f"{f'the distribution {kind}' if kind else 'no distribution of its times'}",
                 e,
-                f"read are immediate, {', '.join(_DISTRIBUTIONS)}",
+                f"supported: immediate, {', '.join(_DISTRIBUTIONS)}",
             )
 
         def value(key: str) -> Exact:
@@ -173,7 +173,7 @@ class _Reader:
             raise make_error(
                 ModelError,
                 "E0824",
-                f"{_name(e)} resets {name}, which is no transition",
+                f"{_name(e)} resets {name}, which is not a transition",
                 span=e.span,
             )
         return name
@@ -283,7 +283,7 @@ def _require_integer(value: Exact, e: Element, minimum: int) -> int:
         raise make_error(
             ModelError,
             "E0825",
-            f"{_name(e)} has {float(value):g} where an integer from {minimum} on is due",
+            f"{_name(e)} has {float(value):g} where an integer >= {minimum} is expected",
             span=e.span,
         )
     return int(value)

@@ -152,7 +152,7 @@ def reject_transfers(net: Net, to: str) -> None:
 
 
 def export_error(to: str, what: str, span: Span | None, help: str = "") -> SpnError:
-    return make_error(ModelError, "E0851", f"{to} cannot say {what}", span=span, help=help)
+    return make_error(ModelError, "E0851", f"{to} cannot express {what}", span=span, help=help)
 
 
 def export_warning(message: str, span: Span | None = None, help: str = "") -> Diagnostic:

@@ -262,7 +262,7 @@ class _Net:
         kinds = [self.nodes[i].name for i in ends]
         if sorted(kinds) != ["place", "transition"]:
             raise _model_error(
-                "E0826", f"an arc joins two {kinds[0]}s; it joins a place and a transition", e
+                "E0826", f"an arc joins two {kinds[0]}s; it must join a place and a transition", e
             )
         to_transition = kinds[0] == "place"
         place, transition = ends if to_transition else reversed(ends)
@@ -279,14 +279,14 @@ class _Net:
                 "E0827",
                 f"arcs of the kind {kind_name!r} are not read",
                 e,
-                f"known are {', '.join(sorted(set(KINDS)))}",
+                f"supported: {', '.join(sorted(set(KINDS)))}",
             )
         if kind is ArcKind.INPUT:
             return kind if to_transition else ArcKind.OUTPUT
         if not to_transition:
             raise _model_error(
                 "E0826",
-                f"the {kind_name} arc goes from a transition to a place; it goes the other way",
+                f"the {kind_name} arc goes from a transition to a place; it must go the other way",
                 e,
             )
         return kind
@@ -392,7 +392,7 @@ def _flag(e: Element, label: str) -> bool | None:
         return None
     if text.lower() not in ("true", "false"):
         raise _model_error(
-            "E0825", f"{label} is {text!r}; it is true or false", e.first(label) or e
+            "E0825", f"{label} is {text!r}; it must be true or false", e.first(label) or e
         )
     return text.lower() == "true"
 
@@ -412,7 +412,7 @@ def _rate(e: Element, name: str) -> Fraction:
     if len(text) > 40 or not 0 < size < math.inf:
         raise _model_error(
             "E0825",
-            f"the rate of {name} is {text[:40]!r}; it is a positive number",
+            f"the rate of {name} is {text[:40]!r}; it must be a positive number",
             e.first("rate") or e,
         )
     return Fraction(text)

@@ -116,7 +116,7 @@ class _Reader:
             raise make_error(
                 DataError,
                 "E0821",
-                f"there are more than {limit}; no net needs as many",
+                f"there are more than {limit}, which exceeds the reader's limit",
                 span=self._current_span(),
             )
         element = Element(local, space, attributes, self._current_span())
@@ -145,7 +145,7 @@ class _Reader:
         raise make_error(
             DataError,
             "E0821",
-            "document types are not read, for the entities they may declare",
+            "document types are not read because they may declare entities",
             span=self._current_span(),
             help=help,
         )

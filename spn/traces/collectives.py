@@ -70,7 +70,9 @@ def collectives(trace: Trace) -> Collectives:
     )
     if len(ranks) < 2 or not len(chosen):
         return _empty_result(
-            ranks, "collective of one rank only, of which waiting cannot be told apart", len(chosen)
+            ranks,
+            "collective recorded on one rank only, so its waiting time is unknown",
+            len(chosen),
         )
     rows: list[list[int]] = []
     unmatched = 0

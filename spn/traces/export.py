@@ -82,7 +82,7 @@ def _write_parquet(trace: Trace, target: Path) -> None:
         raise make_error(
             DataError,
             "E0916",
-            "a Parquet file takes the package pyarrow, which is not installed",
+            "writing Parquet requires pyarrow, which is not installed",
             help=help,
         ) from None
     schema = pyarrow.schema(

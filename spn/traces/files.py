@@ -216,7 +216,7 @@ def _decompress(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
     except zlib.error as error:
         raise _gzip_error(path, str(error)) from None
     if begun and not decompressor.eof:
-        raise _gzip_error(path, "it ends before its end mark")
+        raise _gzip_error(path, "it is truncated")
 
 
 def _gzip_error(path: str, reason: str) -> SpnError:
@@ -298,5 +298,5 @@ def _reject_unsupported(data: bytes, path: str) -> None:
             DataError,
             "E0802",
             f"{path} is {file_type}",
-            help="what is read unpacked: gzip, and tar archives of traces",
+            help="extract it first; only gzip and tar are read directly",
         )

@@ -400,13 +400,13 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
         return _profiler_boundaries(trace)
     if not trace.timed().any():
         help = (
-            "a graph of execution tells no times: record a profile; a table takes a column of "
+            "execution graphs have no timestamps: record a profile; a table needs a column of "
             "starts"
         )
         raise make_error(
             DataError,
             "E0805",
-            f"{trace.origin.path} does not tell when anything ran, so that nothing tells its steps",
+            f"{trace.origin.path} has no start times, so steps cannot be detected",
             help=help,
         )
     operation = first_of_period(trace)
@@ -561,9 +561,9 @@ def unknown_operation(trace: Trace, name: str) -> SpnError:
     """Build the error for a missing or untimed operation, with suggestions."""
     counts = trace.counts()
     if name in counts:
-        help = "graphs of execution tell what ran and in which order, not for how long"
+        help = "execution graphs record the order of operations, not their durations"
         return make_error(
-            DataError, "E0804", f"{trace.origin.path} tells no duration of {name!r}", help=help
+            DataError, "E0804", f"{trace.origin.path} has no durations for {name!r}", help=help
         )
     suggestion = closest_match(name, counts)
     listed = ", ".join(f"{op} ({n})" for op, n in list(counts.items())[:8]) or "nothing"

@@ -49,7 +49,7 @@ def test_what_a_trace_holds(spn: Run, ranks: tuple[str, str]) -> None:
     assert "3 steps, told by marks; compute and communication on the device:" in lines
     assert any(line.split()[:3] == ["compute", "40", "us"] for line in lines)
     assert "  bytes a step: 1,000" in lines
-    assert "waiting cannot be told apart" in done.err
+    assert "waiting time is unknown" in done.err
 
 
 def test_all_ranks_tell_waiting_from_transfer(spn: Run, ranks: tuple[str, str]) -> None:
@@ -95,7 +95,7 @@ def test_without_steps_it_says_why(spn: Run) -> None:
     Path("t.csv").write_text("op,ms\na,1\nb,2\n")
     done = spn("trace", "t.csv")
     assert done.code == 0
-    assert "no steps: t.csv does not tell when anything ran" in done.out
+    assert "no steps: t.csv has no start times" in done.out
     assert spn("trace", "t.csv", "--mark", "c").code == 2
     assert "there is no file u.csv" in spn("trace", "u.csv").err
 

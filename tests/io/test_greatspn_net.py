@@ -121,7 +121,7 @@ def test_a_distribution_in_the_def(tmp_path: Path) -> None:
     [
         ("|0|\nnothing", "E0822", "no line |"),
         (net(P("p", 1), 0, 2), "E0822", "ends where the name of a place"),
-        (net("p x 1 1 1 1 0\n", 0, 1), "E0822", "'x' stands where"),
+        (net("p x 1 1 1 1 0\n", 0, 1), "E0822", "'x' appears where"),
         (net("p 1 1 1 1 1 0 3.0 3.0 colour\n", 0, 1), "E0823", "place p: colour"),
         (net(P("p", 1) + t("t", "1", 1, 0, "4;;"), 0, 1, 0, 1), "E0824", "place 4"),
         (net(P("p", 1) + t("t", "1", -3, 0, "1;;"), 0, 1, 0, 1), "E0832", "load"),

@@ -257,7 +257,7 @@ def test_an_open_net() -> None:
         (
             file('<node name="q"><section className="Queue"/></node>', held={}),
             "E0832",
-            "q is no place",
+            "q is not a place",
         ),
         (file(place("p", 3), held={}), "E0832", "capacity"),
         (file(place("p"), held={"p": {"C": -1}}), "E0402", "never negative"),
@@ -280,7 +280,7 @@ def test_an_open_net() -> None:
                 held={},
             ),
             "E0832",
-            "z, which is no place",
+            "z, which is not a place",
         ),
         (file(place("p"), held={"p": {"C": 10**400}}), "E0825", "integer"),
     ],

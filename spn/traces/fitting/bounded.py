@@ -127,7 +127,7 @@ def beta_of_moments(mean: float, sd: float, minimum: float, maximum: float, n: i
     centre, variance = (mean - low) / (high - low), (sd / (high - low)) ** 2
     common = centre * (1 - centre) / variance - 1
     if min(centre, 1 - centre) * common < LEAST:
-        raise FitError("all but rounding would lie on its two ends")
+        raise FitError("almost all its mass would be at the endpoints")
     return Beta(alpha=centre * common, beta=(1 - centre) * common, low=low, high=high)
 
 

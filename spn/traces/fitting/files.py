@@ -172,7 +172,7 @@ def _read_censoring(
         raise make_error(
             DataError,
             "E0813",
-            f"{path} is no table of durations, so that column {column} tells nothing of them",
+            f"{path} must be a table of durations to use the censoring column {column}",
         )
     return cut
 

@@ -48,9 +48,7 @@ def hyper_erlang(
         candidates, key=lambda f: f[0][1] - penalty(len(f[1]), len(x), criterion)
     )
     if math.exp(float(theta[: len(orders)].min())) * len(x) < 1:
-        raise FitError(
-            "one of its branches would hold nothing: an Erlang distribution says as much"
-        )
+        raise FitError("one of its branches would be empty; use an Erlang distribution")
     theta, _ = _run_em(_normalise(full_sample(x), mean), orders, theta, POLISH)
     return _distribution(orders, theta, mean)
 

@@ -47,7 +47,7 @@ class Independence:
         )
         if lag:
             message += f", {self.correlations[lag]:.2f} at lag {lag + 1}"
-        effect = f"they tell as much as {self.effective:.4g} independent ones"
+        effect = f"they are equivalent to {self.effective:.4g} independent ones"
         if self.effective < 0.95 * self.n:
             effect += (
                 f": standard errors are {math.sqrt(self.n / self.effective):.2g} times as large, "

@@ -124,9 +124,7 @@ def _validate_pairs(
 
 def _fit_latency(x: Floats, y: Floats, capacity: float) -> LinkFit:
     if not (math.isfinite(capacity) and capacity > 0):
-        raise make_error(
-            DataError, "E0813", f"the capacity of a link is positive, not {capacity:g}"
-        )
+        raise make_error(DataError, "E0813", f"link capacity must be positive, got {capacity:g}")
     overhead = y - x / capacity
     latency = float(np.median(overhead))
     note = ""
@@ -149,9 +147,7 @@ def _fit_latency(x: Floats, y: Floats, capacity: float) -> LinkFit:
 
 def _fit_capacity(x: Floats, y: Floats, latency: float) -> LinkFit:
     if not (math.isfinite(latency) and latency >= 0):
-        raise make_error(
-            DataError, "E0813", f"the latency of a link is not negative, as {latency:g} is"
-        )
+        raise make_error(DataError, "E0813", f"link latency must be non-negative, got {latency:g}")
     if np.median(y) <= latency:
         raise make_error(
             DataError,
@@ -194,7 +190,7 @@ def _line_fit(x: Floats, y: Floats) -> LinkFit:
         raise make_error(
             DataError,
             "E0813",
-            "the times do not grow with the bytes, so that no capacity can be told",
+            "the times do not grow with the bytes, so the capacity cannot be estimated",
         )
     latency_margin, slope_margin = (NORMAL * math.sqrt(v) for v in np.diag(covariance).tolist())
     return LinkFit(

@@ -45,7 +45,7 @@ def mixed_lognormal(
         f for f in candidates if np.exp(f[0][0]).min() >= max(MIN_COUNT / len(x), MIN_SHARE)
     ]
     if not admissible:
-        raise FitError("one of its components would hold next to nothing")
+        raise FitError("one of its components would be almost empty")
     (theta, _) = max(admissible, key=lambda f: f[1] - penalty(f[0].shape[1], len(x), criterion))
     sample = full_sample(x)
     theta, _ = _run_em(

@@ -58,7 +58,7 @@ class Bootstrap:
         """
         if not 0 < confidence < 1:
             raise make_error(
-                DataError, "E0813", f"a confidence lies between 0 and 1, not at {confidence!r}"
+                DataError, "E0813", f"confidence must be between 0 and 1, got {confidence!r}"
             )
         tails = ((1 - confidence) / 2, (1 + confidence) / 2)
         quantiles = {
@@ -113,7 +113,7 @@ def bootstrap(
         raise make_error(
             DataError,
             "E0812",
-            "a fit of durations that were cut short cannot be drawn again",
+            "a fit of durations that were cut short cannot be bootstrapped",
             help="fit complete durations",
         )
     if (
@@ -136,7 +136,7 @@ def bootstrap(
     if block is None:
         block = _block_length(fitted)
     if not 1 <= block <= len(x):
-        raise make_error(DataError, "E0813", f"a block holds 1 to {len(x)} durations, not {block}")
+        raise make_error(DataError, "E0813", f"block must be between 1 and {len(x)}, got {block}")
     rng, failures = np.random.default_rng(seed), 0
     distributions: list[Distribution] = []
     while len(distributions) < replicates:
@@ -146,7 +146,7 @@ def bootstrap(
             failures += 1
             if failures > max(1, MAX_FAILURE_FRACTION * replicates):
                 text = (
-                    f"{failures} of {failures + len(distributions)} samples drawn again cannot be "
+                    f"{failures} of {failures + len(distributions)} bootstrap samples cannot be "
                     f"fitted: {error}"
                 )
                 raise make_error(DataError, "E0812", text, help="record more durations") from None

@@ -215,7 +215,9 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
         options.kind == "auto" and equal(x, options.resolution)
     ):
         constant_reason = (
-            "all durations are equal" if len(x) > 1 else "one duration tells nothing of a spread"
+            "all durations are equal"
+            if len(x) > 1
+            else "the variance cannot be estimated from one duration"
         )
         kind, reason = (
             ("det", constant_reason) if options.kind == "auto" else (options.kind, "as asked")
@@ -245,7 +247,10 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
         )
     if options.method == "moments":
         raise make_error(
-            DataError, "E0811", "moments choose no family", help="name one: " + ", ".join(MOMENTS)
+            DataError,
+            "E0811",
+            "method=moments requires an explicit family",
+            help="name one: " + ", ".join(MOMENTS),
         )
     if len(x) < LEAST:
         raise make_error(

@@ -161,7 +161,7 @@ def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
             DataError,
             "E0806",
             f"column {column.text!r} of {path} names no unit",
-            help='say it: --unit ms, or unit = "ms" in fit(…); or name the column like duration_ms',
+            help='specify --unit ms, or unit = "ms" in fit(…); or name the column like duration_ms',
         )
     return scale
 
@@ -171,9 +171,12 @@ def nanoseconds(row: Sequence[str], column: Column, scale: int, line: int, path:
     duration = _nanoseconds(row, column, scale, line, path)
     if duration is None or duration < 0:
         problem = (
-            f"{path}, line {line}: {_cell(row, column)!r} in column {column.text} is no duration"
+            f"{path}, line {line}: {_cell(row, column)!r} in column {column.text} is not a valid "
+            "duration"
         )
-        raise make_error(DataError, "E0807", problem, help="a duration is finite and not negative")
+        raise make_error(
+            DataError, "E0807", problem, help="durations must be finite and non-negative"
+        )
     return round(duration)
 
 
@@ -185,7 +188,9 @@ def _split_quoted(line: str, delimiter: str, path: str) -> list[str]:
     try:
         return next(csv.reader([line], delimiter=delimiter))
     except csv.Error as error:
-        raise make_error(DataError, "E0802", f"{path} has a line that is no CSV: {error}") from None
+        raise make_error(
+            DataError, "E0802", f"{path} has a line that is not valid CSV: {error}"
+        ) from None
 
 
 def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[Column] | None:
@@ -197,14 +202,14 @@ def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[C
             DataError,
             "E0806",
             f"{path} has {len(row)} columns and no header",
-            help="put a first line that names them",
+            help="add a header line that names them",
         )
     if "unit" not in options:
         raise make_error(
             DataError,
             "E0806",
             f"{path} is one column without a header: in which unit?",
-            help='say it: --unit ms, or unit = "ms" in fit(…)',
+            help='specify --unit ms, or unit = "ms" in fit(…)',
         )
     return None
 
@@ -280,7 +285,7 @@ def _duration(
         DataError,
         "E0806",
         f"which column of {path} holds the durations?",
-        help=f'say it: --column NAME, or column = "NAME" in fit(…), one of: {choice}',
+        help=f'specify --column NAME, or column = "NAME" in fit(…), one of: {choice}',
     )
 
 
@@ -304,7 +309,7 @@ def _unit(name: str, path: str) -> int:
         raise make_error(
             DataError,
             "E0806",
-            f"{name!r} is no unit of time (for {path})",
+            f"{name!r} is not a unit of time (for {path})",
             help="ns, us, ms, s, min or h",
         )
     return UNITS[name.lower()]
@@ -414,7 +419,7 @@ def flags(source: Source, column: str, operation: str, options: Mapping[str, str
             DataError,
             "E0806",
             f"{source.path} has no column {column!r}",
-            help="put a first line that names the columns",
+            help="add a header line that names the columns",
         )
     layout, flag_column, values = (
         layout_of(header, source.path, options),

@@ -178,7 +178,7 @@ class ExecutionConsumer:
             raise make_error(
                 DataError,
                 "E0802",
-                f"{source.path} is JSON, but no trace: it has no traceEvents (found: nodes)",
+                f"{source.path} is JSON, but not a trace: it has no traceEvents (found: nodes)",
             )
         return self.graph.trace(source, "PyTorch Execution Trace", about)
 

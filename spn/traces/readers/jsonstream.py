@@ -129,7 +129,7 @@ class Window:
             "E0802",
             f"{self.source.path} is not valid JSON: {message}, at line {line}, column {column} "
             f"(character {self.consumed + at})",
-            help="the trace was cut off or written wrongly; record it again, or mend that place",
+            help="the trace was cut off or written wrongly; record it again, or fix the syntax",
             notes=(f"around it: {' '.join(context.split())}",),
         )
 

@@ -135,7 +135,7 @@ def _not_a_trace_error(source: Source, document: Document, keys: Sequence[str]) 
     elif keys:
         listed_keys = ", ".join(sorted(set(keys))[:8])
         message = (
-            f"{source.path} is JSON, but no trace: it has no traceEvents (found: {listed_keys})"
+            f"{source.path} is JSON, but not a trace: it has no traceEvents (found: {listed_keys})"
         )
     else:
         message = (

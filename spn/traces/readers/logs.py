@@ -102,7 +102,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         step_numbers.append(int(step_match[1]) if step_match else -1)
     if not step_numbers:
         help = "; ".join(f"{n} x {what}" for what, n in table.problems.items())
-        raise make_error(DataError, "E0803", f"{source.path} tells no step time", help=help)
+        raise make_error(DataError, "E0803", f"{source.path} contains no step times", help=help)
     _report_gaps(table, step_numbers)
     origin = Origin(path=source.path, format="training log", events=lines, sha256=source.sha256)
     return _build_trace(table, np.array(step_numbers, dtype=np.int64), origin)
@@ -141,7 +141,7 @@ def _report_gaps(table: Table, step_numbers: list[int]) -> None:
     gaps = [b - a for a, b in pairwise(numbers) if b > a]
     if gaps and min(gaps) > 1:
         table.problem(
-            "step time told only every few steps",
+            "step time logged only every few steps",
             f"every {min(gaps)}: perhaps a mean, whose spread is smaller",
             len(gaps),
         )

@@ -94,7 +94,7 @@ def sound(trace: Trace) -> Trace:
             DataError,
             "E0809",
             f"{trace.origin.path} is not sound: {trace.problems[0]}",
-            help="without --strict what is sound in it is read",
+            help="omit --strict to read the valid records",
             notes=tuple(str(p) for p in trace.problems[1:]),
         )
     return trace
@@ -110,7 +110,7 @@ def _read(source: Source, options: Mapping[str, str]) -> Trace:
         "a binary file of an unknown kind" if b"\0" in source.head[:4096] else "of no known format"
     )
     raise make_error(
-        DataError, "E0802", f"{source.path} is {what}", help=f"what is read: {formats}"
+        DataError, "E0802", f"{source.path} is {what}", help=f"supported formats: {formats}"
     )
 
 

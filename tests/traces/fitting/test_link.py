@@ -66,7 +66,7 @@ def test_a_rate_that_the_times_contradict_is_told():
 def test_what_is_known_is_checked():
     with pytest.raises(DataError, match="both given"):
         fit_link([1.0], [1.0], capacity=1.0, latency=0.1)
-    with pytest.raises(DataError, match="capacity of a link is positive"):
+    with pytest.raises(DataError, match="capacity must be positive"):
         fit_link([1.0], [1.0], capacity=0.0)
     with pytest.raises(DataError, match="no longer than the latency"):
         fit_link([1.0], [1.0], latency=1.0)

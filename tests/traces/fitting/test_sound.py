@@ -298,7 +298,7 @@ def test_dependent_durations_are_drawn_in_blocks() -> None:
 def test_what_the_bootstrap_refuses() -> None:
     x = RNG(18).gamma(4, 0.25, 50)
     found = fit(x, "gamma", samples=0)
-    for change, text in (({"replicates": 3}, "too few"), ({"block": 0}, "a block holds")):
+    for change, text in (({"replicates": 3}, "too few"), ({"block": 0}, "block must be")):
         with pytest.raises(DataError, match=text):
             bootstrap(found, x, **change)
     with pytest.raises(DataError, match="50 durations, not to these 49"):
@@ -328,7 +328,7 @@ def test_zeros_are_drawn_again_too() -> None:
         ([1.0, 2.0], {"censored": [True]}, "E0813", "each of the 2"),
         ([1.0, 2.0], {"censored": [True, True]}, "E0810", "all 2 durations were cut short"),
         ([1.0, 2.0], {"censored": [True, False], "family": "pareto"}, "E0812", "cut short"),
-        ([1.0, 2.0, 4.0], {"method": "moments"}, "E0811", "choose no family"),
+        ([1.0, 2.0, 4.0], {"method": "moments"}, "E0811", "explicit family"),
         (
             [1.0, 2.0, 4.0],
             {"method": "moments", "family": "coxian"},

@@ -115,7 +115,7 @@ def test_gzipped_tables(tmp_path: Path) -> None:
         ("a_ms,b_ms\n1,2\n", {}, "E0806", "one of: a_ms, b_ms"),
         ("a,b\n1,2\n", {}, "E0806", "which column"),
         ("duration_ms\n1\n", {"column": "duration_us"}, "E0806", "did you mean duration_ms"),
-        ("duration_ms\n1\n", {"unit": "fortnight"}, "E0806", "no unit of time"),
+        ("duration_ms\n1\n", {"unit": "fortnight"}, "E0806", "not a unit of time"),
         ("duration_ms\n1\nfast\n", {}, "E0807", "line 3: 'fast' in column duration_ms"),
         ("x;duration_ms\na;1,5\n", {}, "E0807", "written with a point"),
         ("x,duration_ms\na\n", {}, "E0807", "line 2: ''"),

@@ -247,7 +247,7 @@ def test_execution_traces_of_both_schemas(tmp_path: Path) -> None:
         assert trace.bytes.tolist() == [-1, -1, 100]
         assert trace.group.tolist()[2] == group
         assert sorted(trace.dependencies.tolist()) == [[1, 0], [2, 0], [2, 1]]
-        with pytest.raises(DataError, match="does not tell when anything ran"):
+        with pytest.raises(DataError, match="has no start times"):
             steps(trace)
 
 
@@ -375,12 +375,12 @@ def test_every_line_of_a_log_is_a_step(tmp_path: Path) -> None:
 
 def test_what_a_log_leaves_open_is_told(tmp_path: Path) -> None:
     with pytest.raises(
-        DataError, match=r"tells no step time(.|\n)*2 x rate of examples without a batch size"
+        DataError, match=r"contains no step times(.|\n)*2 x rate of examples without a batch size"
     ):
         read(put(tmp_path, "64.0 images/sec\n65.1 images/sec\n"))
     trace = read(put(tmp_path, "step 100: 2.5 ms/step\nstep 200: 2.4 ms/step\n"))
     assert trace.mark_number[trace.step].tolist() == [100, 200]
-    assert [p.what for p in trace.problems] == ["step time told only every few steps"]
+    assert [p.what for p in trace.problems] == ["step time logged only every few steps"]
 
 
 def test_parquet(tmp_path: Path) -> None:
