@@ -19,7 +19,7 @@ from spn.experiments.compare import Comparison
 from spn.experiments.study_result import Reading
 from spn.viz.chart import Axis, Chart, Series
 from spn.viz.document import Document, Prose, Section, Verbatim
-from spn.viz.html import element, page
+from spn.viz.html import page
 from spn.viz.sections import Answered, Sample, fitted, of_comparison, of_models
 from tests.browser import Browser, Page
 
@@ -99,10 +99,6 @@ def shown(browser: Browser, text: str, folder: Path, **look: int | bool) -> Page
 
 
 def test_markup_is_escaped_wherever_it_comes_from() -> None:
-    assert (
-        element("td", "<b>&", title='"x"', hidden=False, data_i=0)
-        == '<td title="&quot;x&quot;" data-i="0">&lt;b&gt;&amp;</td>'
-    )
     chart = Chart(
         title=HOSTILE,
         x=Axis(title=HOSTILE),

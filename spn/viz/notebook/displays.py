@@ -32,7 +32,7 @@ from spn.statespace.summary_format import (
 )
 from spn.viz.chart import Chart
 from spn.viz.diagram.draw import Drawing, draw
-from spn.viz.html import Html, element, grid
+from spn.viz.html import render_template
 from spn.viz.plot import Plot, scaling, sweeps, tornado
 
 if TYPE_CHECKING:
@@ -47,13 +47,6 @@ if TYPE_CHECKING:
 LONGEST: Final = 80  # characters of a distribution in a table
 MOST: Final = 30  # markings that are drawn without being asked for
 Block = str | Table | Chart | Drawing
-# The class twice, to go before the rules that notebooks have for tables.
-_STYLE: Final = Html("""\
-.spn-shown.spn-shown svg { max-width: 100%; height: auto }
-.spn-shown.spn-shown table { border-collapse: collapse; margin: .4em 0; font-variant-numeric: tabular-nums }
-.spn-shown.spn-shown :is(th, td) { text-align: left; padding: .2em .9em .2em 0; background: none }
-.spn-shown.spn-shown :is(td, th):is(.right, .point) { text-align: right; white-space: nowrap }
-.spn-shown.spn-shown p { margin: .3em 0 }""")
 
 
 def html(found: object) -> str | None:
@@ -64,27 +57,15 @@ def html(found: object) -> str | None:
     if maker is None:
         return None
     try:
-        return element(
-            "div", element("style", _STYLE), *map(_markup, maker(found)), class_="spn-shown"
-        )
+        return render_template("notebook.html", blocks=maker(found), inline_svg=_inline_svg)
     except SpnError:
         return None
 
 
-def _markup(block: Block) -> Html:
-    match block:
-        case Table():
-            return grid(block)
-        case Chart():
-            return _inline(Plot((block,)).render("svg").decode())
-        case Drawing():
-            return _inline(block.svg())
-    return element("p", block)
-
-
-def _inline(svg: str) -> Html:
-    """A picture as an element of a page."""
-    return Html(svg[svg.index("<svg") :])
+def _inline_svg(figure: Chart | Drawing) -> str:
+    """Render a figure as SVG without the XML prologue."""
+    svg = Plot((figure,)).render("svg").decode() if isinstance(figure, Chart) else figure.svg()
+    return svg[svg.index("<svg") :]
 
 
 def _model(model: Model) -> Iterator[Block]:

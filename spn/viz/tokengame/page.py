@@ -4,11 +4,8 @@ script and, where it has no server, what it needs to be played without.
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
-from html import escape
 from pathlib import Path
-from string import Template
 from typing import Any
 
 from spn.core.model import Model
@@ -16,38 +13,11 @@ from spn.core.net.model import Timed
 from spn.core.result_format import unit_text
 from spn.viz.diagram.draw import draw
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS, transition_lines
+from spn.viz.html import render_template
 from spn.viz.tokengame.frames import View
 from spn.viz.tokengame.recordings import Recording
 
 _FOLDER = Path(__file__).parent / "page"
-_POLICY = (
-    "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src "
-    "'self'; img-src data:"
-)
-_PAGE = Template("""\
-<!doctype html>
-<html lang="en">
-<head>
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width">
-<meta http-equiv="Content-Security-Policy" content="$policy">
-<title>$title</title>
-<link rel="icon" href="data:,">
-<style>
-html, body { height: 100%; margin: 0; }
-$style</style>
-</head>
-<body>
-<main id="game"></main>
-<script type="application/json" id="data">$data</script>
-<script>
-$script
-const data = JSON.parse(document.getElementById("data").textContent);
-play(document.getElementById("game"), data, data.live ? answersOfServer() : data.table && answersOf(data.table));
-</script>
-</body>
-</html>
-""")
 
 
 def asset(name: str) -> str:
@@ -98,8 +68,4 @@ def page(data: dict[str, Any]) -> str:
     """The whole page. ``data`` is what :func:`described` gives, with ``live`` where a server
     answers it, or ``table``.
     """
-    text = json.dumps(data, ensure_ascii=False, separators=(",", ":")).replace("<", "\\u003c")
-    title = escape(f"{data['name']}: token game")
-    return _PAGE.substitute(
-        title=title, policy=_POLICY, style=asset("game.css"), data=text, script=asset("game.js")
-    )
+    return render_template("game.html", data=data, style=asset("game.css"), script=asset("game.js"))
