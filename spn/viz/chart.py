@@ -1,6 +1,4 @@
-"""Charts as data: what a plot shows, apart from who draws it: matplotlib into files
-(:mod:`spn.viz.render_chart`), a script into pages.
-"""
+"""Chart descriptions shared by the matplotlib renderer and the HTML report."""
 
 from __future__ import annotations
 
@@ -18,8 +16,10 @@ Kind = Literal["line", "step", "curve", "points", "band", "ideal", "bars"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Axis:
-    """``title`` with the unit in brackets: ``steps [1/s]``. ``whole``: only integers are labelled.
-    ``low`` and ``high`` fix the ends, None leaves them to the data.
+    """An axis whose ``title`` includes the unit, as in ``steps [1/s]``.
+
+    ``whole`` restricts ticks to integers. The limits ``low`` and ``high`` default to the data
+    range.
     """
 
     title: str
@@ -31,13 +31,17 @@ class Axis:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Series:
-    """Points of one name. ``low`` and ``high`` (empty, or as long as ``y``) are the ends of
-    intervals, nan where a value is exact.
+    """A named data series.
 
-    ``kind``: line (with markers), step (each value holds until the next point), curve (without
-    markers), points, band (from ``low`` to ``high``), ideal (a reference, grey and dashed), or
-    bars, whose ``x`` count the categories of the chart from 0. ``rings`` are the numbers of points
-    to be ringed.
+    Attributes
+    ----------
+    low, high : tuple of float
+        Interval bounds per point (NaN for exact values), or empty.
+    kind : str
+        "line" (with markers), "curve" (without), "step", "points", "band" (from ``low`` to
+        ``high``), "ideal" (dashed reference line) or "bars" (``x`` holds category indices).
+    rings : tuple of int
+        Indices of the points to circle.
     """
 
     name: str
@@ -55,10 +59,10 @@ class Series:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chart:
-    """A plot. With ``categories`` it is one of bars: side by side, or ``stacked``; ``flat`` lays
-    them on their side (the axis ``y`` is then the horizontal one, and the first category on top).
-    ``ringed`` says what a ring means, ``interval`` what the bars of points do, and ``note`` is for
-    those who read the chart.
+    """A single chart; a bar chart if it has ``categories``.
+
+    Bars are grouped unless ``stacked``. ``flat`` makes them horizontal, with the first on top.
+    ``ringed`` and ``interval`` are the legend labels for circled points and error bars.
     """
 
     title: str
@@ -73,7 +77,7 @@ class Chart:
     note: str = field(default="")
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data for JSON; what is no finite number is null."""
+        """Return JSON-compatible data, with None for non-finite numbers."""
         data = {
             name: getattr(self, name)
             for name in ("title", "categories", "stacked", "flat", "ringed", "interval", "note")
@@ -96,16 +100,14 @@ def _series(s: Series) -> dict[str, Any]:
 
 
 def _finite(values: Iterable[float]) -> list[float | None]:
-    """Ten digits are more than any screen has points."""
+    """Round to ten digits and replace non-finite values by None."""
     return [float(f"{v:.10g}") if math.isfinite(v) else None for v in values]
 
 
 def table(chart: Chart) -> Table:
-    """The figures behind a chart: a row a point of the horizontal axis or a category, a column a
-    series.
-    """
-    shown = [s for s in chart.series if s.kind != "ideal"]
-    keys = list(dict.fromkeys(x for s in shown for x in s.x))
+    """Tabulate a chart with one row per x value or category and one column per series."""
+    series = [s for s in chart.series if s.kind != "ideal"]
+    keys = list(dict.fromkeys(x for s in series for x in s.x))
     if not chart.categories:
         keys.sort()
     heads = [
@@ -114,7 +116,7 @@ def table(chart: Chart) -> Table:
             Align.LEFT if chart.categories else Align.RIGHT,
         )
     ]
-    cells = [dict(zip(s.x, _cells(s), strict=True)) for s in shown]
+    cells = [dict(zip(s.x, _cells(s), strict=True)) for s in series]
     rows = tuple(
         (
             chart.categories[int(x)] if chart.categories else number(x),
@@ -123,7 +125,7 @@ def table(chart: Chart) -> Table:
         for x in keys
     )
     return Table(
-        (*heads, *(Column(s.name or chart.y.title, Align.RIGHT) for s in shown)), rows, chart.title
+        (*heads, *(Column(s.name or chart.y.title, Align.RIGHT) for s in series)), rows, chart.title
     )
 
 
@@ -140,8 +142,8 @@ def _cell(y: float, half_width: float | None) -> str:
     return f"{shown} ± {width}" if width else shown
 
 
-def thinned(count: int, most: int) -> Sequence[int]:
-    """At most about ``most`` of so many indices, evenly, the first and the last among them."""
-    if count <= most:
+def subsample_indices(count: int, limit: int) -> Sequence[int]:
+    """Return up to ``limit`` evenly spaced indices, including the first and last."""
+    if count <= limit:
         return range(count)
-    return sorted({round(k * (count - 1) / (most - 1)) for k in range(most)})
+    return sorted({round(k * (count - 1) / (limit - 1)) for k in range(limit)})

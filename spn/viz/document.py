@@ -1,6 +1,4 @@
-"""Documents as data: sections of paragraphs, tables, charts and drawings. :mod:`spn.viz.html`
-writes them as pages.
-"""
+"""The structure of a report, which :mod:`spn.viz.html` renders."""
 
 from __future__ import annotations
 
@@ -22,7 +20,7 @@ class Prose:
 
 @dataclass(frozen=True, slots=True)
 class Verbatim:
-    """Commands or the text of a file; with a ``title`` behind which it is folded away."""
+    """Preformatted text, shown collapsed if it has a ``title``."""
 
     text: str
     title: str = ""
@@ -30,7 +28,7 @@ class Verbatim:
 
 @dataclass(frozen=True, slots=True)
 class Folded:
-    """Blocks that are there for those who look for them."""
+    """A group of blocks that is initially collapsed."""
 
     title: str
     blocks: tuple[Block, ...]
@@ -38,7 +36,7 @@ class Folded:
 
 @dataclass(frozen=True, slots=True)
 class Net:
-    """A diagram, and what is said under it."""
+    """A net diagram with a caption."""
 
     drawing: Drawing
     caption: str = ""
@@ -49,7 +47,7 @@ Block = Prose | Verbatim | Folded | Net | Table | Chart
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """A part with a title; ``level`` 3 for parts of the one before."""
+    """A titled section. ``level`` is 3 for a subsection."""
 
     title: str
     blocks: tuple[Block, ...]
@@ -58,7 +56,7 @@ class Section:
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """A report: what was asked (``lead``), the sections, and who made it."""
+    """A report with an introduction (``lead``), sections and a footer."""
 
     title: str
     lead: tuple[Block, ...]

@@ -1,6 +1,6 @@
-"""Fonts for pictures in points and PDF: the one that matplotlib brings, and for characters that it
-lacks (Chinese, Japanese, Korean and others) one of this machine that has them. An SVG leaves fonts
-to its viewer.
+"""Font selection for PNG and PDF output.
+
+System fonts supply characters that matplotlib's default font lacks, such as CJK scripts.
 """
 
 from __future__ import annotations
@@ -14,41 +14,39 @@ if TYPE_CHECKING:
     from matplotlib.font_manager import FontEntry
 
 FONT: Final = "DejaVu Sans"
-# how the names begin of fonts that have a sign for every character, which says that there is none
+# Name prefix of fonts that contain only placeholder glyphs.
 NO_FONT: Final = "Last Resort"
 
 
 def families(texts: Iterable[str]) -> tuple[str, ...]:
-    """The fonts that the texts need, the usual one first."""
-    return (FONT, *_others(frozenset("".join(texts)) - _known(FONT))[0])
+    """Return the font families needed for the texts, starting with the default."""
+    return (FONT, *_fallback_fonts(frozenset("".join(texts)) - _character_set(FONT))[0])
 
 
-def lacking(texts: Iterable[str]) -> str:
-    """The characters that no font on this machine has, and that become boxes."""
-    return "".join(sorted(_others(frozenset("".join(texts)) - _known(FONT))[1]))
+def missing_glyphs(texts: Iterable[str]) -> str:
+    """Return the characters that no installed font provides."""
+    return "".join(sorted(_fallback_fonts(frozenset("".join(texts)) - _character_set(FONT))[1]))
 
 
 @cache
-def _others(missing: frozenset[str]) -> tuple[tuple[str, ...], frozenset[str]]:
-    """Fonts for characters that the usual one lacks, and what none has: at every turn the font that
-    has most of what is left.
-    """
+def _fallback_fonts(missing: frozenset[str]) -> tuple[tuple[str, ...], frozenset[str]]:
+    """Select fallback fonts greedily; return them and the characters still missing."""
     from matplotlib.font_manager import fontManager
 
     missing = frozenset(c for c in missing if c.isprintable())
-    found: list[str] = []
-    upright = sorted({f.name for f in fontManager.ttflist if _plain(f)})
+    fallbacks: list[str] = []
+    upright = sorted({f.name for f in fontManager.ttflist if _is_regular(f)})
     while missing and upright:
-        best = max(upright, key=lambda name: len(missing & _known(name)))
-        if not missing & _known(best):
+        best = max(upright, key=lambda name: len(missing & _character_set(name)))
+        if not missing & _character_set(best):
             break
-        found.append(best)
-        missing -= _known(best)
-    return tuple(found), missing
+        fallbacks.append(best)
+        missing -= _character_set(best)
+    return tuple(fallbacks), missing
 
 
-def _plain(font: FontEntry) -> bool:
-    """Whether a font is upright, neither bold nor light, and has letters of its own."""
+def _is_regular(font: FontEntry) -> bool:
+    """Check that a font is upright, of normal weight and not a placeholder font."""
     return (
         font.style == "normal"
         and font.weight in (400, "normal", "regular")
@@ -57,7 +55,7 @@ def _plain(font: FontEntry) -> bool:
 
 
 @cache
-def _known(name: str) -> frozenset[str]:
+def _character_set(name: str) -> frozenset[str]:
     """The characters that a font has."""
     from matplotlib.font_manager import FontProperties, findfont
     from matplotlib.ft2font import FT2Font
@@ -68,6 +66,6 @@ def _known(name: str) -> frozenset[str]:
     try:
         return frozenset(map(chr, FT2Font(findfont(FontProperties(family=[name]))).get_charmap()))
     except (OSError, RuntimeError, ValueError):
-        return frozenset()  # a file that is no font any more
+        return frozenset()  # stale entry in the font cache
     finally:
         log.setLevel(level)

@@ -1,4 +1,4 @@
-"""What is plotted of each kind of result: one function a kind, and the one table of them."""
+"""Standard plots for each type of result."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from spn.core.formatting import common_unit, number, percent, quantity
 from spn.core.result_format import Comparison, Point, over_text, unit_text
 from spn.experiments.tables.study import at_text
 from spn.simulation.estimators.histogram import histogram_grid
-from spn.viz.chart import Axis, Chart, Series, thinned
+from spn.viz.chart import Axis, Chart, Series, subsample_indices
 from spn.viz.diagram.draw import chosen_format
 
 if TYPE_CHECKING:
@@ -28,30 +28,31 @@ if TYPE_CHECKING:
     from spn.simulation.history import History
 
 FORMATS: Final = ("svg", "png", "pdf")
-WIDE: Final = 20.0  # the largest duration over the least, from which on an axis is logarithmic
-SHOWN: Final = 1000  # points of a plot of quantiles
-STEPS: Final = 1000  # parts of the time in each of which a trajectory shows its ends and extremes
-MOST: Final = 7  # places of a trajectory, and values of a second parameter, that colours tell apart
-BARS: Final = 12  # of what a measure depends on
-LEAST: Final = 1e-9  # an elasticity below is rounding
+LOG_SCALE_RATIO: Final = 20.0  # max / min ratio above which an axis is logarithmic
+MAX_QUANTILES: Final = 1000  # points in a Q-Q plot
+TIME_BINS: Final = 1000  # bins for downsampling a trajectory
+MAX_SERIES: Final = 7  # number of distinguishable colours
+MAX_BARS: Final = 12  # in a tornado chart
+MIN_ELASTICITY: Final = 1e-9  # smaller values are rounding noise
 
 
 @dataclass(frozen=True, slots=True)
 class Plot:
-    """One or several charts that belong together; shows itself as a picture in notebooks."""
+    """A figure of one or more charts, displayed inline in notebooks."""
 
     charts: tuple[Chart, ...]
     title: str = ""
 
     def render(self, form: str = "svg") -> bytes:
-        """The bytes of a file of that format: svg, png or pdf."""
-        from spn.viz.render_chart import painted
+        """Render the figure as SVG, PNG or PDF."""
+        from spn.viz.render_chart import render_charts
 
-        return painted(self.charts, form, self.title)
+        return render_charts(self.charts, form, self.title)
 
     def save(self, path: str | os.PathLike[str], form: str | None = None) -> None:
-        """Write it; the format is ``form`` or the suffix of the path. An unknown one is a
-        ModelError, a file that cannot be written a DataError.
+        """Write the figure in the format ``form``, by default that of the file suffix.
+
+        Raises ModelError for an unknown format and DataError if the file cannot be written.
         """
         write(self.render(chosen_format(path, form, FORMATS)), path)
 
@@ -60,45 +61,62 @@ class Plot:
 
 
 def plot(
-    found: object,
+    results: object,
     path: str | os.PathLike[str] | None = None,
     *,
     form: str | None = None,
-    **choice: Any,
+    **options: Any,
 ) -> Plot:
-    """The plot of a result, written to ``path`` if one is given.
+    """Plot a result.
 
-    Comparisons are plotted as the measure over the parameter (``of="efficiency"``: per unit of it);
-    studies likewise, a chart for each environment (``measure=``; ``of=`` also ``"time"`` of workers
-    and ``"staleness"``); sensitivities as a tornado for each measure (or one ``measure=``);
-    histograms; trajectories as the tokens of places (``places=``); sweeps as every measure over the
-    parameter (``measures=``); distribution functions of times. Several results in a tuple stand
-    beside each other. A TypeError for anything else.
+    Parameters
+    ----------
+    results : object or tuple
+        A comparison, study, sweep, sensitivity analysis, histogram, trajectory or CDF. The members
+        of a tuple are plotted side by side.
+    path : str or path-like, optional
+        File to write.
+    form : {"svg", "png", "pdf"}, optional
+        Output format; by default inferred from the suffix.
+    **options : Any
+        ``of="efficiency"`` for comparisons and studies; ``of="time"`` or ``"staleness"`` for
+        studies; ``measure`` for studies and sensitivities; ``measures`` for sweeps; ``places`` for
+        trajectories.
+
+    Returns
+    -------
+    Plot
+        The figure.
+
+    Raises
+    ------
+    TypeError
+        If the result type has no plot.
     """
-    shown = Plot(
+    figure = Plot(
         tuple(
             chart
-            for one in (found if isinstance(found, tuple) else (found,))
-            for chart in _charts(one, choice)
+            for one in (results if isinstance(results, tuple) else (results,))
+            for chart in _charts(one, options)
         )
     )
-    if not shown.charts:
+    if not figure.charts:
         raise make_error(
             AnalysisError, "E0705", "there is nothing to plot: no figure differs from 0"
         )
     if path is not None:
-        shown.save(path, form)
-    return shown
+        figure.save(path, form)
+    return figure
 
 
-def _charts(found: object, choice: Mapping[str, Any]) -> tuple[Chart, ...]:
-    maker = PLOTS.get(type(found).__name__)
+def _charts(results: object, choice: Mapping[str, Any]) -> tuple[Chart, ...]:
+    maker = PLOTS.get(type(results).__name__)
     if maker is None:
         raise TypeError(
-            f"there is no plot of a {type(found).__name__}; there are plots of {', '.join(PLOTS)}"
+            f"there is no plot of a {type(results).__name__}; there are plots of {', '.join(PLOTS)}"
         )
-    made = maker(found, **choice)
-    return made if isinstance(made, tuple) else (made,)
+    charts = maker(results, **choice)
+    return charts if isinstance(charts, tuple) else (charts,)
 
 
 def plot_comparison(
@@ -108,11 +126,7 @@ def plot_comparison(
     form: str | None = None,
     of: str = "measure",
 ) -> None:
-    """Write the plot of a comparison: one line a mechanism, the ideal of its first point grey and
-    dashed, saturation marked.
-
-    The format is ``form`` or the suffix of the path: svg, png or pdf.
-    """
+    """Write the :func:`scaling` chart of a comparison as SVG, PNG or PDF."""
     Plot((scaling(comparison, of),)).save(path, form)
 
 
@@ -120,11 +134,9 @@ def plot_comparison(
 
 
 def scaling(comparison: Comparison, of: str = "measure") -> Chart:
-    """The measure of every mechanism over the parameter, with intervals, what scaling in proportion
-    would give, and saturation; or, ``of`` ``"efficiency"``, the share of that which is reached.
-    """
+    """Chart each mechanism's measure or efficiency, with ideal scaling for reference."""
     if of not in ("measure", "efficiency"):
-        raise ValueError(f"of is {of!r}; it is measure or efficiency")
+        raise ValueError(f"of must be measure or efficiency, got {of!r}")
     if of == "efficiency" and not comparison.scaling:
         message = (
             f"more {comparison.over} is not expected to give more {comparison.measure}: there is "
@@ -148,51 +160,55 @@ def scaling(comparison: Comparison, of: str = "measure") -> Chart:
         if unit
         else comparison.measure
     )
-    whole = all(
+    integer_ticks = all(
         r.at / comparison.over_factor == round(r.at / comparison.over_factor)
         for r in comparison.rows
     )
     start = 0.0 if all(r.at >= 0 for r in comparison.rows) else None
     chart = Chart(
         title=f"{comparison.measure} over {comparison.over}",
-        x=Axis(title=over_text(comparison), whole=whole, low=start),
-        y=Axis(title=title, low=0.0, high=_top(lines)),
+        x=Axis(title=over_text(comparison), whole=integer_ticks, low=start),
+        y=Axis(title=title, low=0.0, high=_upper_limit(lines)),
         series=(*lines, *(_ideal(comparison) if comparison.scaling else ())),
         ringed="saturation",
         interval=_interval_label(comparison.rows),
-        note=_gaps(comparison),
+        note=_failure_note(comparison),
     )
     return chart if of == "measure" else _efficiency(chart, comparison)
 
 
-def _gaps(comparison: Comparison) -> str:
-    """Where points failed, for the reader of the chart."""
+def _failure_note(comparison: Comparison) -> str:
+    """Describe the points that failed."""
     at: dict[str, list[str]] = {}
     for f in comparison.failures:
         at.setdefault(f.mechanism, []).append(
             number(f.parameters[comparison.over] / comparison.over_factor)
         )
-    told = "; ".join(f"{mechanism} at {', '.join(values)}" for mechanism, values in at.items())
-    return f"Failed, so not shown: {told}." if told else ""
+    listing = "; ".join(f"{mechanism} at {', '.join(values)}" for mechanism, values in at.items())
+    return f"Failed, so not shown: {listing}." if listing else ""
 
 
-def _shown(row: Point) -> float:
+def _display_value(row: Point) -> float:
     return row.value / row.unit_factor
 
 
 def _mechanism(comparison: Comparison, mechanism: str) -> Series:
-    """Its points by rising value; one that failed is a gap."""
+    """Build a mechanism's series in increasing x order, with gaps for failed points."""
     gaps = [
         (f.parameters[comparison.over], math.nan, math.nan)
         for f in comparison.failures
         if f.mechanism == mechanism
     ]
     rows = [r for r in comparison.rows if r.mechanism == mechanism]
-    told = [
-        (r.at, _shown(r), math.nan if r.half_width is None else r.half_width / r.unit_factor)
+    solved = [
+        (
+            r.at,
+            _display_value(r),
+            math.nan if r.half_width is None else r.half_width / r.unit_factor,
+        )
         for r in rows
     ]
-    points = sorted([*told, *gaps], key=lambda p: p[0])
+    points = sorted([*solved, *gaps], key=lambda p: p[0])
     saturated = comparison.saturation.get(mechanism)
     return Series(
         name=mechanism,
@@ -207,21 +223,26 @@ def _mechanism(comparison: Comparison, mechanism: str) -> Series:
 
 
 def _ideal(comparison: Comparison) -> tuple[Series, ...]:
-    """Scaling in proportion from the best of the first points."""
-    ats = sorted({r.at for r in comparison.rows})
-    firsts = [_shown(r) for r in comparison.rows if r.at == ats[0] and math.isfinite(r.value)]
-    if not firsts or ats[0] <= 0:
+    """Extrapolate linearly from the best value at the first point."""
+    x_values = sorted({r.at for r in comparison.rows})
+    firsts = [
+        _display_value(r) for r in comparison.rows if r.at == x_values[0] and math.isfinite(r.value)
+    ]
+    if not firsts or x_values[0] <= 0:
         return ()
-    ends = (0.0, ats[-1] / comparison.over_factor)
+    ends = (0.0, x_values[-1] / comparison.over_factor)
     return (
-        Series(name="ideal scaling", kind="ideal", x=ends, y=(0.0, max(firsts) / ats[0] * ats[-1])),
+        Series(
+            name="ideal scaling",
+            kind="ideal",
+            x=ends,
+            y=(0.0, max(firsts) / x_values[0] * x_values[-1]),
+        ),
     )
 
 
-def _top(lines: Sequence[Series]) -> float:
-    """Room for the intervals, and for the start of the ideal line without letting it flatten the
-    rest.
-    """
+def _upper_limit(lines: Sequence[Series]) -> float:
+    """Choose a y limit that fits the intervals and ignores the ideal line."""
     highest = max((e for s in lines for e in (*s.y, *s.high) if math.isfinite(e)), default=1.0)
     return 1.25 * highest if highest > 0 else 1.0
 
@@ -240,21 +261,28 @@ def _interval_label(rows: Sequence[Point]) -> str:
 
 
 def _efficiency(chart: Chart, comparison: Comparison) -> Chart:
-    """The same points relative to scaling in proportion from each mechanism's own first point."""
-    known = {(r.mechanism, r.at / comparison.over_factor): r.efficiency for r in comparison.rows}
+    """Normalise each series by linear scaling from its own first point."""
+    efficiencies = {
+        (r.mechanism, r.at / comparison.over_factor): r.efficiency for r in comparison.rows
+    }
     lines = []
     for s in (s for s in chart.series if s.kind == "line"):
-        kept = [i for i, x in enumerate(s.x) if known.get((s.name, x)) is not None]
-        share = [100 * (known[s.name, s.x[i]] or 0.0) for i in kept]
-        scale = [e / s.y[i] if s.y[i] else math.nan for i, e in zip(kept, share, strict=True)]
+        indices = [i for i, x in enumerate(s.x) if efficiencies.get((s.name, x)) is not None]
+        share = [100 * (efficiencies[s.name, s.x[i]] or 0.0) for i in indices]
+        scale = [e / s.y[i] if s.y[i] else math.nan for i, e in zip(indices, share, strict=True)]
         low, high = (
-            tuple(ends[i] * k for i, k in zip(kept, scale, strict=True)) for ends in (s.low, s.high)
+            tuple(ends[i] * k for i, k in zip(indices, scale, strict=True))
+            for ends in (s.low, s.high)
         )
         lines.append(
-            replace(s, x=tuple(s.x[i] for i in kept), y=tuple(share), low=low, high=high, rings=())
+            replace(
+                s, x=tuple(s.x[i] for i in indices), y=tuple(share), low=low, high=high, rings=()
+            )
         )
-    ats = [x for s in lines for x in s.x] or [0.0]
-    ideal = Series(name="ideal scaling", kind="ideal", x=(min(ats), max(ats)), y=(100.0, 100.0))
+    x_values = [x for s in lines for x in s.x] or [0.0]
+    ideal = Series(
+        name="ideal scaling", kind="ideal", x=(min(x_values), max(x_values)), y=(100.0, 100.0)
+    )
     title = f"efficiency: {comparison.measure} per {comparison.over}, relative to the first point"
     top = max([100.0, *(v for s in lines for v in (*s.y, *s.high) if math.isfinite(v))])
     return replace(
@@ -266,20 +294,20 @@ def _efficiency(chart: Chart, comparison: Comparison) -> Chart:
     )
 
 
-def study(found: Study, measure: str = "", of: str = "measure") -> tuple[Chart, ...]:
-    """One measure (that of the study, unless named) of all mechanisms over the first parameter: a
-    chart for each environment, all to one scale. Or, ``of`` ``"efficiency"``, ``"time"`` (of
-    workers) or ``"staleness"`` (of gradients).
+def study(results: Study, measure: str = "", of: str = "measure") -> tuple[Chart, ...]:
+    """Chart a measure against the first parameter, with one panel per environment.
+
+    ``of`` may instead select "efficiency", worker "time" or gradient "staleness".
     """
     if of in ("time", "staleness"):
-        return tuple((time_shares if of == "time" else staleness)(found))
+        return tuple((time_shares if of == "time" else staleness)(results))
     if of == "efficiency":
         return tuple(
             replace(scaling(s, of), title=", ".join(filter(None, ("efficiency", s.title))))
-            for s in found.slices()
+            for s in results.slices()
             if s.scaling
         )
-    charts = [(s, scaling(s)) for s in found.slices(measure) if s.rows]
+    charts = [(s, scaling(s)) for s in results.slices(measure) if s.rows]
     top = max((c.y.high for _, c in charts if c.y.high is not None), default=1.0)
     return tuple(replace(c, title=s.title or c.title, y=replace(c.y, high=top)) for s, c in charts)
 
@@ -288,11 +316,9 @@ def study(found: Study, measure: str = "", of: str = "measure") -> tuple[Chart, 
 
 
 def sweeps(table: SweepTable, measures: Iterable[str] | None = None) -> tuple[Chart, ...]:
-    """Every measure over the first parameter of a sweep that takes several values, a line for each
-    value of the others.
-    """
-    asked = tuple(measures or dict.fromkeys(n for r in table.rows for n in r.result.measures))
-    if not asked or not table.rows:
+    """Chart each measure against the first varying parameter, with lines for the others."""
+    selected = tuple(measures or dict.fromkeys(n for r in table.rows for n in r.result.measures))
+    if not selected or not table.rows:
         raise ValueError("there is no measure to plot" if table.rows else "the sweep has no points")
     over = next(
         (n for n in table.names if len({r.parameters[n] for r in table.rows}) > 1), table.names[0]
@@ -308,16 +334,16 @@ def sweeps(table: SweepTable, measures: Iterable[str] | None = None) -> tuple[Ch
         lines.setdefault(name, []).append((float(r.parameters[over]) / factor, r.result.measures))
     xs = [x for points in lines.values() for x, _ in points]
     axis = Axis(title=f"{over} [{unit}]" if unit else over, whole=all(x == round(x) for x in xs))
-    return tuple(_over(m, axis, lines) for m in asked)
+    return tuple(_sweep_chart(m, axis, lines) for m in selected)
 
 
-def _over(
+def _sweep_chart(
     measure: str, axis: Axis, lines: Mapping[str, Sequence[tuple[float, Mapping[str, Estimate]]]]
 ) -> Chart:
     series = []
     for name, points in lines.items():
-        found = sorted((x, values[measure]) for x, values in points if measure in values)
-        series.append(estimated(name, [x for x, _ in found], [v for _, v in found]))
+        estimates = sorted((x, values[measure]) for x, values in points if measure in values)
+        series.append(estimate_series(name, [x for x, _ in estimates], [v for _, v in estimates]))
     unit = next(
         (
             v.unit
@@ -335,27 +361,31 @@ def _over(
     )
 
 
-def estimated(name: str, x: Sequence[float], values: Sequence[Estimate]) -> Series:
-    """A line through values, each in its unit and with its interval if it has one."""
-    halves = [math.nan if v.half_width is None else v.half_width / v.unit_factor for v in values]
+def estimate_series(name: str, x: Sequence[float], values: Sequence[Estimate]) -> Series:
+    """Build a series from estimates, in display units and with their intervals."""
+    half_widths = [
+        math.nan if v.half_width is None else v.half_width / v.unit_factor for v in values
+    ]
     y = tuple(v.value / v.unit_factor for v in values)
-    low = tuple(a - h for a, h in zip(y, halves, strict=True))
+    low = tuple(a - h for a, h in zip(y, half_widths, strict=True))
     return Series(
         name=name,
         x=tuple(x),
         y=y,
         low=low,
-        high=tuple(a + h for a, h in zip(y, halves, strict=True)),
+        high=tuple(a + h for a, h in zip(y, half_widths, strict=True)),
     )
 
 
 # --- distributions --------------------------------------------------------------------------------
 
 
-def histogram(found: Histogram) -> Chart:
-    """The share of time, or of firings, that an expression over markings has each value."""
-    names = tuple(row[0] for row in histogram_grid(found).rows)
-    share, half = ([100 * getattr(b, name) for b in found.bins] for name in ("share", "half_width"))
+def histogram(distribution: Histogram) -> Chart:
+    """Chart the distribution of a marking expression over time or over firings."""
+    names = tuple(row[0] for row in histogram_grid(distribution).rows)
+    share, half = (
+        [100 * getattr(b, name) for b in distribution.bins] for name in ("share", "half_width")
+    )
     bars = Series(
         name="",
         kind="bars",
@@ -364,76 +394,80 @@ def histogram(found: Histogram) -> Chart:
         low=tuple(max(0.0, s - h) for s, h in zip(share, half, strict=True)),
         high=tuple(s + h for s, h in zip(share, half, strict=True)),
     )
-    what = f"share of the firings of {found.given}" if found.given else "share of time"
+    what = (
+        f"share of the firings of {distribution.given}" if distribution.given else "share of time"
+    )
     return Chart(
-        title=f"{found.expression}: {what}, with {percent(found.confidence)} intervals",
-        x=Axis(title=found.expression),
+        title=f"{distribution.expression}: {what}, with {percent(distribution.confidence)} "
+        "intervals",
+        x=Axis(title=distribution.expression),
         y=Axis(title=f"{what} [%]", low=0.0),
         series=(bars,),
         categories=names,
     )
 
 
-def cumulative(found: Cumulative) -> Chart:
-    """The probability that a time is at most so long, with the band of its intervals where it is
-    simulated.
-    """
-    unit, factor = common_unit(found.times, TIME)
-    x = tuple(t / factor for t in found.times)
-    series = [Series(name="P(T ≤ t)", kind="curve", x=x, y=found.shares)]
-    if found.confidence is not None:
-        half = [h or 0.0 for h in found.half_widths]
+def cumulative(cdf: Cumulative) -> Chart:
+    """Chart a CDF, with a confidence band if it was simulated."""
+    unit, factor = common_unit(cdf.times, TIME)
+    x = tuple(t / factor for t in cdf.times)
+    series = [Series(name="P(T ≤ t)", kind="curve", x=x, y=cdf.shares)]
+    if cdf.confidence is not None:
+        half = [h or 0.0 for h in cdf.half_widths]
         low, high = (
-            tuple(min(1.0, max(0.0, s + sign * h)) for s, h in zip(found.shares, half, strict=True))
+            tuple(min(1.0, max(0.0, s + sign * h)) for s, h in zip(cdf.shares, half, strict=True))
             for sign in (-1, 1)
         )
         series.append(
             Series(
-                name=f"{percent(found.confidence)} intervals",
+                name=f"{percent(cdf.confidence)} intervals",
                 kind="band",
                 x=x,
-                y=found.shares,
+                y=cdf.shares,
                 low=low,
                 high=high,
             )
         )
     axes = Axis(title=f"t [{unit}]", low=0.0), Axis(title="P(T ≤ t)", low=0.0, high=1.02)
-    return Chart(title=f"T: {found.of}", x=axes[0], y=axes[1], series=tuple(series))
+    return Chart(title=f"T: {cdf.of}", x=axes[0], y=axes[1], series=tuple(series))
 
 
 # --- what measures depend on ----------------------------------------------------------------------
 
 
-def tornado(found: Sensitivities, measure: str | None = None) -> tuple[Chart, ...]:
-    """By how many percent a measure (default: each) changes where a parameter, or the speed of a
-    transition, is 1 % larger; the strongest on top. Measures that depend on nothing have no chart.
+def tornado(sensitivities: Sensitivities, measure: str | None = None) -> tuple[Chart, ...]:
+    """Chart the elasticities of one or all measures, largest first.
+
+    Measures whose elasticities are all zero are omitted.
     """
-    rows = (*found.parameters, *found.speeds)
-    known = tuple(dict.fromkeys(s.measure for s in rows))
-    if measure is not None and measure not in known:
+    rows = (*sensitivities.parameters, *sensitivities.speeds)
+    measures = tuple(dict.fromkeys(s.measure for s in rows))
+    if measure is not None and measure not in measures:
         raise KeyError(
-            f"there is no sensitivity of {measure!r}; there are those of {', '.join(known)}"
+            f"there is no sensitivity of {measure!r}; there are those of {', '.join(measures)}"
         )
-    asked = known if measure is None else (measure,)
+    selected = measures if measure is None else (measure,)
     return tuple(
         chart
-        for m in asked
+        for m in selected
         if (chart := _tornado(m, [s for s in rows if s.measure == m])) is not None
     )
 
 
 def _tornado(measure: str, rows: Sequence[Sensitivity]) -> Chart | None:
-    told = [s for s in rows if math.isfinite(s.elasticity) and abs(s.elasticity) > LEAST]
-    own = sorted(told, key=lambda s: -abs(s.elasticity))[:BARS]
-    if not own:
+    significant = [
+        s for s in rows if math.isfinite(s.elasticity) and abs(s.elasticity) > MIN_ELASTICITY
+    ]
+    largest = sorted(significant, key=lambda s: -abs(s.elasticity))[:MAX_BARS]
+    if not largest:
         return None
     bars = Series(
         name="",
         kind="bars",
-        x=tuple(map(float, range(len(own)))),
-        y=tuple(s.elasticity for s in own),
+        x=tuple(map(float, range(len(largest)))),
+        y=tuple(s.elasticity for s in largest),
     )
-    names = tuple(f"speed of {s.parameter}" if s.kind == "speed" else s.parameter for s in own)
+    names = tuple(f"speed of {s.parameter}" if s.kind == "speed" else s.parameter for s in largest)
     return Chart(
         title=f"what {measure} depends on",
         x=Axis(title=""),
@@ -453,9 +487,7 @@ def shares(
     parts: Mapping[str, Sequence[float]],
     axis: str = "share of time [%]",
 ) -> Chart:
-    """Stacked bars: for every category the parts (each as long as ``categories``, as shares of 1)
-    that make up the whole.
-    """
+    """Build a stacked bar chart. Each of ``parts`` holds one fraction per category."""
     at = tuple(map(float, range(len(categories))))
     series = tuple(
         Series(name=name, kind="bars", x=at, y=tuple(100 * v for v in values))
@@ -471,16 +503,16 @@ def shares(
     )
 
 
-def time_shares(found: Study) -> Iterator[Chart]:
-    """What workers do with their time at the last value of the first parameter, for every mechanism
-    that measures it: the shares ``training`` and ``waiting``; what is left of the whole goes into
-    transfers and updates.
+def time_shares(results: Study) -> Iterator[Chart]:
+    """Chart the breakdown of worker time at the last value of the first parameter.
+
+    Time outside the measures ``training`` and ``waiting`` is attributed to transfers and updates.
     """
     names, training, waiting = [], [], []
-    for c in found.curves:
-        last = found.end(c)
+    for c in results.curves:
+        last = results.end(c)
         if last is not None and "training" in last.measures:
-            names.append(_named(c.mechanism, c.parameters, found))
+            names.append(_curve_label(c.mechanism, c.parameters, results))
             training.append(last.measures["training"].value)
             waiting.append(last.measures["waiting"].value if "waiting" in last.measures else 0.0)
     if names:
@@ -491,28 +523,27 @@ def time_shares(found: Study) -> Iterator[Chart]:
             "transfers and updates": rest,
         }
         yield replace(
-            shares(f"time of a worker {_last(found)}", names, parts, "share of time [%]"), flat=True
+            shares(f"time of a worker {_last(results)}", names, parts, "share of time [%]"),
+            flat=True,
         )
 
 
-def staleness(found: Study) -> Iterator[Chart]:
-    """How many updates gradients are behind, for every mechanism that tells, at the last value of
-    the first parameter.
-    """
-    points = [(c, p.staleness) for c in found.curves if (p := found.end(c)) is not None]
-    told = [(c, bins) for c, bins in points if bins]
-    if not told:
+def staleness(results: Study) -> Iterator[Chart]:
+    """Chart the gradient staleness distributions at the last value of the first parameter."""
+    points = [(c, p.staleness) for c in results.curves if (p := results.end(c)) is not None]
+    histograms = [(c, bins) for c, bins in points if bins]
+    if not histograms:
         return
-    first, last = (end(b.updates for _, bins in told for b in bins) for end in (min, max))
+    first, last = (end(b.updates for _, bins in histograms for b in bins) for end in (min, max))
     series = []
-    for c, bins in told:
+    for c, bins in histograms:
         half = [math.nan if b.half_width is None else 100 * b.half_width for b in bins]
         y = tuple(100 * b.share for b in bins)
         low, high = (tuple(v + sign * h for v, h in zip(y, half, strict=True)) for sign in (-1, 1))
         at = tuple(float(b.updates - first) for b in bins)
         series.append(
             Series(
-                name=_named(c.mechanism, c.parameters, found),
+                name=_curve_label(c.mechanism, c.parameters, results),
                 kind="bars",
                 x=at,
                 y=y,
@@ -521,7 +552,7 @@ def staleness(found: Study) -> Iterator[Chart]:
             )
         )
     yield Chart(
-        title=f"staleness of gradients {_last(found)}",
+        title=f"staleness of gradients {_last(results)}",
         x=Axis(title="updates of others since the worker read the parameters"),
         y=Axis(title="share of gradients [%]", low=0.0),
         series=tuple(series),
@@ -529,46 +560,49 @@ def staleness(found: Study) -> Iterator[Chart]:
     )
 
 
-def _named(mechanism: str, parameters: Mapping[str, float], found: Study) -> str:
-    told = at_text(parameters, found.axes)
-    return f"{mechanism}, {told}" if told else mechanism
+def _curve_label(mechanism: str, parameters: Mapping[str, float], results: Study) -> str:
+    suffix = at_text(parameters, results.axes)
+    return f"{mechanism}, {suffix}" if suffix else mechanism
 
 
-def _last(found: Study) -> str:
-    first = found.axes[0]
-    return f"at {at_text({first.name: first.values[-1]}, found.axes)}"
+def _last(results: Study) -> str:
+    first = results.axes[0]
+    return f"at {at_text({first.name: first.values[-1]}, results.axes)}"
 
 
 # --- trajectories ---------------------------------------------------------------------------------
 
 
-def trajectory(found: History, places: Sequence[str] | None = None) -> Chart:
-    """The tokens of places over time (default: of the seven that change most often). Of long
-    trajectories each thousandth of the time shows its ends and extremes.
+def trajectory(history: History, places: Sequence[str] | None = None) -> Chart:
+    """Chart token counts over time, by default for the seven most active places.
+
+    Long trajectories are downsampled, preserving their extremes.
     """
     import numpy as np
 
     if places is None:
         changes = (
-            np.count_nonzero(np.diff(found.markings, axis=0), axis=0)
-            if len(found.markings) > 1
-            else np.zeros(len(found.places))
+            np.count_nonzero(np.diff(history.markings, axis=0), axis=0)
+            if len(history.markings) > 1
+            else np.zeros(len(history.places))
         )
-        places = [found.places[i] for i in sorted(np.argsort(-changes, kind="stable")[:MOST])]
-    unit, factor = _time_unit(found.time)
+        places = [
+            history.places[i] for i in sorted(np.argsort(-changes, kind="stable")[:MAX_SERIES])
+        ]
+    unit, factor = _time_unit(history.time)
     series = []
     for place in places:
-        times, tokens = found.tokens(place)
-        kept = _extremes(times, tokens)
+        times, tokens = history.tokens(place)
+        indices = _extremes(times, tokens)
         series.append(
             Series(
                 name=place,
                 kind="step",
-                x=tuple((times[kept] / factor).tolist()),
-                y=tuple(map(float, tokens[kept])),
+                x=tuple((times[indices] / factor).tolist()),
+                y=tuple(map(float, tokens[indices])),
             )
         )
-    title = f"one run of {found.model}, seed {found.seed}"
+    title = f"one run of {history.model}, seed {history.seed}"
     return Chart(
         title=title,
         x=Axis(title=f"time [{unit}]", low=0.0),
@@ -578,26 +612,24 @@ def trajectory(found: History, places: Sequence[str] | None = None) -> Chart:
 
 
 def _time_unit(typical: float) -> tuple[str, float]:
-    """The unit of an axis of durations, and its size in seconds."""
+    """Choose a time unit and return it with its length in seconds."""
     return next(
         ((u, f) for u, f in (("s", 1.0), ("ms", 1e-3), ("us", 1e-6)) if typical >= f), ("ns", 1e-9)
     )
 
 
 def _extremes(times: Any, values: Any) -> Any:
-    """The indices to show of a step function: its changes, or where they are many the first, last,
-    least and largest of each part.
-    """
+    """Select a step function's jumps or, if too many, each time bin's ends and extremes."""
     import numpy as np
 
     changes = np.flatnonzero(np.concatenate([[True], np.diff(values) != 0]))
-    kept = np.append(changes, len(values) - 1)
-    if len(kept) <= 4 * STEPS:
-        return np.unique(kept)
-    parts = np.searchsorted(times[kept], np.linspace(0, times[-1], STEPS + 1)[1:-1])
-    found = [p for p in np.split(kept, parts) if len(p)]
+    indices = np.append(changes, len(values) - 1)
+    if len(indices) <= 4 * TIME_BINS:
+        return np.unique(indices)
+    parts = np.searchsorted(times[indices], np.linspace(0, times[-1], TIME_BINS + 1)[1:-1])
+    bins = [p for p in np.split(indices, parts) if len(p)]
     return np.unique(
-        [i for p in found for i in (p[0], p[-1], p[np.argmin(values[p])], p[np.argmax(values[p])])]
+        [i for p in bins for i in (p[0], p[-1], p[np.argmin(values[p])], p[np.argmax(values[p])])]
     )
 
 
@@ -614,7 +646,7 @@ def plot_fit(
     unit: str = "s",
     form: str | None = None,
 ) -> None:
-    """Write how a fitted distribution follows its data (:func:`fit`), as svg, png or pdf."""
+    """Write the charts of :func:`fit` as SVG, PNG or PDF."""
     Plot(fit(durations, cdf, quantile, unit), title).save(path, form)
 
 
@@ -624,22 +656,18 @@ def fit(
     quantile: Callable[[Any], Any],
     unit: str = "s",
 ) -> tuple[Chart, Chart]:
-    """How a fitted distribution follows its data: the distribution functions, and quantiles against
-    quantiles.
+    """Build a CDF plot and a Q-Q plot of a fitted distribution.
 
-    The band round the diagonal holds each quantile of a sample from the distribution with
-    probability 95 % (order statistics of a uniform sample have beta distributions). Axes of
-    durations are logarithmic where the largest is more than :data:`WIDE` times the least above 0.
-    Of more than a thousand durations the quantile panel shows a thousand, the least and the largest
-    ones all. ``durations`` in base units, at least one; ``cdf`` and ``quantile`` those of the
-    distribution, elementwise.
+    ``durations`` is a non-empty sample in base units; ``cdf`` and ``quantile`` are vectorised. The
+    Q-Q plot has a pointwise 95 % band and at most 1000 points, including both tails. Axes are
+    logarithmic if the positive data span a ratio above :data:`LOG_SCALE_RATIO`.
     """
     import numpy as np
 
     data = np.sort(np.asarray(durations, dtype=float))
     name, factor = _time_unit(float(np.median(data))) if unit == "s" else (unit, 1.0)
     positive = data[data > 0]
-    log = bool(len(positive) and data[-1] > WIDE * positive[0])
+    log = bool(len(positive) and data[-1] > LOG_SCALE_RATIO * positive[0])
     return _distribution(data, cdf, name, factor, log), _quantiles(
         data, quantile, name, factor, log
     )
@@ -655,7 +683,7 @@ def _distribution(
     if log:
         grid = np.geomspace(data[data > 0][0] / 1.2, data[-1] * 1.2, 400)
     grid = grid[grid >= 0]
-    shown = np.array(thinned(len(data), 2 * SHOWN))
+    shown = np.array(subsample_indices(len(data), 2 * MAX_QUANTILES))
     steps = Series(
         name=f"data, n = {number(len(data))}",
         kind="step",
@@ -677,7 +705,7 @@ def _quantiles(
 ) -> Chart:
     import numpy as np
 
-    shown = _few(len(data))
+    shown = _quantile_indices(len(data))
     fitted = np.asarray(quantile((shown + 0.5) / len(data))) / factor
     low, high = (
         np.asarray(quantile(np.concatenate(_band(shown, len(data))))).reshape(2, -1) / factor
@@ -702,29 +730,31 @@ def _tuple(values: Any) -> tuple[float, ...]:
     return tuple(np.asarray(values, dtype=float).tolist())
 
 
-def _few(n: int) -> Any:
-    """Indices of the sorted durations to show: the first and the last fifty all."""
+def _quantile_indices(n: int) -> Any:
+    """Select order statistics to plot, always including the first and last fifty."""
     import numpy as np
 
-    if n <= SHOWN:
+    if n <= MAX_QUANTILES:
         return np.arange(n)
     return np.unique(
         np.concatenate(
-            (np.arange(50), np.linspace(0, n - 1, SHOWN - 100).astype(int), np.arange(n - 50, n))
+            (
+                np.arange(50),
+                np.linspace(0, n - 1, MAX_QUANTILES - 100).astype(int),
+                np.arange(n - 50, n),
+            )
         )
     )
 
 
 def _band(index: Any, n: int) -> tuple[Any, Any]:
-    """Probabilities at which the order statistics of a uniform sample have their 2.5 % and 97.5 %
-    quantiles.
-    """
+    """Return the 2.5 % and 97.5 % quantiles of uniform order statistics."""
     from scipy.special import betaincinv
 
     return betaincinv(index + 1, n - index, 0.025), betaincinv(index + 1, n - index, 0.975)
 
 
-# by the name of the class: those of solvers are not known here
+# Keyed by class name to avoid importing the result types.
 PLOTS: Final[Mapping[str, Callable[..., Chart | tuple[Chart, ...]]]] = {
     "Comparison": scaling,
     "Cumulative": cumulative,

@@ -1,8 +1,7 @@
-"""Charts drawn by matplotlib, in one style, as SVG, PNG or PDF.
+"""Reproducible rendering of charts with matplotlib.
 
-Colours are Okabe and Ito's (told apart by every kind of colour vision), each with a marker or
-hatching of its own. A filled marker is an exact value, a hollow one an estimate with its interval.
-The same chart gives the same file.
+Series use the colour-blind-safe Okabe-Ito palette with distinct markers or hatching. Exact values
+have filled markers; estimates have hollow markers and error bars.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
 COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000")
 MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X")
 HATCHES: Final = ("", "//", "..", "\\\\", "xx", "--", "++")
-ACROSS: Final = 3  # charts in a row
+MAX_COLUMNS: Final = 3  # charts in a row
 GREY: Final = "#999999"
 DASHED: Final = (0, (4, 3))
 _STYLE: Final[dict[str, Any]] = {
@@ -44,8 +43,8 @@ _STYLE: Final[dict[str, Any]] = {
 }
 
 
-def painted(charts: Sequence[Chart], form: str, title: str = "") -> bytes:
-    """The bytes of a picture of charts side by side (at least one), in svg, png or pdf."""
+def render_charts(charts: Sequence[Chart], form: str, title: str = "") -> bytes:
+    """Render one or more charts in a grid as SVG, PNG or PDF."""
     import matplotlib
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
@@ -55,48 +54,48 @@ def painted(charts: Sequence[Chart], form: str, title: str = "") -> bytes:
     ):
         figure = Figure(figsize=_size(charts), layout="constrained")
         FigureCanvasAgg(figure)
-        across = min(len(charts), ACROSS)
-        panels = figure.subplots(-(-len(charts) // across), across, squeeze=False).flat
+        n_columns = min(len(charts), MAX_COLUMNS)
+        panels = figure.subplots(-(-len(charts) // n_columns), n_columns, squeeze=False).flat
         for axes, chart in zip(panels, charts, strict=False):
             _draw(axes, chart)
             if len(charts) > 1 and chart.title:
-                axes.set_title(_plain(chart.title), fontsize=10)
+                axes.set_title(_escape_math(chart.title), fontsize=10)
         for axes in panels[len(charts) :]:
             axes.remove()
         if title:
-            figure.suptitle(_plain(title), fontsize=10)
-        return _saved(figure, form)
+            figure.suptitle(_escape_math(title), fontsize=10)
+        return _figure_bytes(figure, form)
 
 
 def _texts(charts: Sequence[Chart], title: str) -> list[str]:
-    found = [title]
+    texts = [title]
     for c in charts:
-        found += [c.title, c.x.title, c.y.title, *c.categories, *(s.name for s in c.series)]
-    return found
+        texts += [c.title, c.x.title, c.y.title, *c.categories, *(s.name for s in c.series)]
+    return texts
 
 
 def _size(charts: Sequence[Chart]) -> tuple[float, float]:
-    """In inches; bars on their side take a line each."""
+    """Return the figure size in inches, allowing one line per horizontal bar."""
     flat = max(
         (len(c.categories) * (1 if c.stacked else len(c.series)) for c in charts if c.flat),
         default=0,
     )
-    wide, high = (6.4, 4.2) if len(charts) == 1 else (4.2, 3.8)
+    width, height = (6.4, 4.2) if len(charts) == 1 else (4.2, 3.8)
     if flat:
-        high = max(2.0, 1.2 + 0.28 * flat)
-    return wide * min(len(charts), ACROSS), high * -(-len(charts) // ACROSS)
+        height = max(2.0, 1.2 + 0.28 * flat)
+    return width * min(len(charts), MAX_COLUMNS), height * -(-len(charts) // MAX_COLUMNS)
 
 
-def _saved(figure: Figure, form: str) -> bytes:
-    """The bytes of the figure, without the date that most formats would hold."""
+def _figure_bytes(figure: Figure, form: str) -> bytes:
+    """Serialise a figure without a timestamp."""
     buffer = io.BytesIO()
     dates = {"svg": {"Date": None}, "pdf": {"CreationDate": None}}
     figure.savefig(buffer, format=form, dpi=160, metadata=dates.get(form))
     return buffer.getvalue()
 
 
-def _plain(text: str) -> str:
-    """A text in which matplotlib finds no formula."""
+def _escape_math(text: str) -> str:
+    """Escape dollar signs, which matplotlib would interpret as mathtext."""
     return text.replace("$", r"\$")
 
 
@@ -110,8 +109,8 @@ def _draw(axes: Axes, chart: Chart) -> None:
         (chart.x, "y" if chart.flat else "x"),
         (chart.y, "x" if chart.flat else "y"),
     ):
-        (axes.set_xlabel if side == "x" else axes.set_ylabel)(_plain(axis.title))
-        _ends(axes, axis, side)
+        (axes.set_xlabel if side == "x" else axes.set_ylabel)(_escape_math(axis.title))
+        _configure_axis(axes, axis, side)
     _legend(axes, chart)
 
 
@@ -119,7 +118,7 @@ def _series(axes: Axes, s: Series, i: int) -> None:
     colour, marker, name = (
         COLOURS[i % len(COLOURS)],
         MARKERS[i % len(MARKERS)],
-        _plain(s.name) or "_",
+        _escape_math(s.name) or "_",
     )
     match s.kind:
         case "ideal":
@@ -140,15 +139,13 @@ def _series(axes: Axes, s: Series, i: int) -> None:
 
 
 def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
-    """Filled for exact values, hollow with bars for estimates, a cross on the axis for none; rings
-    where the chart has some.
-    """
+    """Mark exact values, estimates, missing values and circled points."""
     exact = [i for i in range(len(s.x)) if not s.estimated(i) and not math.isnan(s.y[i])]
-    none = [s.x[i] for i in range(len(s.x)) if math.isnan(s.y[i])]
-    if none:  # an empty line that is not clipped would take all room from the layout
+    missing = [s.x[i] for i in range(len(s.x)) if math.isnan(s.y[i])]
+    if missing:  # an empty unclipped line would collapse the layout
         axes.plot(
-            none,
-            [0.0] * len(none),
+            missing,
+            [0.0] * len(missing),
             "x",
             color=colour,
             transform=axes.get_xaxis_transform(),
@@ -186,7 +183,7 @@ def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
 
 
 def _errors(s: Series, points: Sequence[int]) -> tuple[list[float], list[float]]:
-    """How far the intervals reach down and up; nothing where they have no end."""
+    """Return lower and upper error bar lengths, using 0 for infinite ones."""
 
     def reach(length: float) -> float:
         return max(0.0, length) if math.isfinite(length) else 0.0
@@ -196,31 +193,31 @@ def _errors(s: Series, points: Sequence[int]) -> tuple[list[float], list[float]]
 
 def _bars(axes: Axes, chart: Chart) -> None:
     count = len(chart.categories)
-    wide = 0.8 if chart.stacked else 0.8 / len(chart.series)
+    width = 0.8 if chart.stacked else 0.8 / len(chart.series)
     base = [0.0] * count
     draw, towards = (axes.barh, "left") if chart.flat else (axes.bar, "bottom")
     for i, s in enumerate(chart.series):
-        aside = 0.0 if chart.stacked else (i - (len(chart.series) - 1) / 2) * wide
-        at = [x + aside for x in s.x]
+        offset = 0.0 if chart.stacked else (i - (len(chart.series) - 1) / 2) * width
+        at = [x + offset for x in s.x]
         heights = [y if math.isfinite(y) else 0.0 for y in s.y]
-        look = {
+        style = {
             "color": COLOURS[i % len(COLOURS)],
-            "label": _plain(s.name) or "_",
+            "label": _escape_math(s.name) or "_",
             "edgecolor": "white",
             "linewidth": 0.5,
         }
         cast(Any, draw)(
             at,
             heights,
-            wide,
+            width,
             hatch=HATCHES[i % len(HATCHES)],
             **{towards: [base[int(x)] for x in s.x]},
-            **look,
+            **style,
         )
-        known = [k for k in range(len(s.y)) if s.estimated(k)]
-        if known and not chart.stacked:
-            reach = {"xerr" if chart.flat else "yerr": _errors(s, known)}
-            middle, ends = [at[k] for k in known], [heights[k] for k in known]
+        with_interval = [k for k in range(len(s.y)) if s.estimated(k)]
+        if with_interval and not chart.stacked:
+            reach = {"xerr" if chart.flat else "yerr": _errors(s, with_interval)}
+            middle, ends = [at[k] for k in with_interval], [heights[k] for k in with_interval]
             places = (ends, middle) if chart.flat else (middle, ends)
             axes.errorbar(
                 *places, fmt="none", ecolor="#333333", elinewidth=1, capsize=2, **cast(Any, reach)
@@ -233,7 +230,7 @@ def _bars(axes: Axes, chart: Chart) -> None:
 
 def _name_bars(axes: Axes, chart: Chart) -> None:
     shown = range(0, len(chart.categories), 1 if chart.flat else 1 + len(chart.categories) // 16)
-    names = [_plain(chart.categories[i]) for i in shown]
+    names = [_escape_math(chart.categories[i]) for i in shown]
     if chart.flat:
         axes.set_yticks(list(shown), names)
         axes.invert_yaxis()
@@ -244,7 +241,7 @@ def _name_bars(axes: Axes, chart: Chart) -> None:
         axes.grid(visible=False, axis="x")
 
 
-def _ends(axes: Axes, axis: Axis, side: str) -> None:
+def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
     from matplotlib.ticker import MaxNLocator
 
     if axis.log:
@@ -261,20 +258,20 @@ def _legend(axes: Axes, chart: Chart) -> None:
     from matplotlib.lines import Line2D
 
     handles, labels = axes.get_legend_handles_labels()
-    look: dict[str, Any] = {"color": "#555555", "linestyle": "none", "marker": "o"}
+    style: dict[str, Any] = {"color": "#555555", "linestyle": "none", "marker": "o"}
     marked = [s for s in chart.series if s.kind == "line"]
     estimated = {s.estimated(i) for s in marked for i in range(len(s.x)) if not math.isnan(s.y[i])}
     if estimated == {True, False}:
-        handles.append(Line2D([], [], **look))
+        handles.append(Line2D([], [], **style))
         labels.append("exact")
     if True in estimated:
-        handles.append(Line2D([], [], markerfacecolor="white", **look))
+        handles.append(Line2D([], [], markerfacecolor="white", **style))
         labels.append(chart.interval)
     if any(s.rings for s in marked):
-        handles.append(Line2D([], [], markersize=12, markerfacecolor="none", **look))
+        handles.append(Line2D([], [], markersize=12, markerfacecolor="none", **style))
         labels.append(chart.ringed)
     if any(math.isnan(y) for s in marked for y in s.y):
-        handles.append(Line2D([], [], **{**look, "marker": "x"}))
+        handles.append(Line2D([], [], **{**style, "marker": "x"}))
         labels.append("no value")
     if len(handles) > 0:
         axes.legend(handles, labels, loc="best", fontsize=9)

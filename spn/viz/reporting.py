@@ -1,4 +1,4 @@
-"""Reports made from models: answer them, and write the page."""
+"""Solving models and writing their HTML reports."""
 
 from __future__ import annotations
 
@@ -25,9 +25,8 @@ from spn.viz.document import Document
 from spn.viz.html import page
 from spn.viz.sections import Answered, of_comparison, of_models, of_study
 
-FEW: Final = 5_000  # states up to which a report says what the measures depend on
-# seconds for a simulation: a measure near 0 may never get the precision that all others have at
-# once
+MAX_SENSITIVITY_STATES: Final = 5_000
+# Default simulation time limit in seconds. Measures near 0 may never reach a relative precision.
 LONGEST: Final = 30.0
 
 
@@ -40,13 +39,29 @@ def write_report(
     method: str = "auto",
     **options: Any,
 ) -> None:
-    """Write one HTML page that needs no network: what models ask and answer, or a comparison or
-    study that was made.
+    """Write a self-contained HTML report.
 
-    Models are answered first, by ``method`` with the ``options`` of :func:`spn.solve`, all points
-    of their sweeps where they have some. A comparison or study comes with its ``models``, by the
-    names that mechanisms have in it. ``commands`` say how to repeat it. A path that does not end in
-    .html is an AnalysisError, a file that cannot be written a DataError.
+    Parameters
+    ----------
+    subject : Model, sequence of Model, Comparison or Study
+        Models are solved first, including their sweeps.
+    path : str or path-like
+        Output file, ending in ``.html``.
+    models : mapping of str to Model, optional
+        For a comparison or study, the model of each mechanism.
+    commands : sequence of str, optional
+        Commands that reproduce the results.
+    method : str, optional
+        Solution method for models.
+    **options : Any
+        Passed to :func:`spn.solve`.
+
+    Raises
+    ------
+    AnalysisError
+        If the path has the wrong suffix.
+    DataError
+        If the file cannot be written.
     """
     check_page(path)
     if not isinstance(subject, Model | Sequence):
@@ -62,8 +77,8 @@ def write_report(
                 "E0705",
                 "pass at least one model as the subject; models= is for comparisons and studies",
             )
-        asked = [subject] if isinstance(subject, Model) else list(subject)
-        put(of_models([answered(m, method, **options) for m in asked], commands), path)
+        subjects = [subject] if isinstance(subject, Model) else list(subject)
+        put(of_models([answered(m, method, **options) for m in subjects], commands), path)
     elif isinstance(subject, Study):
         put(of_study(subject, models or {}, commands), path)
     else:
@@ -71,7 +86,7 @@ def write_report(
 
 
 def check_page(path: str | os.PathLike[str]) -> None:
-    """Refuse before the work what could not be written after it."""
+    """Validate the output path before any expensive work."""
     if not os.fspath(path).lower().endswith((".html", ".htm")):
         raise make_error(
             AnalysisError,
@@ -83,7 +98,7 @@ def check_page(path: str | os.PathLike[str]) -> None:
 
 
 def put(document: Document, path: str | os.PathLike[str]) -> None:
-    """Write a document as a page."""
+    """Write a document as HTML."""
     write(page(document).encode(), path)
 
 
@@ -94,10 +109,10 @@ def answered(
     watch: Callable[[str, float], None] | None = None,
     **options: Any,
 ) -> Answered:
-    """A model with its answers; with what they depend on where that is quickly told. ``watch`` is
-    told of the points of sweeps.
+    """Solve a model for a report, adding sensitivities if they are cheap to compute.
 
-    ``max_seconds`` limits the call; the default is :data:`LONGEST` per point if it may simulate.
+    ``watch`` receives sweep progress. If simulation may be used, ``max_seconds`` defaults to
+    :data:`LONGEST` per point.
     """
     validate_model(model)
     points = sum(len(s.points) for s in open_sweeps(model))
@@ -124,18 +139,20 @@ def answered(
 
 
 def _drawing(model: Model, method: str, options: Mapping[str, Any]) -> Drawing | None:
-    """The net with mean tokens, utilisation and throughputs on it, as well as colours can show
-    them; None where no method tells them.
-    """
+    """Draw the net with low-precision results overlaid; None if they are unavailable."""
     rough = (
         {}
         if method not in (AUTO, simulation.NAME)
         else {"precision": 0.05, "absolute": 0.005, "max_seconds": 10.0}
     )
-    kept = {k: v for k, v in options.items() if k not in ("absolute", "precise_for", "checkpoint")}
+    base_options = {
+        k: v for k, v in options.items() if k not in ("absolute", "precise_for", "checkpoint")
+    }
     try:
         return draw(
-            model, theme="auto", results=lambda asked: solve(asked, method, **{**kept, **rough})
+            model,
+            theme="auto",
+            results=lambda asked: solve(asked, method, **{**base_options, **rough}),
         )
     except AnalysisError:
         return None
@@ -143,7 +160,9 @@ def _drawing(model: Model, method: str, options: Mapping[str, Any]) -> Drawing |
 
 def _sensitivities(model: Model, result: Result) -> Sensitivities | None:
     quick = (
-        result.method == "ctmc" and result.measures and result.details.get("states", FEW + 1) <= FEW
+        result.method == "ctmc"
+        and result.measures
+        and result.details.get("states", MAX_SENSITIVITY_STATES + 1) <= MAX_SENSITIVITY_STATES
     )
     if not quick or not model.parameters:
         return None

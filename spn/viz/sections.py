@@ -1,4 +1,4 @@
-"""What reports say: documents made of results alone, so that equal results give equal reports."""
+"""Report content, built deterministically from results."""
 
 from __future__ import annotations
 
@@ -38,20 +38,17 @@ if TYPE_CHECKING:
     from spn.experiments.study_result import Axis, Slice, Study
     from spn.experiments.tables.sweep import SweepTable
 
-MAX_COLUMNS = 12  # of a table of a comparison; beyond, a row a point is easier to read
+MAX_COLUMNS = 12  # wider comparisons are listed with one row per point
 PROOFS = (
     "Claims about every marking that can be reached; no figure and no sample stands behind "
     "them, but a proof."
 )
-FOLDED_ROWS = 40  # from which on a table is folded away
+FOLDED_ROWS = 40  # longer tables are collapsed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answered:
-    """A model with what was found out about it: its ``result``, or those at the points of its
-    ``sweeps``; what its measures depend on; and a ``drawing`` with results on it, instead of the
-    plain one.
-    """
+    """A model with its result or sweeps, and optional sensitivities and annotated diagram."""
 
     model: Model
     result: Result | None = None
@@ -61,7 +58,7 @@ class Answered:
 
     @property
     def results(self) -> tuple[Result, ...]:
-        """All of them."""
+        """The main result and the results of all sweep points."""
         own = () if self.result is None else (self.result,)
         return (*own, *(row.result for table in self.sweeps for row in table.rows))
 
@@ -72,9 +69,7 @@ class Answered:
 def of_models(
     answers: Sequence[Answered], commands: Sequence[str], calibration: Sequence[str] = ()
 ) -> Document:
-    """The report of one or several models: for each the question, the answers, the net, its
-    parameters and what is proved.
-    """
+    """Build a report of each model's measures, results, properties, net and parameters."""
     several = len(answers) > 1
     sections = [part for a in answers for part in _model(a, calibration, several=several)]
     title = (
@@ -83,9 +78,12 @@ def of_models(
         else f"{len(answers)} models"
     )
     lead = () if several else (Prose(answers[0].model.doc, "lead"),)
-    found = [r for a in answers for r in a.results]
+    results = [r for a in answers for r in a.results]
     return Document(
-        title, lead, (*sections, _repeat(commands, [r.provenance for r in found])), _foot(found)
+        title,
+        lead,
+        (*sections, _reproduction_section(commands, [r.provenance for r in results])),
+        _foot(results),
     )
 
 
@@ -94,39 +92,41 @@ def _model(a: Answered, calibration: Sequence[str], *, several: bool) -> Iterato
     if several:
         yield Section(a.model.name, (Prose(a.model.doc),))
     if a.model.measures:
-        yield Section("What was asked", (_questions(a.model),), level)
+        yield Section("What was asked", (_measure_table(a.model),), level)
     if a.result is not None:
-        yield Section("Answers", tuple(_answers(a.result)), level)
+        yield Section("Answers", tuple(_result_blocks(a.result)), level)
     for table in a.sweeps:
         yield Section(f"Over {' and '.join(table.names)}", tuple(_sweep(table)), level)
     if a.result is not None and a.result.properties:
         yield Section("What is proved", tuple(_proofs(a.result)), level)
     if a.sensitivities is not None and (charts := tornado(a.sensitivities)):
-        yield Section("What the answers depend on", (_reading(a.sensitivities), *charts), level)
+        yield Section(
+            "What the answers depend on", (_sensitivity_note(a.sensitivities), *charts), level
+        )
     yield Section("The model", tuple(_net(a.model, calibration, drawing=a.drawing)), level)
 
 
-def _questions(model: Model) -> Table:
-    """Every measure as the file has it, and what the file says it means."""
+def _measure_table(model: Model) -> Table:
+    """Tabulate the definition and description of each measure."""
     rows = tuple((m.name, _definition(m.span), _meaning(m.doc, m.span)) for m in model.measures)
     return Table((Column("measure"), Column("is"), Column("meaning")), rows)
 
 
 def _definition(span: Span | None) -> str:
-    """What stands after the equals sign of a statement."""
+    """Return the right-hand side of a statement."""
     return "" if span is None else " ".join(span.text.partition("=")[2].split())
 
 
 def _meaning(doc: str, span: Span | None) -> str:
-    """The description of a statement: the lines before it, else the remark after it."""
+    """Return a statement's doc comment or, failing that, its trailing comment."""
     if doc or span is None:
         return " ".join(doc.split())
     line = span.source.text[span.end :].partition("\n")[0]
-    found = re.match(r"[^\n]*?//\s*(.*)", line)
-    return found[1].strip() if found else ""
+    comment = re.match(r"[^\n]*?//\s*(.*)", line)
+    return comment[1].strip() if comment else ""
 
 
-def _answers(result: Result) -> Iterator[Block]:
+def _result_blocks(result: Result) -> Iterator[Block]:
     yield Prose(f"{headline(result)}.")
     yield from (Prose(w, "warning") for w in warnings_of(result))
     if result.measures:
@@ -138,8 +138,8 @@ def _answers(result: Result) -> Iterator[Block]:
 
 def _proofs(result: Result) -> Iterator[Block]:
     yield Prose(PROOFS)
-    if (found := properties_grid(result)) is not None:
-        yield found
+    if (table := properties_grid(result)) is not None:
+        yield table
     yield from (Prose(line, "warning") for line in counterexamples(result.properties))
 
 
@@ -150,10 +150,10 @@ def _sweep(table: SweepTable) -> Iterator[Block]:
     yield from (Prose(note) for note in sweep_notes(table))
 
 
-def _reading(found: Sensitivities) -> Prose:
+def _sensitivity_note(sensitivities: Sensitivities) -> Prose:
     slow = "; ".join(
         f"{measure} depends most on the speed of {transition}"
-        for measure, transition in found.bottleneck.items()
+        for measure, transition in sensitivities.bottleneck.items()
     )
     return Prose(
         "By how many percent a measure changes where something is larger, or faster, by 1 %. Of "
@@ -182,9 +182,7 @@ def _net(
 
 
 def _parameters(model: Model, calibration: Sequence[str], varied: Mapping[str, str]) -> Table:
-    """Every parameter with where its value is from; of those that are ``varied``, by name, the
-    values.
-    """
+    """Tabulate parameter values and origins. ``varied`` maps swept names to their ranges."""
     columns = (
         Column("parameter"),
         Column("value", Align.RIGHT),
@@ -198,7 +196,7 @@ def _parameters(model: Model, calibration: Sequence[str], varied: Mapping[str, s
         for line in calibration
         if re.match(rf"{re.escape(p.name)}\b", line)
     }
-    following = _following(model.parameters, varied)
+    following = _dependent_parameters(model.parameters, varied)
     rows = []
     for p in model.parameters:
         dimension = NUMBER if model.unitless else p.dimension
@@ -206,32 +204,35 @@ def _parameters(model: Model, calibration: Sequence[str], varied: Mapping[str, s
         value = (
             ("true" if p.value else "false") if p.kind == "bool" else quantity(p.value, dimension)
         )
-        given = (
+        value_and_origin = (
             (varied[p.name], "varied")
             if p.name in varied
             else (value, _origin(p, traced.get(p.name)))
         )
         if p.name in following:
-            given = (p.text, "computed")
+            value_and_origin = (p.text, "computed")
         rows.append(
-            (p.name, *given, " to ".join(ends) if any(ends) else "", _meaning(p.doc, p.span))
+            (
+                p.name,
+                *value_and_origin,
+                " to ".join(ends) if any(ends) else "",
+                _meaning(p.doc, p.span),
+            )
         )
     return Table(columns, tuple(rows))
 
 
-def _following(parameters: Sequence[Parameter], varied: Mapping[str, str]) -> set[str]:
-    """The parameters that are computed from varied ones, whose values in the model are those of one
-    point alone.
-    """
-    found: set[str] = set()
-    for p in parameters:  # each is declared after those that it is computed from
+def _dependent_parameters(parameters: Sequence[Parameter], varied: Mapping[str, str]) -> set[str]:
+    """Find the parameters that depend on swept ones and so have no single value."""
+    dependent: set[str] = set()
+    for p in parameters:  # declarations are in dependency order
         if (
             not p.given
             and p.name not in varied
-            and not {*varied, *found}.isdisjoint(re.findall(r"\w+", p.text))
+            and not {*varied, *dependent}.isdisjoint(re.findall(r"\w+", p.text))
         ):
-            found.add(p.name)
-    return found
+            dependent.add(p.name)
+    return dependent
 
 
 def _origin(p: Parameter, traced: str | None) -> str:
@@ -249,13 +250,14 @@ def of_comparison(
     commands: Sequence[str],
     calibration: Sequence[str] = (),
 ) -> Document:
-    """The report of a comparison; ``models`` has every mechanism by the name it has there."""
+    """Build the report of a comparison. ``models`` is keyed by mechanism name."""
     first = next(iter(models.values()))
-    asked = next((m for m in first.measures if m.name == comparison.measure), None)
+    measure = next((m for m in first.measures if m.name == comparison.measure), None)
     question = (
-        f"How does `{comparison.measure}` of {_some(tuple(models))} depend on `{comparison.over}`?"
+        f"How does `{comparison.measure}` of {_join_names(tuple(models))} depend on "
+        f"`{comparison.over}`?"
     )
-    meaning = _meaning(asked.doc, asked.span) if asked is not None else ""
+    meaning = _meaning(measure.doc, measure.span) if measure is not None else ""
     lead = (
         Prose(question, "lead"),
         *([Prose(f"`{comparison.measure}`: {meaning}")] if meaning else []),
@@ -269,27 +271,31 @@ def of_comparison(
         ),
     )
     seed = getattr(comparison, "seed", None)
-    title = f"{_some(tuple(models))} over {comparison.over}"
+    title = f"{_join_names(tuple(models))} over {comparison.over}"
     foot = f"{duration(comparison.seconds)}{f', seed {seed}' if seed is not None else ''}"
     return Document(
         title,
         lead,
-        (Section("Answer", tuple(_compared(comparison))), *nets, _repeat(commands, ())),
+        (
+            Section("Answer", tuple(_comparison_blocks(comparison))),
+            *nets,
+            _reproduction_section(commands, ()),
+        ),
         foot,
     )
 
 
 def _values(comparison: Comparison) -> str:
-    """The least and the largest value of the parameter."""
-    found = [
+    """Format the range of the swept parameter."""
+    values = [
         *(r.at for r in comparison.rows),
         *(f.parameters[comparison.over] for f in comparison.failures),
     ]
-    ats = [at / comparison.over_factor for at in found]
+    ats = [at / comparison.over_factor for at in values]
     return f"{min(ats):g} to {with_unit(f'{max(ats):g}', comparison.over_unit)}"
 
 
-def _compared(comparison: Comparison) -> Iterator[Block]:
+def _comparison_blocks(comparison: Comparison) -> Iterator[Block]:
     for line in saturation_lines(comparison):
         yield Prose(line)
     if not comparison.complete:
@@ -304,7 +310,7 @@ def _compared(comparison: Comparison) -> Iterator[Block]:
 
 
 def _methods(comparison: Comparison | Slice) -> Table:
-    """The points of each mechanism that were answered alike, with the reason."""
+    """Group each mechanism's points by solution method and the reason for choosing it."""
     rows: dict[tuple[str, str, str], list[str]] = {}
     for r in comparison.rows:
         key = (r.mechanism, r.method, str(getattr(r, "reason", "")))
@@ -322,7 +328,7 @@ def _methods(comparison: Comparison | Slice) -> Table:
     return Table(columns, tuple((*key, ", ".join(ats)) for key, ats in rows.items()))
 
 
-def _some(names: Sequence[str]) -> str:
+def _join_names(names: Sequence[str]) -> str:
     return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}"
 
 
@@ -330,72 +336,81 @@ def _some(names: Sequence[str]) -> str:
 
 
 def of_study(
-    found: Study,
+    results: Study,
     models: Mapping[str, Model],
     commands: Sequence[str],
     calibration: Sequence[str] = (),
 ) -> Document:
-    """The report of a study; ``models`` has every mechanism by its name."""
-    axes = [a.name for a in found.axes]
-    names = [m.name for m in found.mechanisms]
+    """Build the report of a study. ``models`` is keyed by mechanism name."""
+    axes = [a.name for a in results.axes]
+    names = [m.name for m in results.mechanisms]
     question = (
-        f"How does `{found.measure}` of {_some(names)} depend on {_some([f'`{a}`' for a in axes])}?"
+        f"How does `{results.measure}` of {_join_names(names)} depend on "
+        f"{_join_names([f'`{a}`' for a in axes])}?"
     )
-    varied = {a.name: _span(a) for a in found.axes}
+    varied = {a.name: _span(a) for a in results.axes}
     sections = [
-        Section("Answer", tuple(_studied(found))),
+        Section("Answer", tuple(_study_blocks(results))),
         *(
             [Section("Where the time of workers goes", times)]
-            if (times := tuple(time_shares(found)))
+            if (times := tuple(time_shares(results)))
             else []
         ),
         *(
             [Section("How stale gradients are", stale)]
-            if (stale := tuple(staleness(found)))
+            if (stale := tuple(staleness(results)))
             else []
         ),
-        *([Section("What is proved", proved)] if (proved := tuple(_proved(found))) else []),
+        *(
+            [Section("What is proved", proved)]
+            if (proved := tuple(_property_blocks(results)))
+            else []
+        ),
         Section("The models", ()),
         *(
             Section(name, (Prose(m.doc), *_net(m, calibration, varied)), 3)
             for name, m in models.items()
         ),
-        _repeat(commands, [p.provenance for p in found.points]),
+        _reproduction_section(commands, [p.provenance for p in results.points]),
     ]
     foot = (
-        f"{count(len(found.points), 'point')} in {duration(found.seconds)}, seed {found.seed}, "
-        f"spn {found.version}"
+        f"{count(len(results.points), 'point')} in {duration(results.seconds)}, seed "
+        f"{results.seed}, "
+        f"spn {results.version}"
     )
     return Document(
-        f"{_some(names)} over {_some(axes)}", (Prose(question, "lead"),), tuple(sections), foot
+        f"{_join_names(names)} over {_join_names(axes)}",
+        (Prose(question, "lead"),),
+        tuple(sections),
+        foot,
     )
 
 
-def _studied(found: Study) -> Iterator[Block]:
+def _study_blocks(results: Study) -> Iterator[Block]:
     from spn.experiments.tables.study import answer_lines, curves_grid, points_grids
 
-    yield from (Prose(f"{line}.") for line in answer_lines(found))
-    if not found.complete:
+    yield from (Prose(f"{line}.") for line in answer_lines(results))
+    if not results.complete:
         yield Prose("Interrupted: the points are those that were done.", "warning")
-    yield from (Prose(note, "warning") for note in found.notes)
-    yield curves_grid(found)
-    yield from study(found)
-    yield from study(found, of="efficiency")
-    methods = (replace(_methods(s), title=s.title) for s in found.slices())
-    yield Folded("all points, and how they were answered", (*points_grids(found), *methods))
+    yield from (Prose(note, "warning") for note in results.notes)
+    yield curves_grid(results)
+    yield from study(results)
+    yield from study(results, of="efficiency")
+    methods = (replace(_methods(s), title=s.title) for s in results.slices())
+    yield Folded("all points, and how they were answered", (*points_grids(results), *methods))
 
 
-def _proved(found: Study) -> Iterator[Block]:
+def _property_blocks(results: Study) -> Iterator[Block]:
     from spn.experiments.tables.study import proofs_grid, refutations
 
-    if (grid := proofs_grid(found)) is not None:
+    if (grid := proofs_grid(results)) is not None:
         yield Prose(PROOFS)
         yield grid
-    yield from (Prose(line, "warning") for line in refutations(found))
+    yield from (Prose(line, "warning") for line in refutations(results))
 
 
 def _span(axis: Axis) -> str:
-    """The least and the largest value."""
+    """Format the range of an axis."""
     ends = (axis.values[0] / axis.factor, axis.values[-1] / axis.factor)
     return " to ".join((number(ends[0]), with_unit(number(ends[1]), axis.unit)))
 
@@ -405,9 +420,7 @@ def _span(axis: Axis) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """Durations in seconds, the distribution that was fitted to them under a ``name``, and what
-    there is to say of the fit.
-    """
+    """Named durations in seconds, with their fitted distribution and its description."""
 
     name: str
     description: str
@@ -416,9 +429,7 @@ class Sample:
 
 
 def fitted(document: Document, samples: Sequence[Sample]) -> Document:
-    """A report with how distributions follow the durations that they were fitted to, before its
-    last section.
-    """
+    """Insert goodness-of-fit charts before the last section of a report."""
     blocks: list[Block] = []
     for s in samples:
         blocks.append(Prose(f"`{s.name}`: {s.description}."))
@@ -438,18 +449,20 @@ def fitted(document: Document, samples: Sequence[Sample]) -> Document:
 # --- repeating it ---------------------------------------------------------------------------------
 
 
-def _repeat(commands: Sequence[str], provenances: Iterable[Provenance | None]) -> Section:
-    """The commands, and what made the figures."""
+def _reproduction_section(
+    commands: Sequence[str], provenances: Iterable[Provenance | None]
+) -> Section:
+    """List the commands, seeds and versions needed to reproduce the results."""
     blocks: list[Block] = (
         [Prose("These commands make the same figures again:"), Verbatim("\n".join(commands))]
         if commands
         else []
     )
-    known = {p.digest: p for p in provenances if p is not None}
-    if known:
+    by_digest = {p.digest: p for p in provenances if p is not None}
+    if by_digest:
         rows = tuple(
             (p.model, p.digest[:16], "" if p.seed is None else str(p.seed), p.version)
-            for p in known.values()
+            for p in by_digest.values()
         )
         grid = Table(
             (Column("model"), Column("digest"), Column("seed", Align.RIGHT), Column("spn")), rows
@@ -457,10 +470,10 @@ def _repeat(commands: Sequence[str], provenances: Iterable[Provenance | None]) -
         blocks.append(
             grid if len(rows) < FOLDED_ROWS else Folded("where every figure is from", (grid,))
         )
-        libraries = next(iter(known.values())).versions
+        libraries = next(iter(by_digest.values())).versions
         blocks.append(Prose(f"With {', '.join(f'{n} {v}' for n, v in libraries.items())}."))
     return Section("To repeat it", tuple(blocks))
 
 
-def _foot(found: Sequence[Result]) -> str:
-    return f"Answered in {duration(sum(r.seconds for r in found))}."
+def _foot(results: Sequence[Result]) -> str:
+    return f"Answered in {duration(sum(r.seconds for r in results))}."

@@ -1,4 +1,4 @@
-"""Studies as files: figures as JSON, CSV or Parquet, plots as SVG, PNG or PDF."""
+"""Export of studies as data files or plots."""
 
 from __future__ import annotations
 
@@ -17,12 +17,24 @@ from spn.viz.plot import FORMATS, plot
 
 
 def write_study(study: Study, path: str | os.PathLike[str], *, measure: str = "") -> None:
-    """Write a study to a file, as its suffix says: ``.json`` is all of it (:meth:`Study.to_dict`),
-    ``.csv`` and ``.parquet`` have a row a point and measure (:meth:`Study.rows`), ``.svg``,
-    ``.png`` and ``.pdf`` plot ``measure`` (default: that of the study).
+    """Write a study in the format given by the file suffix.
 
-    ModelError for another suffix, DataError where the file cannot be written, or for Parquet
-    without pyarrow.
+    Parameters
+    ----------
+    study : Study
+        Results to write.
+    path : str or path-like
+        ``.json`` stores everything, ``.csv`` and ``.parquet`` store one row per point and measure,
+        and ``.svg``, ``.png`` and ``.pdf`` store a plot.
+    measure : str, optional
+        Measure to plot; by default the study's main measure.
+
+    Raises
+    ------
+    ModelError
+        If the suffix is unknown.
+    DataError
+        If the file cannot be written, or Parquet is requested without pyarrow.
     """
     check_suffix(path)
     suffix = Path(path).suffix.lower().removeprefix(".")
@@ -33,7 +45,7 @@ def write_study(study: Study, path: str | os.PathLike[str], *, measure: str = ""
 
 
 def check_suffix(path: str | os.PathLike[str]) -> None:
-    """Refuse before the work what could not be written after it."""
+    """Validate the output path and format before any expensive work."""
     suffix = Path(path).suffix.lower().removeprefix(".")
     if suffix not in (*FORMATS, *DATA):
         help = f"formats: {', '.join((*FORMATS, *DATA))}"
@@ -49,7 +61,7 @@ def check_suffix(path: str | os.PathLike[str]) -> None:
 
 
 def csv_of(study: Study) -> str:
-    """The rows as CSV; what is unknown, or not there, is an empty cell."""
+    """Format a study as CSV, leaving missing values empty."""
     buffer = io.StringIO()
     rows = list(study.rows())
     writer = csv.DictWriter(buffer, list(rows[0]), lineterminator="\n")
@@ -80,7 +92,7 @@ def _pyarrow() -> tuple[Any, Any]:
         raise make_error(
             DataError,
             "E0916",
-            "a Parquet file takes the package pyarrow, which is not installed",
+            "writing Parquet requires pyarrow, which is not installed",
             help=help,
         ) from None
     return pyarrow, pyarrow.parquet

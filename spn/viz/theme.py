@@ -1,5 +1,6 @@
-"""The colours of drawings, by what they are for. Hues are Okabe and Ito's, told apart by every kind
-of colour vision; no meaning rests on a colour alone.
+"""Diagram colours by role, based on the colour-blind-safe Okabe-Ito palette.
+
+Colour is never the only carrier of meaning.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from spn.core.errors import ModelError, closest_match, make_error
 
 @dataclass(frozen=True, slots=True)
 class Theme:
-    """``colours`` of all roles; ``tokens`` and ``use`` are the scales of heat maps, from 0 to 1."""
+    """Colours by role, and heat map scales for mean ``tokens`` and utilisation (``use``)."""
 
     name: str
     colours: Mapping[str, str]
@@ -21,10 +22,10 @@ class Theme:
     use: tuple[str, str, str]
 
     def colour(self, role: str) -> str:
-        """The colour of a role such as ``ink``, or of a value on a scale: ``tokens:0.25``."""
+        """Resolve a role such as ``ink``, or a scale value such as ``tokens:0.25``."""
         scale, _, value = role.partition(":")
         return (
-            _mixed(self.tokens if scale == "tokens" else self.use, float(value))
+            _interpolate(self.tokens if scale == "tokens" else self.use, float(value))
             if value
             else self.colours[role]
         )
@@ -70,18 +71,16 @@ NAMES: Final = ("light", "dark", "auto")
 
 
 def theme_named(name: str) -> Theme:
-    """The theme of that name; ``auto`` is the light one, which an SVG then lets the viewer change.
-    E0925 for any other name.
-    """
+    """Look up a theme, treating "auto" as light. Raise ModelError (E0925) if unknown."""
     if name in NAMES:
         return DARK if name == "dark" else LIGHT
-    near = closest_match(name, NAMES)
-    help = (f"did you mean {near}? " if near else "") + f"themes: {', '.join(NAMES)}"
+    suggestion = closest_match(name, NAMES)
+    help = (f"did you mean {suggestion}? " if suggestion else "") + f"themes: {', '.join(NAMES)}"
     raise make_error(ModelError, "E0925", f"there is no theme {name!r}", help=help)
 
 
-def _mixed(scale: tuple[str, str, str], value: float) -> str:
-    """The colour at a value from 0 to 1, between the three of a scale."""
+def _interpolate(scale: tuple[str, str, str], value: float) -> str:
+    """Interpolate a three-colour scale at a value in [0, 1]."""
     value = min(max(value, 0.0), 1.0) * 2
     a, b, by = (scale[0], scale[1], value) if value < 1 else (scale[1], scale[2], value - 1)
     parts = (

@@ -1,16 +1,12 @@
-"""A diagram in the DOT language, by the field's drawing conventions: what is written as DOT and
-laid out for all pictures.
+"""Conversion of net diagrams to Graphviz graphs.
 
-Places are circles holding a dot a token (from six on a number), timed transitions boxes (white:
-exponential, black: deterministic, grey: any other distribution, blue: transfer over a link),
-immediate ones thin black bars. Inhibitor arcs end in a small circle, test arcs are dashed, flush
-arcs have two heads; multiplicities other than 1 stand on the arcs. Frames are clusters. Cycles are
-folded (:mod:`spn.viz.diagram.fold`). The text is a function of the diagram alone, so equal nets
-give equal files.
+Places are circles with up to five dots or a token count. Immediate transitions are thin bars.
+Timed transitions are boxes: white for exponential, black for deterministic, grey for general and
+blue for transfers. Inhibitor arcs end in a circle, test arcs are dashed and flush arcs have two
+heads. Frames are clusters, and cycles are folded by :mod:`spn.viz.diagram.fold`.
 
-Every node is a table whose text rows lie above and below the shape: Graphviz then keeps room for
-them, which it does not for ``xlabel``. For a layout the texts are left blank and the cells get the
-sizes that :mod:`spn.viz.diagram.metrics` gives them, whatever fonts there are.
+Nodes are HTML tables, because Graphviz reserves no space for ``xlabel``. For layout, text is
+replaced by cells sized by :mod:`spn.viz.diagram.metrics`, so the result is independent of fonts.
 """
 
 from __future__ import annotations
@@ -29,13 +25,13 @@ from spn.viz.diagram.model import Diagram, Frame, FrameKind, Line, Look, Node
 from spn.viz.theme import LIGHT, Theme
 
 MAX_DOTS: Final = 5
-NAME, NOTE, ARC = 10.0, 8.0, 9.0  # sizes of texts, points
+NAME, NOTE, ARC = 10.0, 8.0, 9.0  # font sizes in points
 RADIUS: Final = 18  # of a place
 HEIGHT: Final = 36  # of a transition
-BAR, BOX = 4, 11  # its widths
+BAR, BOX = 4, 11  # widths of immediate and timed transitions
 GAP: Final = 2
-FLOW: Final = 3.0  # the width of an arc with the largest throughput, beyond that of one with none
-# nodes from which on a layout takes fewer rounds, and parts that nothing joins are put side by side
+FLOW: Final = 3.0  # extra line width at maximum throughput
+# Node counts above which layout effort is reduced and components are packed.
 LARGE, MANY = 300, 60
 FRAME_LENGTH: Final = 36  # characters in a line of a frame's title
 
@@ -74,26 +70,22 @@ def themed_graph(title: str, theme: Theme) -> graphviz.Digraph:
 
 
 def frame_title(frame: Frame) -> list[str]:
-    """The text of a frame, in lines: ``w[i] : worker``, ``link down, 10 Gbit/s``, ``i = 1..4 ×
-    4``.
-    """
+    """Return the lines of a frame title, such as ``link down, 10 Gbit/s``."""
     match frame.kind:
         case FrameKind.COMPONENT:
             return [f"{frame.title} : {frame.note}"]
         case FrameKind.LINK:
-            # no number without its unit
-            kept = frame.note.replace(" ", "\xa0").replace(",\xa0", ", ")
+            # Keep numbers and units on the same line.
+            note = frame.note.replace(" ", "\xa0").replace(",\xa0", ", ")
             lines = wrap(
-                f"{'links' if ', ' in frame.title else 'link'} {frame.title}, {kept}", FRAME_LENGTH
+                f"{'links' if ', ' in frame.title else 'link'} {frame.title}, {note}", FRAME_LENGTH
             )
             return [line.replace("\xa0", " ") for line in lines]
     return [f"{frame.title}  {frame.note}"]
 
 
 def clusters(diagram: Diagram, inside: Frames = ()) -> Iterator[Frames]:
-    """All frames, each with those round it, in the order of their clusters: every frame before
-    those in it.
-    """
+    """Yield the path of every frame in pre-order."""
     depth = len(inside)
     for frames in dict.fromkeys(
         n.frames[: depth + 1]
@@ -105,19 +97,19 @@ def clusters(diagram: Diagram, inside: Frames = ()) -> Iterator[Frames]:
 
 
 def size(lines: Sequence[str], point: float) -> tuple[int, int]:
-    """Width and height of centred lines of text, whole points."""
+    """Return the width and height of a text block, rounded to points."""
     return round(max((width(line, point) for line in lines), default=0) + 1.5), round(
         len(lines) * point * LINE + 0.5
     )
 
 
 def place_fill(node: Node) -> str:
-    """The role of a place's colour: that of its mean tokens where results are shown."""
+    """Return a place's colour role, which reflects its mean tokens if results are shown."""
     return "exponential" if node.heat is None else f"tokens:{node.heat:.2f}"
 
 
 def flow_width(line: Line) -> float:
-    """The width of an arc: by its throughput where results are shown."""
+    """Return an arc's line width, which reflects its throughput if results are shown."""
     return 1.0 if line.flow is None else 0.5 + FLOW * line.flow
 
 
@@ -170,32 +162,31 @@ class _GraphBuilder:
         return f"n{n}" if self.blank else str(graphviz.escape(f"{node.kind} {name}"))
 
     def _frame(self, frame: Frame) -> dict[str, str]:
-        edge, ground, text = (self.theme.colour(role) for role in _FRAME_STYLE[frame.kind])
+        edge, background, text = (self.theme.colour(role) for role in _FRAME_STYLE[frame.kind])
         return {
             "style": "rounded,filled",
             "color": edge,
-            "fillcolor": ground,
+            "fillcolor": background,
             "fontcolor": text,
             "fontsize": "8",
             "margin": "8",
             "labeljust": "l",
-            "label": f"<{_rows(self._label(frame_title(frame), NOTE, text, ground))}>",
+            "label": f"<{_rows(self._label(frame_title(frame), NOTE, text, background))}>",
         }
 
     def _label(
-        self, lines: Sequence[str], point: float, color: str, ground: str | None = None
+        self, lines: Sequence[str], point: float, color: str, background: str | None = None
     ) -> str:
-        """A cell of centred lines of text on a ground that just holds them, or of their room."""
+        """Return a table cell of centred text, or a spacer of the same size."""
         if self.blank:
-            return _room(*size(lines, point))
+            return _spacer(*size(lines, point))
         text = "".join(
-            f'<TR><TD><FONT POINT-SIZE="{point:g}" '
-            f'COLOR="{color}">{_escaped(line)}</FONT></TD></TR>'
+            f'<TR><TD><FONT POINT-SIZE="{point:g}" COLOR="{color}">{_escape(line)}</FONT></TD></TR>'
             for line in lines
         )
         return (
             '<TD><TABLE BORDER="0" CELLBORDER="0" CELLSPACING="0" CELLPADDING="0" '
-            f'BGCOLOR="{ground}">{text}</TABLE></TD>'
+            f'BGCOLOR="{background}">{text}</TABLE></TD>'
         )
 
     def _place(self, node: Node) -> dict[str, str]:
@@ -208,9 +199,9 @@ class _GraphBuilder:
         below = (
             self._label(node.notes, NOTE, note, veil)
             if node.notes
-            else _room(1, size([""], NAME)[1])
+            else _spacer(1, size([""], NAME)[1])
         )
-        marks = _room(2 * RADIUS, 2 * RADIUS) if self.blank else _marks(node.tokens, ink)
+        marks = _spacer(2 * RADIUS, 2 * RADIUS) if self.blank else _marks(node.tokens, ink)
         attributes = {"shape": "circle", "fixedsize": "shape", "width": f"{2 * RADIUS / 72:g}"}
         if not self.blank:
             attributes.update(style="filled", fillcolor=self.theme.colour(place_fill(node)))
@@ -225,11 +216,11 @@ class _GraphBuilder:
         cell = f'<TD {shape} BORDER="{0 if self.blank else 1}" COLOR="{ink}" BGCOLOR="{fill}"></TD>'
         rows = [
             self._label([node.label], NAME, ink, paper),
-            _room(1, GAP),
+            _spacer(1, GAP),
             f"<TD>{_TABLE}<TR>{cell}</TR></TABLE></TD>",
         ]
         if node.notes:
-            rows += [_room(1, GAP), self._label(node.notes, NOTE, note, paper)]
+            rows += [_spacer(1, GAP), self._label(node.notes, NOTE, note, paper)]
         return {"shape": "plain", "label": f"<{_rows(*rows)}>"}
 
     def _add_arc(self, graph: graphviz.Digraph, line: Line, n: int) -> None:
@@ -242,7 +233,7 @@ class _GraphBuilder:
             tail, head = head, tail
             attributes = {"dir": "back", "arrowtail": arrow}
         if self.blank:
-            label = f"<{_rows(_room(*size([line.label], ARC)))}>"
+            label = f"<{_rows(_spacer(*size([line.label], ARC)))}>"
             attributes["id"] = str(n)
         else:
             label = graphviz.escape(line.label)
@@ -252,7 +243,7 @@ class _GraphBuilder:
 
 
 def backwards(line: Line, column: Mapping[int, int]) -> bool:
-    """Whether an arc leads to the left, so that the layout gets it the other way round."""
+    """Check whether an arc points left and must be reversed for layout."""
     return (column[line.place] < column[line.transition]) == (line.kind is ArcKind.OUTPUT)
 
 
@@ -260,11 +251,11 @@ def _rows(*cells: str) -> str:
     return _TABLE + "".join(f"<TR>{cell}</TR>" for cell in cells) + "</TABLE>"
 
 
-def _room(wide: int, high: int) -> str:
+def _spacer(wide: int, high: int) -> str:
     return f'<TD FIXEDSIZE="TRUE" WIDTH="{wide}" HEIGHT="{high}"></TD>'
 
 
-def _escaped(text: str) -> str:
+def _escape(text: str) -> str:
     return escape(text, quote=True) or " "
 
 
@@ -274,11 +265,13 @@ def _marks(tokens: int, ink: str) -> str:
 
 
 def _dots(tokens: int, ink: str) -> str:
-    """Dots as tiny round cells: no glyph of a font, so they look alike everywhere."""
+    """Draw tokens as round table cells, which do not depend on a font."""
     if not tokens:
         return ""
     return _rows(
-        *_spread([f"<TD>{_dot_row(n, ink)}</TD>" for n in DOT_ROWS[tokens]], lambda h: _room(36, h))
+        *_spread(
+            [f"<TD>{_dot_row(n, ink)}</TD>" for n in DOT_ROWS[tokens]], lambda h: _spacer(36, h)
+        )
     )
 
 
@@ -287,13 +280,11 @@ def _dot_row(n: int, ink: str) -> str:
         f'<TD FIXEDSIZE="TRUE" WIDTH="8" HEIGHT="8" BORDER="4" STYLE="ROUNDED" COLOR="{ink}" '
         f'BGCOLOR="{ink}"></TD>'
     )
-    return f"{_TABLE}<TR>{''.join(_spread([dot] * n, lambda w: _room(w, 8)))}</TR></TABLE>"
+    return f"{_TABLE}<TR>{''.join(_spread([dot] * n, lambda w: _spacer(w, 8)))}</TR></TABLE>"
 
 
 def _spread(dots: Sequence[str], blank: Callable[[int], str]) -> list[str]:
-    """One to three pieces, each 8 points long, in the middle of 36, with blanks that fill the rest
-    exactly.
-    """
+    """Centre one to three 8-point cells within 36 points."""
     gap = {1: 0, 2: 6, 3: 2}[len(dots)]
     margin = (36 - 8 * len(dots) - gap * (len(dots) - 1)) // 2
     between = [piece for dot in dots for piece in (blank(gap), dot)][1:]

@@ -1,6 +1,4 @@
-"""Diagrams of nets: laid out by a Graphviz engine, written as SVG, PNG, PDF or TikZ; or as DOT or
-Mermaid, which others lay out.
-"""
+"""Drawing of nets and reachability graphs as SVG, PNG, PDF, TikZ, DOT or Mermaid."""
 
 from __future__ import annotations
 
@@ -35,9 +33,9 @@ _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
 
 @dataclass(frozen=True)
 class Drawing:
-    """A net or a state space ready to be rendered; shows itself as a picture in notebooks.
-    ``theme`` is light, dark, or auto: light, but an SVG is dark where its viewer prefers that. The
-    first picture takes the time of a layout, further ones of the same drawing do not.
+    """A diagram that can be rendered in several formats and displays inline in notebooks.
+
+    The layout is computed on first use and cached. See :func:`draw` for ``theme``.
     """
 
     diagram: Diagram | StateGraph
@@ -45,16 +43,16 @@ class Drawing:
 
     @cached_property
     def scene(self) -> Scene:
-        """All shapes in their places; an AnalysisError where no Graphviz engine is to be had."""
+        """The positioned shapes. Raises AnalysisError if the layout fails."""
         if not isinstance(self.diagram, Diagram):
             from spn.viz.diagram.stategraph import states_scene
 
             return states_scene(self.diagram)
         from spn.viz.diagram.layout import laid_out
-        from spn.viz.diagram.placement import settled
+        from spn.viz.diagram.placement import place_labels
         from spn.viz.diagram.scene import scene
 
-        return settled(scene(self.diagram, laid_out(self.diagram)))
+        return place_labels(scene(self.diagram, laid_out(self.diagram)))
 
     @property
     def dot(self) -> str:
@@ -81,14 +79,12 @@ class Drawing:
         return to_mermaid(self.diagram, theme_named(self.theme))
 
     def svg(self, prefix: str = "") -> str:
-        """The SVG text, to be written to a file or to stand in a page.
+        """Render reproducible SVG, with ``prefix`` prepended to all IDs.
 
-        Groups of class ``place``, ``transition`` and ``arc`` are found by ``data-name``, the name
-        in the net (arcs: ``data-place`` and ``data-transition``), or by their ids, which are
-        functions of the names (:func:`spn.viz.diagram.scene.identity`). Where several are drawn as
-        one, ``data-name`` is the first of them and ``data-members`` lists all; draw with ``unfold``
-        to have each for itself. The curve of an arc runs the way of its tokens. ``prefix`` begins
-        all ids, for pages that hold several drawings. Equal nets give equal texts.
+        Groups of class ``place`` and ``transition`` carry ``data-name``; those of class ``arc``
+        carry ``data-place`` and ``data-transition`` and run in the direction of token flow. Folded
+        replicas list all names in ``data-members``. IDs come from
+        :func:`spn.viz.diagram.scene.identity`.
         """
         from spn.viz.diagram.svg import to_svg
 
@@ -97,9 +93,7 @@ class Drawing:
         )
 
     def render(self, form: Format = "svg") -> bytes:
-        """The bytes of a file of that format; an AnalysisError where no Graphviz engine is to be
-        had.
-        """
+        """Render the given format. Raise AnalysisError if a required layout fails."""
         match form:
             case "dot":
                 return self.dot.encode()
@@ -129,28 +123,49 @@ def draw(
     unfold: bool = False,
     results: Solver | None = None,
 ) -> Drawing:
-    """A diagram of a net or of a model's net, or the reachability graph that :func:`spn.states`
-    found; written to ``path`` if one is given.
+    """Draw a net or a reachability graph.
 
-    Replicas that are alike are drawn once, in a frame that says how many they are; ``unfold`` draws
-    each. ``theme`` is light, dark or auto (see :class:`Drawing`). ``results`` is what answers a
-    model's measures, :func:`spn.solve` say; then mean tokens, utilisation and throughputs are shown
-    on the net, with a legend. The format is ``form`` or else the suffix of the path, one of svg,
-    png, pdf, dot, tikz (tex) and mermaid (mmd); an unknown one, or an unknown theme, is a
-    ModelError. A file that cannot be written is a DataError, a machine without Graphviz an
-    AnalysisError.
+    Parameters
+    ----------
+    subject : Net, Model or States
+        Object to draw.
+    path : str or path-like, optional
+        File to write.
+    form : {"svg", "png", "pdf", "dot", "tikz", "mermaid"}, optional
+        Output format; by default inferred from the suffix, including ``.tex`` and ``.mmd``.
+    theme : {"light", "dark", "auto"}, optional
+        "auto" is light, except that SVG follows the viewer's preference.
+    unfold : bool, optional
+        Draw every replica. By default identical replicas are drawn once, with their count.
+    results : callable, optional
+        A function such as :func:`spn.solve`, used to overlay mean tokens, utilisation and
+        throughput.
+
+    Returns
+    -------
+    Drawing
+        The diagram. Its ``to_graphviz()`` method returns a ``graphviz.Digraph``.
+
+    Raises
+    ------
+    ModelError
+        If the format or theme is unknown.
+    DataError
+        If the file cannot be written.
+    AnalysisError
+        If Graphviz is unavailable or the net is too large.
     """
     theme_named(theme)
-    shown = _diagram(subject, fold=not unfold)
-    if results is not None and isinstance(shown, Diagram) and isinstance(subject, Net | Model):
+    content = _diagram(subject, fold=not unfold)
+    if results is not None and isinstance(content, Diagram) and isinstance(subject, Net | Model):
         from spn.viz.diagram.overlay import with_results
 
-        shown = with_results(
-            shown,
+        content = with_results(
+            content,
             subject if isinstance(subject, Model) else Model(name=subject.name, net=subject),
             results,
         )
-    drawing = Drawing(shown, theme)
+    drawing = Drawing(content, theme)
     if path is not None:
         write(drawing.render(chosen_format(path, form)), path)
     return drawing
@@ -182,21 +197,22 @@ def _diagram(subject: Net | Model | States, *, fold: bool) -> Diagram | StateGra
 def chosen_format(
     path: str | os.PathLike[str], form: str | None = None, formats: tuple[str, ...] = FORMATS
 ) -> Format:
-    """The format asked for, or that of the path's suffix."""
+    """Validate and return ``form``, or the format implied by the file suffix."""
     suffix = Path(path).suffix.removeprefix(".").lower()
-    wanted = (form or suffix).lower()
-    wanted = _ALIASES.get(wanted, wanted)
-    if wanted in formats:
-        return cast(Format, wanted)
-    near = closest_match(wanted, formats)
+    requested = (form or suffix).lower()
+    requested = _ALIASES.get(requested, requested)
+    if requested in formats:
+        return cast(Format, requested)
+    suggestion = closest_match(requested, formats)
     what = (
-        f"cannot write pictures as {wanted!r}"
-        if wanted
+        f"cannot write pictures as {requested!r}"
+        if requested
         else f"the name {os.fspath(path)!r} has no suffix that says the format"
     )
     raise make_error(
         ModelError,
         "E0913",
         what,
-        help=(f"did you mean {near}? " if near else "") + f"formats: {', '.join(formats)}",
+        help=(f"did you mean {suggestion}? " if suggestion else "")
+        + f"formats: {', '.join(formats)}",
     )

@@ -1,6 +1,4 @@
-"""What a diagram says beside each node: the distribution in a few words, then whatever departs from
-the defaults, a line each.
-"""
+"""Node annotations: a short form of the distribution and any non-default attributes."""
 
 from __future__ import annotations
 
@@ -21,9 +19,7 @@ from spn.core.net.model import INFINITE, Link, Memory, Place, Timed, Transfer, T
 
 @dataclass(frozen=True, slots=True)
 class Units:
-    """Which dimensions the numbers of a net have: time, data and their quotients, or none at all in
-    a ``units none`` file.
-    """
+    """Dimensions used to format numbers; all dimensionless under ``units none``."""
 
     time: Dimension = TIME
     data: Dimension = DATA
@@ -50,12 +46,13 @@ def capacity_text(link: Link, units: Units = WITH_UNITS) -> str:
 def transition_lines(
     transition: Transition, units: Units = WITH_UNITS, framed: Mapping[str, Link] | None = None
 ) -> tuple[str, ...]:
-    """Distribution, servers, guard, priority and weight, memory and resets, each only where it is
-    not the default. ``framed`` are the links where a frame tells which of them a transfer takes and
-    what they can carry: that, and a cap that never binds, is left out then.
+    """Describe a transition's distribution and non-default attributes, one per line.
+
+    Links in ``framed`` are already labelled by a frame, so their names and redundant caps are
+    omitted.
     """
-    own = _timed_lines(transition, units, framed) if isinstance(transition, Timed) else ()
-    return own + _common_lines(transition)
+    timing = _timed_lines(transition, units, framed) if isinstance(transition, Timed) else ()
+    return timing + _common_lines(transition)
 
 
 def _timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> tuple[str, ...]:
@@ -85,14 +82,14 @@ def _common_lines(t: Transition) -> tuple[str, ...]:
 def _work(t: Timed, units: Units, framed: bool) -> str:
     if t.transfer is not None:
         over = "" if framed else f" over {', '.join(t.transfer.links)}"
-        return size_text(t.distribution, units) + _scaled(t) + over
+        return size_text(t.distribution, units) + _scale_suffix(t) + over
     if _is_rate(t):
-        return f"exp {_rate(t.speed, units)}{_scaled(t)}"
-    return distribution_text(t.distribution, units) + _scaled(t)
+        return f"exp {_rate(t.speed, units)}{_scale_suffix(t)}"
+    return distribution_text(t.distribution, units) + _scale_suffix(t)
 
 
 def _is_rate(t: Timed) -> bool:
-    """``exp(rate = f(marking))``: Exp(1) at speed f."""
+    """Detect ``exp(rate = f(marking))``, which is stored as Exp(1) with speed f."""
     return (
         t.speed != ONE
         and t.distribution.family == "exp"
@@ -108,7 +105,7 @@ def _rate(speed: Node, units: Units) -> str:
     return text + suffix if bare else f"({text}){suffix}" if suffix else text
 
 
-def _scaled(t: Timed) -> str:
+def _scale_suffix(t: Timed) -> str:
     if t.scale == ONE:
         return ""
     text = to_text(t.scale)
@@ -135,7 +132,7 @@ def _transfer_lines(
 
 
 def _servers(t: Timed) -> tuple[str, ...]:
-    """Single is the default, and for a transfer infinite is."""
+    """Describe the server count unless it is the default: 1, or infinity for transfers."""
     default = 1 if t.transfer is None else INFINITE
     if t.servers == default:
         return ()
@@ -147,58 +144,55 @@ def _memory(t: Timed) -> tuple[str, ...]:
 
 
 def distribution_text(distribution: Distribution, units: Units = WITH_UNITS) -> str:
-    """A distribution of durations in a few words: ``exp 4/s``, ``det 1 s``, ``lognormal 180 ms cv
-    0.08``, ``uniform 0 s to 2 s``.
-    """
+    """Abbreviate a delay distribution, as in ``exp 4/s`` or ``lognormal 180 ms cv 0.08``."""
     rate: Exact | None = getattr(distribution, "rate", None)
     if distribution.family == "exp" and rate is not None and is_short(rate, units.rate):
         return f"exp {quantity(rate, units.rate)}"
-    return _described(distribution, units.time)
+    return _describe(distribution, units.time)
 
 
 def size_text(distribution: Distribution, units: Units = WITH_UNITS) -> str:
-    """A distribution of sizes: a constant by its value alone (``97.5 MiB``), any other as for
-    durations.
-    """
+    """Abbreviate a size distribution, showing only the value of a constant."""
     if distribution.cv() == 0:
-        return _point(distribution, units.data)
-    return _described(distribution, units.data)
+        return _mean_text(distribution, units.data)
+    return _describe(distribution, units.data)
 
 
-def _described(distribution: Distribution, dimension: Dimension) -> str:
-    inner, by = core(distribution)
+def _describe(distribution: Distribution, dimension: Dimension) -> str:
+    inner, factor = unwrap_scaled(distribution)
     match inner:
         case Exponential():
-            return f"exp {_point(distribution, dimension)}"
+            return f"exp {_mean_text(distribution, dimension)}"
         case Deterministic():
-            return f"det {_point(distribution, dimension)}"
+            return f"det {_mean_text(distribution, dimension)}"
         case Uniform(low=low, high=high):
-            return f"uniform {quantity(by * low, dimension)} to {quantity(by * high, dimension)}"
+            return (
+                f"uniform {quantity(factor * low, dimension)} to "
+                f"{quantity(factor * high, dimension)}"
+            )
         case Erlang(k=k):
-            return f"erlang({k}) {_point(distribution, dimension)}"
+            return f"erlang({k}) {_mean_text(distribution, dimension)}"
         case _:
-            return f"{inner.family} {_point(distribution, dimension)}{_spread(distribution)}"
+            return f"{inner.family} {_mean_text(distribution, dimension)}{_cv_suffix(distribution)}"
 
 
-def core(distribution: Distribution) -> tuple[Distribution, Exact]:
-    """The distribution that a scaled one is made of, and by what it is multiplied; any other
-    distribution and 1.
-    """
-    by: Exact = Fraction(1)
+def unwrap_scaled(distribution: Distribution) -> tuple[Distribution, Exact]:
+    """Return the underlying distribution and its total scale factor."""
+    factor: Exact = Fraction(1)
     inner = distribution
     while isinstance(inner, Scaled):
-        by = by * inner.by
+        factor = factor * inner.by
         inner = inner.distribution
-    return inner, by
+    return inner, factor
 
 
-def _spread(distribution: Distribution) -> str:
+def _cv_suffix(distribution: Distribution) -> str:
     cv = distribution.cv()
     return f" cv {number(cv, 3)}" if math.isfinite(cv) else " cv ∞"
 
 
-def _point(distribution: Distribution, dimension: Dimension) -> str:
-    """A constant's value exactly as written, any other distribution's mean."""
+def _mean_text(distribution: Distribution, dimension: Dimension) -> str:
+    """Format a constant exactly, or the mean of any other distribution."""
     atoms = distribution.atoms()
     if atoms is not None and len(atoms) == 1:
         return quantity(atoms[0][0], dimension)

@@ -1,5 +1,6 @@
-"""A diagram as a Mermaid flowchart, which many web pages and editors draw by themselves. Mermaid
-decides the layout and has no shapes of Petri nets: transitions are boxes, tokens a row of dots.
+"""Export to Mermaid flowcharts, which the viewer lays out.
+
+Mermaid has no Petri net shapes, so transitions are plain boxes and tokens are a row of dots.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _SPECIAL: Final = {
 
 
 def to_mermaid(diagram: Diagram, theme: Theme = LIGHT) -> str:
-    """The text of a flowchart."""
+    """Return the flowchart source."""
     lines = [
         "flowchart LR",
         *_inside(diagram, (), {frames: n for n, frames in enumerate(clusters(diagram))}, "  "),
@@ -58,7 +59,7 @@ def _inside(
     )
     for inner, n in numbers.items():
         if inner[:-1] == frames:
-            yield f'{indent}subgraph f{n}["{escaped(" ".join(frame_title(inner[-1])))}"]'
+            yield f'{indent}subgraph f{n}["{escape_mermaid(" ".join(frame_title(inner[-1])))}"]'
             yield from _inside(diagram, inner, numbers, indent + "  ")
             yield f"{indent}end"
 
@@ -69,17 +70,17 @@ def _node(node: Node) -> str:
         if not node.tokens
         else ["●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens)]
     )
-    text = "<br/>".join(map(escaped, [node.label, *marks, *node.notes]))
+    text = "<br/>".join(map(escape_mermaid, [node.label, *marks, *node.notes]))
     return f'(("{text}"))' if node.look is Look.PLACE else f'["{text}"]'
 
 
 def _arc(line: Line) -> str:
     place, transition = f"n{line.place}", f"n{line.transition}"
     tail, head = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
-    label = f'|"{escaped(line.label)}"|' if line.label else ""
+    label = f'|"{escape_mermaid(line.label)}"|' if line.label else ""
     return f"{tail} {_ARROWS.get(line.kind, '-->')}{label} {head}"
 
 
-def escaped(text: str) -> str:
-    """A text as Mermaid prints it."""
+def escape_mermaid(text: str) -> str:
+    """Escape Mermaid's special characters."""
     return "".join(_SPECIAL.get(c, c) for c in text)

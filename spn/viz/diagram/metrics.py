@@ -1,8 +1,6 @@
-"""How wide texts are, without asking for a font: the widths of Helvetica, which Arial and
-Liberation Sans share.
+"""Text measurement that is independent of the installed fonts.
 
-So a layout depends on no font of the machine. Other fonts are at most a little wider, for which
-labels keep some room.
+Widths are those of Helvetica, Arial and Liberation Sans, plus a margin for wider fonts.
 """
 
 from __future__ import annotations
@@ -11,10 +9,10 @@ import unicodedata
 from typing import Final
 
 FAMILY: Final = "Helvetica, Arial, 'Liberation Sans', sans-serif"
-LINE: Final = 1.2  # height of a line, in sizes of the font
+LINE: Final = 1.2  # line height relative to the font size
 ROOM: Final = 1.04
 
-# Adobe's font metrics of Helvetica, thousandths of the size, from the blank to the tilde.
+# Adobe Helvetica glyph widths in 1/1000 em, from space to tilde.
 _ASCII: Final = (
     *(
         278,
@@ -125,9 +123,7 @@ _WIDE: Final = 1000
 
 
 def width(text: str, size: float) -> float:
-    """The width of a line of text, in the unit of ``size``, with some room for fonts that are
-    wider.
-    """
+    """Return the width of a line, including the margin, in the unit of ``size``."""
     return ROOM * size * sum(map(_glyph, text)) / 1000
 
 

@@ -1,8 +1,8 @@
-"""What a drawing of a net shows, without its geometry: nodes, arcs, and the frames round them.
+"""The content of a net diagram, without geometry: nodes, arcs and nested frames.
 
-Replicas are folded (:mod:`spn.viz.diagram.replicas`) unless each is asked for. Frames nest: a
-*plate* holds what there is once for every value of an index, as in graphical models, a *component*
-an instance of one, and a *link* the transfers that share it.
+A *plate* frame encloses nodes replicated over an index, as in graphical models (see
+:mod:`spn.viz.diagram.replicas`). A *component* frame encloses an instance, and a *link* frame the
+transfers that share a link.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ from spn.viz.diagram.labels import (
     WITH_UNITS,
     Units,
     capacity_text,
-    core,
     place_lines,
     transition_lines,
+    unwrap_scaled,
 )
 from spn.viz.diagram.replicas import (
-    Class,
     Indices,
     Key,
+    ReplicaClass,
     Variable,
+    abbreviate_runs,
     classes,
-    common,
+    common_text,
     indices,
+    offset_index,
     pattern,
-    shortened,
-    stepped,
 )
 
 LINE_LENGTH: Final = 30  # characters of a note
-LINES: Final = 5  # of notes at a node, the last of them saying that there are more
+MAX_LINES: Final = 5  # per node, including the ellipsis
 
 
 class Look(StrEnum):
@@ -63,9 +63,10 @@ class FrameKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """A labelled cluster. ``members`` are the instances or links that it stands for, those of a
-    link's frame by link of the path, ``count`` how often there is what it holds. ``heat`` from 0 to
-    1 is the utilisation of a link, where results are shown.
+    """A labelled cluster that represents ``count`` copies of its contents.
+
+    ``members`` names the instances or, for each link on a path, the links represented. ``heat`` is
+    the link utilisation in [0, 1] if results are shown.
     """
 
     kind: FrameKind
@@ -78,10 +79,11 @@ class Frame:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A place or transition, or several drawn as one: the names of all are ``members``, ``name`` is
-    the first of them and ``full`` one for all, of which ``label`` is what its frames do not tell.
-    ``frames`` are those round it, outermost first. ``notes`` are the lines below it, ``details``
-    the same with nothing cut short.
+    """A place or transition, or a class of replicas drawn as one.
+
+    ``name`` is the first of ``members``, ``full`` their common name, and ``label`` that name
+    relative to the enclosing ``frames`` (outermost first). ``notes`` is the abbreviated form of
+    ``details``.
     """
 
     kind: str
@@ -100,9 +102,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """An arc between the node ``transition`` and the node ``place``, which are indices of nodes.
-    ``members`` counts the arcs of the net.
-    """
+    """A drawn arc between two node indices that represents ``members`` arcs of the net."""
 
     kind: ArcKind
     transition: int
@@ -114,7 +114,7 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class Legend:
-    """What the ends of the scales stand for, and how the values were found."""
+    """The maxima of the overlay scales, and the solution method."""
 
     tokens: str
     throughput: str
@@ -123,9 +123,10 @@ class Legend:
 
 @dataclass(frozen=True, slots=True)
 class Diagram:
-    """All that is drawn, in an order that the net decides. ``legend`` is there where results are
-    shown: then the ``heat`` of a place is its mean tokens and the ``flow`` of an arc the throughput
-    of its transition, as shares of the largest, and the ``heat`` of a transition its utilisation.
+    """The nodes and arcs to draw, in net order.
+
+    If results are shown, ``legend`` is set. Place ``heat`` (mean tokens) and arc ``flow``
+    (throughput) are then relative to their maxima, and transition ``heat`` is the utilisation.
     """
 
     title: str
@@ -138,48 +139,50 @@ class Diagram:
 def diagram(
     net: Net, units: Units = WITH_UNITS, title: str = "", doc: str = "", *, fold: bool = True
 ) -> Diagram:
-    """The diagram of a net; ``fold`` draws replicas once."""
-    known = classes(net, fold)
+    """Build the diagram of a net, merging replicas if ``fold`` is true."""
+    class_of = classes(net, fold)
     links = {link.name: link for link in net.links}
     instances = {i.name: i.component for i in net.instances}
     transitions = {t.name: t for t in net.transitions}
     nodes: list[Node] = []
     number: dict[Key, int] = {}
-    for thing in (*net.places, *net.transitions):
-        key = ("place" if isinstance(thing, Place) else "transition", thing.name)
-        own = known[key]
-        if own.members[0] == thing.name:
-            number |= {(key[0], name): len(nodes) for name in own.members}
-            if isinstance(thing, Place):
-                nodes.append(_place(thing, own, instances))
+    for element in (*net.places, *net.transitions):
+        key = ("place" if isinstance(element, Place) else "transition", element.name)
+        node_class = class_of[key]
+        if node_class.members[0] == element.name:
+            number |= {(key[0], name): len(nodes) for name in node_class.members}
+            if isinstance(element, Place):
+                nodes.append(_place(element, node_class, instances))
             else:
                 nodes.append(
                     _transition(
-                        [transitions[name] for name in own.members],
-                        own,
-                        known,
+                        [transitions[name] for name in node_class.members],
+                        node_class,
+                        class_of,
                         links,
                         instances,
                         units,
                     )
                 )
-    drawn = [
-        (transitions[n.name], known["transition", n.name]) for n in nodes if n.kind == "transition"
+    representatives = [
+        (transitions[n.name], class_of["transition", n.name])
+        for n in nodes
+        if n.kind == "transition"
     ]
-    lines = _lines(drawn, transitions, known, number)
-    return Diagram(title or net.name or "net", doc, _tidied(nodes), tuple(lines))
+    lines = _lines(representatives, transitions, class_of, number)
+    return Diagram(title or net.name or "net", doc, _drop_trivial_frames(nodes), tuple(lines))
 
 
-def _place(p: Place, own: Class, instances: Mapping[str, str]) -> Node:
-    frames = _frames(own, instances)
+def _place(p: Place, node_class: ReplicaClass, instances: Mapping[str, str]) -> Node:
+    frames = _frames(node_class, instances)
     return Node(
         "place",
         p.name,
-        own.name,
+        node_class.name,
         Look.PLACE,
-        own.name,
+        node_class.name,
         place_lines(p),
-        own.members,
+        node_class.members,
         frames,
         tokens=p.initial,
         doc=p.doc,
@@ -188,78 +191,78 @@ def _place(p: Place, own: Class, instances: Mapping[str, str]) -> Node:
 
 def _transition(
     members: Sequence[Transition],
-    own: Class,
-    known: Mapping[Key, Class],
+    node_class: ReplicaClass,
+    class_of: Mapping[Key, ReplicaClass],
     links: Mapping[str, Link],
     instances: Mapping[str, str],
     units: Units,
 ) -> Node:
-    reset = {name: known["transition", name].name for t in members for name in t.resets}
+    reset = {name: class_of["transition", name].name for t in members for name in t.resets}
     named = (
         replace(t, resets=tuple(dict.fromkeys(reset[name] for name in t.resets))) for t in members
     )
     texts = zip(*(transition_lines(t, units, links) for t in named), strict=True)
-    notes = [common(text, own.slots, own.indices) for text in texts]
-    t, frames = members[0], _frames(own, instances)
+    notes = [common_text(text, node_class.slots, node_class.indices) for text in texts]
+    t, frames = members[0], _frames(node_class, instances)
     if isinstance(t, Timed) and t.transfer:
         frames += (
-            _link_frame(members, own, known, [links[name] for name in t.transfer.links], units),
+            _link_frame(
+                members, node_class, class_of, [links[name] for name in t.transfer.links], units
+            ),
         )
     return Node(
         "transition",
         t.name,
-        own.name,
+        node_class.name,
         look(t),
-        own.name,
-        _wrapped(notes),
-        own.members,
+        node_class.name,
+        _wrap_notes(notes),
+        node_class.members,
         frames,
         "\n".join(notes),
         doc=t.doc,
     )
 
 
-def _wrapped(notes: Sequence[str]) -> tuple[str, ...]:
-    """The notes in a few short lines."""
-    lines = [line for note in notes for line in wrap(shortened(note), LINE_LENGTH) or [note]]
-    return tuple(lines) if len(lines) <= LINES else (*lines[: LINES - 1], "…")
+def _wrap_notes(notes: Sequence[str]) -> tuple[str, ...]:
+    """Wrap and truncate annotations."""
+    lines = [line for note in notes for line in wrap(abbreviate_runs(note), LINE_LENGTH) or [note]]
+    return tuple(lines) if len(lines) <= MAX_LINES else (*lines[: MAX_LINES - 1], "…")
 
 
 def look(t: Transition) -> Look:
-    """A transfer's own distribution is that of its size, so it says nothing of its timing."""
+    """Choose a transition's style. A transfer's distribution describes size, not time."""
     if not isinstance(t, Timed):
         return Look.IMMEDIATE
     if t.transfer is not None:
         return Look.TRANSFER
     return {"exp": Look.EXPONENTIAL, "det": Look.DETERMINISTIC}.get(
-        core(t.distribution)[0].family, Look.GENERAL
+        unwrap_scaled(t.distribution)[0].family, Look.GENERAL
     )
 
 
 # --- frames ---------------------------------------------------------------------------------------
 
 
-def _frames(own: Class, instances: Mapping[str, str]) -> tuple[Frame, ...]:
-    """From the outermost on: for each part of the dotted name the plates of its new indices, then
-    the instance that it is.
-    """
-    found: list[Frame] = []
+def _frames(node_class: ReplicaClass, instances: Mapping[str, str]) -> tuple[Frame, ...]:
+    """Return the plates and instances along a dotted name, outermost first."""
+    frames: list[Frame] = []
     seen: set[Variable] = set()
-    shown, parts = own.name.split("."), own.members[0].split(".")
+    shown, parts = node_class.name.split("."), node_class.members[0].split(".")
     at = 0
     for n in range(len(parts)):
-        here = len(indices(parts[n]))
-        for slot in own.slots[at : at + here]:
+        n_indices = len(indices(parts[n]))
+        for slot in node_class.slots[at : at + n_indices]:
             if isinstance(slot, Variable) and slot not in seen:
                 seen.add(slot)
-                found.append(_plate(slot))
-        at += here
+                frames.append(_plate(slot))
+        at += n_indices
         component = instances.get(".".join(parts[: n + 1]))
         if component is not None:
             members = tuple(
-                dict.fromkeys(".".join(name.split(".")[: n + 1]) for name in own.members)
+                dict.fromkeys(".".join(name.split(".")[: n + 1]) for name in node_class.members)
             )
-            found.append(
+            frames.append(
                 Frame(
                     FrameKind.COMPONENT,
                     ".".join(shown[: n + 1]),
@@ -268,7 +271,7 @@ def _frames(own: Class, instances: Mapping[str, str]) -> tuple[Frame, ...]:
                     len(members),
                 )
             )
-    return tuple(found)
+    return tuple(frames)
 
 
 def _plate(variable: Variable) -> Frame:
@@ -279,7 +282,7 @@ def _plate(variable: Variable) -> Frame:
 
 
 def range_text(values: Indices) -> str:
-    """``1..4``, or the values one by one where they are no range."""
+    """Format indices as ``1..4`` if they are consecutive, otherwise as a list."""
     if len(values) > 2 and values == tuple(range(values[0], values[-1] + 1)):
         return f"{values[0]}..{values[-1]}"
     return (
@@ -291,41 +294,39 @@ def range_text(values: Indices) -> str:
 
 def _link_frame(
     members: Sequence[Transition],
-    own: Class,
-    known: Mapping[Key, Class],
+    node_class: ReplicaClass,
+    class_of: Mapping[Key, ReplicaClass],
     over: Sequence[Link],
     units: Units,
 ) -> Frame:
-    """Round the transfers over one link, or over the same several."""
+    """Build the frame for transfers that use the same links."""
     paths = zip(
         *(t.transfer.links for t in members if isinstance(t, Timed) and t.transfer), strict=True
     )
-    names = ", ".join(common(path, own.slots, own.indices) for path in paths)
+    names = ", ".join(common_text(path, node_class.slots, node_class.indices) for path in paths)
     capacities = ", ".join(dict.fromkeys(capacity_text(link, units) for link in over))
-    used = tuple(known["link", link.name].members for link in over)
-    return Frame(FrameKind.LINK, names, capacities, used, len(known["link", over[0].name].members))
+    used = tuple(class_of["link", link.name].members for link in over)
+    return Frame(
+        FrameKind.LINK, names, capacities, used, len(class_of["link", over[0].name].members)
+    )
 
 
-def _tidied(nodes: Sequence[Node]) -> tuple[Node, ...]:
-    """Frames that tell nothing are left out: components of one node, and plates round one node,
-    which then says itself how many it is.
-    """
-    held = Counter(node.frames[: n + 1] for node in nodes for n in range(len(node.frames)))
-    found = []
+def _drop_trivial_frames(nodes: Sequence[Node]) -> tuple[Node, ...]:
+    """Remove single-node components and plates, moving their information to the label."""
+    node_counts = Counter(node.frames[: n + 1] for node in nodes for n in range(len(node.frames)))
+    simplified = []
     for node in nodes:
-        kept = tuple(
+        visible = tuple(
             f
             for n, f in enumerate(node.frames)
-            if f.kind is FrameKind.LINK or held[node.frames[: n + 1]] > 1
+            if f.kind is FrameKind.LINK or node_counts[node.frames[: n + 1]] > 1
         )
-        found.append(replace(node, frames=kept, label=_label(node, kept)))
-    return tuple(found)
+        simplified.append(replace(node, frames=visible, label=_label(node, visible)))
+    return tuple(simplified)
 
 
 def _label(node: Node, frames: Sequence[Frame]) -> str:
-    """The name as seen inside its frames: without that of its component, and with the values of
-    indices that no plate tells.
-    """
+    """Strip the component prefix and append index ranges that no plate shows."""
     inside = next((f.title for f in reversed(frames) if f.kind is FrameKind.COMPONENT), None)
     name = node.label if inside is None else node.label.removeprefix(f"{inside}.")
     alone = [f for f in node.frames if f.kind is FrameKind.PLATE and f not in frames]
@@ -336,25 +337,23 @@ def _label(node: Node, frames: Sequence[Frame]) -> str:
 
 
 def _lines(
-    drawn: Iterable[tuple[Transition, Class]],
+    representatives: Iterable[tuple[Transition, ReplicaClass]],
     transitions: Mapping[str, Transition],
-    known: Mapping[Key, Class],
+    class_of: Mapping[Key, ReplicaClass],
     number: Mapping[Key, int],
 ) -> Iterator[Line]:
-    """The arcs of all members of a class, drawn as one where they lead to the same class and say
-    the same.
-    """
-    for first, own in drawn:
-        found: dict[tuple[int, ArcKind, str], list[tuple[str, Arc]]] = defaultdict(list)
-        for name in own.members:
+    """Merge the arcs of a class that have the same place class, kind and multiplicity."""
+    for first, node_class in representatives:
+        groups: dict[tuple[int, ArcKind, str], list[tuple[str, Arc]]] = defaultdict(list)
+        for name in node_class.members:
             for arc in transitions[name].arcs:
-                found[number["place", arc.place], arc.kind, pattern(_multiplicity(arc))].append(
+                groups[number["place", arc.place], arc.kind, pattern(_multiplicity(arc))].append(
                     (name, arc)
                 )
-        for (place, kind, _), arcs in found.items():
-            other = known["place", arcs[0][1].place]
-            multiplicity = _common_multiplicity(own, other, arcs)
-            for relation, members in _relations(own, other, arcs).items():
+        for (place, kind, _), arcs in groups.items():
+            other = class_of["place", arcs[0][1].place]
+            multiplicity = _common_multiplicity(node_class, other, arcs)
+            for relation, members in _relations(node_class, other, arcs).items():
                 yield Line(
                     kind,
                     number["transition", first.name],
@@ -368,64 +367,63 @@ def _multiplicity(arc: Arc) -> str:
     return "" if arc.kind is ArcKind.FLUSH or arc.multiplicity == ONE else to_text(arc.multiplicity)
 
 
-def _common_multiplicity(own: Class, place: Class, arcs: Sequence[tuple[str, Arc]]) -> str:
-    """In terms of the transition's indices, or of the place's where there is one transition for all
-    of them.
-    """
+def _common_multiplicity(
+    node_class: ReplicaClass, place: ReplicaClass, arcs: Sequence[tuple[str, Arc]]
+) -> str:
+    """Express a multiplicity in the transition's indices or, if it has none, the place's."""
     texts = [_multiplicity(arc) for _, arc in arcs]
-    if len(own.members) > 1:
-        return common(texts, own.slots, [indices(name) for name, _ in arcs])
-    return common(texts, place.slots, [indices(arc.place) for _, arc in arcs])
+    if len(node_class.members) > 1:
+        return common_text(texts, node_class.slots, [indices(name) for name, _ in arcs])
+    return common_text(texts, place.slots, [indices(arc.place) for _, arc in arcs])
 
 
-def _relations(own: Class, place: Class, arcs: Sequence[tuple[str, Arc]]) -> dict[str, int]:
-    """Which members of a place the members of a transition are connected to, with the number of
-    arcs: "" for those of equal indices, or for each that there is; else by their index, ``[i+1]``
-    for the next one.
-    """
+def _relations(
+    node_class: ReplicaClass, place: ReplicaClass, arcs: Sequence[tuple[str, Arc]]
+) -> dict[str, int]:
+    """Count arcs by index relation, such as ``[i+1]``; "" means equal or all indices."""
     xs, ys = [indices(name) for name, _ in arcs], [indices(arc.place) for _, arc in arcs]
-    columns = [_column(own, slot, xs, [y[k] for y in ys]) for k, slot in enumerate(place.slots)]
+    columns = [
+        _column(node_class, slot, xs, [y[k] for y in ys]) for k, slot in enumerate(place.slots)
+    ]
     usual = tuple(slot.letter if isinstance(slot, Variable) else str(slot) for slot in place.slots)
-    found = Counter(zip(*columns, strict=True)) if columns else Counter({(): len(arcs)})
+    counts = Counter(zip(*columns, strict=True)) if columns else Counter({(): len(arcs)})
     return {
-        _some(own, place, n) if texts == usual else f"[{','.join(texts)}]": n
-        for texts, n in found.items()
+        _partial_label(node_class, place, n) if texts == usual else f"[{','.join(texts)}]": n
+        for texts, n in counts.items()
     }
 
 
-def _some(own: Class, place: Class, n: int) -> str:
-    """Nothing where each member is connected to all that agree with it in the common indices; else
-    how many of them: ``4 of 8``.
-    """
+def _partial_label(node_class: ReplicaClass, place: ReplicaClass, n: int) -> str:
+    """Return a label such as ``4 of 8`` if only some matching replicas are connected."""
     shared = [
-        (own.slots.index(slot), k)
+        (node_class.slots.index(slot), k)
         for k, slot in enumerate(place.slots)
-        if isinstance(slot, Variable) and slot in own.slots
+        if isinstance(slot, Variable) and slot in node_class.slots
     ]
-    first = own.indices[0]
+    first = node_class.indices[0]
     agreeing = sum(all(first[s] == y[k] for s, k in shared) for y in place.indices)
-    each = n // len(own.members)
+    each = n // len(node_class.members)
     return f"{each} of {agreeing}" if each < agreeing else ""
 
 
 def _column(
-    own: Class, slot: Variable | int, xs: Sequence[Indices], values: Sequence[int]
+    node_class: ReplicaClass, slot: Variable | int, xs: Sequence[Indices], values: Sequence[int]
 ) -> list[str]:
-    """An index of the place, for each arc, in terms of those of the transition."""
+    """Express one place index of each arc in terms of the transition's indices."""
     if not isinstance(slot, Variable):
         return [str(slot)] * len(values)
     equal = [
         s
-        for k, s in enumerate(own.slots)
+        for k, s in enumerate(node_class.slots)
         if isinstance(s, Variable) and all(x[k] == v for x, v in zip(xs, values, strict=True))
     ]
-    if equal or slot not in own.slots:
+    if equal or slot not in node_class.slots:
         return [(slot if slot in equal or not equal else equal[0]).letter] * len(values)
-    k, n = own.slots.index(slot), len(slot.values)
+    k, n = node_class.slots.index(slot), len(slot.values)
     steps = [
         (slot.values.index(v) - slot.values.index(x[k])) % n
         for x, v in zip(xs, values, strict=True)
     ]
     if n > 2 and len(set(steps)) >= n - 1:
         return [range_text(slot.values) if 0 in steps else f"≠{slot.letter}"] * len(values)
-    return [stepped(slot.letter, step, n) for step in steps]
+    return [offset_index(slot.letter, step, n) for step in steps]

@@ -1,8 +1,7 @@
-"""Results on the net: mean tokens as the colour of places, utilisation as a glow round transitions
-and links, throughput as the width of arcs.
+"""Overlay of results on a diagram.
 
-Replicas that are drawn as one show the mean of one of them. Their measures are sums over all, which
-leaves their symmetry to the solver.
+Place colour shows mean tokens, a halo shows utilisation and arc width shows throughput. Folded
+replicas show their average, which keeps the measures symmetric for the solver.
 """
 
 from __future__ import annotations
@@ -27,17 +26,15 @@ Solver = Callable[[Model], Result]
 
 
 def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
-    """The diagram with long-run averages on it, which ``solve`` answers as measures of the same
-    net.
-    """
-    questions = _questions(diagram, model)
-    asked = replace(
-        model, measures=tuple(questions.values()), expectations=(), properties=(), sweeps=()
+    """Annotate a diagram with steady-state averages computed by ``solve``."""
+    measures = _overlay_measures(diagram, model)
+    overlay_model = replace(
+        model, measures=tuple(measures.values()), expectations=(), properties=(), sweeps=()
     )
-    result = solve(asked)
-    found = {key: result.measures[m.name] for key, m in questions.items()}
-    values = {key: v.value for key, v in found.items() if math.isfinite(v.value)}
-    most = {
+    result = solve(overlay_model)
+    estimates = {key: result.measures[m.name] for key, m in measures.items()}
+    values = {key: v.value for key, v in estimates.items() if math.isfinite(v.value)}
+    maxima = {
         what: max((v for (w, _), v in values.items() if w == what), default=0.0)
         for what in ("tokens", "throughput")
     }
@@ -47,8 +44,8 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
         return values.get((what, of))
 
     def text(what: str, of: str, factor: float = 1.0) -> str:
-        """A value in few digits: of an estimate no more than its interval supports."""
-        v = found[what, of]
+        """Format a value with no more digits than its confidence interval supports."""
+        v = estimates[what, of]
         rounded = number(factor * v.value, DIGITS)
         if v.half_width is None:
             return rounded
@@ -61,7 +58,7 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
             return replace(
                 n,
                 notes=(*n.notes, *note),
-                heat=None if mean is None else mean / (most["tokens"] or 1.0),
+                heat=None if mean is None else mean / (maxima["tokens"] or 1.0),
             )
         flow, use = at("throughput", n.name), at("use", n.name)
         parts = [] if flow is None else [text("throughput", n.name) + rate]
@@ -75,12 +72,14 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
         flow = at("throughput", diagram.nodes[x.transition].name)
         moves = x.kind not in (ArcKind.TEST, ArcKind.INHIBITOR) and flow is not None
         return (
-            replace(x, flow=flow / (most["throughput"] or 1.0)) if moves and flow is not None else x
+            replace(x, flow=flow / (maxima["throughput"] or 1.0))
+            if moves and flow is not None
+            else x
         )
 
     method = f"{result.method}{'' if result.converged else ', not converged'}"
     legend = Legend(
-        number(most["tokens"], DIGITS), number(most["throughput"], DIGITS) + rate, method
+        number(maxima["tokens"], DIGITS), number(maxima["throughput"], DIGITS) + rate, method
     )
     return replace(
         diagram,
@@ -91,7 +90,7 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
 
 
 def _frame(frame: Frame, at: Callable[[str, str], float | None]) -> Frame:
-    """A link's frame with the utilisation of the busiest of its links."""
+    """Annotate a link frame with the highest utilisation among its links."""
     uses = [
         use
         for link in frame.members
@@ -104,31 +103,33 @@ def _frame(frame: Frame, at: Callable[[str, str], float | None]) -> Frame:
     )
 
 
-def _questions(diagram: Diagram, model: Model) -> dict[tuple[str, str], Measure]:
-    """By what is asked and the name of the node or link."""
+def _overlay_measures(diagram: Diagram, model: Model) -> dict[tuple[str, str], Measure]:
+    """Build the required measures, keyed by quantity and node or link name."""
     single = {
         t.name for t in model.net.transitions if isinstance(t, Timed) and t.servers != INFINITE
     }
-    asked: dict[tuple[str, str], Expression] = {}
+    expressions: dict[tuple[str, str], Expression] = {}
     for node in diagram.nodes:
         n = len(node.members)
         if node.kind == "place":
-            asked["tokens", node.name] = Average(_sum([Tokens(name) for name in node.members]) / n)
+            expressions["tokens", node.name] = Average(
+                _sum([Tokens(name) for name in node.members]) / n
+            )
             continue
-        asked["throughput", node.name] = _sum([Throughput(name) for name in node.members]) / n
+        expressions["throughput", node.name] = _sum([Throughput(name) for name in node.members]) / n
         if node.name in single:
-            asked["use", node.name] = _sum([Utilisation(name) for name in node.members]) / n
+            expressions["use", node.name] = _sum([Utilisation(name) for name in node.members]) / n
         for frame in node.frames:
             if frame.kind is FrameKind.LINK:
-                asked |= {
+                expressions |= {
                     ("link", link[0]): _sum([Utilisation(name) for name in link]) / len(link)
                     for link in frame.members
                 }
-    return {key: Measure(name=" of ".join(key), body=body) for key, body in asked.items()}
+    return {key: Measure(name=" of ".join(key), body=body) for key, body in expressions.items()}
 
 
 def _sum(terms: Sequence[Expression]) -> Expression:
-    """Balanced, so that thousands of terms make no deep tree."""
+    """Add terms as a balanced tree to limit the expression depth."""
     if len(terms) == 1:
         return terms[0]
     half = len(terms) // 2

@@ -1,8 +1,7 @@
-"""Texts where they can be read: not over another text or a node, and struck out by no arc or
-frame's edge if there is a place for it.
+"""Label placement that avoids nodes, arcs, frame borders and other labels.
 
-A layout keeps room for every text, so what is left are arcs on their way past. A text that one
-crosses moves to the best of a few places beside its own, the nearest first.
+Graphviz reserves space for labels, but arcs may still cross them. An obstructed label moves to the
+cheapest of a few nearby positions.
 """
 
 from __future__ import annotations
@@ -20,20 +19,20 @@ from spn.viz.diagram.layout import Box, Point
 from spn.viz.diagram.metrics import ROOM, width
 from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
 
-ASCENDER: Final = 0.72  # of capitals and most small letters, in sizes
+ASCENDER: Final = 0.72  # relative to the font size
 DESCENDER: Final = 0.16
-CHORD: Final = 48.0  # the longest piece that curves are tested in
-FLAT: Final = 0.4  # how far a piece may be from its curve
-LINE: Final = 0.25  # half the width of what a line of no width is taken for, so that it has an area
+CHORD: Final = 48.0  # maximum length of a segment that approximates a curve
+FLAT: Final = 0.4  # maximum deviation of a segment from its curve
+LINE: Final = 0.25  # padding that gives line segments a non-zero area
 
 Kind = Literal["text", "node", "edge", "arc"]
 _COST: Final[dict[Kind, float]] = {"text": 20.0, "node": 20.0, "edge": 4.0, "arc": 3.0}
-_DISTANCE: Final = 0.02  # cost of a point away from the own place: many arcs are worth 30 points
+_DISTANCE: Final = 0.02  # cost per point of displacement
 
 
 @dataclass(frozen=True, slots=True)
 class Clash:
-    """``text`` meets something of a ``kind``; ``other`` is the text or the title of that."""
+    """An overlap between the label ``text`` and an obstacle named ``other``."""
 
     text: str
     kind: Kind
@@ -52,9 +51,10 @@ class _Block:
 
 @dataclass(frozen=True, slots=True)
 class _Pieces:
-    """What texts may meet, in small pieces, a column each: the rectangle round it (left, top,
-    right, bottom), from where to where a line runs in it (a point for what is no line), the radius
-    of a disc that fills it (else infinite), and the index of the thing it is of.
+    """Obstacle fragments, one per column.
+
+    Each has a bounding box (left, top, right, bottom), a chord (a point for solid shapes), a radius
+    (infinite unless it is a disc) and the index of its obstacle.
     """
 
     boxes: Floats
@@ -62,64 +62,71 @@ class _Pieces:
     radii: Floats
     owners: Ints
 
-    def some(self, kept: Ints) -> _Pieces:
+    def select(self, selected: Ints) -> _Pieces:
         return _Pieces(
-            self.boxes[:, kept], self.chords[:, kept], self.radii[kept], self.owners[kept]
+            self.boxes[:, selected],
+            self.chords[:, selected],
+            self.radii[selected],
+            self.owners[selected],
         )
 
 
 @dataclass(frozen=True, slots=True)
 class _Space:
-    """A drawing as texts see it. ``pieces`` begin one after the other along the longer side of the
-    drawing (``axis``), none longer than ``longest``. ``things`` are what they belong to, kind and
-    name; ``own`` is for each block the arc that it belongs to, or -1.
+    """Spatial index of obstacles and labels.
+
+    ``pieces`` are sorted along the drawing's longer ``axis`` and extend at most ``longest`` along
+    it. ``own`` holds the arc that each label block belongs to, or -1.
     """
 
     axis: int
     longest: float
     pieces: _Pieces
-    things: tuple[tuple[Kind, str], ...]
+    obstacles: tuple[tuple[Kind, str], ...]
     blocks: tuple[_Block, ...]
     own: Ints
     texts: Floats
 
-    def met(self, block: int, places: Floats) -> tuple[Ints, Ints]:
-        """What lies under a text of a block in each of some places (columns), as pairs: indices of
-        places and of things, those of other blocks counted on from the last thing.
+    def collisions(self, block: int, positions: Floats) -> tuple[Ints, Ints]:
+        """Return the (position, obstacle) index pairs that collide for a label block.
+
+        Other blocks count as obstacles and are numbered after the fixed ones.
         """
-        region = np.concatenate([places[:2].min(axis=1), places[2:].max(axis=1)])
+        region = np.concatenate([positions[:2].min(axis=1), positions[2:].max(axis=1)])
         first, last = np.searchsorted(
             self.pieces.boxes[self.axis], (region[self.axis] - self.longest, region[self.axis + 2])
         )
-        pieces = first + np.flatnonzero(_meet(region, self.pieces.boxes[:, first:last]))
-        others = np.flatnonzero(_meet(region, self.texts))
+        pieces = first + np.flatnonzero(_boxes_overlap(region, self.pieces.boxes[:, first:last]))
+        others = np.flatnonzero(_boxes_overlap(region, self.texts))
         others = others[others != block]
         if not len(pieces) + len(others):
             return pieces, pieces
-        near = self.pieces.some(pieces)
-        place, piece = np.nonzero(_meet(places[:, :, None], near.boxes[:, None]))
-        found = near.some(piece)
-        kept = _under(found, places[:, place]) & (found.owners != self.own[block])
-        over, text = np.nonzero(_meet(places[:, :, None], self.texts[:, None, others]))
-        return np.concatenate([place[kept], over]), np.concatenate(
-            [found.owners[kept], len(self.things) + others[text]]
+        near = self.pieces.select(pieces)
+        place, piece = np.nonzero(_boxes_overlap(positions[:, :, None], near.boxes[:, None]))
+        candidates = near.select(piece)
+        selected = _intersects_text(candidates, positions[:, place]) & (
+            candidates.owners != self.own[block]
+        )
+        over, text = np.nonzero(_boxes_overlap(positions[:, :, None], self.texts[:, None, others]))
+        return np.concatenate([place[selected], over]), np.concatenate(
+            [candidates.owners[selected], len(self.obstacles) + others[text]]
         )
 
-    def name(self, thing: int) -> tuple[Kind, str]:
-        """The kind of a thing, and what it is called."""
-        n = thing - len(self.things)
-        return self.things[thing] if n < 0 else ("text", self.blocks[n].texts[0].text)
+    def name(self, obstacle: int) -> tuple[Kind, str]:
+        """Return an obstacle's kind and name."""
+        n = obstacle - len(self.obstacles)
+        return self.obstacles[obstacle] if n < 0 else ("text", self.blocks[n].texts[0].text)
 
 
-def settled(scene: Scene) -> Scene:
-    """The drawing with its texts moved to where they can be read."""
-    space = _surveyed(scene)
+def place_labels(scene: Scene) -> Scene:
+    """Return the scene with obstructed labels moved."""
+    space = _index_scene(scene)
     costs = np.array(
-        [_COST[kind] for kind, _ in space.things] + [_COST["text"]] * len(space.blocks)
+        [_COST[kind] for kind, _ in space.obstacles] + [_COST["text"]] * len(space.blocks)
     )
-    crowded = [n for n in range(len(space.blocks)) if _settle(space, n, costs)]
-    for n in crowded:  # now that it is known where the others went
-        _settle(space, n, costs)
+    crowded = [n for n in range(len(space.blocks)) if _place_block(space, n, costs)]
+    for n in crowded:  # second pass, after the other labels have moved
+        _place_block(space, n, costs)
     moved = {
         id(text): block.moved
         for block in space.blocks
@@ -127,52 +134,50 @@ def settled(scene: Scene) -> Scene:
         if block.moved != (0.0, 0.0)
     }
     return (
-        replace(scene, layers=tuple(_shifted(layer, moved) for layer in scene.layers))
+        replace(scene, layers=tuple(_apply_offsets(layer, moved) for layer in scene.layers))
         if moved
         else scene
     )
 
 
 def clashes(scene: Scene) -> list[Clash]:
-    """Every text and what it lies on."""
-    space = _surveyed(scene)
-    found: dict[Clash, None] = {}
+    """List all overlaps that involve a label."""
+    space = _index_scene(scene)
+    overlaps: dict[Clash, None] = {}
     for n, block in enumerate(space.blocks):
-        lines, things = space.met(n, np.array([_edges(text_box(t)) for t in block.texts]).T)
-        for line, thing in zip(lines.tolist(), things.tolist(), strict=True):
-            found[Clash(block.texts[line].text, *space.name(thing))] = None
-    return list(found)
+        lines, obstacles = space.collisions(
+            n, np.array([_edges(text_box(t)) for t in block.texts]).T
+        )
+        for line, obstacle in zip(lines.tolist(), obstacles.tolist(), strict=True):
+            overlaps[Clash(block.texts[line].text, *space.name(obstacle))] = None
+    return list(overlaps)
 
 
 # --- finding places -------------------------------------------------------------------------------
 
 
-def _settle(space: _Space, n: int, costs: Floats) -> bool:
-    """Leave a text where it is if it lies on nothing, else find the best place for it; whether it
-    had to.
-    """
+def _place_block(space: _Space, n: int, costs: Floats) -> bool:
+    """Move a block to its best position if it is obstructed, and return whether it was."""
     block = space.blocks[n]
-    if not len(space.met(n, space.texts[:, n : n + 1])[0]):
+    if not len(space.collisions(n, space.texts[:, n : n + 1])[0]):
         return False
-    offsets = np.array([(0.0, 0.0), *_places(block)]).T
-    places = block.box[:, None] + np.tile(offsets, (2, 1))
-    place, thing = space.met(n, places)
-    pairs = np.unique(place * len(costs) + thing)
+    offsets = np.array([(0.0, 0.0), *_candidate_offsets(block)]).T
+    positions = block.box[:, None] + np.tile(offsets, (2, 1))
+    place, obstacle = space.collisions(n, positions)
+    pairs = np.unique(place * len(costs) + obstacle)
     cost = np.bincount(
         pairs // len(costs), costs[pairs % len(costs)], offsets.shape[1]
     ) + _DISTANCE * np.hypot(*offsets)
     best = int(np.argmin(cost))
     space.texts[:, n], block.moved = (
-        places[:, best],
+        positions[:, best],
         (float(offsets[0, best]), float(offsets[1, best])),
     )
     return True
 
 
-def _places(block: _Block) -> Iterator[Point]:
-    """Other places: along the side where the text is, round the corners of its node, and on the
-    other side of a place.
-    """
+def _candidate_offsets(block: _Block) -> Iterator[Point]:
+    """Yield offsets along the label's side, around corners and across a place."""
     left, top, right, bottom = block.box.tolist()
     half = (right - left) / 2
     kind = block.group.css.split()[0]
@@ -204,10 +209,10 @@ def _places(block: _Block) -> Iterator[Point]:
             yield from ((side * (half + 13), other - 3) for side in (-1, 1))
 
 
-def _shifted(group: Group, moved: dict[int, Point]) -> Group:
+def _apply_offsets(group: Group, moved: dict[int, Point]) -> Group:
     def item(shape: Shape | Group) -> Shape | Group:
         if isinstance(shape, Group):
-            return _shifted(shape, moved)
+            return _apply_offsets(shape, moved)
         dx, dy = moved.get(id(shape), (0.0, 0.0))
         return (
             replace(shape, x=shape.x + dx, y=shape.y + dy)
@@ -221,8 +226,8 @@ def _shifted(group: Group, moved: dict[int, Point]) -> Group:
 # --- what there is --------------------------------------------------------------------------------
 
 
-def _surveyed(scene: Scene) -> _Space:
-    things: list[tuple[Kind, str]] = []
+def _index_scene(scene: Scene) -> _Space:
+    obstacles: list[tuple[Kind, str]] = []
     blocks: list[_Block] = []
     own: list[int] = []
     solids: list[tuple[float, ...]] = []  # left, top, right, bottom, radius, thing
@@ -231,25 +236,27 @@ def _surveyed(scene: Scene) -> _Space:
         shapes = [s for s in group.items if not isinstance(s, Group | Text)]
         kind = _kind(group)
         for shape in shapes:
-            lines += ((len(things), curve) for curve in _lines(shape, kind))
-            solids += ((*_edges(box), radius, len(things)) for box, radius in _solids(shape, kind))
+            lines += ((len(obstacles), curve) for curve in _lines(shape, kind))
+            solids += (
+                (*_edges(box), radius, len(obstacles)) for box, radius in _solids(shape, kind)
+            )
         for css in ("label", "note"):
             texts = [s for s in group.items if isinstance(s, Text) and s.css == css and s.text]
             if texts:
                 blocks.append(
                     _Block(
-                        texts, group, np.array(_edges(_surrounding([text_box(t) for t in texts])))
+                        texts, group, np.array(_edges(_bounding_box([text_box(t) for t in texts])))
                     )
                 )
-                own.append(len(things) if kind == "arc" else -1)
-        things.append((kind, group.title or group.data.get("name", "")))
+                own.append(len(obstacles) if kind == "arc" else -1)
+        obstacles.append((kind, group.title or group.data.get("name", "")))
     axis = int(scene.height > scene.width)
     pieces = _pieces(solids, lines)
-    pieces = pieces.some(np.argsort(pieces.boxes[axis], kind="stable"))
+    pieces = pieces.select(np.argsort(pieces.boxes[axis], kind="stable"))
     longest = float((pieces.boxes[axis + 2] - pieces.boxes[axis]).max(initial=0.0))
     boxes = np.array([b.box for b in blocks]).reshape(-1, 4).T.copy()
     return _Space(
-        axis, longest, pieces, tuple(things), tuple(blocks), np.array(own, dtype=np.int64), boxes
+        axis, longest, pieces, tuple(obstacles), tuple(blocks), np.array(own, dtype=np.int64), boxes
     )
 
 
@@ -261,15 +268,13 @@ def _groups(items: Iterable[Shape | Group]) -> Iterator[Group]:
 
 
 def _kind(group: Group) -> Kind:
-    """What the shapes of a group are to a text."""
+    """Classify a group as an obstacle."""
     css = group.css.split()
     return "edge" if "frame" in css else "arc" if "arc" in css else "node"
 
 
 def _lines(shape: Shape, kind: Kind) -> Iterator[Sequence[Point]]:
-    """The cubic splines that a shape is drawn with, if a text is struck out by them: arcs and the
-    edges of frames.
-    """
+    """Yield the cubic splines of an arc or frame border."""
     match shape:
         case Spline(points=points):
             yield points
@@ -279,7 +284,7 @@ def _lines(shape: Shape, kind: Kind) -> Iterator[Sequence[Point]]:
 
 
 def _solids(shape: Shape, kind: Kind) -> Iterator[tuple[Box, float]]:
-    """The rectangle that a shape fills, with the radius of a disc."""
+    """Yield a filled shape's bounding box and radius, which is infinite except for discs."""
     match shape:
         case Polygon(points=points):
             xs, ys = [x for x, _ in points], [y for _, y in points]
@@ -313,16 +318,16 @@ def _pieces(
 
 
 def _chords(lines: Sequence[tuple[int, Sequence[Point]]]) -> tuple[Floats, Ints]:
-    """Cubic splines as chains of chords, close enough for texts: where each begins and ends
-    (columns), and whose it is.
-    """
+    """Approximate splines by segments; return endpoints of shape (4, n) and their owners."""
     pieces = [
-        (thing, curve[n : n + 4]) for thing, curve in lines for n in range(0, len(curve) - 1, 3)
+        (obstacle, curve[n : n + 4])
+        for obstacle, curve in lines
+        for n in range(0, len(curve) - 1, 3)
     ]
-    owner = np.array([thing for thing, _ in pieces], dtype=np.int64)
-    # x and y, the four points, the pieces
+    owner = np.array([obstacle for obstacle, _ in pieces], dtype=np.int64)
+    # Shape (2 coordinates, 4 control points, pieces).
     points = np.array([piece for _, piece in pieces], dtype=float).reshape(-1, 4, 2).T
-    # a chord of a cubic is off by at most 3/4 of it, over the steps squared
+    # The chord error of a cubic is at most 0.75 * bend / steps^2.
     bend = np.hypot(*np.diff(points, n=2, axis=1)).max(axis=0)
     length = np.hypot(*np.diff(points, axis=1)).sum(axis=0)
     steps = np.maximum(1, np.ceil(np.maximum(length / CHORD, np.sqrt(0.75 * bend / FLAT)))).astype(
@@ -336,7 +341,7 @@ def _chords(lines: Sequence[tuple[int, Sequence[Point]]]) -> tuple[Floats, Ints]
 
 
 def _at(points: Floats, t: Floats) -> Floats:
-    """The point of each Bézier curve at its t."""
+    """Evaluate each cubic Bézier curve at its parameter ``t``."""
     a, b, c, d = points.swapaxes(0, 1)
     return np.asarray(
         (1 - t) ** 3 * a + 3 * t * (1 - t) ** 2 * b + 3 * t * t * (1 - t) * c + t**3 * d
@@ -347,13 +352,13 @@ def _at(points: Floats, t: Floats) -> Floats:
 
 
 def text_box(text: Text) -> Box:
-    """The rectangle that holds the letters."""
+    """Return the bounding box of a text."""
     wide = width(text.text, text.size) / ROOM
     left = text.x if text.start else text.x - wide / 2
     return Box(left, text.y - ASCENDER * text.size, left + wide, text.y + DESCENDER * text.size)
 
 
-def _surrounding(boxes: Sequence[Box]) -> Box:
+def _bounding_box(boxes: Sequence[Box]) -> Box:
     return Box(
         min(b.left for b in boxes),
         min(b.top for b in boxes),
@@ -366,14 +371,15 @@ def _edges(box: Box) -> tuple[float, float, float, float]:
     return box.left, box.top, box.right, box.bottom
 
 
-def _meet(a: Floats, b: Floats) -> Bools:
+def _boxes_overlap(a: Floats, b: Floats) -> Bools:
     """Whether rectangles overlap; a side of length 0 is a line."""
     return np.asarray((a[0] < b[2]) & (b[0] < a[2]) & (a[1] < b[3]) & (b[1] < a[3]))
 
 
-def _under(pieces: _Pieces, texts: Floats) -> Bools:
-    """Whether each piece lies under the text whose rectangle its own one meets: a line does unless
-    all corners are on one side of it, a disc where its middle is less than its radius away.
+def _intersects_text(pieces: _Pieces, texts: Floats) -> Bools:
+    """Test exactly whether pieces intersect the labels whose boxes they overlap.
+
+    A segment does unless all corners lie on one side of it; a disc does if it is within its radius.
     """
     x0, y0, x1, y1 = pieces.chords
     left, top, right, bottom = texts

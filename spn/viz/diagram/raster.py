@@ -1,6 +1,4 @@
-"""A drawing as PNG or PDF, by matplotlib: no other program is needed, and texts stay texts in the
-PDF.
-"""
+"""Rendering of diagrams as PNG or PDF with matplotlib. PDF text remains selectable."""
 
 from __future__ import annotations
 
@@ -12,21 +10,21 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from spn.viz.diagram.metrics import width
 from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
-from spn.viz.fonts import families, lacking
+from spn.viz.fonts import families, missing_glyphs
 from spn.viz.theme import LIGHT, Theme
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-RESOLUTION: Final = 192  # dots an inch
-LEAST: Final = 96  # at which the smallest texts can still be read
-LONGEST: Final = 4_000  # pixels of a side, if that leaves the texts readable
+RESOLUTION: Final = 192  # dpi
+MIN_RESOLUTION: Final = 96  # dpi needed for legible text
+MAX_SIDE: Final = 4_000  # pixels, unless text would become illegible
 MAX_PIXELS: Final = 60_000_000
-NARROWER: Final = 0.88  # the font of matplotlib is wider than Helvetica
+FONT_SCALE: Final = 0.88  # the font of matplotlib is wider than Helvetica
 
 
 def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) -> bytes:
-    """The bytes of a file. The same drawing gives the same bytes."""
+    """Render a scene reproducibly."""
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
 
@@ -59,8 +57,8 @@ def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) 
 
 
 def unwritten(scene: Scene) -> str:
-    """The characters of a drawing that are boxes in its picture, for want of a font."""
-    return lacking(_texts(scene))
+    """Return the characters in a scene that no installed font provides."""
+    return missing_glyphs(_texts(scene))
 
 
 def _texts(scene: Scene) -> list[str]:
@@ -68,10 +66,12 @@ def _texts(scene: Scene) -> list[str]:
 
 
 def _resolution(scene: Scene) -> float:
-    """Less for large drawings, whose pictures no viewer could show whole."""
+    """Choose the resolution, reducing it for large drawings."""
     wide, high = scene.width / 72, scene.height / 72
     return min(
-        RESOLUTION, max(LEAST, LONGEST / max(wide, high)), math.sqrt(MAX_PIXELS / (wide * high))
+        RESOLUTION,
+        max(MIN_RESOLUTION, MAX_SIDE / max(wide, high)),
+        math.sqrt(MAX_PIXELS / (wide * high)),
     )
 
 
@@ -90,7 +90,7 @@ def _draw(axes: Axes, s: Shape, theme: Theme, order: int, fonts: Sequence[str]) 
     if isinstance(s, Text):
         _write(axes, s, theme, order, fonts)
         return
-    look: dict[str, Any] = {
+    style: dict[str, Any] = {
         "facecolor": theme.colour(s.fill) if s.fill else "none",
         "edgecolor": theme.colour(s.stroke) if s.stroke else "none",
         "linewidth": s.line,
@@ -99,29 +99,29 @@ def _draw(axes: Axes, s: Shape, theme: Theme, order: int, fonts: Sequence[str]) 
     }
     match s:
         case Circle(x=x, y=y, r=r):
-            axes.add_artist(patches.Circle((x, y), r, **look))
+            axes.add_artist(patches.Circle((x, y), r, **style))
         case Rectangle(x=x, y=y, width=wide, height=high, r=r) if r:
             axes.add_artist(
                 patches.FancyBboxPatch(
-                    (x, y), wide, high, boxstyle=f"round,pad=0,rounding_size={r}", **look
+                    (x, y), wide, high, boxstyle=f"round,pad=0,rounding_size={r}", **style
                 )
             )
         case Rectangle(x=x, y=y, width=wide, height=high):
-            axes.add_artist(patches.Rectangle((x, y), wide, high, **look))
+            axes.add_artist(patches.Rectangle((x, y), wide, high, **style))
         case Spline(points=points):
             codes: Sequence[Any] = [Path.MOVETO, *[Path.CURVE4] * (len(points) - 1)]
-            axes.add_artist(patches.PathPatch(Path(points, codes), capstyle="butt", **look))
+            axes.add_artist(patches.PathPatch(Path(points, codes), capstyle="butt", **style))
         case Polygon(points=points):
-            axes.add_artist(patches.Polygon(points, closed=True, joinstyle="miter", **look))
+            axes.add_artist(patches.Polygon(points, closed=True, joinstyle="miter", **style))
 
 
 def _write(axes: Axes, s: Text, theme: Theme, order: int, fonts: Sequence[str]) -> None:
-    """A text no wider than the room that the layout gave it."""
+    """Draw text, shrinking it if necessary to the width reserved by the layout."""
     from matplotlib.font_manager import FontProperties
     from matplotlib.textpath import text_to_path
 
     text = s.text.replace("$", r"\$")
-    size = s.size * NARROWER
+    size = s.size * FONT_SCALE
     natural = text_to_path.get_text_width_height_descent(
         s.text, FontProperties(family=fonts, size=size), ismath=False
     )[0]

@@ -1,12 +1,10 @@
-"""Replicas of a net that a drawing shows once.
+"""Detection of replicated nodes, which a diagram shows only once.
 
-Two nodes are drawn as one where their names differ in indices only, they look alike, and the same
-holds of what they are connected to, how and how often (the coarsest such partition, by colour
-refinement). Whatever tells replicas apart, a slower worker say, keeps them apart.
+Nodes are merged if their names differ only in indices and they have the same attributes and
+connections. Colour refinement finds the coarsest such partition, so a slower worker stays separate.
 
-Indices that go together get one variable: ``w[1].idle`` … ``w[4].idle`` and ``turn[1].begin`` … are
-``w[i].idle`` and ``turn[i].begin``, since turn i takes from worker i. Each arc of the drawing
-stands for those between members of equal indices; the others say what differs.
+Related indices share a variable: if ``turn[k].begin`` consumes from ``w[k].idle``, both are shown
+with index ``i``. An unlabelled arc connects members with equal indices.
 """
 
 from __future__ import annotations
@@ -25,11 +23,11 @@ from spn.viz.diagram.labels import link_lines, place_lines, transition_lines
 
 Key = tuple[str, str]  # kind ("place", "transition" or "link") and name
 Indices = tuple[int, ...]
-Slot = tuple[int, int]  # a class, and which of the indices in its names
+Slot = tuple[int, int]  # class number and index position
 
 LETTERS: Final = "ijklmnopqrstuvwxyz"
-SHORTEST_RUN: Final = 4  # that is cut short
-WORK: Final = 1_000_000  # nodes looked at before it is given up to tell replicas
+SHORTEST_RUN: Final = 4  # shorter runs are not abbreviated
+MAX_WORK: Final = 1_000_000  # node visits before refinement is abandoned
 _NAME: Final = re.compile(r"#?[\w.]+(?:\[-?\d+(?:,\s*-?\d+)*\][\w.]*)+")
 _JOINT: Final = re.compile(r"(?: \S+ |, )\Z")
 _GROUPED: Final = re.compile(r"(?<= \+ )\(([^()]*)\)(?! (?:[*/^]|div\b|mod\b))")
@@ -45,10 +43,8 @@ class Variable:
 
 
 @dataclass(frozen=True, slots=True)
-class Class:
-    """Nodes that are drawn as one. ``indices`` are those in the names of the members, ``slots``
-    says of each the variable, or the one value that it has.
-    """
+class ReplicaClass:
+    """Nodes drawn as one, with each member's ``indices`` and a variable or constant per slot."""
 
     members: tuple[str, ...]
     indices: tuple[Indices, ...]
@@ -57,9 +53,9 @@ class Class:
     @property
     def name(self) -> str:
         """The common name: ``w[i].idle``."""
-        shown = iter([s.letter if isinstance(s, Variable) else str(s) for s in self.slots])
+        symbols = iter([s.letter if isinstance(s, Variable) else str(s) for s in self.slots])
         return _INDEX.sub(
-            lambda m: f"[{','.join(next(shown) for _ in m[1].split(','))}]", self.members[0]
+            lambda m: f"[{','.join(next(symbols) for _ in m[1].split(','))}]", self.members[0]
         )
 
     @property
@@ -73,33 +69,35 @@ def indices(name: str) -> Indices:
 
 
 def pattern(text: str) -> str:
-    """A text without the indices in it."""
+    """Remove the index values from a text."""
     return _INDEX.sub(lambda m: f"[{',' * m[1].count(',')}]", text)
 
 
-def common(texts: Sequence[str], slots: Sequence[Variable | int], of: Sequence[Indices]) -> str:
-    """One text for those of several members, which differ in indices only: ``#w[i].idle``,
-    ``#token[i+1]``. ``of`` are the members' own indices, ``slots`` what these are.
-    """
+def common_text(
+    texts: Sequence[str], slots: Sequence[Variable | int], member_indices: Sequence[Indices]
+) -> str:
+    """Generalise the members' texts to one with index variables, such as ``#token[i+1]``."""
     rows = [indices(text) for text in texts]
     if len(set(texts)) == 1 or len(set(map(len, rows))) > 1:
         return texts[0]
-    shown = iter([_spelled(column, slots, of) for column in zip(*rows, strict=True)])
-    return _INDEX.sub(lambda m: f"[{','.join(next(shown) for _ in m[1].split(','))}]", texts[0])
+    symbols = iter(
+        [_index_expression(column, slots, member_indices) for column in zip(*rows, strict=True)]
+    )
+    return _INDEX.sub(lambda m: f"[{','.join(next(symbols) for _ in m[1].split(','))}]", texts[0])
 
 
-def shortened(text: str) -> str:
-    """A text in which long runs of names that differ in indices only are cut short: ``#w[1].sent +
-    … + #w[8].sent``, also where a sum is grouped, as sums of many terms are.
-    """
-    while (level := _GROUPED.sub(_ungrouped, text)) != text:
+def abbreviate_runs(text: str) -> str:
+    """Abbreviate runs of indexed names, as in ``#w[1].sent + … + #w[8].sent``."""
+    while (level := _GROUPED.sub(_strip_parentheses, text)) != text:
         text = level
     names = list(_NAME.finditer(text))
     done, at, n = "", 0, 0
     while n < len(names):
         between = text[names[n].end() : names[n + 1].start()] if n + 1 < len(names) else ""
         end = n
-        while end + 1 < len(names) and _alike(text, names[n], names[end], names[end + 1], between):
+        while end + 1 < len(names) and _continues_run(
+            text, names[n], names[end], names[end + 1], between
+        ):
             end += 1
         if end - n >= SHORTEST_RUN - 1 and (joint := _JOINT.search(between)):
             done += text[at : names[n].end()] + between + "…" + joint[0]
@@ -108,14 +106,14 @@ def shortened(text: str) -> str:
     return done + text[at:]
 
 
-def _ungrouped(found: re.Match[str]) -> str:
-    """A sum inside of a sum without its parentheses; anything else keeps them."""
+def _strip_parentheses(match: re.Match[str]) -> str:
+    """Remove redundant parentheses around a nested sum."""
     return (
-        found[1] if re.search(r" (?:[<>=!]+|and|or|if|not) |\bnot ", found[1]) is None else found[0]
+        match[1] if re.search(r" (?:[<>=!]+|and|or|if|not) |\bnot ", match[1]) is None else match[0]
     )
 
 
-def _alike(
+def _continues_run(
     text: str, first: re.Match[str], last: re.Match[str], following: re.Match[str], between: str
 ) -> bool:
     return (
@@ -124,8 +122,10 @@ def _alike(
     )
 
 
-def _spelled(column: Sequence[int], slots: Sequence[Variable | int], of: Sequence[Indices]) -> str:
-    """An index that has these values for the members, by their own."""
+def _index_expression(
+    column: Sequence[int], slots: Sequence[Variable | int], member_indices: Sequence[Indices]
+) -> str:
+    """Express an index as a constant or as an offset from a member variable."""
     if len(set(column)) == 1:
         return str(column[0])
     for k, slot in enumerate(slots):
@@ -133,17 +133,15 @@ def _spelled(column: Sequence[int], slots: Sequence[Variable | int], of: Sequenc
             n = len(slot.values)
             steps = {
                 (slot.values.index(v) - slot.values.index(own[k])) % n
-                for v, own in zip(column, of, strict=True)
+                for v, own in zip(column, member_indices, strict=True)
             }
             if len(steps) == 1:
-                return stepped(slot.letter, steps.pop(), n)
+                return offset_index(slot.letter, steps.pop(), n)
     return "…"
 
 
-def stepped(letter: str, step: int, n: int) -> str:
-    """The index ``step`` after that of a variable with n values, which begin again after the last:
-    ``i``, ``i+1``, ``i−1``.
-    """
+def offset_index(letter: str, step: int, n: int) -> str:
+    """Format a cyclic offset modulo ``n``, such as ``i+1`` or ``i−1``."""
     if not step:
         return letter
     return f"{letter}+{step}" if step <= n // 2 else f"{letter}−{n - step}"
@@ -151,22 +149,22 @@ def stepped(letter: str, step: int, n: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Edge:
-    """What a transition has to do with another node."""
+    """A tagged dependency between a transition and another node."""
 
     tag: Hashable
     transition: Key
     other: Key
 
 
-def classes(net: Net, fold: bool = True) -> dict[Key, Class]:
-    """The class of every node; without ``fold`` each is one of its own."""
+def classes(net: Net, fold: bool = True) -> dict[Key, ReplicaClass]:
+    """Map each node to its replica class; a singleton unless ``fold`` is true."""
     keys: list[Key] = [("place", p.name) for p in net.places]
     keys += [("transition", t.name) for t in net.transitions]
     keys += [("link", link.name) for link in net.links]
     if not fold or not any(_INDEX.search(name) for _, name in keys):
-        return {key: Class((key[1],), (indices(key[1]),), indices(key[1])) for key in keys}
+        return {key: ReplicaClass((key[1],), (indices(key[1]),), indices(key[1])) for key in keys}
     edges = [edge for t in net.transitions for edge in _edges(t)]
-    colour = _refined(_colours(net), edges)
+    colour = _refine_colours(_colours(net), edges)
     if colour is None:
         return classes(net, fold=False)
     groups: dict[int, list[Key]] = defaultdict(list)
@@ -189,67 +187,69 @@ def classes(net: Net, fold: bool = True) -> dict[Key, Class]:
             for e in edges
         ]
     )
-    found = [
-        Class(tuple(name for _, name in group), tuple(variables.members[n]), variables.slots(n))
+    partition = [
+        ReplicaClass(
+            tuple(name for _, name in group), tuple(variables.members[n]), variables.slots(n)
+        )
         for n, group in enumerate(groups.values())
     ]
-    return {key: found[n] for key, n in numbers.items()}
+    return {key: partition[n] for key, n in numbers.items()}
 
 
 def _colours(net: Net) -> dict[Key, Hashable]:
-    """What can be said of each node by itself."""
-    found: dict[Key, Hashable] = {}
+    """Assign initial colours from each node's own attributes."""
+    colours: dict[Key, Hashable] = {}
     for p in net.places:
-        found["place", p.name] = ("place", pattern(p.name), p.initial, place_lines(p))
+        colours["place", p.name] = ("place", pattern(p.name), p.initial, place_lines(p))
     for t in net.transitions:
         look = tuple(pattern(line) for line in transition_lines(t))
-        found["transition", t.name] = (type(t).__name__, pattern(t.name), look)
+        colours["transition", t.name] = (type(t).__name__, pattern(t.name), look)
     for link in net.links:
-        found["link", link.name] = ("link", pattern(link.name), link_lines(link)[1:])
-    return found
+        colours["link", link.name] = ("link", pattern(link.name), link_lines(link)[1:])
+    return colours
 
 
 def _edges(t: Transition) -> Iterator[_Edge]:
-    me = ("transition", t.name)
+    key = ("transition", t.name)
     for a in t.arcs:
-        yield _Edge((a.kind, pattern(to_text(a.multiplicity))), me, ("place", a.place))
+        yield _Edge((a.kind, pattern(to_text(a.multiplicity))), key, ("place", a.place))
     for place in sorted(places_of_all(expressions(t))):
-        yield _Edge("reads", me, ("place", place))
+        yield _Edge("reads", key, ("place", place))
     for other in t.resets:
-        yield _Edge("resets", me, ("transition", other))
+        yield _Edge("resets", key, ("transition", other))
     if isinstance(t, Timed) and t.transfer:
         for n, link in enumerate(t.transfer.links):
-            yield _Edge(("over", n), me, ("link", link))
+            yield _Edge(("over", n), key, ("link", link))
 
 
 def expressions(t: Transition) -> list[Node]:
     """The marking expressions of a transition."""
-    found = [a.multiplicity for a in t.arcs] + [t.weight]
+    nodes = [a.multiplicity for a in t.arcs] + [t.weight]
     if t.guard is not None:
-        found.append(t.guard)
+        nodes.append(t.guard)
     if isinstance(t, Timed):
-        found += [t.speed, t.scale] + ([t.transfer.share] if t.transfer else [])
-    return found
+        nodes += [t.speed, t.scale] + ([t.transfer.share] if t.transfer else [])
+    return nodes
 
 
 def places_of_all(nodes: Iterable[Node]) -> set[str]:
     return {place for node in nodes for place in places_of(node)}
 
 
-def _refined(start: Mapping[Key, Hashable], edges: Sequence[_Edge]) -> dict[Key, int] | None:
-    """The coarsest partition in which nodes of one class have equally many edges of each kind to
-    every class; None where it takes too long, as along a chain of thousands whose nodes differ by
-    their distance from its end: there is little to fold then.
+def _refine_colours(start: Mapping[Key, Hashable], edges: Sequence[_Edge]) -> dict[Key, int] | None:
+    """Compute the coarsest equitable partition, or None if the work limit is reached.
+
+    Long chains reach the limit, but they have little to fold.
     """
-    around: dict[Key, list[tuple[Hashable, Key]]] = {key: [] for key in start}
+    neighbours: dict[Key, list[tuple[Hashable, Key]]] = {key: [] for key in start}
     for e in edges:
-        around[e.transition].append((e.tag, e.other))
-        around[e.other].append(((e.tag,), e.transition))
-    colour = _numbered(start)
-    for _ in range(max(3, WORK // len(start))):
-        finer = _numbered(
+        neighbours[e.transition].append((e.tag, e.other))
+        neighbours[e.other].append(((e.tag,), e.transition))
+    colour = _number_colours(start)
+    for _ in range(max(3, MAX_WORK // len(start))):
+        finer = _number_colours(
             {
-                key: (c, frozenset(Counter((tag, colour[k]) for tag, k in around[key]).items()))
+                key: (c, frozenset(Counter((tag, colour[k]) for tag, k in neighbours[key]).items()))
                 for key, c in colour.items()
             }
         )
@@ -259,20 +259,18 @@ def _refined(start: Mapping[Key, Hashable], edges: Sequence[_Edge]) -> dict[Key,
     return None
 
 
-def _numbered(colours: Mapping[Key, Hashable]) -> dict[Key, int]:
+def _number_colours(colours: Mapping[Key, Hashable]) -> dict[Key, int]:
     numbers: dict[Hashable, int] = {}
     return {key: numbers.setdefault(c, len(numbers)) for key, c in colours.items()}
 
 
-# how a transition is connected to what, the classes and the indices of both
+# Edge tag, followed by the classes and the indices of both ends.
 Pair = tuple[Hashable, int, int, Indices, Indices]
 
 
 @dataclass(slots=True)
 class _Variables:
-    """Which index slots are one variable: a union-find whose sets keep the slots of a class apart
-    unless they are always equal.
-    """
+    """Union-find over index slots. Slots of one class merge only if they are always equal."""
 
     arrays: list[str]  # the names of the classes up to their first indices
     members: list[list[Indices]]
@@ -283,7 +281,7 @@ class _Variables:
         return tuple(sorted({m[slot[1]] for m in self.members[slot[0]]}))
 
     def open(self, n: int) -> list[Slot]:
-        """The slots of a class that are no constants."""
+        """Return the non-constant slots of a class."""
         return [
             (n, k)
             for k in range(len(self.members[n][0]))
@@ -296,9 +294,9 @@ class _Variables:
         return slot
 
     def join(self, pairs: Sequence[Pair]) -> None:
-        """Slots that agree in all connected members first, then those that agree in some of every
-        member, then any that are mapped one to one; in each round classes of one index before those
-        of several, which could be either.
+        """Merge slots that agree on all edges, then on some edge per member, then bijectively.
+
+        Each round handles classes with fewer indices first, because they are less ambiguous.
         """
         between: dict[tuple[Hashable, int, int], list[tuple[Indices, Indices]]] = defaultdict(list)
         for tag, a, b, x, y in pairs:
@@ -318,17 +316,17 @@ class _Variables:
         self._join_neighbours(between)
 
     def _join_neighbours(self, between: Iterable[tuple[Hashable, int, int]]) -> None:
-        """What is left: indices of equal values in what one transition connects."""
-        around: dict[int, list[Slot]] = defaultdict(list)
+        """Merge the remaining slots with equal ranges around each transition."""
+        neighbours: dict[int, list[Slot]] = defaultdict(list)
         for _, a, b in between:
-            around[a] += self.open(b)
-        for slots in around.values():
+            neighbours[a] += self.open(b)
+        for slots in neighbours.values():
             first: dict[Indices, Slot] = {}
             for slot in slots:
                 self._unite(first.setdefault(self.values(slot), slot), slot)
 
     def _join_arrays(self) -> None:
-        """The parts of one array, ``card[i].tx`` and ``card[i].rx``, have its indices."""
+        """Merge the indices of one array's members, such as ``card[i].tx`` and ``card[i].rx``."""
         first: dict[Hashable, Slot] = {}
         for n, array in enumerate(self.arrays):
             for slot in self.open(n):
@@ -373,7 +371,7 @@ def _all_equal(pairs: Sequence[tuple[int, int]]) -> bool:
 
 
 def _each_equal(pairs: Sequence[tuple[int, int]]) -> bool:
-    """Every member has its own one, and not all of the others."""
+    """Check that each index is paired with itself but the relation is not complete."""
     ends = {a for a, _ in pairs}
     return {a for a, b in pairs if a == b} == ends and len(set(pairs)) < len(ends) ** 2
 

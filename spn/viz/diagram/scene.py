@@ -1,6 +1,4 @@
-"""A drawing as shapes: what the writers of all picture formats have in common. Colours are roles of
-a :mod:`spn.viz.theme`.
-"""
+"""Format-independent shapes of a diagram. Colours are roles in :mod:`spn.viz.theme`."""
 
 from __future__ import annotations
 
@@ -33,10 +31,10 @@ from spn.viz.diagram.model import Diagram, FrameKind, Legend, Line, Look, Node
 HEAD: Final = 7.0  # length of an arrow's head
 HALF: Final = 2.6  # half its width
 RING: Final = 3.0  # radius of an inhibitor arc's circle
-HALO: Final = 5.0  # of the utilisation round a transition
+HALO: Final = 5.0  # width of the utilisation halo
 LEGEND: Final = 44.0  # height of the legend
 DOT: Final = 3.5  # radius of a token
-ASCENT: Final = 0.36  # of a text's height, from its middle down to the baseline
+ASCENT: Final = 0.36  # distance from a text's centre to its baseline, relative to its size
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +76,7 @@ class Polygon(Shape):
 
 @dataclass(frozen=True, slots=True)
 class Text(Shape):
-    """A line of text, centred at ``x`` (or from there on) with its baseline at ``y``."""
+    """A line of text with baseline ``y``, centred at ``x`` or left-aligned if ``start``."""
 
     x: float
     y: float
@@ -89,9 +87,7 @@ class Text(Shape):
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Shapes that belong together: ``id`` and ``data`` say of what, ``title`` is shown where the
-    pointer rests.
-    """
+    """Related shapes with an ID, data attributes and a tooltip (``title``)."""
 
     css: str
     items: tuple[Shape | Group, ...]
@@ -102,7 +98,7 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class Scene:
-    """A whole drawing, its layers from the lowest to the highest."""
+    """A complete drawing, with layers ordered from back to front."""
 
     width: float
     height: float
@@ -112,7 +108,7 @@ class Scene:
 
 
 def scene(diagram: Diagram, layout: Layout) -> Scene:
-    """The shapes of a diagram in its layout: frames and glows, arcs over them, nodes over these."""
+    """Convert a diagram and its layout to layers of frames, arcs and nodes."""
     frames = tuple(_frame(key, layout) for key in layout.frames)
     arcs = tuple(
         _arc(diagram, line, layout.curves[n], layout.labels.get(n))
@@ -126,30 +122,30 @@ def scene(diagram: Diagram, layout: Layout) -> Scene:
         g for node, at in zip(diagram.nodes, layout.centres, strict=True) for g in _glow(node, at)
     )
     layers = (Group("frames", (*frames, *glows)), Group("arcs", arcs), Group("nodes", nodes))
-    whole = Scene(layout.width, layout.height, diagram.title, described(diagram), layers)
-    return whole if diagram.legend is None else _with_legend(whole, diagram.legend)
+    drawing = Scene(layout.width, layout.height, diagram.title, describe_diagram(diagram), layers)
+    return drawing if diagram.legend is None else _with_legend(drawing, diagram.legend)
 
 
-def described(diagram: Diagram) -> str:
-    """The drawing in words, for those who do not see it."""
+def describe_diagram(diagram: Diagram) -> str:
+    """Describe a diagram for screen readers."""
     places = [n for n in diagram.nodes if n.kind == "place"]
     transitions = [n for n in diagram.nodes if n.kind == "transition"]
     lines = [diagram.doc] if diagram.doc else []
     lines.append(
-        f"A stochastic Petri net of {_counted(places, 'place')} and "
-        f"{_counted(transitions, 'transition')}."
+        f"A stochastic Petri net of {_count_text(places, 'place')} and "
+        f"{_count_text(transitions, 'transition')}."
     )
-    around: dict[int, dict[bool, list[str]]] = {
+    neighbours: dict[int, dict[bool, list[str]]] = {
         n: {True: [], False: []} for n in range(len(diagram.nodes))
     }
     for line in diagram.lines:
         if line.kind in (ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.FLUSH):
-            around[line.transition][line.kind is ArcKind.OUTPUT].append(
+            neighbours[line.transition][line.kind is ArcKind.OUTPUT].append(
                 diagram.nodes[line.place].full
             )
     for n, node in enumerate(diagram.nodes):
         if node.kind == "transition":
-            ends = around[n]
+            ends = neighbours[n]
             lines.append(
                 f"{node.full}: {', '.join(ends[False]) or 'nothing'} to "
                 f"{', '.join(ends[True]) or 'nothing'}."
@@ -157,22 +153,20 @@ def described(diagram: Diagram) -> str:
     return "\n".join(lines)
 
 
-def _counted(nodes: Sequence[Node], what: str) -> str:
+def _count_text(nodes: Sequence[Node], what: str) -> str:
     n = sum(len(node.members) for node in nodes)
     return f"{n} {what}{'' if n == 1 else 's'}"
 
 
 def identity(kind: str, name: str) -> str:
-    """An id that CSS and XML take as it is: letters, digits, dots and minus signs stay, any other
-    character is its code in underscores.
-    """
+    """Build an XML-safe ID, encoding special characters as ``_HEX_``."""
     return f"{kind}-" + "".join(
         c if c.isascii() and (c.isalnum() or c in ".-") else f"_{ord(c):x}_" for c in name
     )
 
 
 def _with_legend(drawing: Scene, legend: Legend) -> Scene:
-    """The scales below the drawing."""
+    """Append the overlay scales below a drawing."""
     top, left, step = drawing.height + 12, 12.0, 14.0
     items: list[Shape] = []
     for title, scale, last in (
@@ -217,12 +211,14 @@ def _scale(left: float, right: float, top: float, title: str, last: str) -> list
 
 def _frame(key: Frames, layout: Layout) -> Group:
     frame, box = key[-1], layout.frames[key]
-    edge, ground, text = FRAME_ROLES[frame.kind]
+    edge, background, text = FRAME_ROLES[frame.kind]
     x, y = layout.titles[key]
     items: list[Shape] = []
-    if frame.kind is FrameKind.PLATE:  # a pile of what there is several times
+    if frame.kind is FrameKind.PLATE:  # a stacked outline indicates replication
         items.append(
-            Rectangle(box.left + 3, box.top + 3, box.width, box.height, 8, stroke=edge, fill=ground)
+            Rectangle(
+                box.left + 3, box.top + 3, box.width, box.height, 8, stroke=edge, fill=background
+            )
         )
     if frame.heat is not None:
         items.append(
@@ -239,7 +235,7 @@ def _frame(key: Frames, layout: Layout) -> Group:
         )
     items.append(
         Rectangle(
-            box.left, box.top, box.width, box.height, 8, stroke=edge, fill=ground, css="shape"
+            box.left, box.top, box.width, box.height, 8, stroke=edge, fill=background, css="shape"
         )
     )
     lines = frame_title(frame)
@@ -296,9 +292,7 @@ def _tokens(n: int, at: Point) -> Iterator[Shape]:
 
 
 def _glow(node: Node, at: Point) -> Iterator[Shape]:
-    """How busy a transition is, round its box; it lies below the arcs, whose heads would vanish in
-    it.
-    """
+    """Yield a transition's utilisation halo, which is drawn behind the arrowheads."""
     if node.look is not Look.PLACE and node.heat is not None:
         wide = box_width(node.look) + 2 * HALO
         yield Rectangle(
@@ -323,8 +317,10 @@ def _transition(node: Node, at: Point) -> Group:
     return _node(node, items, {"timing": node.look.value}, at)
 
 
-def _node(node: Node, items: Sequence[Shape | Group], more: dict[str, str], at: Point) -> Group:
-    data = {"name": node.name, "x": f"{at[0]:.2f}", "y": f"{at[1]:.2f}"} | more
+def _node(
+    node: Node, items: Sequence[Shape | Group], extra_data: dict[str, str], at: Point
+) -> Group:
+    data = {"name": node.name, "x": f"{at[0]:.2f}", "y": f"{at[1]:.2f}"} | extra_data
     if len(node.members) > 1:
         data["members"] = " ".join(node.members)
     title = "\n".join(filter(None, [node.full, node.details, node.doc]))
@@ -365,7 +361,7 @@ def _arc(diagram: Diagram, line: Line, curve: Sequence[Point], label: Point | No
 
 
 def arrow(curve: Sequence[Point]) -> tuple[tuple[Point, ...], list[Shape]]:
-    """The curve of a plain arrow, and its head."""
+    """Return the trimmed curve and the head of a plain arrow."""
     heads, rest = _heads(ArcKind.INPUT, curve, 1.0)
     return rest, heads
 
@@ -373,9 +369,9 @@ def arrow(curve: Sequence[Point]) -> tuple[tuple[Point, ...], list[Shape]]:
 def _heads(
     kind: ArcKind, curve: Sequence[Point], scale: float
 ) -> tuple[list[Shape], tuple[Point, ...]]:
-    """The head of an arc and what is left of its curve."""
+    """Return an arc's head shapes and its trimmed curve."""
     if kind is ArcKind.INHIBITOR:
-        rest, end = cut(curve, 2 * RING), curve[-1]
+        rest, end = trim_spline(curve, 2 * RING), curve[-1]
         back = rest[-1]
         return [
             Circle((end[0] + back[0]) / 2, (end[1] + back[1]) / 2, RING, stroke="ink", fill="paper")
@@ -383,7 +379,7 @@ def _heads(
     heads: list[Shape] = []
     rest = tuple(curve)
     for _ in range(2 if kind is ArcKind.FLUSH else 1):
-        end, rest = rest[-1], cut(rest, HEAD * scale)
+        end, rest = rest[-1], trim_spline(rest, HEAD * scale)
         heads.append(_head(rest[-1], end, HALF * scale))
     return heads, rest
 
@@ -400,10 +396,8 @@ def _head(back: Point, tip: Point, half: float) -> Shape:
     )
 
 
-def cut(curve: Sequence[Point], length: float) -> tuple[Point, ...]:
-    """A cubic spline without its last ``length``, measured straight; at least a tenth of its last
-    piece stays.
-    """
+def trim_spline(curve: Sequence[Point], length: float) -> tuple[Point, ...]:
+    """Shorten a spline by a straight-line distance, keeping a tenth of its last segment."""
     end = curve[-1]
     points = list(curve)
     while len(points) > 4 and math.dist(points[-4], end) < length:

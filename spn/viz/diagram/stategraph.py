@@ -1,8 +1,8 @@
-"""The reachability graph as a drawing: every marking while there are few, else sets of markings.
+"""Diagrams of reachability graphs.
 
-Up to :data:`MOST` markings are drawn one by one. Above, markings that can reach each other are one
-node (the strongly connected components); where these are too many as well, each set that is never
-left is one, and all other markings together are another.
+Up to :data:`MAX_NODES` markings are drawn individually. Larger graphs are condensed to their
+strongly connected components. If there are still too many, all transient markings are merged into
+one node.
 """
 
 from __future__ import annotations
@@ -23,25 +23,26 @@ from spn.statespace.space import Ints
 from spn.statespace.states import States
 from spn.viz.diagram.dot import NOTE, size, themed_graph
 from spn.viz.diagram.layout import Plan, read
-from spn.viz.diagram.mermaid import escaped
+from spn.viz.diagram.mermaid import escape_mermaid
 from spn.viz.diagram.metrics import LINE
 from spn.viz.diagram.scene import ASCENT, Group, Rectangle, Scene, Shape, Spline, Text, arrow
 from spn.viz.theme import LIGHT, Theme
 
-MOST: Final = 100  # nodes
-LENGTH: Final = 28  # characters in a line of a marking
-NAMES: Final = 2  # transitions named at an arc
+MAX_NODES: Final = 100
+LINE_LENGTH: Final = 28  # characters in a line of a marking
+MAX_ARC_NAMES: Final = 2  # transitions named at an arc
 PAD: Final = 5  # points between a text and its frame
-# more room for the text of an arc, which begins right at it where the arc leads down
-ASIDE: Final = 6
-PAGE: Final = 1000.0  # points that a page or a screen is wide, and
-WIDEST: Final = 1.6  # how many times as wide as high
+# Keeps labels from touching vertical arcs.
+LABEL_MARGIN: Final = 6
+PAGE: Final = 1000.0  # typical page width in points
+MAX_ASPECT_RATIO: Final = 1.6
 
 
 @dataclass(frozen=True, slots=True)
 class StateNode:
-    """One marking or several. ``kind``: "vanishing", "final" (never left once reached, where not
-    all are), "dead" (or stuck), or "".
+    """A marking or set of markings.
+
+    ``kind`` is "vanishing", "final" (in a closed proper subset), "dead" (no successor) or "".
     """
 
     lines: tuple[str, ...]
@@ -60,13 +61,15 @@ class StateArc:
 
     @property
     def label(self) -> str:
-        more = len(self.transitions) - NAMES
-        return ", ".join(self.transitions[:NAMES]) + (f" and {more} more" if more > 0 else "")
+        more = len(self.transitions) - MAX_ARC_NAMES
+        return ", ".join(self.transitions[:MAX_ARC_NAMES]) + (
+            f" and {more} more" if more > 0 else ""
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class StateGraph:
-    """What is drawn of a state space."""
+    """The nodes and arcs of a reachability diagram."""
 
     title: str
     description: str
@@ -74,9 +77,9 @@ class StateGraph:
     arcs: tuple[StateArc, ...]
 
 
-def state_graph(found: States, most: int = MOST) -> StateGraph:
-    """The drawing's content, of at most ``most`` nodes and one for the rest."""
-    graph, n = found.graph, len(found)
+def state_graph(states: States, most: int = MAX_NODES) -> StateGraph:
+    """Condense a state space to at most ``most`` nodes, plus one for the remainder."""
+    graph, n = states.graph, len(states)
     indptr = np.concatenate([[0], np.cumsum(np.bincount(graph.source, minlength=n))])
     components, component = strong_components(indptr, graph.target)
     final = np.array(closed(components, component, graph.source, graph.target))[component] & (
@@ -92,57 +95,57 @@ def state_graph(found: States, most: int = MOST) -> StateGraph:
     _, first, part, sizes = np.unique(
         label, return_index=True, return_inverse=True, return_counts=True
     )
-    order = np.argsort(first)  # as the search met them
+    order = np.argsort(first)  # discovery order
     shown = order[:most]
     number = np.full(len(order), len(shown))
     number[shown] = np.arange(len(shown))
     nodes = [
-        _node(found, int(first[p]), int(sizes[p]), bool(final[first[p]]), int(part[0]) == p)
+        _node(states, int(first[p]), int(sizes[p]), bool(final[first[p]]), int(part[0]) == p)
         for p in shown.tolist()
     ]
     if len(order) > most:
         nodes.append(StateNode((f"{len(order) - most:,} more sets that are never left",), ()))
-    arcs = _arcs(found, number[part], loops=n <= most)
+    arcs = _arcs(states, number[part], loops=n <= most)
     drawn = "" if len(nodes) == n else f", drawn as {count(len(nodes), 'set')} of markings"
     return StateGraph(
-        f"{found.name}: reachable markings",
+        f"{states.name}: reachable markings",
         f"{count(n, 'marking')}{drawn}.",
         tuple(nodes),
         tuple(arcs),
     )
 
 
-def _node(found: States, state: int, n: int, final: bool, initial: bool) -> StateNode:
+def _node(states: States, state: int, n: int, final: bool, initial: bool) -> StateNode:
     marking = {
         p.name: k
-        for p, k in zip(found.net.places, found.graph.markings[state].tolist(), strict=True)
+        for p, k in zip(states.net.places, states.graph.markings[state].tolist(), strict=True)
         if k
     }
-    kind = "final" if final else "vanishing" if n == 1 and found.graph.vanishing[state] else ""
-    if n == 1 and not (found.graph.source == state).any():
+    kind = "final" if final else "vanishing" if n == 1 and states.graph.vanishing[state] else ""
+    if n == 1 and not (states.graph.source == state).any():
         kind = "dead"
     notes = ["initial"] if initial else []
     if kind == "dead":
-        notes.append("dead" if not found.stuck else "stuck" if not found.dead else "absorbing")
+        notes.append("dead" if not states.stuck else "stuck" if not states.dead else "absorbing")
     elif kind == "final":
         notes.append("never left")
     if n > 1:
         notes.append(f"{n:,} markings, the first:")
     return StateNode(
-        tuple(wrap(marking_text(marking, 8), LENGTH)),
+        tuple(wrap(marking_text(marking, 8), LINE_LENGTH)),
         (", ".join(notes),) if notes else (),
         kind,
         initial,
     )
 
 
-def _arcs(found: States, number: Ints, *, loops: bool) -> Iterator[StateArc]:
-    names = [t.name for t in found.net.transitions]
-    source, target = number[found.graph.source], number[found.graph.target]
-    kept = np.ones(len(source), dtype=bool) if loops else source != target
+def _arcs(states: States, number: Ints, *, loops: bool) -> Iterator[StateArc]:
+    names = [t.name for t in states.net.transitions]
+    source, target = number[states.graph.source], number[states.graph.target]
+    mask = np.ones(len(source), dtype=bool) if loops else source != target
     between: dict[tuple[int, int], list[str]] = defaultdict(list)
     for a, b, t in np.unique(
-        np.stack([source, target, found.graph.transition], axis=1)[kept], axis=0
+        np.stack([source, target, states.graph.transition], axis=1)[mask], axis=0
     ).tolist():
         between[a, b].append(names[t])
     yield from (StateArc(a, b, tuple(fired)) for (a, b), fired in between.items())
@@ -173,7 +176,7 @@ def states_graphviz(
             width, height = size([arc.label], NOTE)
             spacer = (
                 '<<TABLE BORDER="0" CELLSPACING="0"><TR><TD FIXEDSIZE="TRUE" '
-                f'WIDTH="{width + ASIDE}" HEIGHT="{height}"></TD></TR></TABLE>>'
+                f'WIDTH="{width + LABEL_MARGIN}" HEIGHT="{height}"></TD></TR></TABLE>>'
             )
             dot.edge(tail, head, spacer, arrowhead="none", id=str(n))
         else:
@@ -184,21 +187,23 @@ def states_graphviz(
 def states_mermaid(graph: StateGraph) -> str:
     """The text of a Mermaid flowchart."""
     nodes = (
-        f'  n{n}("{"<br/>".join(escaped(line) for line in (*node.notes, *node.lines))}")'
+        f'  n{n}("{"<br/>".join(escape_mermaid(line) for line in (*node.notes, *node.lines))}")'
         for n, node in enumerate(graph.nodes)
     )
-    arcs = (f'  n{arc.source} -->|"{escaped(arc.label)}"| n{arc.target}' for arc in graph.arcs)
+    arcs = (
+        f'  n{arc.source} -->|"{escape_mermaid(arc.label)}"| n{arc.target}' for arc in graph.arcs
+    )
     return "\n".join(["flowchart LR", *nodes, *arcs]) + "\n"
 
 
 def states_scene(graph: StateGraph) -> Scene:
-    """The shapes, laid out."""
-    found = _plan(graph)
-    nodes = tuple(_box(node, n, *found.at(f"n{n}")) for n, node in enumerate(graph.nodes))
+    """Lay out a reachability graph and convert it to shapes."""
+    plan = _plan(graph)
+    nodes = tuple(_box(node, n, *plan.at(f"n{n}")) for n, node in enumerate(graph.nodes))
     arcs = []
     for n, arc in enumerate(graph.arcs):
-        rest, heads = arrow(found.curve(n))
-        x, y = found.label(n) or (0.0, 0.0)
+        rest, heads = arrow(plan.curve(n))
+        x, y = plan.label(n) or (0.0, 0.0)
         label = Text(x, y + ASCENT * NOTE, arc.label, NOTE, fill="note", css="label")
         title = ", ".join(arc.transitions)
         arcs.append(
@@ -210,8 +215,8 @@ def states_scene(graph: StateGraph) -> Scene:
             )
         )
     return Scene(
-        found.width,
-        found.height,
+        plan.width,
+        plan.height,
         graph.title,
         graph.description,
         (Group("arcs", tuple(arcs)), Group("nodes", nodes)),
@@ -219,9 +224,9 @@ def states_scene(graph: StateGraph) -> Scene:
 
 
 def _plan(graph: StateGraph) -> Plan:
-    """From left to right; from top to bottom where that fits a page better."""
+    """Lay out horizontally, or vertically if that fits a page better."""
     across = read(states_graphviz(graph, blank=True).source)
-    if across.width <= max(PAGE, WIDEST * across.height):
+    if across.width <= max(PAGE, MAX_ASPECT_RATIO * across.height):
         return across
     down = read(states_graphviz(graph, blank=True, direction="TB").source)
     return min(across, down, key=lambda plan: max(plan.width, plan.height))
@@ -240,7 +245,7 @@ def _fill(node: StateNode) -> str:
 
 def _box(node: StateNode, n: int, x: float, y: float) -> Group:
     wide, high = _size(node)
-    look = {"stroke": "ink", "fill": _fill(node), "css": "shape"}
+    style = {"stroke": "ink", "fill": _fill(node), "css": "shape"}
     items: list[Shape] = [
         Rectangle(
             x - wide / 2,
@@ -250,7 +255,7 @@ def _box(node: StateNode, n: int, x: float, y: float) -> Group:
             5,
             line=2.0 if node.initial else 1.0,
             dashed=node.kind == "vanishing",
-            **look,
+            **style,
         )
     ]
     texts = [(line, "note") for line in node.notes] + [(line, "ink") for line in node.lines]

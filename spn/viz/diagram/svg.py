@@ -1,8 +1,6 @@
-"""A drawing as SVG: text as text, every place, transition and arc to be found by its id and
-``data-name``, with a title and a description for those who do not see it.
+"""Accessible SVG output with identifiable places, transitions and arcs.
 
-Colours are attributes, so that any program shows them. With the theme ``auto`` a style sheet
-replaces them where the viewer prefers dark.
+Colours are attributes for portability. The ``auto`` theme adds a dark-mode style sheet.
 """
 
 from __future__ import annotations
@@ -20,9 +18,7 @@ DASHES: Final = "4 3"
 
 
 def to_svg(scene: Scene, theme: Theme = LIGHT, *, follow: bool = False, prefix: str = "") -> str:
-    """The SVG text of a drawing. ``follow`` lets it be dark where its viewer is; ``prefix`` begins
-    all ids, for pages with several.
-    """
+    """Render a scene. ``follow`` enables dark mode, and ``prefix`` is prepended to IDs."""
     return "\n".join(_Writer(theme, follow, prefix).lines(scene)) + "\n"
 
 
@@ -75,24 +71,24 @@ class _Writer:
         yield f"{indent}</g>"
 
     def _shape(self, s: Shape) -> str:
-        look = self._look(s)
+        style = self._look(s)
         match s:
             case Circle(x=x, y=y, r=r):
-                return f'<circle{look} cx="{_n(x)}" cy="{_n(y)}" r="{_n(r)}"/>'
+                return f'<circle{style} cx="{_n(x)}" cy="{_n(y)}" r="{_n(r)}"/>'
             case Rectangle(x=x, y=y, width=width, height=height, r=r):
                 corner = f' rx="{_n(r)}"' if r else ""
                 return (
-                    f'<rect{look} x="{_n(x)}" y="{_n(y)}" width="{_n(width)}" '
+                    f'<rect{style} x="{_n(x)}" y="{_n(y)}" width="{_n(width)}" '
                     f'height="{_n(height)}"{corner}/>'
                 )
             case Spline(points=points):
-                return f'<path{look} d="M{_points(points[:1])}C{_points(points[1:])}"/>'
+                return f'<path{style} d="M{_points(points[:1])}C{_points(points[1:])}"/>'
             case Polygon(points=points):
-                return f'<polygon{look} points="{_points(points)}"/>'
+                return f'<polygon{style} points="{_points(points)}"/>'
             case Text(x=x, y=y, text=text, size=size, start=start):
                 anchor = "" if start else ' text-anchor="middle"'
                 return (
-                    f'<text{look} x="{_n(x)}" y="{_n(y)}" '
+                    f'<text{style} x="{_n(x)}" y="{_n(y)}" '
                     f'font-size="{_n(size)}"{anchor}>{_text(text)}</text>'
                 )
         raise TypeError(f"no shape: {s!r}")
@@ -104,13 +100,13 @@ class _Writer:
             names += [
                 f"{kind}-{_class(role)}" for kind, role in (("f", s.fill), ("s", s.stroke)) if role
             ]
-        look = f' class="{" ".join(names)}"' if names else ""
-        look += f' fill="{self.theme.colour(s.fill) if s.fill else "none"}"'
+        style = f' class="{" ".join(names)}"' if names else ""
+        style += f' fill="{self.theme.colour(s.fill) if s.fill else "none"}"'
         if s.stroke:
-            look += f' stroke="{self.theme.colour(s.stroke)}"' + (
+            style += f' stroke="{self.theme.colour(s.stroke)}"' + (
                 f' stroke-width="{_n(s.line)}"' if s.line != 1 else ""
             )
-        return look + (f' stroke-dasharray="{DASHES}"' if s.dashed else "")
+        return style + (f' stroke-dasharray="{DASHES}"' if s.dashed else "")
 
 
 def _class(role: str) -> str:
@@ -118,7 +114,7 @@ def _class(role: str) -> str:
 
 
 def _text(text: str) -> str:
-    """Escaped, without the control characters that XML forbids."""
+    """Escape text and replace the control characters that XML forbids."""
     return escape("".join(c if c >= " " or c in "\n\t" else " " for c in text))
 
 
@@ -127,5 +123,5 @@ def _points(points: Sequence[Point]) -> str:
 
 
 def _n(x: float) -> str:
-    """At most two decimals, without trailing noughts."""
+    """Format with at most two decimals and no trailing zeros."""
     return f"{x:.2f}".rstrip("0").rstrip(".") if x else "0"

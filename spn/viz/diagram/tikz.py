@@ -1,6 +1,4 @@
-"""A drawing as a TikZ picture, to be read by ``\\input`` into a LaTeX document: its fonts, and
-colours that it may change.
-"""
+"""TikZ output for inclusion in LaTeX documents, with named colours."""
 
 from __future__ import annotations
 
@@ -28,9 +26,7 @@ _SPECIAL: Final = {c: f"\\{c}" for c in "&%$#_{}"} | {
 
 
 def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
-    """The text of a ``tikzpicture``; it needs the package tikz, and lmodern or another font of all
-    sizes.
-    """
+    """Return a ``tikzpicture``. It requires tikz and a scalable font such as lmodern."""
     roles = dict.fromkeys(
         role for shape in _shapes(scene.layers) for role in (shape.fill, shape.stroke) if role
     )
@@ -39,7 +35,7 @@ def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
         *(f"% {line}" for line in scene.title.splitlines()),
     ]
     lines += [
-        f"\\definecolor{{{_name(role)}}}{{HTML}}{{{theme.colour(role)[1:].upper()}}}"
+        f"\\definecolor{{{_colour_name(role)}}}{{HTML}}{{{theme.colour(role)[1:].upper()}}}"
         for role in ["paper", *roles]
         if role
     ]
@@ -77,14 +73,17 @@ def _shape(s: Shape) -> str:
         anchor = "base west" if s.start else "base"
         font = f"\\sffamily\\fontsize{{{_n(s.size)}}}{{{_n(1.2 * s.size)}}}\\selectfont"
         return (
-            f"\\node[anchor={anchor}, text={_name(s.fill)}, font={font}] at {_at((s.x, s.y))} "
-            f"{{{escaped(s.text)}}};"
+            f"\\node[anchor={anchor}, text={_colour_name(s.fill)}, font={font}] at "
+            f"{_at((s.x, s.y))} "
+            f"{{{escape_latex(s.text)}}};"
         )
-    look = [f"draw={_name(s.stroke)}"] * bool(s.stroke) + [f"fill={_name(s.fill)}"] * bool(s.fill)
-    look += [f"line width={_n(0.8 * s.line)}bp"] * (s.line != 1) + [
+    style = [f"draw={_colour_name(s.stroke)}"] * bool(s.stroke) + [
+        f"fill={_colour_name(s.fill)}"
+    ] * bool(s.fill)
+    style += [f"line width={_n(0.8 * s.line)}bp"] * (s.line != 1) + [
         "dash pattern=on 4bp off 3bp"
     ] * s.dashed
-    return f"\\path[{', '.join(look)}] {_path(s)};"
+    return f"\\path[{', '.join(style)}] {_path(s)};"
 
 
 def _path(s: Shape) -> str:
@@ -104,13 +103,13 @@ def _path(s: Shape) -> str:
     raise TypeError(f"no shape: {s!r}")
 
 
-def escaped(text: str) -> str:
-    """A text as LaTeX prints it."""
+def escape_latex(text: str) -> str:
+    """Escape LaTeX's special characters."""
     return "".join(_SPECIAL.get(c, c) for c in text)
 
 
-def _name(role: str) -> str:
-    """Of a colour: the role with letters and digits alone."""
+def _colour_name(role: str) -> str:
+    """Convert a colour role to an alphanumeric name."""
     return "spn" + "".join(c for c in role if c.isalnum())
 
 

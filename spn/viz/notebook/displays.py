@@ -1,6 +1,4 @@
-"""Models and results as HTML for the cells of a notebook: the blocks that reports are made of, with
-pictures instead of a script.
-"""
+"""Script-free HTML representations of models and results for notebooks."""
 
 from __future__ import annotations
 
@@ -44,20 +42,18 @@ if TYPE_CHECKING:
     from spn.statespace.states import States
     from spn.traces.fitting.result import Fit
 
-LONGEST: Final = 80  # characters of a distribution in a table
-MOST: Final = 30  # markings that are drawn without being asked for
+MAX_TEXT_LENGTH: Final = 80  # characters of a distribution in a table
+MAX_DRAWN_STATES: Final = 30
 Block = str | Table | Chart | Drawing
 
 
-def html(found: object) -> str | None:
-    """The markup, or None for what shows itself as text: what is unknown here, and what cannot be
-    drawn on this machine.
-    """
-    maker = MAKERS.get(type(found).__name__)
+def html(subject: object) -> str | None:
+    """Render an object, or return None to fall back to its text representation."""
+    maker = MAKERS.get(type(subject).__name__)
     if maker is None:
         return None
     try:
-        return render_template("notebook.html", blocks=maker(found), inline_svg=_inline_svg)
+        return render_template("notebook.html", blocks=maker(subject), inline_svg=_inline_svg)
     except SpnError:
         return None
 
@@ -107,20 +103,20 @@ def _sweep(table: SweepTable) -> Iterator[Block]:
     yield from sweep_notes(table)
 
 
-def _sensitivities(found: Sensitivities) -> Iterator[Block]:
-    yield from tornado(found)
+def _sensitivities(sensitivities: Sensitivities) -> Iterator[Block]:
+    yield from tornado(sensitivities)
     yield from (
         f"{measure} depends most on the speed of {transition}."
-        for measure, transition in found.bottleneck.items()
+        for measure, transition in sensitivities.bottleneck.items()
     )
 
 
-def _states(found: States) -> Iterator[Block]:
-    yield f"{states_headline(found)}."
-    yield from (g for g in (never_left_grid(found), bounds_grid(found)) if g.rows)
-    yield from (f"{note[:1].upper()}{note[1:]}." for note in states_notes(found))
-    if len(found) <= MOST:
-        yield draw(found)
+def _states(states: States) -> Iterator[Block]:
+    yield f"{states_headline(states)}."
+    yield from (g for g in (never_left_grid(states), bounds_grid(states)) if g.rows)
+    yield from (f"{note[:1].upper()}{note[1:]}." for note in states_notes(states))
+    if len(states) <= MAX_DRAWN_STATES:
+        yield draw(states)
 
 
 def _fit(fit: Fit) -> Iterator[Block]:
@@ -131,7 +127,13 @@ def _fit(fit: Fit) -> Iterator[Block]:
         Column("distribution"),
     )
     rows = tuple(
-        (a.family, number(a.aicc, 7), number(a.bic, 7), number(a.ks, 3), _spelled(a.distribution))
+        (
+            a.family,
+            number(a.aicc, 7),
+            number(a.bic, 7),
+            number(a.ks, 3),
+            _format_distribution(a.distribution),
+        )
         if a.distribution
         else (a.family, "", "", "", a.note)
         for a in fit.alternatives
@@ -141,12 +143,10 @@ def _fit(fit: Fit) -> Iterator[Block]:
     yield from (f"Warning: {w}" for w in fit.warnings)
 
 
-def _spelled(distribution: Distribution) -> str:
-    """A distribution as a model would hold it, to six digits; nothing for one that would fill the
-    page.
-    """
+def _format_distribution(distribution: Distribution) -> str:
+    """Format a distribution as model text with six digits, or "" if it is too long."""
     text = distribution.spelling(Style(unit="s"))
-    return text if len(text) <= LONGEST else ""
+    return text if len(text) <= MAX_TEXT_LENGTH else ""
 
 
 MAKERS: Final[Mapping[str, Callable[[Any], Iterable[Block]]]] = {

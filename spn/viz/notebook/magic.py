@@ -1,12 +1,7 @@
-"""``%load_ext spn``: cells that hold models.
+"""The ``%%spn`` cell magic, enabled by ``%load_ext spn``.
 
-    %%spn queue load=0.5/s
-    param load : 1/s = 0.8/s
-    place free = 10
-    …
-
-makes the model of the cell, gives it the name ``queue`` (``model`` where none is given), and shows
-it. Values of parameters may follow the name, quoted where they hold blanks: ``'nic=25 Gbit/s'``.
+A cell that starts with ``%%spn queue load=0.5/s`` is parsed as a model, assigned to ``queue``
+(default: ``model``) and displayed. Quote overrides that contain spaces: ``'nic=25 Gbit/s'``.
 """
 
 from __future__ import annotations
@@ -18,16 +13,16 @@ from spn.core.errors import ModelError, make_error
 from spn.core.model import Model
 from spn.io.loading import parse
 
-NAME = "model"  # where a cell gives none
+DEFAULT_NAME = "model"
 
 
 def load_ipython_extension(shell: Any) -> None:
-    """What ``%load_ext spn`` calls."""
+    """Register the ``%%spn`` cell magic. IPython calls this for ``%load_ext spn``."""
 
     def spn(line: str, cell: str) -> Model:
         """Make a model of the text of a cell: ``%%spn NAME parameter=value …``."""
-        name, given = read_line(line)
-        model = parse(cell, name=name, params=given)
+        name, overrides = read_line(line)
+        model = parse(cell, name=name, params=overrides)
         shell.user_ns[name] = model
         return model
 
@@ -35,26 +30,24 @@ def load_ipython_extension(shell: Any) -> None:
 
 
 def read_line(line: str) -> tuple[str, dict[str, str]]:
-    """The name and the settings of a cell's first line; ModelError E0934 where it cannot be
-    read.
-    """
+    """Parse the variable name and parameter overrides, or raise ModelError (E0934)."""
     try:
         words = shlex.split(line)
     except ValueError as error:
-        raise _unread(line, str(error)) from None
-    name = words.pop(0) if words and "=" not in words[0] else NAME
+        raise _syntax_error(line, str(error)) from None
+    name = words.pop(0) if words and "=" not in words[0] else DEFAULT_NAME
     pairs = [word.partition("=") for word in words]
     if not name.isidentifier() or not all(
         key.strip() and sign and value.strip() for key, sign, value in pairs
     ):
-        raise _unread(line, "after the name come settings, parameter=value")
+        raise _syntax_error(line, "after the name come settings, parameter=value")
     return name, {key.strip(): value.strip() for key, _, value in pairs}
 
 
-def _unread(line: str, why: str) -> Exception:
+def _syntax_error(line: str, reason: str) -> Exception:
     return make_error(
         ModelError,
         "E0934",
-        f"cannot read `%%spn {line}`: {why}",
+        f"cannot read `%%spn {line}`: {reason}",
         help="write %%spn queue load=0.5/s 'nic=10 Gbit/s'",
     )

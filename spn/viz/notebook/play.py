@@ -20,10 +20,8 @@ HEIGHT = 560  # pixels
 
 
 @dataclass(frozen=True, slots=True)
-class Played:
-    """A game that shows itself as a page in the page: a recorded run, which the reader can leave
-    where the net is small.
-    """
+class RecordedGame:
+    """A standalone token game displayed in an iframe."""
 
     model: str
     page: str = field(repr=False)
@@ -37,27 +35,43 @@ class Played:
 
 @strict_keywords
 def play(model: Model, *, seed: int | None = None, follow: History | str | None = None) -> Any:
-    """The token game of a model, to be the last line of a notebook's cell.
+    """Show the token game of a model in a notebook.
 
-    Where anywidget is installed it is live: every state comes from the engine in the notebook's
-    kernel. Else it is a page with a recorded run. ``follow`` is a trajectory (:func:`spn.path`), or
-    the name of a property whose counterexample is shown. The errors are those of
-    :mod:`spn.viz.tokengame.recordings`.
+    Parameters
+    ----------
+    model : Model
+        Model to play.
+    seed : int, optional
+        Random seed; by default a fresh one.
+    follow : History or str, optional
+        A trajectory from :func:`spn.path`, or the name of a property whose counterexample is
+        replayed.
+
+    Returns
+    -------
+    object
+        A live widget if anywidget is installed, otherwise a page with a recorded run.
+
+    Raises
+    ------
+    SpnError
+        If the trajectory does not match the model (E0930), or the property is unknown (E0931) or
+        has no counterexample (E0932).
     """
-    view, chosen = View(model), fresh_seed() if seed is None else seed
-    recording = _followed(view, follow)
+    view, game_seed = View(model), fresh_seed() if seed is None else seed
+    recording = _load_recording(view, follow)
     try:
         import anywidget
         import traitlets
     except ImportError:
-        return Played(model.name, standalone(view, chosen, recording=recording))
+        return RecordedGame(model.name, standalone(view, game_seed, recording=recording))
     content = {
         "__repr__": lambda _: f"the token game of {model.name}: run this cell to play it",
         "_esm": asset("game.js") + asset("widget.js"),
         "_css": asset("game.css"),
         "data": traitlets.Dict().tag(sync=True),
     }
-    data = {**described(view, seed=chosen, recording=recording), "live": True, "embedded": True}
+    data = {**described(view, seed=game_seed, recording=recording), "live": True, "embedded": True}
     widget = type("TokenGame", (anywidget.AnyWidget,), content)(data=data)
     games = Games(model)
     widget.on_msg(
@@ -68,7 +82,7 @@ def play(model: Model, *, seed: int | None = None, follow: History | str | None 
     return widget
 
 
-def _followed(view: View, follow: History | str | None) -> Recording | None:
+def _load_recording(view: View, follow: History | str | None) -> Recording | None:
     if isinstance(follow, str):
         return counterexample(view, follow)
     return None if follow is None else trajectory(view, follow)

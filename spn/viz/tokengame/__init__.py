@@ -1,3 +1,1 @@
-"""The token game: a net played firing by firing, by the rules of :mod:`spn.core.net.semantics`, on
-a page in the browser.
-"""
+"""Interactive token game in the browser, based on :mod:`spn.core.net.semantics`."""

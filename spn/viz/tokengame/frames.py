@@ -1,4 +1,4 @@
-"""What a page is told of a game: one frame a firing, as plain data."""
+"""JSON frames that describe the game state after each firing."""
 
 from __future__ import annotations
 
@@ -20,19 +20,17 @@ Moved = list[tuple[int, int]]  # places and how many tokens
 
 
 class Frame(TypedDict):
-    """The state after a firing, or at the beginning. Transitions and places are told by their place
-    in the net.
-    """
+    """The initial state or the state after a firing. Nodes are identified by index."""
 
     fired: int | None  # None at the beginning
-    chosen: bool  # fired because someone wanted it, not by chance and clocks
+    chosen: bool  # selected by the user
     taken: Moved
     brought: Moved
     time: float | None  # seconds; None where times are left out
     marking: list[int]
     able: list[int]  # the transitions of which one fires next
     end: str  # "dead", "stuck", or empty where something can fire
-    # transition, how many run; seconds and part of the work left to some
+    # (transition, active clocks, [(remaining seconds, remaining fraction of work), ...])
     clocks: list[tuple[int, int, list[tuple[float | None, float]]]]
     counts: list[int]  # firings of every transition
     tokens: list[float | None]  # mean tokens of every place so far
@@ -43,9 +41,9 @@ Clocks = Mapping[int, tuple[int, list[tuple[float, float]]]]
 
 
 class View:
-    """A model as games and recordings need it: its rules, and what is measured while it is played.
-    Measures that one course in time does not answer (first passages, quantiles, values at a time)
-    are left out.
+    """A model's firing rules and long-run measures, prepared for the token game.
+
+    Other measures cannot be estimated from a single trajectory and are omitted.
     """
 
     def __init__(self, model: Model) -> None:
@@ -55,8 +53,8 @@ class View:
         self.measures = tuple(m for m in model.measures if measure_kinds(m.body) == (LONG_RUN,))
         self._tokens = tuple(TimeAverage(Tokens(p.name)) for p in self.net.places)
         self._firings = tuple(FiringRate(t.name) for t in self.net.transitions)
-        asked = (p for m in self.measures for p in primitives(m.body, self.net))
-        self.primitives = tuple(dict.fromkeys((*self._tokens, *self._firings, *asked)))
+        required = (p for m in self.measures for p in primitives(m.body, self.net))
+        self.primitives = tuple(dict.fromkeys((*self._tokens, *self._firings, *required)))
         self.compiled = prepare(self.net, self.primitives)
 
     def frame(
@@ -67,12 +65,10 @@ class View:
         time: float | None,
         clocks: Clocks | None = None,
     ) -> Frame:
-        """The frame of a state that nothing has led to. ``totals`` are the integrals of the
-        primitives over ``elapsed`` seconds.
-        """
-        known = dict(zip(self.primitives, totals.tolist(), strict=True))
-        means = {p: x / elapsed for p, x in known.items()} if elapsed > 0 else {}
-        able = semantics.may_fire(self.rules, marking)
+        """Build a frame without a firing. ``totals`` are reward integrals over ``elapsed`` s."""
+        integrals = dict(zip(self.primitives, totals.tolist(), strict=True))
+        means = {p: x / elapsed for p, x in integrals.items()} if elapsed > 0 else {}
+        fireable = semantics.may_fire(self.rules, marking)
         return Frame(
             fired=None,
             chosen=False,
@@ -80,22 +76,24 @@ class View:
             brought=[],
             time=time,
             marking=list(marking),
-            able=able,
-            end="" if able else "dead" if semantics.is_dead(self.rules, marking) else "stuck",
+            able=fireable,
+            end="" if fireable else "dead" if semantics.is_dead(self.rules, marking) else "stuck",
             clocks=[
-                (t, n, [(shown(left), round(part, 3)) for left, part in some])
-                for t, (n, some) in (clocks or {}).items()
+                (t, n, [(round_for_json(left), round(part, 3)) for left, part in earliest])
+                for t, (n, earliest) in (clocks or {}).items()
             ],
-            counts=[round(known[p]) for p in self._firings],
-            tokens=[shown(means.get(p, math.nan)) for p in self._tokens],
+            counts=[round(integrals[p]) for p in self._firings],
+            tokens=[round_for_json(means.get(p, math.nan)) for p in self._tokens],
             measures=[
-                shown(value(m.body, self.net, means) / float(m.unit_factor)) if means else None
+                round_for_json(value(m.body, self.net, means) / float(m.unit_factor))
+                if means
+                else None
                 for m in self.measures
             ],
         )
 
     def fired(self, frame: Frame, t: int, before: Marking, *, chosen: bool = False) -> Frame:
-        """The same frame, reached by a firing in the marking ``before``."""
+        """Add to a frame the firing of ``t`` from the marking ``before``."""
         taken, brought = semantics.moved(self.rules, t, before)
         return {
             **frame,
@@ -106,6 +104,6 @@ class View:
         }
 
 
-def shown(x: float) -> float | None:
-    """A number as JSON has it, to a few digits; None for what is infinite or undefined."""
+def round_for_json(x: float) -> float | None:
+    """Round to :data:`DIGITS` significant digits; None if not finite."""
     return float(f"{x:.{DIGITS}g}") if math.isfinite(x) else None

@@ -1,6 +1,4 @@
-"""The page on which the token game is played: one HTML text with the net's picture, its names, the
-script and, where it has no server, what it needs to be played without.
-"""
+"""The self-contained HTML page of the token game."""
 
 from __future__ import annotations
 
@@ -21,16 +19,14 @@ _FOLDER = Path(__file__).parent / "page"
 
 
 def asset(name: str) -> str:
-    """The text of the script (``game.js``) or of the style (``game.css``)."""
+    """Read a bundled script or style sheet."""
     return (_FOLDER / name).read_text(encoding="utf-8")
 
 
 def described(
     view: View, *, seed: int | None = None, recording: Recording | None = None
 ) -> dict[str, Any]:
-    """What the script must know of a model, in JSON's terms: its picture without tokens, names,
-    texts, and a run to follow, if any.
-    """
+    """Collect the diagram, labels and optional recording as JSON-compatible data."""
     model = view.model
     units = UNITLESS if model.unitless else WITH_UNITS
     return {
@@ -49,23 +45,21 @@ def described(
             {"name": m.name, "unit": unit_text(m.unit), "doc": m.doc} for m in view.measures
         ],
         "svg": _picture(model),
-        "recording": None if recording is None else told(recording),
+        "recording": None if recording is None else serialize_recording(recording),
     }
 
 
-def told(recording: Recording) -> dict[str, Any]:
-    """A run to follow, in JSON's terms."""
+def serialize_recording(recording: Recording) -> dict[str, Any]:
+    """Convert a recording to JSON-compatible data."""
     return {"title": recording.title, "ending": recording.ending, "frames": recording.frames}
 
 
 def _picture(model: Model) -> str:
-    """The diagram with every replica, its places empty: the script puts the tokens there."""
+    """Draw the unfolded net without tokens, which the script adds."""
     empty = replace(model.net, places=tuple(replace(p, initial=0) for p in model.net.places))
     return draw(replace(model, net=empty), theme="auto", unfold=True).svg("net-")
 
 
 def page(data: dict[str, Any]) -> str:
-    """The whole page. ``data`` is what :func:`described` gives, with ``live`` where a server
-    answers it, or ``table``.
-    """
+    """Render the page from :func:`described` data, extended with ``live`` or ``table``."""
     return render_template("game.html", data=data, style=asset("game.css"), script=asset("game.js"))

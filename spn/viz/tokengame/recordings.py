@@ -1,6 +1,4 @@
-"""Runs that a page follows instead of playing: recorded trajectories, and the ways to markings that
-show why a property fails.
-"""
+"""Recorded trajectories and counterexamples for replay in the token game."""
 
 from __future__ import annotations
 
@@ -28,23 +26,21 @@ from spn.viz.tokengame.frames import Frame, View
 from spn.viz.tokengame.games import Game
 
 MOST = 10_000  # firings that a page holds
-CLAIMS = ("deadlock_free", "live", "bounded", "reversible")  # of any model
-MAX_STATES = 2_000_000  # looked at for a counterexample
+CLAIMS = ("deadlock_free", "live", "bounded", "reversible")  # available without a declaration
+MAX_STATES = 2_000_000  # limit of the counterexample search
 
 
 @dataclass(frozen=True, slots=True)
 class Recording:
-    """Frames in order, the first being the beginning; ``title`` says what is followed, ``ending``
-    what its end shows.
-    """
+    """Frames from the initial state onward, with a title and a closing message."""
 
     title: str
     frames: list[Frame]
     ending: str = ""
 
 
-def played(view: View, seed: int, firings: int) -> Recording:
-    """A run of the model as its clocks and chances have it."""
+def record_run(view: View, seed: int, firings: int) -> Recording:
+    """Simulate and record a run."""
     game = Game(view, seed)
     frames = [game.now(), *game.go_on(0, None, firings)]
     ending = (
@@ -56,69 +52,68 @@ def played(view: View, seed: int, firings: int) -> Recording:
 
 
 def trajectory(view: View, history: History, title: str = "A recorded trajectory.") -> Recording:
-    """The first firings of a trajectory. DataError E0930 where the model cannot have run so."""
+    """Replay the start of a trajectory. Raise DataError (E0930) if the model disagrees."""
     steps = zip(history.times.tolist(), history.fired.tolist(), strict=True)
-    frames = list(_followed(view, history.initial, islice(steps, MOST), timed=True))
+    frames = list(_replay(view, history.initial, islice(steps, MOST), timed=True))
     for k, (frame, row) in enumerate(
         zip(frames[1:], history.markings.tolist(), strict=False), start=1
     ):
         if frame["marking"] != row:
-            raise _strange(
+            raise _mismatch_error(
                 view,
                 f"firing {k:,}, of {history.transitions[history.fired[k - 1]]}, leads to another "
                 "marking",
             )
-    many = len(history.times)
+    n_firings = len(history.times)
     return Recording(
         title,
         frames,
-        f"The first {MOST:,} of {many:,} firings are shown."
-        if many > MOST
+        f"The first {MOST:,} of {n_firings:,} firings are shown."
+        if n_firings > MOST
         else "The recording ends here.",
     )
 
 
 def counterexample(view: View, name: str) -> Recording:
-    """A way to a marking that shows why a property fails: one of the model's, or a claim that every
-    model can be asked for (:data:`CLAIMS`). ModelError E0931 where there is no such property,
-    AnalysisError E0932 where it holds, is not decided, or fails without a way to show it.
+    """Record a firing sequence that violates a declared property or one of :data:`CLAIMS`.
+
+    Raises ModelError (E0931) for an unknown name and AnalysisError (E0932) if there is no such
+    sequence.
     """
     model = view.model
     claims = tuple(Property(name=claim, claim=claim) for claim in CLAIMS)
     p = next((p for p in (*model.properties, *claims) if p.name == name), None)
     if p is None:
-        known = (*(p.name for p in model.properties), *CLAIMS)
-        near = closest_match(name, known)
-        help = f"did you mean {near}?" if near else f"there are {', '.join(known)}"
+        names = (*(p.name for p in model.properties), *CLAIMS)
+        suggestion = closest_match(name, names)
+        help = f"did you mean {suggestion}?" if suggestion else f"there are {', '.join(names)}"
         raise make_error(ModelError, "E0931", f"{model.name} has no property {name}", help=help)
-    (found,) = check_properties(model.net, [p], Limits(states=MAX_STATES))
-    if found.holds is not False or found.marking is None:
-        verdict = {True: "holds", False: "fails", None: "is not decided"}[found.holds]
+    (outcome,) = check_properties(model.net, [p], Limits(states=MAX_STATES))
+    if outcome.holds is not False or outcome.marking is None:
+        verdict = {True: "holds", False: "fails", None: "is not decided"}[outcome.holds]
         message = f"property {name} {verdict}, so there is no counterexample to follow"
         raise make_error(
             AnalysisError,
             "E0932",
             message,
             span=p.span,
-            notes=[found.reason] if found.reason else [],
+            notes=[outcome.reason] if outcome.reason else [],
         )
     index = transition_index(model.net)
-    steps = ((None, index[t]) for t in found.firings)
-    frames = list(_followed(view, initial_marking(model.net), steps, timed=False))
-    return Recording(f"A way to where {name} fails.", frames, f"Here it does: {found.reason}.")
+    steps = ((None, index[t]) for t in outcome.firings)
+    frames = list(_replay(view, initial_marking(model.net), steps, timed=False))
+    return Recording(f"A way to where {name} fails.", frames, f"Here it does: {outcome.reason}.")
 
 
-def _followed(
+def _replay(
     view: View, first: Marking, steps: Iterable[tuple[float | None, int]], *, timed: bool
 ) -> Iterator[Frame]:
-    """The frames of firings with their times, None where these are left out. Clocks and the use of
-    links are not known.
-    """
+    """Yield frames for (time or None, transition) pairs, without clocks or link usage."""
     r, meter, marking, now = view.rules, RewardAccumulator(view.rules, view.primitives), first, 0.0
     yield view.frame(marking, meter.totals(), now, now if timed else None)
     for time, t in steps:
         if t not in semantics.may_fire(r, marking):
-            raise _strange(
+            raise _mismatch_error(
                 view,
                 f"{view.net.transitions[t].name} cannot fire in marking "
                 f"{semantics.marking_text(view.net, marking)}",
@@ -136,7 +131,7 @@ def _followed(
         yield view.fired(view.frame(marking, meter.totals(), now, time), t, before)
 
 
-def _strange(view: View, what: str) -> SpnError:
+def _mismatch_error(view: View, what: str) -> SpnError:
     help = "give the model, and the parameters (-p), with which it was written"
     return make_error(
         DataError, "E0930", f"the trajectory is none of {view.model.name}: {what}", help=help

@@ -1,6 +1,4 @@
-"""The server of a live game: on this machine only, at an address with a secret in it, so that no
-other page can play along.
-"""
+"""Loopback HTTP server for live games. A secret URL keeps other web pages out."""
 
 from __future__ import annotations
 
@@ -17,14 +15,12 @@ MAX_REQUEST = 10_000_000  # bytes
 
 
 class GameServer(ThreadingHTTPServer):
-    """Serves a page and answers its requests; ``address`` is where. It runs by
-    ``serve_forever``.
-    """
+    """Serves the game at ``address`` once ``serve_forever`` is called."""
 
     daemon_threads = True
 
     def __init__(self, games: Games, page: str, port: int = 0) -> None:
-        """``port`` 0 takes a free one; AnalysisError E0933 where the one wanted cannot be had."""
+        """Bind to ``port`` (0 for any free port), or raise AnalysisError (E0933)."""
         self.games = games
         self.page = page.encode()
         self.secret = secrets.token_urlsafe(16)
@@ -47,41 +43,39 @@ class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_GET(self) -> None:
-        """The page."""
-        if self._known(""):
-            self._answer(HTTPStatus.OK, "text/html; charset=utf-8", self.server.page)
+        """Serve the page."""
+        if self._check_address(""):
+            self._respond(HTTPStatus.OK, "text/html; charset=utf-8", self.server.page)
 
     def do_POST(self) -> None:
-        """A request of the game."""
-        if not self._known("play"):
+        """Handle a game request."""
+        if not self._check_address("play"):
             return
         length = int(self.headers.get("Content-Length") or 0)
         if not 0 < length <= MAX_REQUEST:
-            self._answer(HTTPStatus.BAD_REQUEST)
+            self._respond(HTTPStatus.BAD_REQUEST)
             return
         try:
             request = json.loads(self.rfile.read(length))
         except ValueError:
             request = None
-        answer = self.server.games.answer(request if isinstance(request, dict) else {})
-        self._answer(
-            HTTPStatus.OK, "application/json", json.dumps(answer, separators=(",", ":")).encode()
+        response = self.server.games.answer(request if isinstance(request, dict) else {})
+        self._respond(
+            HTTPStatus.OK, "application/json", json.dumps(response, separators=(",", ":")).encode()
         )
 
-    def _known(self, name: str) -> bool:
-        """Whether the address is right, and that of this server: a foreign name that leads here is
-        none.
-        """
+    def _check_address(self, name: str) -> bool:
+        """Verify the secret path and, to prevent DNS rebinding, the Host header."""
         host = (self.headers.get("Host") or "").rpartition(":")[0]
-        right = secrets.compare_digest(
+        valid = secrets.compare_digest(
             self.path.encode(), f"/{self.server.secret}/{name}".encode()
         ) and host in (HOST, "localhost")
-        if not right:
+        if not valid:
             self.close_connection = True
-            self._answer(HTTPStatus.NOT_FOUND)
-        return right
+            self._respond(HTTPStatus.NOT_FOUND)
+        return valid
 
-    def _answer(self, status: HTTPStatus, kind: str = "text/plain", body: bytes = b"") -> None:
+    def _respond(self, status: HTTPStatus, kind: str = "text/plain", body: bytes = b"") -> None:
         self.send_response(status)
         headers = {
             "Content-Type": kind,
@@ -95,4 +89,4 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nothing is written for requests."""
+        """Suppress request logging."""

@@ -1,8 +1,7 @@
-"""The reference trajectory, one firing at a time.
+"""Single-stepping of the reference simulator.
 
-Immediate transitions, which :class:`spn.simulation.engines.reference.Trajectory` fires in one go
-with what comes before them, are steps of their own, and any transition that may fire can be told
-to. Left alone it draws the same numbers in the same order, so that equal seeds give equal runs.
+Immediate firings are separate steps, and the caller may force any fireable transition. Without
+forced firings, a seed gives the same run as :class:`spn.simulation.engines.reference.Trajectory`.
 """
 
 from __future__ import annotations
@@ -22,15 +21,15 @@ from spn.simulation.engines.protocol import StopReason
 from spn.simulation.engines.reference import Clock, Trajectory, TransitionClocks
 from spn.simulation.engines.snapshot import Snapshot
 
-SOONEST = 3  # clocks of a transition that are told one by one
-# seconds until a clock ends, infinite for a frozen one, and the part of its work that is left
+MAX_SHOWN_CLOCKS = 3  # per transition
+# Remaining seconds (infinite if frozen) and remaining fraction of work.
 Due = tuple[float, float]
 
 
 class Steps(Trajectory):
-    """Goes on by :meth:`step`. ``reset`` holds the transitions whose clocks end once the marking is
-    tangible again; None while it is. With ``marking`` it begins there instead of in the initial
-    one.
+    """A trajectory advanced by :meth:`step`, optionally from a given ``marking``.
+
+    In a vanishing marking, ``reset`` holds the pending clock resets. Otherwise it is None.
     """
 
     def __init__(
@@ -44,8 +43,7 @@ class Steps(Trajectory):
         self.marking = self.marking if marking is None else marking
         self.reset: set[int] | None = None
         self.last = -1  # the transition that fired last
-        # whether the immediates that fire now are: not those that resolve a vanishing initial
-        # marking
+        # Firings that resolve a vanishing initial marking are not counted.
         self.counted = False
         self._start()
 
@@ -54,15 +52,16 @@ class Steps(Trajectory):
         super()._fire_one(t, reset, counted=counted)
 
     def _settle(self, reset: set[int], *, counted: bool) -> None:
-        """Stop where immediates are to fire; else bring the clocks in line."""
+        """Pause in a vanishing marking, or update the clocks in a tangible one."""
         self.reset, self.counted = reset, counted
         if not self._immediates():
             self.reset = None
             self._align(reset)
 
     def step(self, chosen: int | None = None) -> bool:
-        """One firing: the next by chance and clocks, or that of a transition which may fire now, a
-        timed one by its clock that would end first. False where nothing will ever fire.
+        """Fire the next transition, or ``chosen`` using its earliest clock.
+
+        Returns False if no transition will ever fire.
         """
         if self.reset is not None:
             t = self._choose(self._immediates()) if chosen is None else chosen
@@ -75,49 +74,53 @@ class Steps(Trajectory):
         return True
 
     def _soonest(self, s: TransitionClocks) -> list[int]:
-        """The running clocks of a transition by their places in the list, those that end first at
-        its present speed before the others.
-        """
+        """Return the indices of a transition's running clocks, earliest first."""
         return sorted(
             range(len(s.running)), key=lambda i: (s.running[i].entering, s.running[i].due)
         )
 
     def clocks(self) -> dict[int, tuple[int, list[Due]]]:
-        """For each timed transition whose clocks run: how many, and those that end soonest. None in
-        a vanishing marking.
-        """
+        """Return each active transition's clock count and earliest clocks; empty if vanishing."""
         if self.reset is not None:
             return {}
         running = ((t, s) for t, s in self.stations.items() if s.running)
         return {
-            t: (len(s.running), [self._left(s, s.running[i]) for i in self._soonest(s)[:SOONEST]])
+            t: (
+                len(s.running),
+                [self._left(s, s.running[i]) for i in self._soonest(s)[:MAX_SHOWN_CLOCKS]],
+            )
             for t, s in running
         }
 
     def _left(self, s: TransitionClocks, clock: Clock) -> Due:
-        """What is left to a clock at its present speed. A transfer that waits to enter its links
-        has its latency left, and all its work.
+        """Return a clock's remaining time at the current speed and its remaining work fraction.
+
+        During a transfer's latency, these are the remaining latency and 1.
         """
         if s.group is None or clock.entering:
-            left = elapsed(self.now, clock.due) / self.ticks
-            return left, 1.0 if clock.entering else _part(left, clock.total / self.ticks)
-        pace = self.speed_groups[s.group]
-        passed = pace.rate * elapsed(pace.since, self.now) / self.ticks
-        work = max(0.0, elapsed(pace.attained, clock.due) / self.ticks - passed)
-        return work / pace.rate if pace.rate else math.inf, _part(work, clock.total / self.ticks)
+            remaining = elapsed(self.now, clock.due) / self.ticks
+            return remaining, 1.0 if clock.entering else _fraction(
+                remaining, clock.total / self.ticks
+            )
+        group = self.speed_groups[s.group]
+        passed = group.rate * elapsed(group.since, self.now) / self.ticks
+        work = max(0.0, elapsed(group.attained, clock.due) / self.ticks - passed)
+        return work / group.rate if group.rate else math.inf, _fraction(
+            work, clock.total / self.ticks
+        )
 
     def snapshot(self) -> Snapshot:
         """See :meth:`spn.simulation.engines.protocol.Engine.snapshot`."""
-        held = super().snapshot()
-        between = None if self.reset is None else sorted(self.reset)
-        return replace(held, rest={**held.rest, "reset": between, "counted": self.counted})
+        base = super().snapshot()
+        pending_resets = None if self.reset is None else sorted(self.reset)
+        return replace(base, rest={**base.rest, "reset": pending_resets, "counted": self.counted})
 
     def restore(self, snapshot: Snapshot, *, draws: bool = True) -> None:
         """See :meth:`spn.simulation.engines.protocol.Engine.restore`."""
         super().restore(snapshot, draws=draws)
-        between = snapshot.rest["reset"]
+        pending_resets = snapshot.rest["reset"]
         self.reset, self.counted = (
-            None if between is None else set(between),
+            None if pending_resets is None else set(pending_resets),
             snapshot.rest["counted"],
         )
 
@@ -126,5 +129,5 @@ class Steps(Trajectory):
         return semantics.may_fire(self.rules, self.marking)
 
 
-def _part(left: float, total: float) -> float:
-    return left / total if total else 0.0
+def _fraction(remaining: float, total: float) -> float:
+    return remaining / total if total else 0.0

@@ -1,4 +1,4 @@
-"""The reachable markings of a small net as a table, by which a page plays on without an engine."""
+"""Precomputed reachability graphs for playing small nets without a server."""
 
 from __future__ import annotations
 
@@ -12,17 +12,16 @@ from spn.statespace.properties import untimed_net
 from spn.statespace.space import Graph, Limits
 from spn.viz.tokengame.frames import View
 
-MOST = 2_000  # markings
+MAX_MARKINGS = 2_000  # markings
 MAX_ENTRIES = 400_000  # markings times places
 
 
-def table(view: View, most: int = MOST) -> dict[str, Any] | None:
-    """``markings``, the initial one first; ``ends``, why nothing fires in some of them; and for
-    each the firings possible in ``arcs``: transition, marking reached, chance, tokens taken and
-    brought. None where there are more markings than ``most``, or some mean nothing.
+def table(view: View, most: int = MAX_MARKINGS) -> dict[str, Any] | None:
+    """Tabulate the untimed reachability graph; None if it is too large or exploration fails.
 
-    Times are left out. The chances are those of the model where all its distributions are
-    exponential; else each clock is as likely to end first as any other.
+    ``markings`` starts with the initial marking, and ``ends`` labels those without successors.
+    ``arcs`` lists [transition, target, weight, tokens consumed, tokens produced] for each marking.
+    Weights are exact for exponential nets; otherwise all clocks are equally likely to expire first.
     """
     try:
         graph = _graph(view, min(most, MAX_ENTRIES // max(1, len(view.net.places))))

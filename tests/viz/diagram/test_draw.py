@@ -24,7 +24,7 @@ from spn.viz.diagram.labels import UNITLESS, transition_lines
 from spn.viz.diagram.model import diagram
 from spn.viz.diagram.raster import _resolution
 from spn.viz.diagram.scene import Scene
-from spn.viz.fonts import FONT, _known, families, lacking
+from spn.viz.fonts import FONT, _character_set, families, missing_glyphs
 from spn.viz.html import page
 from spn.viz.sections import Answered, of_models
 from spn.viz.theme import LIGHT
@@ -248,18 +248,18 @@ def test_large_pictures_keep_to_a_size_that_can_be_seen() -> None:
 
 
 def test_characters_that_the_usual_font_lacks_are_taken_from_another() -> None:
-    usual, other = _known(FONT), _known("STIXGeneral")  # matplotlib brings both
+    usual, other = _character_set(FONT), _character_set("STIXGeneral")  # matplotlib brings both
     strange = next(c for c in sorted(other - usual) if c.isprintable())
-    assert families(["plain", "größe"]) == (FONT,) and lacking(["größe"]) == ""
+    assert families(["plain", "größe"]) == (FONT,) and missing_glyphs(["größe"]) == ""
     assert (
-        any(strange in _known(name) for name in families([strange])[1:])
-        and lacking([strange]) == ""
+        any(strange in _character_set(name) for name in families([strange])[1:])
+        and missing_glyphs([strange]) == ""
     )
     # it has a sign for everything, and says nothing
     assert not any("Last Resort" in name for name in families(["\U0001f9ff计算"]))
     chinese = "计算"
-    assert set(chinese) - set(lacking([chinese])) == set(chinese) & set().union(
-        *map(_known, families([chinese]))
+    assert set(chinese) - set(missing_glyphs([chinese])) == set(chinese) & set().union(
+        *map(_character_set, families([chinese]))
     )
 
 

@@ -10,7 +10,7 @@ import pytest
 
 import spn
 from spn.viz.diagram.layout import Box
-from spn.viz.diagram.placement import clashes, settled
+from spn.viz.diagram.placement import clashes, place_labels
 from spn.viz.diagram.scene import Circle, Group, Rectangle, Scene, Shape, Spline, Text
 
 MODELS = sorted((Path(__file__).resolve().parents[3] / "models").glob("*/*.spn"))
@@ -48,7 +48,7 @@ def test_a_struck_out_name_moves_the_least() -> None:
     )
     arc = Group("arc output", (Spline(((100, 0), (100, 10), (100, 30), (100, 42))),), title="arc")
     before = drawing(node, arc)
-    after = settled(before)
+    after = place_labels(before)
     assert len(clashes(before)) == 1 and clashes(after) == []
     moved = next(
         s

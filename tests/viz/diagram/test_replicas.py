@@ -9,7 +9,7 @@ import pytest
 import spn
 from spn.core.net.builder import NetBuilder
 from spn.viz.diagram.model import Diagram, FrameKind, diagram
-from spn.viz.diagram.replicas import shortened
+from spn.viz.diagram.replicas import abbreviate_runs
 
 RING = """
 units none
@@ -131,8 +131,8 @@ def test_long_sums_are_cut_short_however_they_are_grouped() -> None:
     grouped = (
         "max(1, #w[1].sent + (#w[2].sent + #w[3].sent) + (#w[4].sent + (#w[5].sent + #w[6].sent)))"
     )
-    assert shortened(grouped) == "max(1, #w[1].sent + … + #w[6].sent)"
+    assert abbreviate_runs(grouped) == "max(1, #w[1].sent + … + #w[6].sent)"
     assert (
-        shortened("2 + (a + b) * 3 - (x + y) + (a <= b) + (u + (v + w))")
+        abbreviate_runs("2 + (a + b) * 3 - (x + y) + (a <= b) + (u + (v + w))")
         == "2 + (a + b) * 3 - (x + y) + (a <= b) + u + v + w"
     )

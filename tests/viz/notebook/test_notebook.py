@@ -14,7 +14,7 @@ import pytest
 import spn
 from spn.core.errors import ModelError
 from spn.viz.notebook.magic import read_line
-from spn.viz.notebook.play import Played, play
+from spn.viz.notebook.play import RecordedGame, play
 from spn.viz.tokengame.games import Games
 from spn.viz.tokengame.page import asset
 from spn.viz.tokengame.server import GameServer
@@ -138,7 +138,7 @@ def test_what_draws_is_loaded_only_when_asked() -> None:
 def test_without_anywidget_the_game_is_a_page_in_the_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "anywidget", None)
     shown = play(spn.parse(CELL), seed=1)
-    assert isinstance(shown, Played)
+    assert isinstance(shown, RecordedGame)
     assert (
         shown._repr_html_().startswith("<iframe srcdoc=") and "<script" not in shown._repr_html_()
     )

@@ -40,12 +40,12 @@ def test_one_request_one_answer() -> None:
 @pytest.mark.parametrize(
     ("request_", "said"),
     [
-        ({}, "no request"),
+        ({}, "invalid game request"),
         ({"begin": "x"}, "invalid literal"),
-        ({"begin": 1, "marking": [1]}, "no marking"),
-        ({"begin": 1, "marking": [-1] * 13}, "no marking"),
-        ({"game": 99, "at": 0}, "given up"),
-        ({"game": 1, "at": 5}, "begin it anew"),
+        ({"begin": 1, "marking": [1]}, "invalid marking"),
+        ({"begin": 1, "marking": [-1] * 13}, "invalid marking"),
+        ({"game": 99, "at": 0}, "expired"),
+        ({"game": 1, "at": 5}, "restart it"),
         ({"game": 1, "at": 0, "fire": 10**6}, "cannot fire now"),
     ],
 )
@@ -59,7 +59,7 @@ def test_old_games_make_room() -> None:
     games = Games(load("basics/ring.spn"))
     for _ in range(MAX_GAMES + 1):
         games.answer({"begin": 1})
-    assert "given up" in games.answer({"game": 1, "at": 0})["error"]
+    assert "expired" in games.answer({"game": 1, "at": 0})["error"]
     assert "frames" in games.answer({"game": 2, "at": 0})
 
 

@@ -17,7 +17,7 @@ from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.setup import prepare
 from spn.simulation.streams import generator
 from spn.viz.tokengame.frames import View
-from spn.viz.tokengame.games import EVERY, Game
+from spn.viz.tokengame.games import SNAPSHOT_INTERVAL, Game
 from spn.viz.tokengame.steps import Steps
 
 # immediates with weights, links with latency, the three memories, constant delays that meet,
@@ -83,10 +83,13 @@ def test_any_transition_that_may_fire_can_be_chosen() -> None:
 
 def test_a_game_goes_on_as_it_did_from_every_point() -> None:
     game = Game(View(load("sgd/async_shards.spn")), seed=5)
-    first = game.go_on(0, None, 3 * EVERY + 7)
-    (chosen,) = game.go_on(EVERY + 3, first[EVERY + 2]["able"][-1], 1)
-    assert chosen["chosen"] and chosen != first[EVERY + 3]
-    assert game.go_on(EVERY + 3, None, 2 * EVERY + 4) == first[EVERY + 3 :]
+    first = game.go_on(0, None, 3 * SNAPSHOT_INTERVAL + 7)
+    (chosen,) = game.go_on(SNAPSHOT_INTERVAL + 3, first[SNAPSHOT_INTERVAL + 2]["able"][-1], 1)
+    assert chosen["chosen"] and chosen != first[SNAPSHOT_INTERVAL + 3]
+    assert (
+        game.go_on(SNAPSHOT_INTERVAL + 3, None, 2 * SNAPSHOT_INTERVAL + 4)
+        == first[SNAPSHOT_INTERVAL + 3 :]
+    )
     with pytest.raises(IndexError):
         game.go_on(10_000, None, 1)
 
