@@ -31,6 +31,8 @@ plugins:
         python:
           paths: [.]
           options:
+            docstring_style: numpy
+            docstring_options: {warn_missing_types: false}
             heading_level: 3
             show_root_heading: true
             show_root_full_path: false
@@ -72,6 +74,7 @@ nav:
       - The language: language.md
       - The command line: cli.md
       - From Python: python.md
+      - Notebooks: notebooks.md
       - Functions and classes: reference.md
       - Errors and warnings: errors/index.md
   - Theory:

@@ -50,6 +50,8 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 
     def inside(found: re.Match[str]) -> str:
         name = found[1].rstrip("/")
+        if up and (ROOT / "docs" / name).is_file():
+            return found[0]  # a link from a subfolder to another page
         if (ROOT / name).is_dir():
             return f"]({up}gallery.md)" if name.startswith("models") else f"]({up}{_readme(name)})"
         return f"]({up}files/{name}.txt)"
