@@ -16,8 +16,7 @@ from hypothesis import strategies as st
 
 from spn.core.errors import DataError
 from spn.traces import NO_TIME, Collective, Kind, Layer, read, sound, steps
-
-from .writing import event, field, message, varint, write
+from tests.traces.writing import event, field, message, varint, write
 
 
 def put(folder: Path, content: bytes | str) -> Path:
@@ -69,6 +68,27 @@ def test_xspace(tmp_path: Path) -> None:
     assert trace.duration_ns.tolist() == [400_500, 420_000]
     assert trace.zeros == {"MatMul:MatMul": 1}
     assert steps(trace).compute.tolist() == [400_500, 420_000]
+
+
+def test_truncated_xspace_keeps_complete_planes(tmp_path: Path) -> None:
+    trace = read(put(tmp_path, space() + space()[:-5]))
+    assert trace.duration_ns.tolist() == [400_500, 420_000]
+    assert "event cut off at the end of the file" in [p.what for p in trace.problems]
+
+
+def test_invalid_utf8_in_a_name_is_replaced(tmp_path: Path) -> None:
+    trace = read(put(tmp_path, space().replace(b"MatMul:", b"Mat\xfful:")))
+    assert "Mat\ufffdul:MatMul" in trace.operations
+
+
+@pytest.mark.parametrize(
+    "node",
+    [field(7, "30"), field(10, field(1, 5)), b"\x12" + varint(2**62), b"\x7b" * 100_000],
+    ids=["wrong type", "nested wrong type", "huge length", "deep nesting"],
+)
+def test_malformed_protobuf_is_rejected(tmp_path: Path, node: bytes) -> None:
+    with pytest.raises(DataError, match="E0802"):
+        read(put(tmp_path, chakra(node)))
 
 
 def chakra(*nodes: bytes) -> bytes:
@@ -227,7 +247,7 @@ def test_execution_traces_of_both_schemas(tmp_path: Path) -> None:
         assert trace.bytes.tolist() == [-1, -1, 100]
         assert trace.group.tolist()[2] == group
         assert sorted(trace.dependencies.tolist()) == [[1, 0], [2, 0], [2, 1]]
-        with pytest.raises(DataError, match="does not tell when anything ran"):
+        with pytest.raises(DataError, match="has no start times"):
             steps(trace)
 
 
@@ -355,12 +375,12 @@ def test_every_line_of_a_log_is_a_step(tmp_path: Path) -> None:
 
 def test_what_a_log_leaves_open_is_told(tmp_path: Path) -> None:
     with pytest.raises(
-        DataError, match=r"tells no step time(.|\n)*2 x rate of examples without a batch size"
+        DataError, match=r"contains no step times(.|\n)*2 x rate of examples without a batch size"
     ):
         read(put(tmp_path, "64.0 images/sec\n65.1 images/sec\n"))
     trace = read(put(tmp_path, "step 100: 2.5 ms/step\nstep 200: 2.4 ms/step\n"))
     assert trace.mark_number[trace.step].tolist() == [100, 200]
-    assert [p.what for p in trace.problems] == ["step time told only every few steps"]
+    assert [p.what for p in trace.problems] == ["step time logged only every few steps"]
 
 
 def test_parquet(tmp_path: Path) -> None:
@@ -545,7 +565,7 @@ def test_the_fast_parser_changes_nothing(tmp_path: Path, monkeypatch: pytest.Mon
     ]
     path = put(tmp_path, '{"traceEvents": [' + ", ".join(events[:90] + odd + events[90:]) + "]}")
     quick = read(path)
-    monkeypatch.setattr("spn.traces.readers.jsonstream._quick_run", lambda text, at: None)
+    monkeypatch.setattr("spn.traces.readers.jsonstream._parse_batch_fast", lambda text, at: None)
     slow = read(path)
     assert quick.operations == slow.operations
     assert quick.start_ns.tolist() == slow.start_ns.tolist()
@@ -556,7 +576,7 @@ def test_a_gzip_bomb_is_read_in_pieces(tmp_path: Path, monkeypatch: pytest.Monke
     """50 MB of blanks in 50 kB, and a value of that size: the first is an empty trace, the second
     is refused before it is whole.
     """
-    monkeypatch.setattr("spn.traces.readers.jsonstream.LARGEST", 1 << 22)
+    monkeypatch.setattr("spn.traces.readers.jsonstream.MAX_VALUE_LENGTH", 1 << 22)
     blanks = put(tmp_path, gzip.compress(b"[" + b" " * 50_000_000 + b"]", compresslevel=9))
     assert len(read(blanks)) == 0
     long = put(tmp_path, gzip.compress(b'{"traceEvents": ["' + b"a" * 50_000_000, compresslevel=1))
