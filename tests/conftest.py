@@ -20,3 +20,11 @@ def pytest_configure(config: pytest.Config) -> None:
         folder = tempfile.TemporaryDirectory(prefix="spn-bytecode-", ignore_cleanup_errors=True)
         os.environ["PYTHONPYCACHEPREFIX"] = folder.name
         config.add_cleanup(folder.cleanup)
+
+
+@pytest.fixture(autouse=True, scope="session")
+def check_bounds_of_small_chains() -> None:
+    """Check chains of every size against structural bounds, whatever the import costs."""
+    from spn.solvers import bounds_check
+
+    bounds_check.MIN_STATES = 0

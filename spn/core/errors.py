@@ -72,6 +72,14 @@ class AnalysisError(SpnError):
     """
 
 
+class NotApplicableError(AnalysisError):
+    """A method does not support this net or measure. Another method may."""
+
+
+class LimitExceededError(AnalysisError):
+    """A method reached its limit on states, memory or work. Another method may not."""
+
+
 class DataError(SpnError):
     """A trace or data file is missing, broken, or does not hold what was asked for."""
 

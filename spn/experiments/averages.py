@@ -21,6 +21,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.result import Result
+from spn.solvers import CTMCSolver
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.selection import exactly
 
@@ -85,13 +86,13 @@ def exact_value(model: Model, measure: Measure, over: Averaged) -> float:
 
 
 def _solved(model: Model) -> dict[str, float]:
-    if ctmc.may(model):
+    if CTMCSolver().check(model):
         found = exactly(model)
         if not isinstance(found, Result):
             raise AnalysisError(*found)
         result = found
     else:
-        result = ctmc.compute(model, ctmc.Options(max_states=MAX_STATES))
+        result = CTMCSolver(max_states=MAX_STATES).solve(model)
     if not result.converged:
         raise ctmc.unsolved(result)
     return {name: v.value for name, v in result.measures.items()}

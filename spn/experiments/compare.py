@@ -804,7 +804,9 @@ def _row(
 def solved(model: Model, options: Mapping[str, Any]) -> Result:
     """The answer by the method among the options, with those of them that it has."""
     method = options["method"]
-    taken = METHODS[method].options if method in METHODS else CHAIN_OPTIONS | SIMULATION_OPTIONS
+    taken = (
+        METHODS[method].option_names() if method in METHODS else CHAIN_OPTIONS | SIMULATION_OPTIONS
+    )
     return solve(
         model, method=method, **{k: v for k, v in options.items() if k in taken and v is not None}
     )

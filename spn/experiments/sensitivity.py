@@ -30,6 +30,7 @@ from spn.core.measure import Measure, Primitive, Special, primitives, value
 from spn.core.model import Model, Parameter, validate_model
 from spn.core.net.model import Net, Timed
 from spn.core.result import Result, value_to_json
+from spn.solvers import CTMCSolver
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.ctmc.chain import Explored, state_space
 from spn.solvers.markov import LongRun, long_run
@@ -130,7 +131,7 @@ def sensitivity(
     began = time.perf_counter()
     validate_model(model)
     chosen = _long_run_measures(model, measures)
-    refused = ctmc.may(model)
+    refused = CTMCSolver().check(model)
     if refused:
         help = (
             "derivatives need a Markov chain; estimate the effect of a parameter with "
@@ -140,9 +141,9 @@ def sensitivity(
         raise AnalysisError(*(replace(d, help=help) for d in refused))
     base = _Point.of(
         replace(model, measures=chosen, properties=(), sweeps=(), expectations=()),
-        ctmc.Options(**options),
+        CTMCSolver(**options),
     )
-    asked = _Asked(base, ctmc.Options(**options))
+    asked = _Asked(base, CTMCSolver(**options))
     parameters = [s for p in model.parameters for s in asked.parameter(p)]
     speeds = [s for t in model.net.transitions if isinstance(t, Timed) for s in asked.speed(t)]
     return Sensitivities(
@@ -206,7 +207,7 @@ class _Point:
         return self.explored.rewards
 
     @classmethod
-    def of(cls, model: Model, options: ctmc.Options) -> _Point:
+    def of(cls, model: Model, options: CTMCSolver) -> _Point:
         wanted = dict.fromkeys(p for m in model.measures for p in primitives(m.body, model.net))
         return cls(model, state_space(model.net, tuple(wanted), options.limits()))
 
@@ -235,7 +236,7 @@ class _Asked:
     measure.
     """
 
-    def __init__(self, base: _Point, options: ctmc.Options) -> None:
+    def __init__(self, base: _Point, options: CTMCSolver) -> None:
         self.base, self.options = base, options
         self.solved: LongRun = long_run(
             base.space.rates, base.space.initial, options.tolerance, solver=options.solver
@@ -283,7 +284,7 @@ class _Asked:
         return gains
 
     def result(self, seconds: float) -> Result:
-        return replace(ctmc.compute(self.base.model, self.options), seconds=seconds)
+        return replace(self.options.solve(self.base.model), seconds=seconds)
 
     def error(self) -> float:
         return max((a.error for a in self.adjoints), default=0.0)

@@ -8,27 +8,17 @@ firings of each timed transition, more where a fraction of time is small.
 
 from __future__ import annotations
 
-import math
-
-from spn.core.formatting import number
 from spn.core.model import Model
 from spn.core.net.general_clock import general_transitions
-from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Result
 from spn.solvers import simulation
+from spn.solvers.cost import format_states, phase_states, simulation_cost
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.mean_field import solver as meanfield
 from spn.solvers.mrp import solver as mrp
 from spn.solvers.phase_type import solver as phasetype
-from spn.solvers.state_classes import semi_markov
+from spn.solvers.phase_type.solver import PhaseTypeSolver
 from spn.solvers.state_classes import solver as stateclasses
-from spn.statespace.bounded_search import max_concurrent_clocks
-
-STAGES = (128, 32, 16)  # a distribution, of one, two, and more clocks at once
-FIRINGS = 50_000.0  # of each timed transition, for 1 %
-SPEED = 1e7  # firings a second
-START = 0.2  # seconds until a simulation is under way
-MAX_SECONDS = 86_400.0
 
 
 def alternatives(model: Model, result: Result) -> str:
@@ -39,11 +29,11 @@ def alternatives(model: Model, result: Result) -> str:
     if (
         result.method not in (ctmc.NAME, phasetype.NAME, meanfield.NAME)
         and general_transitions(model.net)
-        and not phasetype.may(model)
+        and not PhaseTypeSolver().check(model)
     ):
         found.append(f"{phasetype.NAME}{_states(model, result)}, approximate")
     if result.method != simulation.NAME:
-        found.append(f"simulation {simulated(model, result)}")
+        found.append(f"simulation {simulation_cost(model, result)}")
     return "; ".join(found)
 
 
@@ -52,50 +42,6 @@ def _states(model: Model, result: Result) -> str:
     markings are not known.
     """
     markings = result.details.get("states")
-    known = result.method in (mrp.NAME, semi_markov.NAME, stateclasses.NAME) and isinstance(
-        markings, int
-    )
-    states = _phases(model.net) * (float(str(markings)) if known else 1.0)
-    return f" {'about' if known else 'more than'} {_shown(states)} states"
-
-
-def chain_of_phases(net: Net) -> str:
-    """How many states of phases there are in a marking."""
-    return (
-        f"about {_shown(_phases(net))} states for each marking"
-        if general_transitions(net)
-        else "as ctmc: there is nothing to approximate"
-    )
-
-
-def _shown(states: float) -> str:
-    return number(states, 2) if states >= 1e9 else format(_rounded(states), ",")
-
-
-def _phases(net: Net) -> float:
-    """In how many states of phases the general clocks are that run at once; those of one transition
-    are exchangeable.
-    """
-    clocks = max_concurrent_clocks(net, general_transitions(net))
-    stages = STAGES[min(max(1, sum(clocks)), len(STAGES)) - 1]
-    return math.exp(
-        math.fsum(
-            math.lgamma(n + stages) - math.lgamma(n + 1) - math.lgamma(stages) for n in clocks if n
-        )
-    )
-
-
-def _rounded(x: float) -> int:
-    """Two digits of a large number."""
-    unit = 10 ** max(0, math.floor(math.log10(max(x, 1.0))) - 1)
-    return int(round(x / unit) * unit)
-
-
-def simulated(model: Model, result: Result | None = None) -> str:
-    """How long a simulation takes, longer where a ``result`` shows fractions that are small."""
-    values = result.measures.values() if result is not None else ()
-    rare = max((1 / v.value for v in values if not v.unit and 0 < v.value < 1), default=1.0)
-    seconds = START + FIRINGS * len(timed_transitions(model.net)) * rare / SPEED
-    if seconds > MAX_SECONDS:
-        return "more than a day for 1 %"
-    return f"about {number(seconds, 1)} s for 1 %"
+    known = result.method in (mrp.NAME, stateclasses.NAME) and isinstance(markings, int)
+    states = phase_states(model.net) * (float(str(markings)) if known else 1.0)
+    return f" {'about' if known else 'more than'} {format_states(states)} states"

@@ -4,7 +4,6 @@ wrong, whatever the residual says.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping
 
 from spn.core.errors import AnalysisError, make_error
@@ -13,9 +12,8 @@ from spn.core.measure import FiringRate, Primitive, TimeAverage
 from spn.core.net.model import Net
 from spn.structural.throughput import violation
 
-# states; where the solution takes less time than to load the linear programming, it is checked only
-# if that is loaded
-SMALL = 2_000
+# Smaller chains are solved in less time than it takes to import the LP solver.
+MIN_STATES = 2_000
 # relative; the program that is solved is right to 1e-7, and the nets looked at are not stiff
 TOLERANCE = 1e-5
 
@@ -34,7 +32,7 @@ def check(net: Net, known: Mapping[Primitive, float], states: int) -> None:
         for p, v in known.items()
         if isinstance(p, TimeAverage) and isinstance(p.value, Tokens)
     }
-    if not (means or tokens) or (states < SMALL and "scipy.optimize" not in sys.modules):
+    if not (means or tokens) or states < MIN_STATES:
         return
     gap = violation(net, means, tokens)
     if gap is not None and gap > TOLERANCE:

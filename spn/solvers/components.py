@@ -9,12 +9,10 @@ time for all.
 from __future__ import annotations
 
 import math
-import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
-from spn.core.errors import AnalysisError, Diagnostic
+from spn.core.errors import Diagnostic, NotApplicableError
 from spn.core.expr.nodes import Atom, Node, constant, places_of
 from spn.core.measure import (
     Average,
@@ -32,8 +30,8 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.components import independent_components
 from spn.core.net.model import Net, Timed
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
+from spn.core.source import Span
 
 NAME = "parts"
 CODE = "E0658"
@@ -41,7 +39,7 @@ HELP = f"use another method; see `spn check --explain {CODE}`"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Asked:
+class Decomposition:
     """``models``: the parts with the measures that ask about each. ``spread``: of measures made of
     averages in several parts, the names under which these are asked for. ``joint``: measures of
     which one average needs several parts at once.
@@ -52,66 +50,43 @@ class _Asked:
     joint: tuple[Measure, ...]
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """Why the parts do not answer the model; empty where an exact method applies to each, as far as
-    can be told before it computes.
-    """
-    found = _asked(model)
-    if found is None:
-        return [
-            Diagnostic(
-                code=CODE,
-                message="the net is one piece: it has no independent parts",
-                span=model.net.span,
-                help=HELP,
-            )
-        ]
-    several = [
-        Diagnostic(
-            code=CODE,
-            message=f"measure {m.name} has an average over several independent parts at once",
-            span=m.span,
-            help=HELP,
-        )
-        for m in found.joint
+def check(model: Model, is_solvable: Callable[[Model], bool]) -> list[Diagnostic]:
+    """Return the reasons why a model cannot be solved one component at a time."""
+    split = decompose(model)
+    if split is None:
+        return [_diagnostic("the net has no independent parts", model.net.span)]
+    return [
+        _diagnostic(f"measure {m.name} has an average over several independent parts", m.span)
+        for m in split.joint
+    ] or [
+        _diagnostic(f"no exact method solves the part of {_name(part.net)}", part.net.span)
+        for part in split.models
+        if not is_solvable(part)
     ]
-    return [*several, *(d for part in found.models for d in _unanswered(part))]
 
 
-def _unanswered(part: Model) -> Iterator[Diagnostic]:
-    from spn.solvers.selection import exact_candidates  # which offers this method too
-
-    if next(exact_candidates(part), None) is None:
-        names = ", ".join(m.name for m in part.measures)
-        message = f"no exact method answers {names or 'the part'} of {_name(part.net)}"
-        yield Diagnostic(
-            code=CODE,
-            message=message,
-            span=part.measures[0].span if part.measures else part.net.span,
-            help=HELP,
-        )
+def _diagnostic(message: str, span: Span | None) -> Diagnostic:
+    return Diagnostic(code=CODE, message=message, span=span, help=HELP)
 
 
-def compute(model: Model, options: Mapping[str, Any], *, reason: str = "") -> Result:
-    """The values of all measures, part by part. ``options`` are those of the chain.
-
-    AnalysisError E0658 where the net is one piece, a measure asks about several parts, or a part
-    has no exact answer.
-    """
-    began = time.perf_counter()
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
-    found = _asked(model)
+def solve_each(model: Model, solve: Callable[[Model], Result | Sequence[Diagnostic]]) -> Result:
+    """Solve each component of a model that passes :func:`check`, and merge the results."""
+    found = decompose(model)
     assert found is not None
-    results = [_solved(part, options) for part in found.models]
+    results = []
+    for part in found.models:
+        outcome = solve(part)
+        if not isinstance(outcome, Result):
+            message = f"no exact method solves the part of {_name(part.net)}: {outcome[0].message}"
+            raise NotApplicableError(_diagnostic(message, outcome[0].span))
+        results.append(outcome)
     values = {name: v for r in results for name, v in r.measures.items()}
     shown = "; ".join(
         f"{_name(part.net)} by {r.method}" for part, r in zip(found.models, results, strict=True)
     )
     return Result(
         method=NAME,
-        reason=reason or f"independent parts, each by itself: {shown}",
+        reason=f"independent parts, each by itself: {shown}",
         measures={m.name: _value(m, found.spread.get(m.name), values) for m in model.measures},
         residual=max((r.residual or 0.0 for r in results), default=0.0),
         converged=all(r.converged for r in results),
@@ -124,8 +99,6 @@ def compute(model: Model, options: Mapping[str, Any], *, reason: str = "") -> Re
         notes=tuple(
             n for part, r in zip(found.models, results, strict=True) for n in _notes(part, r)
         ),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME, **options}),
     )
 
 
@@ -156,16 +129,6 @@ def _value(
     )
 
 
-def _solved(part: Model, options: Mapping[str, Any]) -> Result:
-    from spn.solvers.selection import exactly  # which offers this method too
-
-    found = exactly(part, options)
-    if isinstance(found, Result):
-        return found
-    message = f"no exact method answers the part of {_name(part.net)}: {found[0].message}"
-    raise AnalysisError(Diagnostic(code=CODE, message=message, span=found[0].span, help=HELP))
-
-
 def _notes(part: Model, r: Result) -> Iterator[str]:
     """What a part's result says besides its values."""
     if len(r.classes) > 1:
@@ -185,7 +148,7 @@ def _name(part: Net) -> str:
 # --- which measure asks about which part
 
 
-def _asked(model: Model) -> _Asked | None:
+def decompose(model: Model) -> Decomposition | None:
     """None where the net is one piece."""
     found = independent_components(model.net)
     # a place that nothing touches is no part worth a word
@@ -215,7 +178,7 @@ def _asked(model: Model) -> _Asked | None:
         for part, measures in zip(found, asking, strict=True)
         if measures or _may_stop_time(part)
     ]
-    return _Asked(models=tuple(models), spread=spread, joint=tuple(joint))
+    return Decomposition(models=tuple(models), spread=spread, joint=tuple(joint))
 
 
 def _names(part: Net) -> Iterator[tuple[str, str]]:

@@ -31,12 +31,12 @@ from spn.core.net.model import ArcKind, Net, initial_marking
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers import simulation
-from spn.solvers.ctmc import solver as ctmc
+from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.mean_field import solver as meanfield
 from spn.solvers.mixed import with_exact
 from spn.structural.bounds import bounds
 
-Solver = Callable[[Model, Mapping[str, Any]], Result]
+SolveFunction = Callable[[Model, Mapping[str, Any]], Result]
 
 
 def find_counters(net: Net) -> set[str]:
@@ -62,7 +62,7 @@ def drop_unmeasured(model: Model) -> Model:
     return _restrict(model, model.measures, find_counters(model.net))
 
 
-def solve_reduced(model: Model, options: Mapping[str, Any], solver: Solver) -> Result:
+def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunction) -> Result:
     """Solve a model without its counters, as far as its measures allow.
 
     Parameters
@@ -207,7 +207,9 @@ def _count_firings(body: Node, model: Model, counters: Set[str]) -> Node:
     if form is None or not form[0] or not form[0].keys() <= counters:
         return body
     # Firings at either end of the interval must be impossible.
-    if ctmc.may(model) or semantics.enabled_immediates(semantics.rules(net), initial_marking(net)):
+    if CTMCSolver().check(model) or semantics.enabled_immediates(
+        semantics.rules(net), initial_marking(net)
+    ):
         return body
     terms = [as_node(form[1] + sum(form[0].get(p.name, 0) * p.initial for p in net.places))]
     for place, coefficient in form[0].items():

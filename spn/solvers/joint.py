@@ -9,7 +9,7 @@ from spn.core.net.joint import correlated_rows
 CODE = "E0684"
 
 
-def refusals(model: Model) -> list[Diagnostic]:
+def check_independence(model: Model) -> list[Diagnostic]:
     """One refusal for each transition that draws from a row of which other columns are in use too.
     Where one column of a row is in use, every draw is of a row of its own: the works are
     independent, have the column's distribution, and any method may take them for that.

@@ -9,7 +9,7 @@ from typing import Any
 from spn.core.errors import AnalysisError, make_error
 from spn.core.model import Model
 from spn.core.result import Result
-from spn.solvers.methods import METHODS
+from spn.solvers.methods import CHAIN_OPTIONS, METHODS
 
 # These prescribe how to compute. The others are targets and limits, which any method can meet.
 _PRESCRIPTIVE = (
@@ -58,7 +58,7 @@ def check_targets(options: Mapping[str, Any]) -> None:
 
 def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Result:
     """Add notes on options that the method did not use, and on an extrapolated tail."""
-    used = METHODS[result.method].options if result.method in METHODS else _PRESCRIPTIVE
+    used = METHODS[result.method].option_names() if result.method in METHODS else CHAIN_OPTIONS
     unused = [
         name
         for name in _PRESCRIPTIVE

@@ -5,11 +5,17 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, Diagnostic, SpnError, closest_match, make_error
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    LimitExceededError,
+    NotApplicableError,
+    make_error,
+)
 from spn.core.keywords import check_keywords
 from spn.core.measure import Measure
 from spn.core.model import Model, validate_model
@@ -17,18 +23,22 @@ from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Result
 from spn.solvers import components, counters, joint, simulation
 from spn.solvers.alternatives import alternatives
+from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import solver as ctmc
-from spn.solvers.deterministic import max_plus
-from spn.solvers.deterministic import solver as schedule
+from spn.solvers.ctmc.solver import CTMCSolver
+from spn.solvers.deterministic.solver import DeterministicSolver
 from spn.solvers.fork_join import solver as forkjoin
-from spn.solvers.methods import AUTO, CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS, Method
+from spn.solvers.fork_join.solver import ForkJoinSolver
+from spn.solvers.mean_field.solver import MeanFieldSolver
+from spn.solvers.methods import AUTO, CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS
 from spn.solvers.mixed import with_exact
-from spn.solvers.mrp import solver as mrp
+from spn.solvers.mrp.solver import MRPSolver
 from spn.solvers.options import check_precise_for, check_targets, with_notes
 from spn.solvers.product_form import solver as productform
+from spn.solvers.product_form.solver import ProductFormSolver
 from spn.solvers.properties import findings, only
-from spn.solvers.state_classes import semi_markov
-from spn.solvers.state_classes import solver as stateclasses
+from spn.solvers.simulation import Simulation
+from spn.solvers.state_classes.solver import StateClassSolver
 from spn.solvers.state_limit import state_limit
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.token_delay import expand_mean_delays
@@ -44,27 +54,37 @@ AUTO_POINTS = 1_500  # and points up to which it solves them
 AUTO_SCHEDULE = 5_000  # states of a schedule that `auto` enumerates, fewer where a net is large:
 AUTO_SCHEDULE_WORK = 1_000_000  # times places and transitions
 MANY_STATES = 50_000  # from which `auto` takes a product form rather than the state space
-# unbounded, too large, overflow: found while the state space is built
-NO_CHAIN = frozenset({"E0600", "E0602", "E0603", "E0605"})
-# no repetition soon enough, a question that a schedule does not answer
-NO_SCHEDULE = frozenset({"E0671", "E0672"})
-GIVES_UP = (
-    NO_CHAIN | NO_SCHEDULE | mrp.NOT_ONE | {"E0683", "E0694", components.CODE}
-)  # what shows only while a method computes: then the next is tried
-
-
 MEASURES_SHARE = 0.8  # of a time limit, if there are properties to check afterwards
+
+
+@dataclass(frozen=True, kw_only=True)
+class _ComponentStep(Solver):
+    """The first step of ``auto``: select an exact method for each independent component."""
+
+    name = components.NAME
+    title = "independent parts of a net"
+
+    chain_options: Mapping[str, Any] = field(default_factory=dict)
+
+    def _check(self, model: Model) -> list[Diagnostic]:
+        return components.check(model, lambda part: any(exact_candidates(part)))
+
+    def _compute(self, model: Model) -> Result:
+        return components.solve_each(model, lambda part: exactly(part, self.chain_options))
+
+    def _recorded_options(self) -> Mapping[str, Any]:
+        return self.chain_options
 
 
 def may_solve(model: Model) -> list[Diagnostic]:
     """Why the Markov chain does not apply: all refusals, each with its place in the text; empty
     where it does.
     """
-    return ctmc.may(model)
+    return CTMCSolver().check(model)
 
 
 def solve(
-    model: Model, method: str = AUTO, *, max_seconds: float | None = None, **options: Any
+    model: Model, method: str | Solver = AUTO, *, max_seconds: float | None = None, **options: Any
 ) -> Result:
     """The values of the model's measures, and whether its properties hold.
 
@@ -99,25 +119,31 @@ def solve(
     last and are undecided if time runs out. By default exact methods have no time limit, simulation
     has 60 s and properties have 30 s. AnalysisError E0697 means that there was no result in time.
     """
+    if isinstance(method, Solver):
+        options = method.changed_options() | options
     with budget.limit(max_seconds):
         return add_properties(solve_measures(model, method, options), model, options)
 
 
-def solve_measures(model: Model, method: str, options: Mapping[str, Any]) -> Result | None:
+def solve_measures(model: Model, method: str | Solver, options: Mapping[str, Any]) -> Result | None:
     """Run the first stage of :func:`solve`. Return None if the model has only properties."""
-    _known(method, options)
+    solver_type = _resolve_method(method, options)
     model = expand_mean_delays(validate_model(model))
     if model.properties and not model.measures:
         return None
     with budget.share(MEASURES_SHARE if model.properties else 1):
-        return _answered(model, method, options)
+        check_precise_for(model, options)
+        check_targets(options)
+        return counters.solve_reduced(
+            model, options, lambda reduced, own: _dispatch(reduced, solver_type, own)
+        )
 
 
 def add_properties(result: Result | None, model: Model, options: Mapping[str, Any]) -> Result:
     """Run the second stage of :func:`solve` on the result of :func:`solve_measures`."""
     if result is not None and (not model.properties or result.details.get("interrupted")):
         return result
-    limits = ctmc.Options(**{"max_states": AUTO_STATES, **_of(options, CHAIN_OPTIONS)}).limits()
+    limits = CTMCSolver(**{"max_states": AUTO_STATES, **_of(options, CHAIN_OPTIONS)}).limits()
     return (
         only(model, limits)
         if result is None
@@ -129,20 +155,16 @@ def _of(options: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]:
     return {k: v for k, v in options.items() if k in names}
 
 
-def _answered(model: Model, method: str, options: Mapping[str, Any]) -> Result:
-    check_precise_for(model, options)
-    check_targets(options)
-    return counters.solve_reduced(
-        model, options, lambda reduced, own: _dispatch(reduced, method, own)
-    )
+def run_requested(solver: Solver, model: Model) -> Result:
+    """Run a solver that was not selected automatically, and say so in the reason."""
+    result = solver.solve(model)
+    # The reason of a mean-field result describes the attractor, which the reader needs.
+    return result if isinstance(solver, MeanFieldSolver) else replace(result, reason="asked for")
 
 
-def _dispatch(model: Model, method: str, options: Mapping[str, Any]) -> Result:
-    dependent = joint.refusals(model)
-    if dependent and method not in (AUTO, simulation.NAME):
-        raise AnalysisError(*dependent)
-    if method != AUTO:
-        return with_notes(METHODS[method].compute(model, options, "asked for"), model, options)
+def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[str, Any]) -> Result:
+    if solver_type is not None:
+        return with_notes(run_requested(solver_type(**options), model), model, options)
     # an exact method would return the long-run value instead
     if options.get("horizon") is not None:
         reason = "averages up to a horizon are simulated"
@@ -184,30 +206,28 @@ def _partly(model: Model, options: Mapping[str, Any]) -> Result | None:
     """The answer of the first exact method that refuses some of the measures alone, to the
     others.
     """
-    for name, limits, taken in for_some(model):
+    for solver, taken in for_some(model):
         found = _tried(
             replace(model, measures=taken),
-            METHODS[name],
-            _method_options(model, name, limits, options),
+            _configure(solver, model, options),
         )
         if isinstance(found, Result):
             return found
     return None
 
 
-def for_some(model: Model) -> Iterator[tuple[str, dict[str, Any], tuple[Measure, ...]]]:
+def for_some(model: Model) -> Iterator[tuple[Solver, tuple[Measure, ...]]]:
     """The exact methods that answer some of the measures, but not all, as far as can be told before
     they compute: each with its limits and what it answers.
     """
-    if len(model.measures) < 2 or joint.refusals(model):
+    if len(model.measures) < 2 or joint.check_independence(model):
         return
     bare = replace(model, measures=())
-    for name, limits in _candidates(bare, chain=not ctmc.may(bare)):
+    for solver in _candidates(bare, chain=not CTMCSolver().check(bare)):
         budget.check()
-        may = METHODS[name].may
-        taken = tuple(m for m in model.measures if not may(replace(model, measures=(m,))))
+        taken = tuple(m for m in model.measures if not solver.check(replace(model, measures=(m,))))
         if 0 < len(taken) < len(model.measures):
-            yield name, limits, taken
+            yield solver, taken
 
 
 def exactly(
@@ -219,7 +239,7 @@ def exactly(
     AnalysisError where that does not answer either.
     """
     model = counters.drop_unmeasured(expand_mean_delays(model))
-    can_simulate = math.isfinite(budget.remaining()) and not simulation.may(model)
+    can_simulate = math.isfinite(budget.remaining()) and not Simulation().check(model)
     try:
         with budget.share(0.5 if can_simulate else 1):
             return _first_exact(model, options)
@@ -235,76 +255,63 @@ def exactly(
 
 
 def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Sequence[Diagnostic]:
-    dependent = joint.refusals(model)
-    refused = ctmc.may(model)
+    dependent = joint.check_independence(model)
+    refused = CTMCSolver().check(model)
     why: Sequence[Diagnostic] = dependent or refused
-    for name, limits in () if dependent else _candidates(model, chain=not refused):
-        found = _tried(model, METHODS[name], _method_options(model, name, limits, options or {}))
+    for solver in () if dependent else _candidates(model, chain=not refused):
+        found = _tried(model, _configure(solver, model, options or {}))
         if isinstance(found, Result):
             return found
         # the last resorts: what the others say tells more
-        if name not in (semi_markov.NAME, stateclasses.NAME):
+        if not isinstance(solver, StateClassSolver):
             why = found or why
     if refused:
         _neither(refused, model)
-    elif also := simulation.may(model):
-        raise AnalysisError(*(why or also))
+    elif also := Simulation().check(model):
+        raise NotApplicableError(*(why or also))
     return why
 
 
-def exact_candidates(model: Model) -> Iterator[tuple[str, dict[str, Any]]]:
-    """All exact methods that apply as far as can be told before they compute, each with its limits,
-    in the order in which ``auto`` tries them.
-    """
-    if joint.refusals(model):
-        return
-    chain = not ctmc.may(model)
-    found = dict(_candidates(model, chain=chain))
-    if chain:
-        found |= dict(_candidates(model, chain=False))
-    yield from found.items()
+def exact_candidates(model: Model) -> list[Solver]:
+    """Return all exact solvers whose check passes, in the order of ``auto``."""
+    if joint.check_independence(model):
+        return []
+    markovian = [] if CTMCSolver().check(model) else list(_candidates(model, chain=True))
+    return markovian + [s for s in _candidates(model, chain=False) if s not in markovian]
 
 
-def _candidates(model: Model, *, chain: bool) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The exact methods that apply as far as can be told before they compute, the quickest first,
-    each with its limits. ``chain`` says that the Markov chain is one of them.
+def _candidates(model: Model, *, chain: bool) -> Iterator[Solver]:
+    """Yield the exact solvers whose check passes. `chain` says that the net is a CTMC."""
+    return (solver for solver in _fastest_first(model, chain=chain) if not solver.check(model))
+
+
+def _fastest_first(model: Model, *, chain: bool) -> Iterator[Solver]:
+    """Yield exact solvers in order of expected cost, with the limits of ``auto``.
+
+    The algorithms of one method are listed separately, because they differ in their limits and in
+    the measures that they support.
     """
-    if not components.may(model):
-        yield components.NAME, {}
-    if (not chain or productform.markings(model) > MANY_STATES) and not productform.may(model):
-        yield productform.NAME, {}
+    yield _ComponentStep()
+    if not chain or productform.markings(model) > MANY_STATES:
+        yield ProductFormSolver()
+    fork_join = ForkJoinSolver()
     if chain:
-        if _with_phases(model.net) <= MANY_STATES:
-            yield ctmc.NAME, {"max_states": AUTO_STATES}
-            yield from _rounds(model)
-        else:
-            yield from _rounds(model)
-            yield ctmc.NAME, {"max_states": AUTO_STATES}
+        markov = CTMCSolver(max_states=AUTO_STATES)
+        is_small = _with_phases(model.net) <= MANY_STATES
+        yield from (markov, fork_join) if is_small else (fork_join, markov)
         return
-    event_graph = [] if max_plus.may(model) else [max_plus.NAME]
-    barrier = [] if forkjoin.may(model) else [forkjoin.NAME]
+    howard = DeterministicSolver(algorithm="max-plus")
     # Where tokens queue, max-plus gives fractions and fork-join needs a quadrature.
-    prefer_fractions = event_graph and barrier and forkjoin.has_contention(model.net)
-    for name in event_graph + barrier if prefer_fractions else barrier + event_graph:
-        yield name, {}
-    if not schedule.may(model):
-        size = max(1, len(model.net.places) + len(model.net.transitions))
-        yield (
-            schedule.NAME,
-            {"max_states": max(100, min(AUTO_SCHEDULE, AUTO_SCHEDULE_WORK // size))},
-        )
-    if not mrp.may(model):
-        yield mrp.NAME, {"max_states": AUTO_REGENERATIVE}
-    if not semi_markov.may(model):
-        yield semi_markov.NAME, {"max_states": AUTO_SEMI_MARKOV}
-    if not stateclasses.may(model):
-        yield stateclasses.NAME, {"max_states": AUTO_CLASSES, "max_points": AUTO_POINTS}
-
-
-def _rounds(model: Model) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The method for rounds with a barrier, for which no state is built."""
-    if not forkjoin.may(model):
-        yield forkjoin.NAME, {}
+    if not (howard.check(model) or fork_join.check(model)) and forkjoin.has_contention(model.net):
+        yield from (howard, fork_join)
+    else:
+        yield from (fork_join, howard)
+    size = max(1, len(model.net.places) + len(model.net.transitions))
+    max_states = max(100, min(AUTO_SCHEDULE, AUTO_SCHEDULE_WORK // size))
+    yield DeterministicSolver(algorithm="schedule", max_states=max_states)
+    yield MRPSolver(max_states=AUTO_REGENERATIVE)
+    yield StateClassSolver(algorithm="semi-markov", max_states=AUTO_SEMI_MARKOV)
+    yield StateClassSolver(algorithm="clock-ages", max_states=AUTO_CLASSES, max_points=AUTO_POINTS)
 
 
 def _with_phases(net: Net) -> float:
@@ -319,27 +326,26 @@ def _with_phases(net: Net) -> float:
     )
 
 
-def _method_options(
-    model: Model, name: str, limits: Mapping[str, Any], options: Mapping[str, Any]
-) -> dict[str, Any]:
-    """Return the options with which ``auto`` tries a method. The caller's override the limits."""
-    if name == ctmc.NAME:
-        limits = {"max_states": state_limit(model.net, budget.remaining(), _with_phases(model.net))}
-    return {**limits, **_of(options, METHODS[name].options)}
+def _configure(solver: Solver, model: Model, options: Mapping[str, Any]) -> Solver:
+    """Apply the caller's options to a candidate. They override the limits of ``auto``."""
+    if isinstance(solver, _ComponentStep):
+        return _ComponentStep(chain_options=_of(options, CHAIN_OPTIONS))
+    if isinstance(solver, CTMCSolver):
+        limit = state_limit(model.net, budget.remaining(), _with_phases(model.net))
+        solver = replace(solver, max_states=limit)
+    return replace(solver, **_of(options, solver.option_names()))
 
 
-def _tried(
-    model: Model, method: Method, options: Mapping[str, Any]
-) -> Result | Sequence[Diagnostic]:
+def _tried(model: Model, solver: Solver) -> Result | Sequence[Diagnostic]:
     """The answer of a method; or, where the simulator can give one instead, why it gave up."""
     budget.check()
     try:
-        result = method.compute(model, options, "")
-    except AnalysisError as error:
-        if error.diagnostics[0].code not in GIVES_UP or simulation.may(model):
+        result = solver.solve(model)
+    except (NotApplicableError, LimitExceededError) as error:
+        if Simulation().check(model):
             raise
         return error.diagnostics
-    if result.converged or simulation.may(model):
+    if result.converged or Simulation().check(model):
         return result
     return ctmc.unsolved(result).diagnostics
 
@@ -348,10 +354,10 @@ def _neither(refused: list[Diagnostic], model: Model) -> None:
     """Refuse what the simulator does not answer either: what neither method takes, or else why
     neither takes the whole.
     """
-    also = simulation.may(model)
+    also = Simulation().check(model)
     if also:
         both = [d for d in refused if any((d.code, d.span) == (a.code, a.span) for a in also)]
-        raise AnalysisError(*(both or [*also, *refused]))
+        raise NotApplicableError(*(both or [*also, *refused]))
 
 
 def _because(refused: Sequence[Diagnostic]) -> str:
@@ -359,16 +365,18 @@ def _because(refused: Sequence[Diagnostic]) -> str:
     return f"{first}{f' (and {more} more)' if more else ''}"
 
 
-def _known(method: str, options: Mapping[str, Any]) -> None:
-    """Unknown methods and options are errors that propose the nearest known one; so are those of
-    the other method.
-    """
-    if method not in (*METHODS, AUTO):
-        raise _unknown("method", method, [*METHODS, AUTO])
-    allowed = METHODS[method].options if method in METHODS else CHAIN_OPTIONS | SIMULATION_OPTIONS
+def _resolve_method(method: str | Solver, options: Mapping[str, Any]) -> type[Solver] | None:
+    """Return the solver class, or None for ``auto``, and reject options that it lacks."""
+    solver_type: type[Solver] | None
+    if isinstance(method, Solver):
+        solver_type, method = type(method), method.name
+    else:
+        check_choice("method", method, [*METHODS, AUTO])
+        solver_type = METHODS.get(method)
+    allowed = solver_type.option_names() if solver_type else CHAIN_OPTIONS | SIMULATION_OPTIONS
     for name in options:
         if name not in allowed:
-            owners = [m.name for m in METHODS.values() if name in m.options]
+            owners = [m.name for m in METHODS.values() if name in m.option_names()]
             if owners:
                 message = f"{name} is no option of method {method}, but of {' and '.join(owners)}"
                 raise make_error(
@@ -378,6 +386,7 @@ def _known(method: str, options: Mapping[str, Any]) -> None:
                     help=f"leave it out, or choose the method: {owners[0]}",
                 )
             check_keywords([name], allowed, f"method {method}")
+    return solver_type
 
 
 def one_thread(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
@@ -385,14 +394,3 @@ def one_thread(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
     The answer is the same.
     """
     return {**options, "n_jobs": 1} if method in (AUTO, simulation.NAME) else dict(options)
-
-
-def _unknown(what: str, name: str, known: list[str]) -> SpnError:
-    near = closest_match(name, known)
-    proposal = f"did you mean {near}? " if near else ""
-    return make_error(
-        AnalysisError,
-        "E0616",
-        f"unknown {what}: {name}",
-        help=f"{proposal}known are {', '.join(known)}",
-    )

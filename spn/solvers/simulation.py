@@ -3,22 +3,72 @@
 from __future__ import annotations
 
 import math
-from dataclasses import replace
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from os import PathLike
+from typing import TYPE_CHECKING, Any
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic
 from spn.core.model import Model
-from spn.core.result import Result
+from spn.core.result import Estimate, Result
+from spn.solvers.base import Solver
+from spn.solvers.cost import simulation_cost
+from spn.statespace.space import Limits
+
+if TYPE_CHECKING:
+    from spn.simulation.control import Progress
 
 NAME = "simulate"
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """The questions that are not estimated, each with its place in the text."""
-    from spn.simulation.estimators.transient import check_measures_supported
+@dataclass(frozen=True, kw_only=True)
+class Simulation(Solver):
+    """Discrete-event simulation with confidence intervals, for any net.
 
-    return list(check_measures_supported(model))
+    The options are those of :func:`spn.simulate`. None selects the default of that function.
+    """
+
+    name = NAME
+    title = "every net; confidence intervals"
+    exact = False
+
+    seed: int | None = None
+    precision: float | None = None
+    absolute: float | None = None
+    precise_for: Sequence[str] | None = None
+    confidence: float | None = None
+    replications: int | None = None
+    horizon: float | None = None
+    warmup: float | None = None
+    max_seconds: float | None = None
+    max_firings: float | None = None
+    n_jobs: int | None = None
+    progress: Callable[[Progress], None] | None = None
+    until: Callable[[Mapping[str, Estimate]], bool] | None = None
+    engine: str | None = None
+    executor: object = None
+    checkpoint: str | PathLike[str] | None = None
+    estimator: str | None = None
+
+    def check(self, model: Model) -> list[Diagnostic]:
+        """Return a diagnostic for each unsupported measure. Correlated work is allowed."""
+        return self._check(model)
+
+    def solve(self, model: Model) -> Result:
+        """Run the simulator, which checks the model and records provenance itself."""
+        return self._compute(model)
+
+    def _check(self, model: Model) -> list[Diagnostic]:
+        from spn.simulation.estimators.transient import check_measures_supported
+
+        return list(check_measures_supported(model))
+
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        return f"{simulation_cost(model)}; a rare event takes longer"
+
+    def _compute(self, model: Model) -> Result:
+        return compute(model, **self.changed_options())
 
 
 def compute(model: Model, *, reason: str = "", **options: Any) -> Result:

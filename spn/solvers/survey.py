@@ -7,42 +7,37 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, Diagnostic, SpnError
-from spn.core.formatting import count
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    LimitExceededError,
+)
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.result import Result, record_to_json
 from spn.solvers import components, simulation
-from spn.solvers.alternatives import chain_of_phases, simulated
+from spn.solvers.base import Solver
 from spn.solvers.counters import drop_unmeasured, solve_reduced
 from spn.solvers.ctmc import solver as ctmc
-from spn.solvers.deterministic import max_plus
-from spn.solvers.deterministic import solver as schedule
-from spn.solvers.fork_join import solver as forkjoin
-from spn.solvers.mean_field import solver as meanfield
-from spn.solvers.methods import METHODS, Method
+from spn.solvers.ctmc.solver import CTMCSolver
+from spn.solvers.methods import METHODS
 from spn.solvers.mrp import solver as mrp
 from spn.solvers.phase_type import solver as phasetype
-from spn.solvers.product_form import solver as productform
-from spn.solvers.selection import exact_candidates, for_some
-from spn.solvers.state_classes import semi_markov
+from spn.solvers.phase_type.solver import PhaseTypeSolver
+from spn.solvers.selection import exact_candidates, for_some, run_requested
+from spn.solvers.simulation import Simulation
 from spn.solvers.state_classes import solver as stateclasses
 from spn.statespace.space import Limits
-from spn.structural.stations import Network, stations
 
 LOOK = 20_000  # markings that are explored to tell whether a method applies, and what it would cost
 WORK = 10_000_000  # places and transitions looked at for that, over all markings
-TOO_MANY = frozenset({"E0602", "E0603"})  # markings
 SURE = 0.9999  # confidence of a simulation that checks another method
 ROUNDING = 1e-7  # relative, of exact figures
 # These methods share the state-space exploration, so they cannot check it for each other.
-ALIKE = frozenset(
-    {ctmc.NAME, mrp.NAME, semi_markov.NAME, stateclasses.NAME, phasetype.NAME, components.NAME}
-)
+ALIKE = frozenset({ctmc.NAME, mrp.NAME, stateclasses.NAME, phasetype.NAME, components.NAME})
 # of the time for a second opinion that phases may take; the rest is left for a simulation
 PHASES_SHARE = 0.5
 PHASES_STATES = 50_000  # of a chain by phases that is built for a second opinion
@@ -75,21 +70,19 @@ def methods(model: Model) -> tuple[Offer, ...]:
     Raises what is wrong with the model itself (SemanticsError, ModelError).
     """
     model = drop_unmeasured(validate_model(model))
-    return tuple(_offer(m, model) for m in METHODS.values())
+    return tuple(_offer(solver(), model) for solver in METHODS.values())
 
 
-def _offer(m: Method, model: Model) -> Offer:
-    offer = Offer(name=m.name, title=m.title, exact=m.exact, refusals=tuple(m.may(model)), cost="")
+def _offer(m: Solver, model: Model) -> Offer:
+    offer = Offer(
+        name=m.name, title=m.title, exact=m.exact, refusals=tuple(m.check(model)), cost=""
+    )
     if not offer.applies:
         return offer
-    if m.look is None:
-        return replace(offer, cost=_cost(m.name, model))
     most = min(LOOK, WORK // (1 + len(model.net.places) + len(model.net.transitions)))
     try:
-        return replace(offer, cost=m.look(model, Limits(states=most)))
-    except AnalysisError as error:
-        if error.diagnostics[0].code not in TOO_MANY:
-            return replace(offer, refusals=error.diagnostics)
+        return replace(offer, cost=m.estimate_cost(model, Limits(states=most)))
+    except LimitExceededError:
         if m.name == ctmc.NAME:
             return replace(offer, cost=f"more than {most:,} markings")
         return replace(
@@ -97,31 +90,8 @@ def _offer(m: Method, model: Model) -> Offer:
             cost=f"more than {most:,} markings would have to be explored to tell",
             certain=False,
         )
-
-
-def _cost(name: str, model: Model) -> str:
-    """What a method would cost that explores no markings, or too many to do that now."""
-    match name:
-        case productform.NAME:
-            found = stations(model.net)
-            assert isinstance(found, Network)
-            return (
-                f"{productform.markings(model):.3g} markings, none of them built; "
-                f"{len(found.stations)} stations"
-            )
-        case forkjoin.NAME:
-            return "about a second, no markings"
-        case max_plus.NAME:
-            return f"{count(len(model.net.transitions), 'transition')}, no markings"
-        case schedule.NAME:
-            return "markings with remaining times, until they repeat"
-        case meanfield.NAME:
-            return f"{count(len(model.net.places), 'equation')} at most"
-        case phasetype.NAME:
-            return chain_of_phases(model.net)
-        case simulation.NAME:
-            return f"{simulated(model)}; a rare event takes longer"
-    return ""
+    except AnalysisError as error:
+        return replace(offer, refusals=error.diagnostics)
 
 
 def taken(model: Model, offers: Sequence[Offer]) -> tuple[str, str]:
@@ -130,13 +100,13 @@ def taken(model: Model, offers: Sequence[Offer]) -> tuple[str, str]:
     method does not tell before it computes, the next one may follow.
     """
     model = drop_unmeasured(model)
-    applies = {o.name for o in offers if o.applies}
-    for name, _ in exact_candidates(model):
-        if name in applies:
-            return name, ""
-    for name, _, measures in for_some(model):
-        if _offer(METHODS[name], replace(model, measures=measures)).applies:
-            return name, ", ".join(m.name for m in measures)
+    rejected = {o.name for o in offers if not o.applies}
+    for solver in exact_candidates(model):
+        if solver.name not in rejected:
+            return solver.name, ""
+    for solver, measures in for_some(model):
+        if _offer(solver, replace(model, measures=measures)).applies:
+            return solver.name, ", ".join(m.name for m in measures)
     return simulation.NAME, ""
 
 
@@ -219,15 +189,14 @@ def verify(
         return Verification(method="", reason="there are no measures to compare", checks={})
     why, passed_over = "no other method applies", ""
     near: Verification | None = None  # by a method that is like the first
-    for name, options in _others(model, result, seed, max_seconds):
+    for solver in _others(model, result, seed, max_seconds):
+        name = solver.name
         if near is not None and _alike(name, result):
             continue
         try:
             with budget.share(1 if name == simulation.NAME else 0.5):
-                second = solve_reduced(model, options, partial(_compute, name))
-        except SpnError as error:
-            if not isinstance(error, AnalysisError):
-                raise
+                second = _solve_without_counters(solver, model)
+        except AnalysisError as error:
             why = error.diagnostics[0].message
             passed_over = f"{name}: {why}" if name == phasetype.NAME else passed_over
             continue
@@ -246,8 +215,8 @@ def verify(
     return near or Verification(method="", reason=why, checks={})
 
 
-def _compute(name: str, model: Model, options: Mapping[str, Any]) -> Result:
-    return METHODS[name].compute(model, options, "asked for")
+def _solve_without_counters(solver: Solver, model: Model) -> Result:
+    return solve_reduced(model, {}, lambda reduced, _: run_requested(solver, reduced))
 
 
 def _alike(name: str, result: Result) -> bool:
@@ -266,35 +235,30 @@ def _unsettled(name: str, second: Result) -> str:
     return f"{name} did not converge{f': {stopped}' if stopped else ''}"
 
 
-def _others(
-    model: Model, result: Result, seed: int | None, max_seconds: float
-) -> Iterator[tuple[str, dict[str, Any]]]:
+def _others(model: Model, result: Result, seed: int | None, max_seconds: float) -> Iterator[Solver]:
     """Methods with their options, those that share least with the first one first, as far as they
     are exact.
     """
-    exact = [(name, limits) for name, limits in exact_candidates(model) if name != result.method]
-    yield from sorted(exact, key=lambda e: _alike(e[0], result))
+    exact = [solver for solver in exact_candidates(model) if solver.name != result.method]
+    yield from sorted(exact, key=lambda solver: _alike(solver.name, result))
     # then phases are asked though they explore the markings like the first method
-    last = bool(simulation.may(model))
+    last = bool(Simulation().check(model))
     if (
         (last or not _alike(phasetype.NAME, result))
-        and ctmc.may(model)
-        and not phasetype.may(model)
+        and CTMCSolver().check(model)
+        and not PhaseTypeSolver().check(model)
     ):
-        yield (
-            phasetype.NAME,
-            {"max_states": PHASES_STATES, "max_seconds": PHASES_SHARE * max_seconds},
-        )
+        yield PhaseTypeSolver(max_states=PHASES_STATES, max_seconds=PHASES_SHARE * max_seconds)
     if not last:
         other = None if seed is None else seed + 1
-        yield simulation.NAME, {"confidence": SURE, "max_seconds": max_seconds, "seed": other}
+        yield Simulation(confidence=SURE, max_seconds=max_seconds, seed=other)
 
 
 def _stated(r: Result, name: str) -> bool:
     """Whether a result says how far a value may be off: by an interval, or because it is exact."""
     return (
         r.measures[name].half_width is not None
-        or r.method == simulation.NAME
+        or r.method in (simulation.NAME, components.NAME)
         or METHODS[r.method].exact
     )
 

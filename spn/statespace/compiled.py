@@ -15,7 +15,11 @@ from numpy.typing import NDArray
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet
-from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.errors import (
+    NotApplicableError,
+    SpnError,
+    make_error,
+)
 from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.core.net.semantics import Rules
@@ -391,7 +395,7 @@ class Search:
         except SpnError as error:
             return error
         return make_error(
-            AnalysisError,
+            NotApplicableError,
             "E0603",
             "a rate or a number of tokens is too large to compute with in marking "
             f"{semantics.marking_text(self.rules.net, m)}",

@@ -17,7 +17,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.errors import (
+    NotApplicableError,
+    SpnError,
+    make_error,
+)
 from spn.core.kernel_cache import exploration_is_compiled
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, initial_marking
@@ -425,7 +429,7 @@ class _Search:
 def _overflow(net: Net, index: int) -> SpnError:
     place = net.places[index]
     return make_error(
-        AnalysisError,
+        NotApplicableError,
         "E0603",
         f"place {place.name} gets more than {MAX_TOKENS:,} tokens",
         span=place.span,
@@ -437,7 +441,7 @@ def _finite(net: Net, t: int, weight: float) -> float:
     if not math.isfinite(weight):
         transition = net.transitions[t]
         raise make_error(
-            AnalysisError,
+            NotApplicableError,
             "E0603",
             f"the rate of {transition.name} overflows",
             span=transition.span,

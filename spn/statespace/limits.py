@@ -6,7 +6,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.errors import (
+    LimitExceededError,
+    SpnError,
+    make_error,
+)
 from spn.core.net.semantics import Rules
 from spn.statespace.space import Limits
 from spn.statespace.unboundedness import History, find_growth
@@ -69,7 +73,7 @@ class Watch:
             else "if it has no bound the net is unbounded"
         )
         return make_error(
-            AnalysisError,
+            LimitExceededError,
             "E0602",
             f"the state space is larger than {reason}: {count:,} markings and {arcs:,} firings "
             "found so far",

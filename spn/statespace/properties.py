@@ -21,7 +21,12 @@ from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.leaves import leaves
-from spn.core.errors import AnalysisError, Diagnostic, SpnError
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    NotApplicableError,
+    SpnError,
+)
 from spn.core.expr.evaluate import UndefinedError, fold
 from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node, constant
@@ -299,7 +304,7 @@ def qualify_growth(net: Net) -> Iterator[None]:
     except AnalysisError as error:
         first = error.diagnostics[0]
         if first.code == "E0600" and _growth_in_timed_net(net, first, Limits()) is None:
-            raise AnalysisError(_untimed_growth(net, first)) from None
+            raise NotApplicableError(_untimed_growth(net, first)) from None
         raise
 
 

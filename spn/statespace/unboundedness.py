@@ -21,7 +21,12 @@ from typing import Protocol
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SemanticsError, SpnError, make_error
+from spn.core.errors import (
+    NotApplicableError,
+    SemanticsError,
+    SpnError,
+    make_error,
+)
 from spn.core.expr.nodes import Node, Number, places_of
 from spn.core.net import semantics
 from spn.core.net.model import Immediate, Marking, Timed, Transition
@@ -269,7 +274,7 @@ def _unbounded(r: Rules, growth: Growth, path: Path, before: Sequence[int]) -> S
             notes=notes,
         )
     return make_error(
-        AnalysisError,
+        NotApplicableError,
         "E0600",
         f"the net is unbounded: {transition.name} puts ever more tokens into {named}",
         span=transition.span or places[0].span,

@@ -16,7 +16,13 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, SemanticsError, SpnError, make_error
+from spn.core.errors import (
+    LimitExceededError,
+    NotApplicableError,
+    SemanticsError,
+    SpnError,
+    make_error,
+)
 from spn.core.net import semantics
 from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
@@ -223,7 +229,7 @@ def reduce_loop(inside: Floats, exits: Floats, gain: Floats) -> tuple[Floats, Fl
 def _too_large(r: Rules, graph: Graph, states: Ints) -> SpnError:
     first = semantics.marking_text(r.net, tuple(graph.markings[states[0]].tolist()))
     return make_error(
-        AnalysisError,
+        NotApplicableError,
         "E0605",
         f"a zero-time loop runs through {len(states):,} vanishing markings, {first} among them; "
         f"at most {LARGEST_LOOP:,} are solved",
@@ -234,7 +240,7 @@ def _too_large(r: Rules, graph: Graph, states: Ints) -> SpnError:
 
 def _too_much(memory: float, graph: Graph) -> SpnError:
     return make_error(
-        AnalysisError,
+        LimitExceededError,
         "E0602",
         f"the ways through {int(graph.vanishing.sum()):,} vanishing markings take more than "
         f"{memory / 1e9:.2g} GB of memory",

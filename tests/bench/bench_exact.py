@@ -23,7 +23,7 @@ from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Net
-from spn.solvers.ctmc import solver as ctmc
+from spn.solvers import CTMCSolver
 from spn.statespace import explore
 from tests.bench.bench_kanban import kanban
 
@@ -86,16 +86,16 @@ def error(model: Model, found: spn.Result, name: str) -> float:
 def one(name: str) -> None:
     model = model_of(name)
     if not name.startswith("ring"):
-        ctmc.compute(model)
+        CTMCSolver().solve(model)
     else:
-        ctmc.compute(ring(20))
+        CTMCSolver().solve(ring(20))
     began = time.process_time()
     space = explore(model.net)
     built = time.process_time() - began
     states, arcs = space.n, space.arcs
     del space
     began = time.process_time()
-    found = ctmc.compute(model)
+    found = CTMCSolver().solve(model)
     whole = time.process_time() - began
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20
     wrong = error(model, found, name)

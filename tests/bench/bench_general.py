@@ -75,10 +75,13 @@ def main() -> None:
         net = reduce_ring(workers, steps)
         measured(
             f"max-plus, reduce ring of {workers} x {steps} transitions",
-            lambda net=net: solve(net, method="max-plus"),
+            lambda net=net: solve(net, "deterministic", algorithm="max-plus"),
         )
     net = reduce_ring(8, 14)
-    measured("schedule, reduce ring of 8 x 14 transitions", lambda: solve(net, method="schedule"))
+    measured(
+        "schedule, reduce ring of 8 x 14 transitions",
+        lambda: solve(net, "deterministic", algorithm="schedule"),
+    )
     measured(
         "phase-type, M/D/1/10 at 0.8 to 1e-6",
         lambda: solve(queue(Deterministic(value=F(1)), 10, 0.8), method="phase-type"),

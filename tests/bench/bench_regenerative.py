@@ -18,7 +18,7 @@ from spn.core.expr.nodes import tokens
 from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.builder import NetBuilder
-from spn.solvers.mrp import solver as mrp
+from spn.solvers import MRPSolver
 
 ONE = Deterministic(value=Fraction(1))
 
@@ -61,9 +61,9 @@ def queue(size: int) -> Model:
 
 def main(sizes: list[int]) -> None:
     for m in (queue(50), *map(tandem, sizes)):
-        mrp.compute(m)
+        MRPSolver().solve(m)
         began = time.process_time()
-        r = mrp.compute(m)
+        r = MRPSolver().solve(m)
         took = time.process_time() - began
         d = r.details
         figures = f"residual {r.residual:.1e}  error {d['estimated_error']:.1e}  {d['solver']}"

@@ -222,7 +222,9 @@ def test_who_ignores_a_slow_worker_is_not_ranked():
     """ring.spn has no parameter for it: its round is that of equal workers, and nobody is said to
     be behind it.
     """
-    found = compare([RING, ROUNDS, TREE], ("workers", [2, 3]), parameters=SLOWED, method="schedule")
+    found = compare(
+        [RING, ROUNDS, TREE], ("workers", [2, 3]), parameters=SLOWED, method="deterministic"
+    )
     assert found.uneven == ("ring",)
     assert found.of("ring")[0].value > 1.5 * found.of("tree")[0].value  # it seems to be ahead
     (told,) = leaders(found)

@@ -2,7 +2,7 @@
 and not once they are mended.
 
 A block marked ``spn`` is a model to check; ``spn solve``, ``spn simulate`` and ``spn splitting``
-one to answer so, and ``spn M`` one to answer by the method M.
+one to answer so, and ``spn M`` one to answer by the method M, which ``name=value`` options may follow.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ PAGES = {
     p.stem: p.read_text(encoding="utf-8") for p in sorted((ROOT / "docs" / "errors").glob("*.md"))
 }
 CODE = re.compile(r"""["']([EW]0\d{3})["']""")
-BLOCK = re.compile(r"^```(spn(?: [\w-]+)?)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+BLOCK = re.compile(r"^```(spn(?: [\w=-]+)*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 USED = {
     code
     for path in (ROOT / "spn").rglob("*.py")
@@ -53,7 +53,8 @@ def found(how: str, text: str) -> set[str]:
             case "spn":
                 pass
             case _:
-                solve(model, method=how.removeprefix("spn "))
+                _, method, *options = how.split()
+                solve(model, method, **dict(option.split("=") for option in options))
     except SpnError as error:
         return {d.code for d in error.diagnostics}
     return {w.code for w in model.warnings}

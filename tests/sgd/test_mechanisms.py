@@ -198,7 +198,7 @@ FIXED = {"step": "det(500 ms)", "apply": "det(1 us)", "size": "100 MB", "startup
 
 def constant(name: str, measure: str = "round", **params: object) -> float:
     """The exact value where nothing is random."""
-    return solve(asked(name, {**FIXED, **params}), method="schedule").measures[measure].value
+    return solve(asked(name, {**FIXED, **params}), method="deterministic").measures[measure].value
 
 
 @pytest.mark.parametrize("workers", [2, 3, 4])

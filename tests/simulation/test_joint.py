@@ -176,7 +176,7 @@ def test_one_column_alone_is_an_empirical_distribution() -> None:
         "measure rate = throughput(t)"
     )
     alone = text.replace("step.forward", f"empirical([{', '.join(f'{a} ms' for a, _ in ROWS)}])")
-    for method in ("mrp", "semi-markov", "auto"):
+    for method in ("mrp", "state-classes", "auto"):
         assert solve(parse(text), method=method)["rate"] == pytest.approx(
             solve(parse(alone), method=method)["rate"], rel=1e-12
         )
@@ -186,7 +186,7 @@ def test_one_column_alone_is_an_empirical_distribution() -> None:
 
 @pytest.mark.parametrize(
     "method",
-    ["ctmc", "fork-join", "mrp", "semi-markov", "schedule", "phase-type", "max-plus", "meanfield"],
+    ["ctmc", "fork-join", "mrp", "state-classes", "deterministic", "phase-type", "meanfield"],
 )
 def test_exact_methods_refuse_rows_by_name(method: str) -> None:
     with pytest.raises(AnalysisError) as caught:

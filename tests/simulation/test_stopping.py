@@ -427,7 +427,7 @@ def test_a_dead_marking_that_times_exclude() -> None:
     model = spn.parse(EVADED)
     graph = marking_graph(model.net)
     assert graph is not None and graph.evadable and [c.absorbing for c in graph.closed] == [True]
-    exact = spn.solve(model, method="schedule")
+    exact = spn.solve(model, method="deterministic")
     found = simulate(model, seed=1)
     assert found.converged and exact["rate"] == pytest.approx(0.25)
     for name, v in found.measures.items():

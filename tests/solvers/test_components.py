@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import pytest
 
-from spn.core.errors import AnalysisError, SemanticsError
+from spn.core.errors import SemanticsError
 from spn.core.net.components import independent_components
 from spn.io.loading import parse
 from spn.solvers import solve
@@ -58,8 +58,6 @@ def test_markings_of_parts_do_not_multiply():
 
 def test_an_average_over_two_parts_needs_the_whole():
     model = parse(QUEUES + "measure one = E(#queue)\nmeasure both = P(#queue > 0 and #line > 0)\n")
-    with pytest.raises(AnalysisError, match="both has an average over several independent parts"):
-        solve(model, method="parts")
     assert solve(model).method != "parts"
 
 
@@ -81,7 +79,8 @@ def test_an_average_over_two_parts_needs_the_whole():
 )
 def test_the_whole_says_the_same(text):
     model = parse(f"units none\n{text}")
-    apart, whole = solve(model, method="parts"), solve(model, method="ctmc")
+    apart, whole = solve(model), solve(model, method="ctmc")
+    assert apart.method == "parts"
     assert {n: apart[n] for n in apart.measures} == pytest.approx(
         {n: whole[n] for n in whole.measures}, rel=1e-9
     )

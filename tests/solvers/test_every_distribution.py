@@ -29,7 +29,7 @@ def test_every_family_is_among_them() -> None:
     assert {distribution.family for distribution in ALL} >= set(FAMILIES)
 
 
-@pytest.mark.parametrize("method", ["mrp", "semi-markov", "auto"])
+@pytest.mark.parametrize("method", ["mrp", "state-classes", "auto"])
 def test_a_cycle_turns_at_the_sum_of_the_means(method: str) -> None:
     found = solve(
         model(cycle(*ALL), x=X("t0"), **{f"e{k}": E(f"s{k}") for k in range(len(ALL))}),
@@ -47,7 +47,7 @@ def test_a_cycle_turns_at_the_sum_of_the_means(method: str) -> None:
 def test_a_race_against_an_exponential_clock_is_won_with_the_laplace_transform(
     distribution: Distribution,
 ) -> None:
-    for method in ("mrp", "semi-markov" if distribution.phase_type() is None else "ctmc"):
+    for method in ("mrp", "state-classes" if distribution.phase_type() is None else "ctmc"):
         found = solve(_race(distribution), method=method)
         assert found["won"] / (found["won"] + found["lost"]) == pytest.approx(
             transform(distribution, 1.0), rel=1e-9

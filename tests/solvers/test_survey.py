@@ -27,8 +27,6 @@ def test_every_method_is_listed_and_refusals_point_at_the_text():
         "phase-type",
         "simulate",
     }
-    (lasting,) = found["semi-markov"].refusals
-    assert "goes on when arrive fires" in lasting.message and lasting.span is not None
     assert found["mrp"].cost == "4 markings"
     assert [d.code for d in found["ctmc"].refusals] == ["E0610"]
     assert all(d.span is not None for d in found["ctmc"].refusals)
@@ -51,12 +49,7 @@ def test_what_shows_only_in_the_markings_is_found_there():
         "uniform(0, 2)\nmeasure x = throughput(t)\n"
     )
     found = offers(two)
-    assert {
-        name: o.refusals[0].code for name, o in found.items() if name in ("mrp", "semi-markov")
-    } == {
-        "mrp": "E0660",
-        "semi-markov": "E0683",
-    }
+    assert found["mrp"].refusals[0].code == "E0660"
     assert found["state-classes"].cost == "1 marking, 3 classes of clock ages"
     many = parse(
         "units none\nplace a = 30000, b, c = 1\ntimed x : a -> b ~ exp(rate = 1)\ntimed y : b "
@@ -119,7 +112,7 @@ def test_an_approximation_that_states_no_error_is_not_contradicted():
     [
         ("basics/mm1k", "ctmc", ""),
         ("basics/md1k", "mrp", ""),
-        ("basics/two_machines", "schedule", ""),
+        ("basics/two_machines", "deterministic", ""),
         ("sgd/ring", "fork-join", ""),
         ("sgd/k_async", "simulate", ""),
     ],

@@ -16,8 +16,7 @@ from spn.core.errors import AnalysisError
 from spn.experiments.compare import compare
 from spn.experiments.sweep import sweep
 from spn.io.loading import parse
-from spn.solvers import selection, solve
-from spn.solvers.ctmc import solver as ctmc
+from spn.solvers import CTMCSolver, selection, solve
 from spn.statespace import properties
 
 MODEL = """param n : count = 1 place a = n, b
@@ -53,7 +52,7 @@ def path(tmp_path: Path) -> Path:
 def test_auto_simulates_when_exact_methods_run_out_of_time(
     stall: Stall, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ctmc, "compute", stall)
+    monkeypatch.setattr(CTMCSolver, "_compute", stall)
     result = solve(parse(MODEL), max_seconds=1000, seed=1, precision=0.2)
     assert (result.method, stall.granted, result.properties["p"].holds) == ("simulate", [400], True)
     assert budget.remaining() == math.inf
@@ -70,9 +69,9 @@ def test_properties_have_a_default_limit(stall: Stall, monkeypatch: pytest.Monke
 
 
 def test_points_share_the_limit(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:
-    compute = ctmc.compute
+    compute = CTMCSolver._compute
     monkeypatch.setattr(
-        ctmc, "compute", lambda *a, **k: compute(*a, **k) if stall.granted else stall()
+        CTMCSolver, "_compute", lambda *a, **k: compute(*a, **k) if stall.granted else stall()
     )
     (table,) = sweep(parse(MODEL + "sweep n in 1..4"), "ctmc", max_seconds=100)
     assert (stall.granted, len(table.rows), table.complete) == ([20], 3, False)
@@ -81,7 +80,7 @@ def test_points_share_the_limit(stall: Stall, monkeypatch: pytest.MonkeyPatch) -
 def test_limit_reaches_the_threads_of_a_comparison(
     stall: Stall, monkeypatch: pytest.MonkeyPatch, path: Path
 ) -> None:
-    monkeypatch.setattr(ctmc, "compute", stall)
+    monkeypatch.setattr(CTMCSolver, "_compute", stall)
     with pytest.raises(budget.TimeLimitError):
         compare([path], ("n", [1]), method="ctmc", max_seconds=100)
     assert stall.granted == [100]

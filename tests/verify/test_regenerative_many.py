@@ -7,8 +7,7 @@ from __future__ import annotations
 import pytest
 
 from spn.core.distributions.families import Erlang, Gamma
-from spn.solvers import solve
-from spn.solvers.mrp import solver as mrp
+from spn.solvers import MRPSolver, solve
 from tests.bench.bench_regenerative import tandem
 from tests.oracles.queues import arrivals, mg1k
 from tests.solvers.mrp.test_solver import random_net
@@ -25,7 +24,7 @@ def test_random_nets_have_the_values_of_their_phase_type_twins(seed: int) -> Non
         "p2": E("p2"),
         "seen": X("t0"),
     }
-    general = mrp.compute(model(random_net(seed, Gamma(shape=2 + 1e-10, scale=0.5)), **asked))
+    general = MRPSolver().solve(model(random_net(seed, Gamma(shape=2 + 1e-10, scale=0.5)), **asked))
     twin = solve(model(random_net(seed, Erlang(k=2, rate=2.0)), **asked), method="ctmc")
     assert general.converged
     for name in asked:
@@ -36,7 +35,7 @@ def test_a_hundred_thousand_markings() -> None:
     """The second queue of the tandem hardly ever fills up, so that the first one is M/D/1/315, as
     good as M/D/1.
     """
-    result = mrp.compute(tandem(315))
+    result = MRPSolver().solve(tandem(315))
     assert result.converged
     assert result.details["states"] == 316**2
     assert result.residual is not None and result.residual < 1e-11

@@ -8,8 +8,7 @@ import pytest
 
 from spn.core.errors import AnalysisError
 from spn.io.loading import parse
-from spn.solvers import solve
-from spn.solvers.state_classes import solver as stateclasses
+from spn.solvers import StateClassSolver, solve
 
 DISTRIBUTIONS = [
     "erlang(2, mean = 1)",
@@ -47,7 +46,7 @@ def random_net(seed: int) -> str:
 def test_random_nets_have_the_values_of_the_chain_of_phases(seed: int) -> None:
     model = parse(random_net(seed))
     try:
-        ours = stateclasses.compute(model)
+        ours = StateClassSolver(algorithm="clock-ages").solve(model)
     except AnalysisError as error:
         assert {d.code for d in error.diagnostics} <= {"E0694", "E0600"}
         return

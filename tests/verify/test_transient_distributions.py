@@ -34,6 +34,6 @@ def test_work_and_rest_by_turns_at_a_time(distribution: Distribution) -> None:
         if phases
         else resting(distribution, float(END), CELLS)
     )
-    for method in ("mrp",) if phases else ("mrp", "semi-markov"):
+    for method in ("mrp",) if phases else ("mrp", "state-classes"):
         found = solve(turns, method=method).measures["p"]
         assert abs(found.value - right) <= (found.half_width or 0.0) + 3 * off + 1e-11, method

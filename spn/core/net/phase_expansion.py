@@ -91,7 +91,7 @@ def expand(net: Net) -> Expansion:
     phase becomes a plain exponential.
 
     Raises ValueError where a distribution is not phase-type, a scale is not a positive constant or
-    the memory is `repeat`: the caller asks first (:func:`spn.solvers.ctmc.solver.may` gives all
+    the memory is `repeat`: the caller asks first (:meth:`spn.solvers.CTMCSolver.check` gives all
     refusals with their places in the text).
     """
     distributions = {t.name: phases_of(t) for t in net.transitions if isinstance(t, Timed)}

@@ -11,7 +11,7 @@ from itertools import chain
 
 import numpy as np
 
-from spn.core.errors import SpnError
+from spn.core.errors import LimitExceededError, SpnError
 from spn.core.expr.nodes import Atom, Binary, BinaryOp, Node, Unary, UnaryOp, walk
 from spn.core.measure import FiringRate, Primitive, ratio
 from spn.core.net.model import Marking, Net
@@ -33,7 +33,6 @@ from spn.structural.symmetry.reduce import (
     unfolded,
 )
 
-LIMITS = frozenset({"E0602", "E0605"})  # too many states, too little memory: no matter of names
 RETRIED = 20_000  # states of the unlumped net in which an error is looked for again
 COUNTED = 20_000  # states up to which the unlumped ones are counted
 
@@ -74,9 +73,9 @@ def state_space(
         return _lumped(net, wanted, limits, groups)
     except TooManyImagesError:
         return _plain(net, wanted, limits)
+    except LimitExceededError:
+        raise
     except (Covered, SpnError) as error:
-        if isinstance(error, SpnError) and error.diagnostics[0].code in LIMITS:
-            raise
         return _again(net, wanted, limits, error)
 
 
@@ -88,8 +87,8 @@ def _again(
     """
     try:
         return _plain(net, wanted, replace(limits, states=min(limits.states, RETRIED)))
-    except SpnError as error:
-        if error.diagnostics[0].code in LIMITS and isinstance(first, SpnError):
+    except LimitExceededError:
+        if isinstance(first, SpnError):
             raise first from None
         raise
 

@@ -12,7 +12,12 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, Diagnostic, SpnError, make_error
+from spn.core.errors import (
+    Diagnostic,
+    NotApplicableError,
+    SpnError,
+    make_error,
+)
 from spn.core.expr.nodes import Node
 from spn.core.measure import (
     Delay,
@@ -133,7 +138,7 @@ def _mean(reward: Floats, weights: Floats) -> float:
 
 def too_stiff(q: Special, stiff: TooStiff) -> SpnError:
     return make_error(
-        AnalysisError,
+        NotApplicableError,
         "E0630",
         f"the fastest rates are too fast for the time asked about: {stiff.steps:.2g} steps",
         span=q.span,

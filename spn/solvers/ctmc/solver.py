@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from itertools import chain
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, Diagnostic, closest_match, make_error
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    make_error,
+)
 from spn.core.expr.nodes import Node, Number
 from spn.core.formatting import count
 from spn.core.measure import (
@@ -28,9 +31,9 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import bounds_check, recurrent_classes
+from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import queries, token_delay
 from spn.solvers.ctmc.chain import Explored, linear_in, state_space
 from spn.solvers.markov import METHODS, Class, LongRun, long_run
@@ -38,19 +41,14 @@ from spn.statespace import Limits
 from spn.statespace.space import LARGE, Floats
 from spn.statespace.states import states
 from spn.structural.symmetry.groups import reasons, symmetry
-from spn.structural.token_delay import expand_mean_delays
 
 NAME = "ctmc"
 TOLERANCE = 1e-10
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
-    """``tolerance`` on the residual; ``max_states`` counts the markings stored, phases included;
-    ``max_memory`` in bytes, None for most of what is available. ``solver`` of the stationary
-    vector: ``"auto"``, or one of gth, lu, sparse-gth, aggregation, idr, sor and power, which is
-    then the only one tried. ``lump`` is "auto" for interchangeable replicas to be lumped, or "off".
-    """
+@dataclass(frozen=True, kw_only=True)
+class ChainSolver(Solver):
+    """Base of the methods that solve a Markov chain. See :class:`CTMCSolver` for options."""
 
     tolerance: float = TOLERANCE
     max_states: int = 20_000_000
@@ -59,12 +57,7 @@ class Options:
     lump: str = "auto"
 
     def __post_init__(self) -> None:
-        if self.solver not in ("auto", *METHODS):
-            near = closest_match(str(self.solver), ["auto", *METHODS])
-            known = (
-                f"{f'did you mean {near}? ' if near else ''}known are auto, {', '.join(METHODS)}"
-            )
-            raise make_error(AnalysisError, "E0616", f"unknown solver: {self.solver}", help=known)
+        check_choice("solver", self.solver, ("auto", *METHODS))
         if self.lump not in ("auto", "off"):
             raise make_error(AnalysisError, "E0617", f"lump is {self.lump!r}; it is auto or off")
         least = (
@@ -95,14 +88,62 @@ class Options:
         )
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """All reasons why the net is no Markov chain, each with its place in the text; empty where the
-    method applies.
+@dataclass(frozen=True, kw_only=True)
+class CTMCSolver(ChainSolver):
+    """Exact solution of nets with exponential and phase-type distributions.
 
-    That the net is bounded shows only while its state space is built.
+    Parameters
+    ----------
+    tolerance : float
+        Largest acceptable residual.
+    max_states : int
+        Limit on the number of stored states, including phases.
+    max_memory : float, optional
+        Memory limit in bytes. The default is most of the available memory.
+    solver : {"auto", "gth", "lu", "sparse-gth", "aggregation", "idr", "sor", "power"}
+        Algorithm for the stationary distribution. Only "auto" tries more than one.
+    lump : {"auto", "off"}
+        Whether to lump interchangeable replicas.
     """
-    own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
-    return [*own, *queries.refusals(model), *token_delay.refusals(model.net, queries.asked(model))]
+
+    name = NAME
+    title = "Markov chain of the markings: exponential and phase-type distributions"
+
+    def _check(self, model: Model) -> list[Diagnostic]:
+        own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
+        return [
+            *own,
+            *queries.refusals(model),
+            *token_delay.refusals(model.net, queries.asked(model)),
+        ]
+
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        return count(states(model, max_states=limits.states).tangible, "marking")
+
+    def _compute(self, model: Model) -> Result:
+        found = _Answer(model, self)
+        classes = found.classes()
+        if found.converged() and found.first is not None:
+            bounds_check.check(
+                model.net,
+                {p: found.known[p] for p in found.long_run if p in found.known},
+                found.first.space.n,
+            )
+        return Result(
+            method=NAME,
+            reason="all distributions are exponential or phase-type",
+            measures={
+                m.name: Estimate(
+                    value=found.value(m), unit=m.unit, unit_factor=float(m.unit_factor)
+                )
+                for m in model.measures
+            },
+            residual=found.residual(),
+            converged=found.converged(),
+            classes=classes,
+            details=found.details(),
+            notes=tuple(found.notes(classes)),
+        )
 
 
 def refusals_of(t: Timed) -> Iterator[Diagnostic]:
@@ -153,57 +194,12 @@ def _scale_refusals(t: Timed) -> Iterator[Diagnostic]:
         )
 
 
-def look(model: Model, limits: Limits) -> str:
-    """How many markings there are, without phases. AnalysisError where they are too many, or
-    unbounded.
-    """
-    return count(states(model, max_states=limits.states).tangible, "marking")
-
-
-def compute(model: Model, options: Options | None = None, *, reason: str = "") -> Result:
-    """The exact long-run values of all measures.
-
-    Raises AnalysisError where the method does not apply (all refusals at once), the net is
-    unbounded, or a limit is reached; SemanticsError where the net means nothing. An answer that
-    misses the tolerance is returned with ``converged`` False.
-    """
-    began = time.perf_counter()
-    options = options or Options()
-    model = expand_mean_delays(model)
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
-    found = _Answer(model, options)
-    classes = found.classes()
-    if found.converged() and found.first is not None:
-        bounds_check.check(
-            model.net,
-            {p: found.known[p] for p in found.long_run if p in found.known},
-            found.first.space.n,
-        )
-    return Result(
-        method=NAME,
-        reason=reason or "all distributions are exponential or phase-type",
-        measures={
-            m.name: Estimate(value=found.value(m), unit=m.unit, unit_factor=float(m.unit_factor))
-            for m in model.measures
-        },
-        residual=found.residual(),
-        converged=found.converged(),
-        classes=classes,
-        details=found.details(),
-        notes=tuple(found.notes(classes)),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME, **asdict(options)}),
-    )
-
-
 class _Answer:
     """The values of all primitives: long-run averages and what is asked at times from one chain,
     first passages from chains that stop.
     """
 
-    def __init__(self, model: Model, options: Options) -> None:
+    def __init__(self, model: Model, options: CTMCSolver) -> None:
         self.model, self.options = model, options
         wanted = tuple(
             dict.fromkeys(

@@ -64,7 +64,7 @@ def _refusal(what: str, span: Span | None) -> Diagnostic:
         code="E0673",
         message=f"no timed event graph: {what}",
         span=span,
-        help="use --method schedule, which takes every net of constant delays, or simulate",
+        help="use the schedule algorithm, which takes every net of constant delays, or simulate",
     )
 
 

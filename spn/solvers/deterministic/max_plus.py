@@ -4,30 +4,26 @@ largest cycle ratio.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from fractions import Fraction
 from itertools import chain
 
-from spn.core.errors import AnalysisError, Diagnostic
+from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE
 from spn.core.measure import FiringRate, Measure, Primitive, RunningClocks, primitives
 from spn.core.model import Model
 from spn.core.net.model import initial_marking
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.simulation.engines.zero_time import zero_time_loop
 from spn.solvers.deterministic.event_graph import Rhythm, delay, obstacles, rhythm
 from spn.solvers.deterministic.rational_measures import exact_value, fraction_text, once, rational
 
-NAME = "max-plus"
+NAME = "deterministic"
 SHOWN = 8  # places of a cycle that are named
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """All reasons why throughputs are not those of an event graph, each with its place in the
-    text.
-    """
+def check(model: Model) -> list[Diagnostic]:
+    """Return the reasons why the measures do not follow from cycle ratios."""
     return [
         *once(obstacles(model.net)),
         *chain.from_iterable(_unanswered(m, model) for m in model.measures),
@@ -42,21 +38,13 @@ def _unanswered(m: Measure, model: Model) -> Iterator[Diagnostic]:
                 message=f"measure {m.name} is not answered by the ratio of a cycle: throughputs "
                 "and utilisations are",
                 span=m.span,
-                help="use --method schedule, which enumerates the firings, or simulate",
+                help="use the schedule algorithm, which enumerates the firings, or simulate",
             )
             return
 
 
-def compute(model: Model, *, reason: str = "") -> Result:
-    """The throughputs and utilisations asked for, exactly.
-
-    Raises AnalysisError with all refusals at once; SemanticsError (E0701) where a cycle takes no
-    time.
-    """
-    began = time.perf_counter()
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
+def compute(model: Model) -> Result:
+    """Compute throughputs and utilisations. A zero-time cycle is a SemanticsError."""
     found = rhythm(model.net)
     _timeless(model, found)
     wanted = dict.fromkeys(
@@ -66,12 +54,10 @@ def compute(model: Model, *, reason: str = "") -> Result:
     values = {m.name: exact_value(m.body, model.net, known) for m in model.measures}
     return Result(
         method=NAME,
-        reason=reason or "a timed event graph: one over the largest ratio of delays to tokens",
+        reason="a timed event graph: one over the largest ratio of delays to tokens",
         measures={m.name: _shown(m, values[m.name]) for m in model.measures},
         details=_details(model, found, values),
         notes=tuple(_notes(model, found)),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME}),
     )
 
 

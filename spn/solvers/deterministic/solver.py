@@ -11,15 +11,20 @@ classes by the time spent.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from fractions import Fraction
 from itertools import chain
 
-from spn.core.errors import AnalysisError, Diagnostic, make_error
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    NotApplicableError,
+    make_error,
+)
 from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Atom, Exact, Node, exact, places_of
+from spn.core.formatting import count
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -39,10 +44,11 @@ from spn.core.measure import value as value_of
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Timed, timed_transitions
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.simulation.engines.zero_time import zero_time_loop
+from spn.solvers.base import Solver, check_choice, check_integer
 from spn.solvers.ctmc import queries
+from spn.solvers.deterministic import max_plus
 from spn.solvers.deterministic.rational_measures import exact_value, fraction_text, once, rational
 from spn.solvers.deterministic.state_graph import (
     Class,
@@ -59,36 +65,57 @@ from spn.solvers.deterministic.state_graph import (
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO
 from spn.solvers.deterministic.transient import TooLong, at, between, first_met
 from spn.solvers.deterministic.unboundedness import Growth
+from spn.statespace.space import Limits
 from spn.structural.token_delay import is_mean
 
-NAME = "schedule"
+NAME = max_plus.NAME
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
-    """``max_states`` counts the markings with remaining times, those in which no time passes
-    included.
+@dataclass(frozen=True, kw_only=True)
+class DeterministicSolver(Solver):
+    """Exact solution, in fractions, of nets whose delays take finitely many values.
+
+    Parameters
+    ----------
+    max_states : int
+        Limit on the states (markings with remaining times) of a schedule, including those in
+        which no time passes.
+    algorithm : {"auto", "max-plus", "schedule"}
+        "max-plus" finds throughputs and utilisations of marked graphs by Howard's algorithm.
+        "schedule" enumerates states until they repeat. "auto" prefers the former.
     """
+
+    name = NAME
+    title = "delays of finitely many values, whose schedule repeats itself, in fractions"
 
     max_states: int = 200_000
+    algorithm: str = "auto"
 
     def __post_init__(self) -> None:
-        if (
-            isinstance(self.max_states, bool)
-            or not isinstance(self.max_states, int)
-            or self.max_states < 1
-        ):
-            raise make_error(
-                AnalysisError,
-                "E0617",
-                f"max_states is {self.max_states!r}; it is an integer from 1 on",
-            )
+        check_integer("max_states", self.max_states)
+        check_choice("algorithm", self.algorithm, ("auto", "max-plus", "schedule"))
+
+    def _uses_max_plus(self, model: Model) -> bool:
+        if self.algorithm == "auto":
+            return not max_plus.check(model)
+        return self.algorithm == "max-plus"
+
+    def _check(self, model: Model) -> list[Diagnostic]:
+        return max_plus.check(model) if self._uses_max_plus(model) else _check_schedule(model)
+
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        if self._uses_max_plus(model):
+            return f"{count(len(model.net.transitions), 'transition')}, no markings"
+        return "markings with remaining times, until they repeat"
+
+    def _compute(self, model: Model) -> Result:
+        if self._uses_max_plus(model):
+            return max_plus.compute(model)
+        return _solve_schedule(model, self)
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """All reasons why there is no schedule, each with its place in the text. That it repeats shows
-    only while it is enumerated.
-    """
+def _check_schedule(model: Model) -> list[Diagnostic]:
+    """Return the reasons why the schedule cannot be enumerated."""
     own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
     return [*once(own), *queries.refusals(model), *_questions(model)]
 
@@ -135,18 +162,8 @@ def _is_throughput(q: Horizon, model: Model) -> bool:
     return any(isinstance(p, FiringRate) for p in ratio(q.measure, model.net).numerators)
 
 
-def compute(model: Model, options: Options | None = None, *, reason: str = "") -> Result:
-    """The exact values of all measures.
-
-    Raises AnalysisError with all refusals at once where the method does not apply, and E0671 where
-    the states do not come to an end within ``max_states``; SemanticsError where the net means
-    nothing or time does not pass.
-    """
-    began = time.perf_counter()
-    options = options or Options()
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
+def _solve_schedule(model: Model, options: DeterministicSolver) -> Result:
+    """Enumerate the schedule until it repeats, and evaluate the measures on it."""
     try:
         graph = explore(model.net, options.max_states, growing=not queries.asked(model))
     except TooMany as many:
@@ -156,13 +173,11 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
     found = _Answer(model, graph)
     return Result(
         method=NAME,
-        reason=reason or found.said(),
+        reason=found.said(),
         measures={m.name: found.shown(m) for m in model.measures},
         classes=found.told(),
         details=found.details(),
         notes=tuple(found.notes()),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME, **asdict(options)}),
     )
 
 
@@ -276,7 +291,7 @@ class _Answer:
         except TooLong:
             message = "the time asked about lies too many firings ahead to be followed one by one"
             raise make_error(
-                AnalysisError,
+                NotApplicableError,
                 "E0672",
                 message,
                 span=q.span,
@@ -458,7 +473,7 @@ def _undefined(model: Model, node: Node, m: Marking) -> Exception:
     shown = semantics.marking_text(model.net, m)
     message = f"an expression of a measure has no finite value in marking {shown}"
     return make_error(
-        AnalysisError,
+        NotApplicableError,
         "E0672",
         message,
         span=getattr(node, "span", None),

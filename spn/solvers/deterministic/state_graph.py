@@ -16,7 +16,11 @@ from fractions import Fraction
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.errors import (
+    LimitExceededError,
+    SpnError,
+    make_error,
+)
 from spn.core.net.model import Net
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO, State, Step, Steps
 from spn.solvers.deterministic.unboundedness import Growth, gathering, plenty
@@ -445,7 +449,7 @@ def growing(net: Net, state: State, most: int) -> SpnError:
     )[:3]
     shown = ", ".join(f"{p.name}={k}" for k, p in full) or "(empty)"
     return make_error(
-        AnalysisError,
+        LimitExceededError,
         "E0671",
         f"no schedule within {most:,} states: markings with remaining times do not repeat soon "
         "enough",

@@ -12,11 +12,14 @@ by :mod:`spn.solvers.fork_join.contention`.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from spn.core.errors import AnalysisError, Diagnostic, make_error
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    make_error,
+)
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, constant, places_of
@@ -32,10 +35,11 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
+from spn.solvers.base import Solver
 from spn.solvers.fork_join.contention import Contention, find_contention, unsupported_transfers
 from spn.solvers.fork_join.round_times import Times, Timing, work_factor
+from spn.statespace.space import Limits
 from spn.structural.rounds import CODE, Phase, rounds
 
 NAME = "fork-join"
@@ -43,25 +47,57 @@ ACCURATE = 1e-6  # relative error up to which an answer is one
 SAID = 1e-9  # from which the error is told
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """All reasons why the net does not go through rounds of this kind, or a measure does not follow
-    from them; empty where it applies.
-    """
-    found = rounds(model.net)
-    phases = tuple(p for p in found if isinstance(p, Phase))
-    if not phases:
-        return [d for d in found if isinstance(d, Diagnostic)]
-    if transfers := {
-        t.name: _unsupported(reason, t) for p in phases for t, reason in unsupported_transfers(p)
-    }:
-        return list(transfers.values())
-    times = Times(model.net)
-    contended = [c for p in phases if (c := find_contention(p, times)) is not None]
-    for contention in contended:
-        if reason := contention.check():
-            station = contention.station
-            return [_unsupported(f"{station.description}, and {reason}", station.transition)]
-    return [d for m in model.measures for d in _check_measure(m, model, phases, contended)]
+@dataclass(frozen=True, kw_only=True)
+class ForkJoinSolver(Solver):
+    """Steady state of fork-join rounds, exact up to an estimated quadrature error."""
+
+    name = NAME
+    title = "rounds with a barrier, any distributions and any number of workers"
+
+    def _check(self, model: Model) -> list[Diagnostic]:
+        found = rounds(model.net)
+        phases = tuple(p for p in found if isinstance(p, Phase))
+        if not phases:
+            return [d for d in found if isinstance(d, Diagnostic)]
+        if transfers := {
+            t.name: _unsupported(reason, t)
+            for p in phases
+            for t, reason in unsupported_transfers(p)
+        }:
+            return list(transfers.values())
+        times = Times(model.net)
+        contended = [c for p in phases if (c := find_contention(p, times)) is not None]
+        for contention in contended:
+            if reason := contention.check():
+                station = contention.station
+                return [_unsupported(f"{station.description}, and {reason}", station.transition)]
+        return [d for m in model.measures for d in _check_measure(m, model, phases, contended)]
+
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        return "about a second, no markings"
+
+    def _compute(self, model: Model) -> Result:
+        phases = tuple(p for p in rounds(model.net) if isinstance(p, Phase))
+        times = Times(model.net)
+        timings = [
+            c.timing() if (c := find_contention(p, times)) else times.phase(p) for p in phases
+        ]
+        done = summed(phases, timings, times)
+        measures = answers(model, done, phases)
+        error = done.error / done.seconds
+        return Result(
+            method=NAME,
+            reason="rounds of fork and join of independent times: means of the largest of them",
+            measures=measures,
+            residual=error,
+            converged=error <= ACCURATE,
+            details={
+                "solver": "grid" if times.grids else "quadrature",
+                "phases": len(phases),
+                "tokens": most_tokens(phases),
+            },
+            notes=(f"estimated relative error {error:.1e}",) if error > SAID else (),
+        )
 
 
 def has_contention(net: Net) -> bool:
@@ -124,40 +160,6 @@ class Round:
     firings: dict[str, float]
     clocks: dict[str, float]
     sent: dict[str, float]
-
-
-def compute(model: Model, *, reason: str = "") -> Result:
-    """The long-run values of a net that goes through rounds of fork and join, exact but for a
-    quadrature whose error is estimated.
-
-    AnalysisError E0656, with all reasons, where the net or a measure is not of this kind.
-    """
-    began = time.perf_counter()
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
-    phases = tuple(p for p in rounds(model.net) if isinstance(p, Phase))
-    times = Times(model.net)
-    timings = [c.timing() if (c := find_contention(p, times)) else times.phase(p) for p in phases]
-    done = summed(phases, timings, times)
-    measures = answers(model, done, phases)
-    error = done.error / done.seconds
-    return Result(
-        method=NAME,
-        reason=reason
-        or "rounds of fork and join of independent times: means of the largest of them",
-        measures=measures,
-        residual=error,
-        converged=error <= ACCURATE,
-        details={
-            "solver": "grid" if times.grids else "quadrature",
-            "phases": len(phases),
-            "tokens": most_tokens(phases),
-        },
-        notes=(f"estimated relative error {error:.1e}",) if error > SAID else (),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME}),
-    )
 
 
 def answers(model: Model, done: Round, phases: Sequence[Phase]) -> dict[str, Estimate]:

@@ -5,7 +5,6 @@ correction, beside the exact ones where those are within reach.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
@@ -13,8 +12,13 @@ from itertools import chain
 import numpy as np
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import AnalysisError, Diagnostic, make_error
-from spn.core.formatting import number
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    NotApplicableError,
+    make_error,
+)
+from spn.core.formatting import count, number
 from spn.core.measure import (
     Average,
     FiringRate,
@@ -30,13 +34,14 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, ArcKind, Timed, Transition, timed_transitions
 from spn.core.net.phase_expansion import expand
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.core.source import Span
+from spn.solvers.base import Solver, check_integer
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.mean_field import fluid_limit as fluid
 from spn.solvers.mean_field.autodiff import Floats, NotSmooth
 from spn.solvers.mean_field.fluid_limit import Fluid, NoEnd, Refined, Unstable
+from spn.statespace.space import Limits
 from spn.structural.symmetry.groups import symmetry
 from spn.structural.symmetry.images import TooManyImagesError
 from spn.structural.symmetry.reduce import Reduction, describe_reduction, reduction
@@ -48,26 +53,71 @@ STRETCHES = (300.0, 3_000.0, 30_000.0)  # how long it is followed, in times of t
 AGREE = 1e-4  # of the population: to what its halves agree
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
-    """``compare`` is the number of states up to which the exact values are computed as well, 0 for
-    never.
+@dataclass(frozen=True, kw_only=True)
+class MeanFieldSolver(Solver):
+    """Fluid limit of large populations, with a 1/N correction of the steady state.
+
+    Transient values are not corrected. A measure without a fluid limit is NaN, with a note; if no
+    measure has one, the method does not apply (E0651).
+
+    Parameters
+    ----------
+    compare : int
+        Also report exact values if the Markov chain has at most this many states. 0 disables it.
     """
+
+    name = NAME
+    title = "fluid limit of large populations, with its 1/N correction"
+    exact = False
 
     compare: int = 20_000
 
     def __post_init__(self) -> None:
-        if isinstance(self.compare, bool) or not isinstance(self.compare, int) or self.compare < 0:
-            raise make_error(
-                AnalysisError,
-                "E0617",
-                f"compare is {self.compare!r}; it is an integer of states, 0 for never",
+        check_integer("compare", self.compare, 0)
+
+    def _check(self, model: Model) -> list[Diagnostic]:
+        model, _ = _by_means(model)
+        refused = list(
+            chain.from_iterable(ctmc.refusals_of(t) for t in timed_transitions(model.net))
+        )
+        if refused:
+            return _once(refused)
+        small = _small(model)
+        return _once(fluid.refusals(small.net) + _sharing(small))
+
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        return f"{count(len(model.net.places), 'equation')} at most"
+
+    def _compute(self, model: Model) -> Result:
+        model, meant = _by_means(model)
+        small = _small(model)
+        found = _Answer(model, small)
+        if meant:
+            found.notes.append(
+                f"of the distributions of {', '.join(meant)} only the means count in the long run"
             )
-
-
-def may(model: Model) -> list[Diagnostic]:
-    """All reasons why the net has no fluid limit, each with its place in the text."""
-    return _begin(model)[0]
+        if model.measures and all(math.isnan(found.plain[m.name]) for m in model.measures):
+            raise NotApplicableError(
+                *(_jumping(m.name, m.span, found.why.get(m.name, "")) for m in model.measures)
+            )
+        exact = _exact(model, self.compare)
+        measures = {}
+        for m in model.measures:
+            note = found.note(
+                m.name, float(m.unit_factor), None if exact is None else exact[m.name]
+            )
+            measures[m.name] = Estimate(
+                value=found.best[m.name], unit=m.unit, unit_factor=float(m.unit_factor), note=note
+            )
+        return Result(
+            method=NAME,
+            reason=found.said(),
+            measures=measures,
+            residual=found.residual,
+            converged=found.converged,
+            details=found.details(exact),
+            notes=tuple(found.notes),
+        )
 
 
 def _by_means(model: Model) -> tuple[Model, tuple[str, ...]]:
@@ -99,16 +149,6 @@ def _by_means(model: Model) -> tuple[Model, tuple[str, ...]]:
     return replace(
         model, net=replace(model.net, transitions=tuple(map(exponential, model.net.transitions)))
     ), tuple(sorted(general))
-
-
-def _begin(model: Model) -> tuple[list[Diagnostic], Reduction | None]:
-    """The refusals, and the net with replicas folded where it could be."""
-    model, _ = _by_means(model)
-    refused = list(chain.from_iterable(ctmc.refusals_of(t) for t in timed_transitions(model.net)))
-    if refused:
-        return _once(refused), None
-    small = _small(model)
-    return _once(fluid.refusals(small.net) + _sharing(small)), small
 
 
 def _once(found: Sequence[Diagnostic]) -> list[Diagnostic]:
@@ -179,49 +219,6 @@ def _sharing(small: Reduction) -> list[Diagnostic]:
 # --- the answer -----------------------------------------------------------------------------------
 
 
-def compute(model: Model, options: Options | None = None, *, reason: str = "") -> Result:
-    """The long-run values in the fluid limit with the 1/N correction; values ``at`` a time along
-    the trajectory, uncorrected.
-
-    AnalysisError: E0650 where the net has no fluid limit (all reasons), E0651 where no measure has
-    one, E0652 where the trajectory cannot be followed. A measure without a fluid limit beside
-    others that have one is nan, with a note.
-    """
-    began = time.perf_counter()
-    options = options or Options()
-    refused, small = _begin(model)
-    if refused or small is None:
-        raise AnalysisError(*refused)
-    given, (model, meant) = model, _by_means(model)
-    found = _Answer(model, small)
-    if meant:
-        found.notes.append(
-            f"of the distributions of {', '.join(meant)} only the means count in the long run"
-        )
-    if model.measures and all(math.isnan(found.plain[m.name]) for m in model.measures):
-        raise AnalysisError(
-            *(_jumping(m.name, m.span, found.why.get(m.name, "")) for m in model.measures)
-        )
-    exact = _exact(model, options.compare)
-    measures = {}
-    for m in model.measures:
-        note = found.note(m.name, float(m.unit_factor), None if exact is None else exact[m.name])
-        measures[m.name] = Estimate(
-            value=found.best[m.name], unit=m.unit, unit_factor=float(m.unit_factor), note=note
-        )
-    return Result(
-        method=NAME,
-        reason=reason or found.said(),
-        measures=measures,
-        residual=found.residual,
-        converged=found.converged,
-        details=found.details(exact),
-        notes=tuple(found.notes),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(given, {"method": NAME, "compare": options.compare}),
-    )
-
-
 def _jumping(name: str, span: Span | None, why: str) -> Diagnostic:
     return Diagnostic(
         code="E0651",
@@ -237,7 +234,7 @@ def _exact(model: Model, states: int) -> Result | None:
     if states == 0 or any(p.initial > states for p in model.net.places):
         return None
     try:
-        result = ctmc.compute(model, ctmc.Options(max_states=states))
+        result = ctmc.CTMCSolver(max_states=states).solve_subproblem(model)
     except AnalysisError:
         return None
     return result if result.converged else None

@@ -17,7 +17,11 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.errors import (
+    LimitExceededError,
+    SpnError,
+    make_error,
+)
 from spn.solvers.markov.direct import flow_matrix
 from spn.solvers.markov.reduction import plan
 from spn.solvers.mrp.renewal import Renewal
@@ -229,7 +233,7 @@ class _System:
 def too_large(states: int) -> SpnError:
     """The preconditioner does not fit."""
     return make_error(
-        AnalysisError,
+        LimitExceededError,
         "E0664",
         f"the equations of {states:,} states with exponential clocks, by which the embedded "
         "chain is solved, are too large to be factored",

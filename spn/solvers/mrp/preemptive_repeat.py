@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import LimitExceededError, make_error
 from spn.solvers.mrp.random_work import Averaged, Rule, averaged
 from spn.solvers.mrp.state_space import Moves, Regenerative
 from spn.statespace.components import closed, members, strong_components
@@ -178,7 +178,7 @@ def _growth(moves: Floats, ending: Floats, again: Floats) -> float:
 
 def _too_many(states: int) -> Exception:
     return make_error(
-        AnalysisError,
+        LimitExceededError,
         "E0664",
         f"a clock that repeats its work is alive in {states:,} states, more than {MAX_STATES}",
         help="make the model smaller, use memory restart or resume, or simulate",

@@ -27,7 +27,12 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.distributions.base import Distribution
-from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.errors import (
+    AnalysisError,
+    LimitExceededError,
+    SpnError,
+    make_error,
+)
 from spn.solvers.markov.jumps import Narrow
 from spn.solvers.mrp.jump_counts import Counts, counts
 from spn.solvers.mrp.preemptive_repeat import ROUNDING, Repeated
@@ -494,7 +499,7 @@ def _assembled(parts: list[tuple[Ints, Ints, Floats]], n: int) -> Moves:
 
 def _too_stiff(jumps: float, states: int) -> SpnError:
     return make_error(
-        AnalysisError,
+        LimitExceededError,
         "E0664",
         f"in the mean time of a clock that is neither exponential nor phase-type {jumps:.2g} "
         f"others fire, in {states:,} markings: too many"
@@ -505,7 +510,7 @@ def _too_stiff(jumps: float, states: int) -> SpnError:
 
 def _too_many(count: int) -> AnalysisError:
     error = make_error(
-        AnalysisError,
+        LimitExceededError,
         "E0663",
         f"a clock is alive but does not run in {count:,} markings: the ways through them are too "
         "many",

@@ -8,13 +8,17 @@ distributions beside it are expanded exactly.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from fractions import Fraction
 from itertools import chain
 
-from spn.core.errors import AnalysisError, Diagnostic, SpnError, make_error
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    SpnError,
+    make_error,
+)
 from spn.core.expr.nodes import Node, constant, exact
 from spn.core.formatting import count
 from spn.core.measure import (
@@ -41,7 +45,6 @@ from spn.core.net.general_clock import (
 )
 from spn.core.net.model import Net, Timed, timed_transitions
 from spn.core.net.phase_expansion import skeleton
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
 from spn.solvers.ctmc import queries
@@ -61,16 +64,51 @@ from spn.structural.token_delay import is_mean
 
 NAME = "mrp"
 ACCURACY = 1e-6  # of probabilities at a time, beyond which they are not converged
-# found in the state space: two clocks at once, too large, too stiff …
-NOT_ONE = frozenset({"E0660", "E0662", "E0663", "E0664", "E0630"})
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """Why the method does not apply, as far as shows without the state space; each reason with its
-    place in the text.
+@dataclass(frozen=True, kw_only=True)
+class MRPSolver(ctmc.ChainSolver):
+    """Exact solution of nets with at most one active general clock at a time.
+
+    The marking is then a Markov regenerative process. The options are those of
+    :class:`~spn.solvers.CTMCSolver`.
     """
-    own = (d for t in timed_transitions(model.net) for d in refusals_of(t) if d.code != "E0611")
-    return [*own, *queries.refusals(model), *_unanswered(model)]
+
+    name = NAME
+    title = "one clock at a time that is neither exponential nor phase-type, or repeats its work"
+
+    def _check(self, model: Model) -> list[Diagnostic]:
+        own = (d for t in timed_transitions(model.net) for d in refusals_of(t) if d.code != "E0611")
+        return [*own, *queries.refusals(model), *_unanswered(model)]
+
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        _, process = _explored(model.net, (), limits)
+        return count(process.n, "marking")
+
+    def _compute(self, model: Model) -> Result:
+        try:
+            found = _Answer(model, self)
+        except Endless as why_not:
+            raise _endless(general_transitions(model.net)[why_not.owner], why_not.rate) from None
+        classes = found.classes()
+        return Result(
+            method=NAME,
+            reason=why(model),
+            measures={
+                m.name: Estimate(
+                    value=found.value(m.body),
+                    half_width=found.off(m),
+                    unit=m.unit,
+                    unit_factor=float(m.unit_factor),
+                )
+                for m in model.measures
+            },
+            residual=found.others.residual,
+            converged=found.others.converged,
+            classes=classes,
+            details=found.details(),
+            notes=tuple(found.notes(classes)),
+        )
 
 
 def refusals_of(t: Timed) -> Iterator[Diagnostic]:
@@ -111,53 +149,6 @@ def _unanswered(model: Model) -> Iterator[Diagnostic]:
                 span=q.span,
                 help="ask for the mean of the first passage or for a probability, or simulate",
             )
-
-
-def look(model: Model, limits: Limits) -> str:
-    """How many markings there are. AnalysisError with what shows only when they are explored: two
-    clocks alive at once.
-    """
-    _, process = _explored(model.net, (), limits)
-    return count(process.n, "marking")
-
-
-def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = "") -> Result:
-    """The exact long-run values of all measures, and means of first passages.
-
-    Raises AnalysisError where the method does not apply (two clocks alive at once among the
-    reasons), the net is unbounded, or a limit is reached; SemanticsError where the net means
-    nothing. An answer that misses the tolerance is returned with ``converged`` False.
-    """
-    began = time.perf_counter()
-    options = options or ctmc.Options()
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
-    try:
-        found = _Answer(model, options)
-    except Endless as why_not:
-        raise _endless(general_transitions(model.net)[why_not.owner], why_not.rate) from None
-    classes = found.classes()
-    return Result(
-        method=NAME,
-        reason=reason or why(model),
-        measures={
-            m.name: Estimate(
-                value=found.value(m.body),
-                half_width=found.off(m),
-                unit=m.unit,
-                unit_factor=float(m.unit_factor),
-            )
-            for m in model.measures
-        },
-        residual=found.others.residual,
-        converged=found.others.converged,
-        classes=classes,
-        details=found.details(),
-        notes=tuple(found.notes(classes)),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME, **asdict(options)}),
-    )
 
 
 def _endless(t: Timed, rate: float) -> SpnError:
@@ -256,7 +247,7 @@ class _Answer:
     from nets that stop.
     """
 
-    def __init__(self, model: Model, options: ctmc.Options) -> None:
+    def __init__(self, model: Model, options: ctmc.ChainSolver) -> None:
         self.model, self.options = model, options
         wanted = tuple(
             dict.fromkeys(
@@ -337,7 +328,7 @@ class _Answer:
         except TooStiff as stiff:
             raise queries.too_stiff(q, stiff) from None
         except AnalysisError as error:
-            raise AnalysisError(
+            raise type(error)(
                 *(replace(d, span=d.span or q.span) for d in error.diagnostics)
             ) from None
         self.others.residual = max(self.others.residual, found.error)

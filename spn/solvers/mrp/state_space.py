@@ -15,7 +15,7 @@ from typing import TypedDict
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.measure import FiringRate, Primitive
 from spn.core.net import semantics
 from spn.core.net.general_clock import GeneralClockNet
@@ -132,7 +132,7 @@ def two_clocks(net: Net, c: GeneralClockNet, alive: dict[str, int], marking: str
         else f"the clocks of {' and '.join(names)} are"
     )
     error = make_error(
-        AnalysisError,
+        NotApplicableError,
         "E0660",
         f"{several} alive at once, in marking {marking}: more than one clock that is neither "
         "exponential nor phase-type",

@@ -30,7 +30,11 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.errors import (
+    NotApplicableError,
+    SpnError,
+    make_error,
+)
 from spn.core.expr.nodes import exact
 from spn.solvers.markov.collocation import Rule, rule
 from spn.solvers.markov.transient import TooStiff, poisson
@@ -124,7 +128,7 @@ def _off(a: Moment, b: Moment) -> float:
 
 def unanswered(why: str) -> SpnError:
     return make_error(
-        AnalysisError,
+        NotApplicableError,
         "E0662",
         f"values at a time are not answered: {why}",
         help="ask for the long run or for the mean of a first passage, or simulate",

@@ -12,17 +12,24 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from itertools import chain
 
 from spn.core import budget
 from spn.core.distributions.base import Distribution
-from spn.core.errors import AnalysisError, Diagnostic, closest_match, make_error
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    LimitExceededError,
+    NotApplicableError,
+    make_error,
+)
 from spn.core.formatting import number
 from spn.core.model import Model
 from spn.core.net.model import Timed, timed_transitions
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
+from spn.solvers.base import Solver, check_choice, check_integer
+from spn.solvers.cost import phase_type_cost
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.deterministic.rational_measures import once
@@ -35,11 +42,11 @@ from spn.solvers.phase_type.approximation import (
 )
 from spn.solvers.phase_type.extrapolation import Limit, limit
 from spn.statespace.bounded_search import max_concurrent_clocks
+from spn.statespace.space import Limits
 from spn.structural.classes import classes
 
 NAME = "phase-type"
 HIGHEST = 128  # stages a mean
-TOO_LARGE = frozenset({"E0602", "E0603", "E0605"})
 ROUNDING = 1e-9  # of a value: from here on corrections are those of the linear solver
 BY_MOMENTS: Mapping[str, Callable[[Distribution], Distribution]] = {
     "moments2": two_moments,
@@ -49,14 +56,30 @@ WAYS = ("converging", "moments2", "moments3")
 MIN_ORDERS = 3  # orders before the values may count as settled
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
-    """``phases``: how a distribution is replaced. "converging": mixtures of Erlangs of k stages a
-    mean, k doubled until the values are known to ``accuracy`` (relative); "moments2", "moments3":
-    few phases with two or three moments. ``order``: one number of stages instead of a growing one.
-    ``max_states``: of the largest chain. ``max_seconds``: orders are not raised further where the
-    next is expected to take longer than what is left of it; the first one is always tried.
+@dataclass(frozen=True, kw_only=True)
+class PhaseTypeSolver(Solver):
+    """Approximation of general distributions by phase-type distributions.
+
+    The half-width of a value is the estimated approximation error. There is no such estimate for
+    moment matching or a fixed order.
+
+    Parameters
+    ----------
+    phases : {"converging", "moments2", "moments3"}
+        Use Erlang mixtures of doubling order, or match two or three moments with few phases.
+    order : int, optional
+        A fixed number of stages per mean, instead of doubling it.
+    accuracy : float
+        Relative error at which the doubling stops.
+    max_states : int
+        Limit on the size of each Markov chain.
+    max_seconds : float
+        Skip orders that are not expected to finish in this time. The first is always tried.
     """
+
+    name = NAME
+    title = "general distributions replaced by phases, with an estimate of the error"
+    exact = False
 
     phases: str = "converging"
     order: int | None = None
@@ -65,17 +88,10 @@ class Options:
     max_seconds: float = math.inf
 
     def __post_init__(self) -> None:
-        if self.phases not in WAYS:
-            near = closest_match(str(self.phases), WAYS)
-            known = f"{f'did you mean {near}? ' if near else ''}known are {', '.join(WAYS)}"
-            raise make_error(AnalysisError, "E0616", f"unknown phases: {self.phases}", help=known)
-        for name, given in (("order", self.order), ("max_states", self.max_states)):
-            if given is not None and (
-                isinstance(given, bool) or not isinstance(given, int) or given < 1
-            ):
-                raise make_error(
-                    AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on"
-                )
+        check_choice("phases", self.phases, WAYS)
+        check_integer("max_states", self.max_states)
+        if self.order is not None:
+            check_integer("order", self.order)
         for name, found, most in (
             ("accuracy", self.accuracy, math.inf),
             ("max_seconds", self.max_seconds, math.nan),
@@ -90,11 +106,33 @@ class Options:
                     AnalysisError, "E0617", f"{name} is {found!r}; it is a positive number"
                 )
 
+    def _check(self, model: Model) -> list[Diagnostic]:
+        own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
+        return [*once(own), *_coinciding(model), *queries.refusals(model)]
 
-def may(model: Model) -> list[Diagnostic]:
-    """All reasons why the net has no approximation by phases, each with its place in the text."""
-    own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
-    return [*once(own), *_coinciding(model), *queries.refusals(model)]
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        return phase_type_cost(model.net)
+
+    def _compute(self, model: Model) -> Result:
+        general = tuple(
+            t for t in timed_transitions(model.net) if t.distribution.phase_type() is None
+        )
+        if not general:
+            exact = ctmc.CTMCSolver(max_states=self.max_states).solve_subproblem(model)
+            return replace(
+                exact, reason="all distributions are phase-type: nothing is approximated"
+            )
+        found = _Answer(model, general, self)
+        return Result(
+            method=NAME,
+            reason=f"{found.names()} by phases",
+            measures=found.measures(),
+            residual=found.results[-1].residual,
+            converged=found.converged(),
+            classes=found.classes(),
+            details=found.details(),
+            notes=tuple(found.notes()),
+        )
 
 
 def _coinciding(model: Model) -> Iterator[Diagnostic]:
@@ -114,7 +152,7 @@ def _coinciding(model: Model) -> Iterator[Diagnostic]:
             message=f"the delays of {names} have finitely many values, so that firings coincide, "
             "which no phases keep",
             span=discrete[0].distribution_span or discrete[0].span,
-            help="use --method schedule, or simulate",
+            help="use --method deterministic, or simulate",
         )
 
 
@@ -134,44 +172,10 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
         )
 
 
-def compute(model: Model, options: Options | None = None, *, reason: str = "") -> Result:
-    """The values of all measures, each with the estimated error of the approximation as its
-    half-width (none under "moments2", "moments3" and a given ``order``, where nothing is known of
-    it).
-
-    Raises AnalysisError with all refusals at once; E0676 where a distribution has no such
-    approximation or even the first chain is too large.
-    """
-    began = time.perf_counter()
-    options = options or Options()
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
-    general = tuple(t for t in timed_transitions(model.net) if t.distribution.phase_type() is None)
-    if not general:
-        exact = ctmc.compute(model, ctmc.Options(max_states=options.max_states))
-        return replace(
-            exact, reason=reason or "all distributions are phase-type: nothing is approximated"
-        )
-    found = _Answer(model, general, options)
-    return Result(
-        method=NAME,
-        reason=reason or f"{found.names()} by phases",
-        measures=found.measures(),
-        residual=found.results[-1].residual,
-        converged=found.converged(),
-        classes=found.classes(),
-        details=found.details(),
-        notes=tuple(found.notes()),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME, **asdict(options)}),
-    )
-
-
 class _Answer:
     """The results for one order after the other, and their limits."""
 
-    def __init__(self, model: Model, general: tuple[Timed, ...], options: Options) -> None:
+    def __init__(self, model: Model, general: tuple[Timed, ...], options: PhaseTypeSolver) -> None:
         self.model, self.general, self.options = model, general, options
         self.orders: list[int] = []
         self.results: list[Result] = []
@@ -230,20 +234,18 @@ class _Answer:
             )
             model = replace(self.model, net=replace(net, transitions=changed))
             with budget.share(0.95):  # Leaves time to extrapolate from the lower orders.
-                result = ctmc.compute(model, ctmc.Options(max_states=self.options.max_states))
-        except AnalysisError as error:
+                result = ctmc.CTMCSolver(max_states=self.options.max_states).solve_subproblem(model)
+        except (LimitExceededError, NotApplicableError, budget.TimeLimitError) as error:
             first = error.diagnostics[0]
-            if first.code not in TOO_LARGE and (
-                first.code not in ("E0676", "E0697") or not self.results
-            ):
-                raise
             if not self.results:
+                if not isinstance(error, LimitExceededError):
+                    raise
                 message = (
                     f"even with {order or 'the fewest'} phases a distribution the chain is too "
                     f"large: {first.message}"
                 )
                 raise make_error(
-                    AnalysisError,
+                    LimitExceededError,
                     "E0676",
                     message,
                     help="raise max_states, use --phases moments2, or simulate",
@@ -264,7 +266,7 @@ class _Answer:
             return converging(t.distribution, order)
         except Unfit as why:
             raise make_error(
-                AnalysisError,
+                NotApplicableError,
                 "E0676",
                 f"the distribution of {t.name}, {t.distribution.describe()}, has no such "
                 f"phase-type distribution near it: {why}",

@@ -10,12 +10,12 @@ doi:10.1145/322248.322257; Lavenberg and Reiser 1980, J. Appl. Probab. 17, 1048)
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, Diagnostic
+from spn.core.errors import Diagnostic
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, Unary, UnaryOp, places_of
 from spn.core.formatting import count
@@ -31,11 +31,11 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import Timed
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
+from spn.solvers.base import Solver
 from spn.solvers.markov.gth import gth
 from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Floats, Queue, work
-from spn.statespace.space import Rates
+from spn.statespace.space import Limits, Rates
 from spn.structural.stations import CODE, Chain, Network, Stage, stations
 
 NAME = "product-form"
@@ -45,14 +45,44 @@ class Joint(Exception):
     """An expression needs a joint distribution that is not computed."""
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """All reasons why the net is no closed network of this kind, or a measure does not follow from
-    it; empty where the method applies.
-    """
-    found = stations(model.net)
-    if not isinstance(found, Network):
-        return list(found)
-    return refusals(model, found)
+@dataclass(frozen=True, kw_only=True)
+class ProductFormSolver(Solver):
+    """Exact steady state of closed product-form queueing networks, by convolution."""
+
+    name = NAME
+    title = "closed networks of delays, shared links and exponential servers, of any size"
+
+    def _check(self, model: Model) -> list[Diagnostic]:
+        found = stations(model.net)
+        if not isinstance(found, Network):
+            return list(found)
+        return refusals(model, found)
+
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        network = stations(model.net)
+        assert isinstance(network, Network)
+        return (
+            f"{markings(model):.3g} markings, none of them built; {len(network.stations)} stations"
+        )
+
+    def _compute(self, model: Model) -> Result:
+        network = stations(model.net)
+        assert isinstance(network, Network)
+        measures, residual = answers(model, network)
+        return Result(
+            method=NAME,
+            reason="a closed network of product form, in which distributions matter by their means alone",
+            measures=measures,
+            residual=residual,
+            converged=residual < 1e-8,
+            details={
+                "solver": "convolution",
+                "chains": len(_Merged(network).populations),
+                "stations": len(network.stations),
+                "tokens": sum(c.tokens for c in network.chains),
+            },
+            notes=(),
+        )
 
 
 def refusals(model: Model, network: Network) -> list[Diagnostic]:
@@ -116,36 +146,6 @@ def _unanswered(m: Measure, model: Model, network: Network) -> Iterator[Diagnost
                 help=help,
             )
             return
-
-
-def compute(model: Model, *, reason: str = "") -> Result:
-    """The long-run values of a closed product-form network, exact but for rounding.
-
-    AnalysisError E0655, with all reasons, where the net or a measure is not of this kind."""
-    began = time.perf_counter()
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
-    network = stations(model.net)
-    assert isinstance(network, Network)
-    measures, residual = answers(model, network)
-    return Result(
-        method=NAME,
-        reason=reason
-        or "a closed network of product form, in which distributions matter by their means alone",
-        measures=measures,
-        residual=residual,
-        converged=residual < 1e-8,
-        details={
-            "solver": "convolution",
-            "chains": len(_Merged(network).populations),
-            "stations": len(network.stations),
-            "tokens": sum(c.tokens for c in network.chains),
-        },
-        notes=(),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME}),
-    )
 
 
 def answers(model: Model, network: Network) -> tuple[dict[str, Estimate], float]:

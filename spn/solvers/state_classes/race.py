@@ -141,8 +141,8 @@ class Race:
             )
             points = np.unique(np.concatenate([[0.0], chances, [1.0]]))
             part, off = integrate(
-                lambda u, leaf=leaf: self.survival(_time(u, runner, leaf), k)[None, :],
-                points,  # type: ignore[misc]  # a lambda's defaults have no types
+                lambda u, leaf=leaf: self.survival(_time(u, runner, leaf), k)[None, :],  # type: ignore[misc]
+                points,
             )
             total, error = total + leaf.prob * float(part[0]), error + leaf.prob * float(off[0])
         return total, error
@@ -169,9 +169,9 @@ class Race:
                     for x in (low, high)
                 )
                 smooth[k] += leaf.prob * _cells(
-                    lambda u, k=k, r=runner, leaf=leaf: self.survival(_time(u, r, leaf), k),
+                    lambda u, k=k, r=runner, leaf=leaf: self.survival(_time(u, r, leaf), k),  # type: ignore[misc]
                     a,
-                    b,  # type: ignore[misc]  # as above
+                    b,
                 )
         if self.rate:
             smooth[-1] = self.rate * _cells(self.survival, low, high)

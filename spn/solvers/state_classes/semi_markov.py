@@ -5,9 +5,8 @@ any number of general clocks racing.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, replace
+from dataclasses import replace
 from fractions import Fraction
 from itertools import chain
 
@@ -15,7 +14,6 @@ import numpy as np
 
 from spn.core.errors import AnalysisError, Diagnostic
 from spn.core.expr.nodes import Node, exact
-from spn.core.formatting import count
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -33,7 +31,6 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
 from spn.solvers.ctmc import queries
@@ -43,21 +40,18 @@ from spn.solvers.mrp import solver as mrp
 from spn.solvers.state_classes.semi_markov_space import (
     CODE,
     SemiMarkov,
-    drawn_anew,
     general,
     semi_markov,
 )
 from spn.solvers.state_classes.semi_markov_transient import Moment, moments
-from spn.statespace.space import Floats, Limits
+from spn.statespace.space import Floats
 
-NAME = "semi-markov"
+NAME = "state-classes"
 ACCURACY = 1e-9
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """Why the method does not apply, as far as shows without the state space; each reason with its
-    place in the text.
-    """
+def check(model: Model) -> list[Diagnostic]:
+    """Return the structural reasons why the model cannot be solved as semi-Markov."""
     aging = {t.name for t in general(model.net)}
     reset = {name for t in model.net.transitions for name in t.resets}
     own = chain.from_iterable(_refusals_of(t, aging, reset) for t in timed_transitions(model.net))
@@ -103,32 +97,13 @@ def _unanswered(model: Model) -> Iterator[Diagnostic]:
         )
 
 
-def look(model: Model, limits: Limits) -> str:
-    """How many markings there are. AnalysisError with what shows only when they are explored:
-    clocks that outlive a firing.
-    """
-    return count(drawn_anew(model.net, limits), "marking")
-
-
-def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = "") -> Result:
-    """The exact long-run values of all measures and means of first passages; values at times with
-    an estimated error.
-
-    Raises AnalysisError where the method does not apply (a clock that outlives a firing among the
-    reasons), the net is unbounded, or a limit is reached; SemanticsError where the net means
-    nothing.
-    """
-    began = time.perf_counter()
-    options = options or ctmc.Options()
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
+def compute(model: Model, options: ctmc.ChainSolver) -> Result:
+    """Compute the measures. Transient values come with an error estimate."""
     found = _Answer(model, options)
     classes = found.classes()
     return Result(
         method=NAME,
-        reason=reason
-        or "every firing starts all clocks anew, but for exponential ones: a semi-Markov process",
+        reason="every firing starts all clocks anew, but for exponential ones: a semi-Markov process",
         measures={
             m.name: Estimate(
                 value=value(m.body, model.net, found.known),
@@ -143,13 +118,11 @@ def compute(model: Model, options: ctmc.Options | None = None, *, reason: str = 
         classes=classes,
         details=found.details(),
         notes=tuple(found.notes(classes)),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME, **asdict(options)}),
     )
 
 
 class _Answer:
-    def __init__(self, model: Model, options: ctmc.Options) -> None:
+    def __init__(self, model: Model, options: ctmc.ChainSolver) -> None:
         self.model, self.options = model, options
         self.answers = queries.Answers()
         self.known: dict[Primitive, float] = {}
@@ -227,7 +200,7 @@ class _Answer:
         try:
             found = moments(process, times)
         except AnalysisError as error:
-            raise AnalysisError(
+            raise type(error)(
                 *(replace(d, span=d.span or q.span) for d in error.diagnostics)
             ) from None
         self.answers.methods.append("Markov renewal equations")

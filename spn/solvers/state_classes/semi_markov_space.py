@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.expr.nodes import as_node, constant
 from spn.core.measure import Primitive
 from spn.core.net import semantics
@@ -173,7 +173,7 @@ class _Explored:
 
     def _lasting(self, t: Timed, what: str, marking: Ints) -> AnalysisError:
         error = make_error(
-            AnalysisError,
+            NotApplicableError,
             CODE,
             f"{what} in marking {semantics.marking_text(self.net, tuple(marking.tolist()))}: the "
             "net is not semi-Markov",
@@ -228,7 +228,7 @@ class _Explored:
         if race.ties():
             t = next(t for t in fired if t is not None)
             error = make_error(
-                AnalysisError,
+                NotApplicableError,
                 CODE,
                 f"the clock of {t.name} may expire together with another, with positive "
                 "probability",

@@ -23,7 +23,7 @@ from fractions import Fraction
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.solvers.state_classes.semi_markov_space import CODE, SemiMarkov
 from spn.statespace.space import Floats
 
@@ -82,7 +82,7 @@ def moments(p: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
 
 def _unanswered(why: str) -> AnalysisError:
     error = make_error(
-        AnalysisError,
+        NotApplicableError,
         CODE,
         f"values at a time are not answered: {why}",
         help="ask for the long run, or simulate",

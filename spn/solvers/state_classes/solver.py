@@ -6,13 +6,15 @@ stated error.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from fractions import Fraction
 from itertools import chain
 
-from spn.core.errors import AnalysisError, Diagnostic, make_error
+from spn.core.errors import (
+    Diagnostic,
+    NotApplicableError,
+)
 from spn.core.expr.nodes import exact
 from spn.core.formatting import count
 from spn.core.measure import (
@@ -30,46 +32,93 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import Immediate, timed_transitions
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes as ends
+from spn.solvers.base import check_choice, check_integer
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov.collocation import rule
 from spn.solvers.mrp import solver as mrp
 from spn.solvers.mrp.firing_time import Life, life_of
-from spn.solvers.state_classes.semi_markov_space import general
+from spn.solvers.state_classes import semi_markov
+from spn.solvers.state_classes.semi_markov_space import drawn_anew, general
 from spn.solvers.state_classes.state_space import CODE, HELP, AgeClasses, age_classes
 from spn.solvers.state_classes.steady_state import MAX_POINTS, AgedClass, AgedRun, aged_run, no_ties
 from spn.statespace.space import Floats, Limits
 
-NAME = "state-classes"
+NAME = semi_markov.NAME
 COARSE, FINE = 8, 12  # points of a panel
 RESOLUTION = 1e-9  # seconds; the grid of clock ages identifies times closer than a tenth of this
 ACCURACY = 1e-6  # relative, beyond which a value has not converged
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
-    """``max_states`` counts the markings explored, ``max_points`` the states of the finite chain:
-    markings, clocks and points of an age.
+@dataclass(frozen=True, kw_only=True)
+class StateClassSolver(ctmc.ChainSolver):
+    """Exact solution of nets with concurrent general clocks and one unknown age at most.
+
+    Parameters
+    ----------
+    max_states : int
+        Limit on the number of markings.
+    max_points : int
+        Limit on the discretised chain, whose states are a marking, clocks and a grid point.
+    algorithm : {"auto", "semi-markov", "clock-ages"}
+        "semi-markov" requires that every firing resamples all general clocks, and also computes
+        transient measures and first passages. "clock-ages" tracks one unknown age, in steady
+        state only. "auto" tries them in this order.
+    tolerance, max_memory, solver
+        See :class:`~spn.solvers.CTMCSolver`. "clock-ages" always uses dense LU factorisation.
     """
+
+    name = NAME
+    title = "general clocks at once, of which at most one age is unknown at a time"
 
     max_states: int = 100_000
     max_points: int = MAX_POINTS
+    algorithm: str = "auto"
 
     def __post_init__(self) -> None:
-        for name, given in (("max_states", self.max_states), ("max_points", self.max_points)):
-            if isinstance(given, bool) or not isinstance(given, int) or given < 1:
-                raise make_error(
-                    AnalysisError, "E0617", f"{name} is {given!r}; it is an integer from 1 on"
-                )
+        super().__post_init__()
+        check_integer("max_points", self.max_points)
+        check_choice("algorithm", self.algorithm, ("auto", "semi-markov", "clock-ages"))
+
+    def _tries_semi_markov(self, model: Model) -> bool:
+        return self.algorithm != "clock-ages" and not semi_markov.check(model)
+
+    def _tries_clock_ages(self, model: Model) -> bool:
+        return self.algorithm != "semi-markov" and not _check_clock_ages(model)
+
+    def _check(self, model: Model) -> list[Diagnostic]:
+        if self.algorithm == "semi-markov":
+            return semi_markov.check(model)
+        return [] if self._tries_semi_markov(model) else _check_clock_ages(model)
+
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        if self._tries_semi_markov(model):
+            try:
+                return count(drawn_anew(model.net, limits), "marking")
+            except NotApplicableError:
+                if not self._tries_clock_ages(model):
+                    raise
+        found = age_classes(model.net, (), limits)
+        no_ties(found, _lives(found))
+        return (
+            f"{count(len(found.markings), 'marking')}, "
+            f"{count(len(found.classes), 'class', 'classes')} of clock ages"
+        )
+
+    def _compute(self, model: Model) -> Result:
+        if self._tries_semi_markov(model):
+            try:
+                return semi_markov.compute(model, self)
+            except NotApplicableError:
+                if not self._tries_clock_ages(model):
+                    raise
+        return _solve_clock_ages(model, self)
 
 
-def may(model: Model) -> list[Diagnostic]:
-    """Why the method does not apply, as far as shows without the state space; each reason with its
-    place in the text.
-    """
+def _check_clock_ages(model: Model) -> list[Diagnostic]:
+    """Return the structural reasons why clock ages cannot be tracked."""
     own = chain.from_iterable(mrp.refusals_of(t) for t in timed_transitions(model.net))
     return [*own, *_resets(model), *queries.refusals(model), *_unanswered(model)]
 
@@ -103,37 +152,15 @@ def _unanswered(model: Model) -> Iterator[Diagnostic]:
         )
 
 
-def look(model: Model, limits: Limits) -> str:
-    """How many classes of clock ages there are. AnalysisError with what shows only when they are
-    explored: more than one unknown age.
-    """
-    found = age_classes(model.net, (), limits)
-    no_ties(found, _lives(found))
-    return (
-        f"{count(len(found.markings), 'marking')}, "
-        f"{count(len(found.classes), 'class', 'classes')} of clock ages"
-    )
-
-
-def compute(model: Model, options: Options | None = None, *, reason: str = "") -> Result:
-    """The long-run values of all measures, with the error estimated for each.
-
-    Raises AnalysisError where the method does not apply (more than one unknown age at once among
-    the reasons), the net is unbounded, or a limit is reached; SemanticsError where the net means
-    nothing.
-    """
-    began = time.perf_counter()
-    options = options or Options()
-    refused = may(model)
-    if refused:
-        raise AnalysisError(*refused)
+def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
+    """Compute the steady state on two grids, whose difference estimates the error."""
     wanted = dict.fromkeys(
         chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
     )
     lasting = [q for q in queries.asked(model) if isinstance(q, Quantile)]
     plain = [p for p in wanted if not isinstance(p, Special)]
     classes = age_classes(
-        model.net, [*plain, *queries.needed(lasting, model.net)], Limits(states=options.max_states)
+        model.net, [*plain, *queries.needed(lasting, model.net)], options.limits()
     )
     lives = _lives(classes)
     fine, coarse = (
@@ -150,9 +177,14 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
         default=0.0,
     )
     listed = _classes(model, classes, fine)
+    unused = [
+        f"the option {name} has no effect on the chosen method, {NAME}"
+        for name in ("solver", "lump")
+        if name in options.changed_options()
+    ]
     return Result(
         method=NAME,
-        reason=reason or why(model),
+        reason=why(model),
         measures=measures,
         residual=fine.residual,
         converged=worst <= ACCURACY,
@@ -164,9 +196,7 @@ def compute(model: Model, options: Options | None = None, *, reason: str = "") -
             "points": fine.points,
             "solver": "Nyström, dense LU",
         },
-        notes=tuple(_notes(listed, {m: v.value for m, v in measures.items()}, worst)),
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {"method": NAME, **asdict(options)}),
+        notes=(*_notes(listed, {m: v.value for m, v in measures.items()}, worst), *unused),
     )
 
 
@@ -185,7 +215,7 @@ def _lives(a: AgeClasses) -> list[Life | None]:
                 f"the delay of {t.name} is almost always below {RESOLUTION:g} s, the time "
                 "resolution of state classes"
             )
-            raise AnalysisError(Diagnostic(code=CODE, message=message, span=t.span, help=HELP))
+            raise NotApplicableError(Diagnostic(code=CODE, message=message, span=t.span, help=HELP))
     return [
         life_of(t.distribution, Fraction(exact(mrp.clock_of(t).scale)) / Fraction(exact(float(v))))
         if v > 0

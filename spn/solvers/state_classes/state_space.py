@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.measure import FiringRate, Primitive
 from spn.core.net import semantics
 from spn.core.net.model import Memory, Net, Timed, transition_index
@@ -169,7 +169,7 @@ class _Explored:
             f"{t.name}: {t.distribution.describe()}, {_line(t)}" for t in transitions[1:]
         )
         error = make_error(
-            AnalysisError,
+            NotApplicableError,
             CODE,
             what + where,
             span=first.distribution_span or first.span,

@@ -21,7 +21,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.solvers.markov.collocation import Rule
 from spn.solvers.mrp.firing_time import Life
 from spn.solvers.state_classes.state_space import (
@@ -89,7 +89,7 @@ def _refused(what: str, a: AgeClasses, owners: Sequence[int] = ()) -> AnalysisEr
     span = next(
         (t.distribution_span or t.span for k, t in enumerate(a.general) if k in owners), None
     )
-    error = make_error(AnalysisError, CODE, what, span=span, help=HELP)
+    error = make_error(NotApplicableError, CODE, what, span=span, help=HELP)
     assert isinstance(error, AnalysisError)
     return error
 

@@ -9,7 +9,7 @@ import pytest
 import spn
 from spn.core.measure import Delay
 from spn.simulation import simulate
-from spn.solvers.ctmc.solver import compute
+from spn.solvers import CTMCSolver
 
 QUEUE = """units none place free = 5, q
     timed arrive : free -> q ~ exp(rate = 0.8)  timed serve : q -> free ~ {distribution}
@@ -33,7 +33,7 @@ MEAN = sum((n + 1) * 0.8**n for n in range(5)) / sum(0.8**n for n in range(5))
 
 
 def test_a_queue_exactly() -> None:
-    found = compute(spn.parse(QUEUE.format(distribution="exp(rate = 1)")))
+    found = CTMCSolver().solve(spn.parse(QUEUE.format(distribution="exp(rate = 1)")))
     assert found.converged
     assert found["mean"] == pytest.approx(MEAN, rel=1e-11)
     assert found["within"] == pytest.approx(mm1k(3), rel=1e-11)
@@ -52,7 +52,7 @@ def test_phases_and_immediates_on_the_way() -> None:
         measure x = P(time from go to two <= 1.5)  measure m = E(time from go to two)"""
     t = 1.5
     right = 1 - (16 / 9) * exp(-t) + exp(-4 * t) * (7 / 9 + 4 * t / 3)
-    found = compute(spn.parse(text))
+    found = CTMCSolver().solve(spn.parse(text))
     assert found["x"] == pytest.approx(right, rel=1e-11)
     assert found["m"] == pytest.approx(1.5, rel=1e-11)
 
@@ -66,7 +66,7 @@ def test_a_cyclic_network() -> None:
     text = """units none place a = 2, b timed first : a -> b ~ exp(rate = 1) timed second : b -> a ~ exp(rate = 2)
         measure x = P(time from first to second <= 1)"""
     right = 2 / 3 * (1 - exp(-2)) + 1 / 3 * (1 - exp(-2) * 3)
-    assert compute(spn.parse(text))["x"] == pytest.approx(right, rel=1e-11)
+    assert CTMCSolver().solve(spn.parse(text))["x"] == pytest.approx(right, rel=1e-11)
 
 
 def test_a_queue_by_simulation() -> None:
@@ -131,7 +131,7 @@ def test_the_text_of_a_share() -> None:
 
 @pytest.mark.parametrize(
     ("distribution", "arrival", "method", "code"),
-    [("det(1)", "exp(rate = 0.8)", "mrp", "E0662"), ("det(1)", "det(2)", "schedule", "E0672")],
+    [("det(1)", "exp(rate = 0.8)", "mrp", "E0662"), ("det(1)", "det(2)", "deterministic", "E0672")],
 )
 def test_methods_that_tell_the_mean_alone(
     distribution: str, arrival: str, method: str, code: str

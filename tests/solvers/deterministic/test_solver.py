@@ -19,7 +19,7 @@ from spn.core.measure import Average, Horizon, Passage, Quantile, Sojourn, Throu
 from spn.core.model import Model
 from spn.core.net.builder import NetBuilder
 from spn.simulation import simulate
-from spn.solvers import solve
+from spn.solvers import DeterministicSolver, solve
 from spn.solvers.deterministic import state_graph
 from tests.solvers.nets import E, P, X, model
 
@@ -27,8 +27,13 @@ SHARED = Path(__file__).resolve().parents[3].parent / "shared" / "cases" / "anal
 F = Fraction
 
 
-def exact(m: Model, method: str = "schedule") -> dict[str, Fraction]:
-    return {name: F(text) for name, text in solve(m, method=method).details["exact"].items()}
+def exact(m: Model, algorithm: str = "schedule") -> dict[str, Fraction]:
+    return {
+        name: F(text)
+        for name, text in solve(m, DeterministicSolver(algorithm=algorithm))
+        .details["exact"]
+        .items()
+    }
 
 
 def ring(delays: list[Fraction], filled: set[int], servers: int = 1) -> NetBuilder:
@@ -49,7 +54,7 @@ def test_two_clocks_repeat_together() -> None:
     b.timed("tb", "b", "b", distribution=F("0.3"))
     m = model(b, ta=X("ta"), tb=X("tb"))
     assert exact(m) == {"ta": 10, "tb": F(10, 3)}
-    result = solve(m, method="schedule")
+    result = solve(m, DeterministicSolver(algorithm="schedule"))
     assert result.details["period"] == pytest.approx(0.3)
     assert result.measures["tb"].note == "10/3"
 
@@ -70,8 +75,8 @@ def test_a_line_of_two_machines() -> None:
         "x": F(1, 3),
         "u": F(2, 3),
     }
-    assert solve(m).method == "schedule"
-    assert solve(model(b, x=X("second"))).method == "max-plus"
+    assert solve(m).method == "deterministic"
+    assert solve(model(b, x=X("second"))).details["solver"] == "Howard"
 
 
 def test_round_robin_of_three_users() -> None:
@@ -103,7 +108,7 @@ def test_a_ring_all_reduce() -> None:
             b.timed(f"send{k}_{s}", [f"ready{k}_{s}", f"got{k}_{s}"], after, distribution=delays[k])
     m = model(b, x=X("send0_0"))
     assert exact(m, "max-plus") == exact(m) == {"x": F(1, 30)}
-    assert "critical cycle" in solve(m, method="max-plus").notes[0]
+    assert "critical cycle" in solve(m, DeterministicSolver(algorithm="max-plus")).notes[0]
 
 
 def test_a_tie_is_decided_by_weight_or_by_priority() -> None:
@@ -126,7 +131,7 @@ def test_chance_from_immediates_and_from_delays() -> None:
     b.immediate("again", "seen", "raw")
     found = exact(model(b, x=X("good"), y=X("work"), q=Quantile(F(1, 2), tokens("raw"))))
     assert found == {"x": F(4, 15), "y": F(2, 5), "q": 1}
-    assert solve(model(b, x=X("good"))).method == "schedule"
+    assert solve(model(b, x=X("good"))).method == "deterministic"
 
 
 @pytest.mark.parametrize("work", [10, state_graph.MAX_WORK])
@@ -144,7 +149,7 @@ def test_many_forks(monkeypatch, work: int) -> None:
         b.timed(f"t{k}", f"p{k}", f"q{k}", distribution=1)
         b.immediate(f"left{k}", f"q{k}", f"p{(k - 1) % n}")
         b.immediate(f"right{k}", f"q{k}", f"p{(k + 1) % n}", weight=2)
-    result = solve(model(b, p=E("p7"), x=X("right3")), method="schedule")
+    result = solve(model(b, p=E("p7"), x=X("right3")), DeterministicSolver(algorithm="schedule"))
     assert result["p"] == pytest.approx(1 / n, rel=1e-12)
     assert result["x"] == pytest.approx(2 / 3 / n, rel=1e-12)
     assert result.details["arithmetic"] == ("double precision" if work == 10 else "rational")
@@ -178,7 +183,7 @@ def test_transfers_share_a_link_and_meet() -> None:
         b.timed(f"work{k}", f"idle{k}", f"send{k}", distribution=d)
         b.timed(f"sent{k}", f"send{k}", f"idle{k}", distribution=6, over="net", latency=F(1, 2))
     m = model(b, x1=X("sent1"), x2=X("sent2"), u=Utilisation("net"), q=E("send1"))
-    result = solve(m, method="schedule")
+    result = solve(m, DeterministicSolver(algorithm="schedule"))
     other = simulate(m, seed=1, precision=0.002)
     for name in m.measures:
         v = other.measures[name.name]
@@ -199,7 +204,7 @@ def test_where_it_ends() -> None:
         first=Passage(tokens("c") > 0),
         soon=Passage(tokens("c") > 0, within=F(5)),
     )
-    result = solve(m, method="schedule")
+    result = solve(m, DeterministicSolver(algorithm="schedule"))
     assert (result["c"], result["x"]) == (1, 0)
     assert result["soon"] == 1 - (3 / 4) ** 2
     assert result["first"] == pytest.approx(8, rel=1e-12)
@@ -217,7 +222,7 @@ def test_two_ends(monkeypatch, work: int) -> None:
     b.immediate("to_right", "b", "right", weight=3)
     b.timed("one", "left", "left", distribution=1)
     b.timed("two", "right", "right", distribution=2)
-    result = solve(model(b, one=X("one"), two=X("two")), method="schedule")
+    result = solve(model(b, one=X("one"), two=X("two")), DeterministicSolver(algorithm="schedule"))
     assert (result["one"], result["two"]) == pytest.approx((1 / 4, 3 / 8), rel=1e-12)
     assert [c.probability for c in result.classes] == pytest.approx([0.25, 0.75], rel=1e-12)
     assert bool(result.details["exact"]) == (work > 0)
@@ -252,11 +257,11 @@ def test_refusals_name_what_prevents_it() -> None:
     b = ring([F(1), F(2)], {0})
     b.timed("noise", "p0", "p0", rate=1)
     with pytest.raises(AnalysisError) as error:
-        solve(model(b, x=X("t0")), method="schedule")
+        solve(model(b, x=X("t0")), DeterministicSolver(algorithm="schedule"))
     assert [d.code for d in error.value.diagnostics] == ["E0670"]
     assert "noise" in error.value.diagnostics[0].message
     with pytest.raises(AnalysisError) as error:
-        solve(model(b, x=E("p0")), method="max-plus")
+        solve(model(b, x=E("p0")), DeterministicSolver(algorithm="max-plus"))
     assert {d.code for d in error.value.diagnostics} == {"E0673", "E0674"}
 
 
@@ -294,14 +299,16 @@ def test_a_guard_that_minds_the_tokens_is_followed() -> None:
 
 def test_time_that_never_passes() -> None:
     b = ring([F(0), F(0)], {0})
-    for method in ("schedule", "max-plus"):
+    for algorithm in ("schedule", "max-plus"):
         with pytest.raises(SemanticsError) as error:
-            solve(model(b, x=X("t0")), method=method)
+            solve(model(b, x=X("t0")), DeterministicSolver(algorithm=algorithm))
         assert error.value.diagnostics[0].code == "E0701"
 
 
 def test_a_deadlocked_ring() -> None:
-    result = solve(model(ring([F(1), F(2)], set()), x=X("t0")), method="max-plus")
+    result = solve(
+        model(ring([F(1), F(2)], set()), x=X("t0")), DeterministicSolver(algorithm="max-plus")
+    )
     assert result["x"] == 0
     assert "holds no token" in result.notes[-1]
 
@@ -376,4 +383,4 @@ def test_auto_prefers_what_is_exact(distribution) -> None:
     b.place("b", 1)
     b.timed("u", "b", "b", distribution=2, when=equal(tokens("a"), 1))
     result = solve(model(b, x=X("t")))
-    assert (result.method, result.details["exact"]["x"]) == ("schedule", "1/3")
+    assert (result.method, result.details["exact"]["x"]) == ("deterministic", "1/3")

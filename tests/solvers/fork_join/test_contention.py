@@ -10,8 +10,7 @@ import pytest
 from spn.core.errors import AnalysisError
 from spn.io.loading import load, parse
 from spn.simulation import simulate
-from spn.solvers import solve
-from spn.solvers.fork_join import solver as forkjoin
+from spn.solvers import ForkJoinSolver, solve
 
 
 def only(model, *names):
@@ -92,7 +91,7 @@ measure used = {}
 )
 def test_random_work_at_a_station_is_left_to_the_markov_chain(first, station, last, used):
     model = only(parse(ROUND.format(first, station, last, used)), "rounds", "used")
-    assert [d.code for d in forkjoin.may(model)] == ["E0656"]
+    assert [d.code for d in ForkJoinSolver().check(model)] == ["E0656"]
     assert solve(model).method == "ctmc"
 
 
@@ -100,7 +99,7 @@ def test_random_work_at_a_station_is_left_to_the_markov_chain(first, station, la
 def test_only_the_sum_of_tokens_at_station_and_barrier_is_known(station):
     """Two tokens: E max(A, B) + w + E(w - |A - B|)^+ + 0.5, where |A - B| is exponential."""
     model = parse(ROUND.format("exp(mean = 1)", station, "det(0.5)", "E(#b + #d)"), params={"n": 2})
-    assert [d.span for d in forkjoin.may(model)] == [
+    assert [d.span for d in ForkJoinSolver().check(model)] == [
         m.span for m in only(model, "held", "late").measures
     ]
     result = solve(only(model, "rounds", "used"), method="fork-join")
@@ -152,7 +151,7 @@ def test_a_server_in_order_with_constant_times_is_exact():
 )
 def test_what_is_refused(text, code, said):
     model = parse(f"units none\n{text}\nmeasure q = E(#a)\n")
-    found = forkjoin.may(model)
+    found = ForkJoinSolver().check(model)
     assert any(d.code == code and said in d.message for d in found), [d.message for d in found]
     with pytest.raises(AnalysisError):
         solve(model, method="fork-join")

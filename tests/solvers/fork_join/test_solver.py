@@ -10,8 +10,7 @@ import pytest
 from spn.core.errors import AnalysisError
 from spn.io.loading import load, parse
 from spn.simulation import simulate
-from spn.solvers import solve
-from spn.solvers.fork_join import solver as forkjoin
+from spn.solvers import ForkJoinSolver, solve
 
 ROUND = """units none
 param n : count = 5
@@ -139,7 +138,9 @@ measure early  = E(#v)
     ],
 )
 def test_other_nets_are_refused(line, said):
-    found = forkjoin.may(parse(f"units none\nplace a = 3, b, c\n{line}\nmeasure m = E(#a)\n"))
+    found = ForkJoinSolver().check(
+        parse(f"units none\nplace a = 3, b, c\n{line}\nmeasure m = E(#a)\n")
+    )
     assert len(found) == 1
     assert (found[0].code, said in found[0].message) == ("E0656", True), found[0].message
 
@@ -174,7 +175,7 @@ timed next   : done -> job ~ exp(rate = 1)
 measure x = throughput(work)
 """
     model = parse(text)
-    assert any("compete" in d.message for d in forkjoin.may(model))
+    assert any("compete" in d.message for d in ForkJoinSolver().check(model))
     result = solve(model)
     assert (result.method, result["x"]) == ("mrp", pytest.approx(0.283673463395253, rel=1e-12))
 
@@ -251,7 +252,7 @@ def test_nested_joins_against_their_chains(seed):
         "measure u = utilisation(meet)",
     ]
     model = parse("\n".join(lines) + "\n")
-    assert not forkjoin.may(model)
+    assert not ForkJoinSolver().check(model)
     ours, chain = (solve(model, method=m) for m in ("fork-join", "ctmc"))
     rel = max(1e-9, 2 * ours.residual)
     assert ours.residual < 1e-7
@@ -301,4 +302,4 @@ timed mid : e, f -> g ~ exp(rate = 1)
 immediate end : d, g -> a
 measure x = throughput(end)
 """
-    assert any("a part in common" in d.message for d in forkjoin.may(parse(text)))
+    assert any("a part in common" in d.message for d in ForkJoinSolver().check(parse(text)))

@@ -38,7 +38,7 @@ from spn.core.net.builder import NetBuilder
 from spn.core.net.general_clock import extract_general_clocks
 from spn.core.result import Result
 from spn.io.loading import parse
-from spn.solvers import solve
+from spn.solvers import MRPSolver, solve
 from spn.solvers.mrp import solver as mrp
 from spn.solvers.mrp.renewal import Renewal
 from spn.solvers.mrp.state_space import regenerative
@@ -64,7 +64,7 @@ def shares(place: str, size: int) -> dict[str, Average]:
 
 
 def exact(net: NetBuilder, **measures) -> Result:
-    result = mrp.compute(model(net, **measures))
+    result = MRPSolver().solve(model(net, **measures))
     assert result.converged
     assert result.residual is not None and result.residual < 1e-12
     return result
@@ -389,7 +389,9 @@ def test_random_nets_have_the_values_of_their_phase_type_twins(seed: int) -> Non
         "p2": E("p2"),
         "seen": X("t0"),
     }
-    general = mrp.compute(model(random_net(seed, Gamma(shape=2 + NEARLY, scale=0.5)), **asked))
+    general = MRPSolver().solve(
+        model(random_net(seed, Gamma(shape=2 + NEARLY, scale=0.5)), **asked)
+    )
     twin = solve(model(random_net(seed, Erlang(k=2, rate=2.0)), **asked), method="ctmc")
     assert general.converged
     for name in asked:
@@ -416,7 +418,7 @@ def test_random_nets_lie_in_the_intervals_of_the_simulator(seed: int) -> None:
     """
     asked = {"work": X("work"), "on": E("on"), "p0": E("p0"), "p2": E("p2"), "seen": X("t0")}
     m = model(random_net(seed, Uniform(low=0.2, high=1.4)), **asked)
-    right = mrp.compute(m)
+    right = MRPSolver().solve(m)
     found = solve(
         m, method="simulate", seed=5, precision=0.02, confidence=0.99993666, max_firings=200_000
     )
@@ -458,7 +460,7 @@ def test_a_large_chain_that_is_too_stiff_is_refused() -> None:
     b.timed("there", "y", "z", rate=1e12)
     b.timed("here", "z", "y", rate=1e12)
     with pytest.raises(AnalysisError) as e:
-        mrp.compute(model(b, x=X("serve")))
+        MRPSolver().solve(model(b, x=X("serve")))
     assert e.value.diagnostics[0].code == "E0664"
 
 
@@ -486,7 +488,7 @@ def test_first_passages_have_means() -> None:
         )
         b.timed("fail", "up", "down", rate=0.4)
         b.timed("mend", "down", "up", rate=1.5)
-        result = mrp.compute(model(b, mean=Passage(condition)))
+        result = MRPSolver().solve(model(b, mean=Passage(condition)))
         assert result["mean"] == pytest.approx(right, rel=1e-10)
 
 
@@ -496,7 +498,7 @@ def test_a_first_passage_that_may_never_happen() -> None:
         b.place(p, int(p == "a"))
     b.timed("late", "a", "b", distribution=Deterministic(value=2))
     b.timed("soon", "a", "c", rate=0.5)
-    result = mrp.compute(model(b, mean=Passage(Binary(BinaryOp.EQ, tokens("b"), as_node(1)))))
+    result = MRPSolver().solve(model(b, mean=Passage(Binary(BinaryOp.EQ, tokens("b"), as_node(1)))))
     assert result["mean"] == math.inf
     assert any("0.367879" in note for note in result.notes)
 
@@ -520,7 +522,7 @@ def test_quantiles_over_time_and_over_firings() -> None:
 )
 def test_what_is_refused(net: NetBuilder, code: str) -> None:
     with pytest.raises(AnalysisError) as e:
-        mrp.compute(model(net, x=X("serve")))
+        MRPSolver().solve(model(net, x=X("serve")))
     assert [d.code for d in e.value.diagnostics] == [code]
 
 
@@ -540,19 +542,19 @@ def test_a_suspended_clock_counts_as_alive() -> None:
     b = interrupted(DET, "resume")
     b.timed("other", "down", "down", distribution=Uniform(low=1.0, high=2.0))
     with pytest.raises(AnalysisError, match="work and other"):
-        mrp.compute(model(b, x=X("work")))
+        MRPSolver().solve(model(b, x=X("work")))
 
 
 def test_a_heavy_tail_that_is_cut_off_is_said_unless_it_does_not_matter() -> None:
     heavy = Pareto(alpha=1.1, scale=1.0)
-    at_rest = mrp.compute(model(queue(3, heavy), x=X("serve")))
+    at_rest = MRPSolver().solve(model(queue(3, heavy), x=X("serve")))
     assert at_rest.converged and "tail_left_out" not in at_rest.details
     b = queue(3, heavy)
     b.place("slow", 1)
     b.place("slower")
     b.timed("rarely", "slow", "slower", rate=1e-9)
     b.timed("hardly", "slower", "slow", rate=1e-9)
-    moving = mrp.compute(model(b, x=X("serve")))
+    moving = MRPSolver().solve(model(b, x=X("serve")))
     assert moving.details["tail_left_out"] > 1e-10
     assert not moving.converged
 
@@ -823,7 +825,7 @@ def test_a_race_over_time_is_won_with_the_truncated_transform(distribution: Dist
     b.timed("work", "a", "b", distribution=distribution)
     b.timed("stop", "a", "c", rate=1.0)
     end = Fraction(13, 10)
-    found = mrp.compute(
+    found = MRPSolver().solve(
         model(
             b,
             a=Horizon(measure=E("a"), start=None, end=end),

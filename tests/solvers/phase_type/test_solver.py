@@ -304,8 +304,8 @@ def test_few_values_state_an_error_that_holds() -> None:
 
 
 def test_the_next_order_is_left_out_where_time_is_short() -> None:
-    result = phasetype.compute(
-        queue(Deterministic(value=F(1)), 3), phasetype.Options(accuracy=1e-15, max_seconds=1e-9)
+    result = phasetype.PhaseTypeSolver(accuracy=1e-15, max_seconds=1e-9).solve(
+        queue(Deterministic(value=F(1)), 3)
     )
     assert result.details["orders"] == [2]
     assert not result.converged

@@ -12,8 +12,7 @@ import pytest
 
 from spn.core.errors import AnalysisError
 from spn.io.loading import load, parse
-from spn.solvers import solve
-from spn.solvers.product_form import solver as productform
+from spn.solvers import ProductFormSolver, solve
 from spn.solvers.product_form.convolution import Convolution, Queue
 
 from ..oracles.constants import network
@@ -85,7 +84,7 @@ def exact(text: str, **params):
 
 
 def codes(text: str) -> list[str]:
-    return [d.message for d in productform.may(parse(text))]
+    return [d.message for d in ProductFormSolver().check(parse(text))]
 
 
 @pytest.mark.parametrize(
@@ -253,7 +252,7 @@ def test_random_networks_against_their_chains(seed):
     lines += [f"measure g = E(#{places[0]} | t{n - 1})", "measure u = utilisation(wire)"]
     text = "\n".join(lines) + "\n"
     model = parse(text)
-    assert not productform.may(model), text
+    assert not ProductFormSolver().check(model), text
     ours, chain = solve(model, method="product-form"), solve(model, method="ctmc")
     assert {k: v.value for k, v in ours.measures.items()} == pytest.approx(
         {k: v.value for k, v in chain.measures.items()}, rel=1e-8, abs=1e-12
@@ -285,7 +284,7 @@ def test_what_is_no_such_network_is_refused(line, said):
     text = (
         f"units none\nplace a = 3, b\n{line}\ntimed y : b -> a ~ exp(rate = 2)\nmeasure m = E(#a)\n"
     )
-    found = productform.may(parse(text))
+    found = ProductFormSolver().check(parse(text))
     assert found
     assert all(d.code == "E0655" for d in found)
     assert any(said in d.message for d in found), [d.message for d in found]

@@ -11,8 +11,7 @@ import pytest
 from spn.core.errors import AnalysisError
 from spn.io.loading import parse
 from spn.simulation import simulate
-from spn.solvers import solve
-from spn.solvers.state_classes import semi_markov
+from spn.solvers import StateClassSolver, solve
 
 RACE = """units none
 place s = 1, x, y
@@ -44,7 +43,7 @@ def test_two_uniform_clocks() -> None:
     """
     result = solve(parse(RACE.format("uniform(0, 2)", "uniform(1, 4)", "exp(rate = 1)")))
     mean = 35 / 36
-    assert result.method == "semi-markov"
+    assert result.method == "state-classes"
     assert values(result) == pytest.approx(
         {"first": 11 / 12 / (1 + mean), "second": 1 / 12 / (1 + mean), "here": mean / (1 + mean)},
         rel=1e-12,
@@ -73,7 +72,9 @@ def test_two_weibull_clocks_and_constants_between() -> None:
 
 
 def test_a_constant_against_a_uniform_clock() -> None:
-    result = solve(parse(RACE.format("det(0.5)", "uniform(0, 2)", "det(1)")), method="semi-markov")
+    result = solve(
+        parse(RACE.format("det(0.5)", "uniform(0, 2)", "det(1)")), method="state-classes"
+    )
     mean = 0.5 - 0.5**2 / 4
     assert values(result) == pytest.approx(
         {"first": 0.75 / (1 + mean), "second": 0.25 / (1 + mean), "here": mean / (1 + mean)},
@@ -88,7 +89,7 @@ def test_a_constant_against_a_uniform_clock() -> None:
 )
 def test_values_at_times_as_by_the_chain_of_phases(first: str, second: str) -> None:
     model = parse(CYCLE.format(first, second))
-    ours, chain = solve(model, method="semi-markov"), solve(model, method="ctmc")
+    ours, chain = solve(model, method="state-classes"), solve(model, method="ctmc")
     for name, v in ours.measures.items():
         assert v.half_width is not None and v.half_width < 1e-8
         assert abs(v.value - chain[name]) <= v.half_width + 1e-12
@@ -103,7 +104,7 @@ def test_values_at_times_by_hand() -> None:
         .replace("at 3", "at 1.5")
         .replace("0 .. 3", "0 .. 1.5")
     )
-    result = solve(parse(text), method="semi-markov")
+    result = solve(parse(text), method="state-classes")
     spent = 0.5 + 0.125 - 1 / 48
     assert values(result) == pytest.approx(
         {"early": 0.5, "late": 0.375, "spent": spent / 1.5}, abs=1e-12
@@ -112,7 +113,7 @@ def test_values_at_times_by_hand() -> None:
 
 def test_values_at_times_as_by_one_clock_at_a_time() -> None:
     model = parse(CYCLE.format("uniform(0.3, 1.7)", "lognormal(mean = 1, cv = 0.5)"))
-    ours, other = solve(model, method="semi-markov"), solve(model, method="mrp")
+    ours, other = solve(model, method="state-classes"), solve(model, method="mrp")
     for name, v in ours.measures.items():
         assert abs(v.value - other[name]) <= v.half_width + other.measures[name].half_width + 1e-12
 
@@ -130,7 +131,7 @@ def test_the_simulator_agrees_on_distributions_without_a_closed_form() -> None:
     """At 99.99 %: a false alarm 1 in 3,000 at most."""
     model = parse(CYCLE.format("lognormal(mean = 1, cv = 0.5)", "weibull(shape = 0.7, scale = 1)"))
     exact, drawn = (
-        solve(model, method="semi-markov"),
+        solve(model, method="state-classes"),
         simulate(model, seed=5, precision=0.05, confidence=0.9999),
     )
     for name, v in drawn.measures.items():
@@ -156,5 +157,7 @@ def test_the_simulator_agrees_on_distributions_without_a_closed_form() -> None:
 )
 def test_other_nets_are_refused(text: str, said: str) -> None:
     with pytest.raises(AnalysisError, match=said) as error:
-        semi_markov.compute(parse(f"units none\n{text}measure m = throughput(s)\n"))
+        StateClassSolver(algorithm="semi-markov").solve(
+            parse(f"units none\n{text}measure m = throughput(s)\n")
+        )
     assert error.value.diagnostics[0].code == "E0683"

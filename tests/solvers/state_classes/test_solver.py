@@ -10,8 +10,7 @@ from spn.core.errors import AnalysisError
 from spn.core.result import Result
 from spn.io.loading import parse
 from spn.simulation import simulate
-from spn.solvers import solve
-from spn.solvers.state_classes import solver as stateclasses
+from spn.solvers import StateClassSolver, solve
 
 CYCLES = """units none
 place a = 1, b = 1, c, d
@@ -42,7 +41,7 @@ measure idle = P(#high + #low == 0)
 
 
 def exact(text: str) -> Result:
-    result = solve(parse(text), method="state-classes")
+    result = solve(parse(text), method=StateClassSolver(algorithm="clock-ages"))
     assert result.converged
     assert result.residual is not None and result.residual < 1e-11
     return result
@@ -188,6 +187,8 @@ def test_where_all_clocks_end() -> None:
 )
 def test_what_is_refused_names_transitions_and_their_lines(text: str, says: str) -> None:
     with pytest.raises(AnalysisError, match=says) as e:
-        stateclasses.compute(parse(f"units none {text} measure x = throughput(s)"))
+        StateClassSolver(algorithm="clock-ages").solve(
+            parse(f"units none {text} measure x = throughput(s)")
+        )
     assert {d.code for d in e.value.diagnostics} == {"E0694"}
     assert e.value.diagnostics[0].span is not None

@@ -1,0 +1,127 @@
+"""The interface of all solution methods, and the driver that they share."""
+
+from __future__ import annotations
+
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, fields, replace
+from typing import Any, ClassVar
+
+from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, closest_match, make_error
+from spn.core.model import Model
+from spn.core.provenance import provenance
+from spn.core.result import Result
+from spn.solvers.joint import check_independence
+from spn.statespace.properties import qualify_growth
+from spn.statespace.space import Limits
+from spn.structural.token_delay import expand_mean_delays
+
+
+@dataclass(frozen=True, kw_only=True)
+class Solver(ABC):
+    """A solution method. The fields of a subclass are its options.
+
+    Pass an instance to :func:`spn.solve`, which also validates the model, removes counter places,
+    enforces the time limit and checks properties. Subclasses implement ``_check`` and ``_compute``.
+
+    Attributes
+    ----------
+    name : str
+        The name under which :func:`spn.solve` and ``--method`` know the method.
+    title : str
+        One line on the nets that the method supports.
+    exact : bool
+        Whether values are exact up to rounding and a small, reported numerical error.
+    """
+
+    name: ClassVar[str]
+    title: ClassVar[str]
+    exact: ClassVar[bool] = True
+
+    @classmethod
+    def option_names(cls) -> frozenset[str]:
+        """Return the names of the options."""
+        return frozenset(f.name for f in fields(cls))
+
+    def changed_options(self) -> dict[str, Any]:
+        """Return the options that differ from their defaults."""
+        return {f.name: v for f in fields(self) if (v := getattr(self, f.name)) != f.default}
+
+    def check(self, model: Model) -> list[Diagnostic]:
+        """Return the reasons why the method does not apply, without exploring any states.
+
+        An empty list is no guarantee: unboundedness, for example, shows only in :meth:`solve`.
+        """
+        return check_independence(model) or self._check(model)
+
+    def estimate_cost(self, model: Model, limits: Limits) -> str:
+        """Describe the cost of solving a model that passes :meth:`check`.
+
+        This may explore states within `limits`, and then raises the same errors as :meth:`solve`.
+        """
+        return ""
+
+    def solve(self, model: Model) -> Result:
+        """Compute the measures of a model.
+
+        Parameters
+        ----------
+        model : Model
+            A valid model. Its properties are not checked.
+
+        Returns
+        -------
+        Result
+            Values, run time and provenance. ``converged`` is False if the tolerance was missed.
+
+        Raises
+        ------
+        NotApplicableError
+            If the method does not support the net or one of the measures.
+        LimitExceededError
+            If the problem exceeds a limit on states, memory or work.
+        SemanticsError
+            If the behaviour of the net is undefined in a reachable marking.
+        """
+        start = time.perf_counter()
+        model = expand_mean_delays(model)
+        with qualify_growth(model.net):
+            result = self.solve_subproblem(model)
+        return replace(
+            result,
+            seconds=time.perf_counter() - start,
+            provenance=provenance(model, {"method": self.name, **self._recorded_options()}),
+        )
+
+    def solve_subproblem(self, model: Model) -> Result:
+        """Solve on behalf of another solver, which records the time and provenance."""
+        if diagnostics := self.check(model):
+            raise NotApplicableError(*diagnostics)
+        return self._compute(model)
+
+    def _recorded_options(self) -> Mapping[str, Any]:
+        return asdict(self)
+
+    @abstractmethod
+    def _check(self, model: Model) -> list[Diagnostic]:
+        """Return the violations of the requirements specific to this method."""
+
+    @abstractmethod
+    def _compute(self, model: Model) -> Result:
+        """Compute the measures of a model that passes :meth:`check`."""
+
+
+def check_choice(name: str, value: object, choices: Sequence[str]) -> None:
+    """Raise AnalysisError E0616, with the closest match, unless `value` is a choice."""
+    if value not in choices:
+        match = closest_match(str(value), choices)
+        help = f"{f'did you mean {match}? ' if match else ''}known are {', '.join(choices)}"
+        raise make_error(AnalysisError, "E0616", f"unknown {name}: {value}", help=help)
+
+
+def check_integer(name: str, value: object, minimum: int = 1) -> None:
+    """Raise AnalysisError E0617 unless `value` is an integer of at least `minimum`."""
+    if isinstance(value, bool) or not isinstance(value, int) or value < minimum:
+        message = f"{name} must be an integer of at least {minimum}, got {value!r}"
+        raise make_error(AnalysisError, "E0617", message)
