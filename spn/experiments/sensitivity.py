@@ -241,7 +241,7 @@ class _Asked:
         self.solved: LongRun = long_run(
             base.space.rates, base.space.initial, options.tolerance, solver=options.solver
         )
-        apart = ctmc.listed_classes(base.model, base.explored, base.rewards, self.solved)
+        apart = ctmc.describe_classes(base.model, base.explored, base.rewards, self.solved)
         if len(apart) > 1:
             raise make_error(
                 AnalysisError,

@@ -1,10 +1,4 @@
-"""What the other methods would cost, in a line and without trying them: rough figures, for a
-decision whether to ask them.
-
-The states of a chain of phases are those of the markings, times the phases of every general clock
-that may be alive, by as many as the method takes to settle. A simulation to 1 % takes some 50,000
-firings of each timed transition, more where a fraction of time is small.
-"""
+"""A one-line summary of what other methods would cost."""
 
 from __future__ import annotations
 
@@ -21,27 +15,23 @@ from spn.solvers.phase_type.solver import PhaseTypeSolver
 from spn.solvers.state_classes import solver as stateclasses
 
 
-def alternatives(model: Model, result: Result) -> str:
-    """``phase-type about 500 states, approximate; simulation about 0.3 s for 1 %``; empty where no
-    other method is worth a word.
-    """
-    found = []
+def describe_alternatives(model: Model, result: Result) -> str:
+    """Describe the cost of other useful methods, or return "" if there are none."""
+    descriptions = []
     if (
         result.method not in (ctmc.NAME, phasetype.NAME, meanfield.NAME)
         and general_transitions(model.net)
         and not PhaseTypeSolver().check(model)
     ):
-        found.append(f"{phasetype.NAME}{_states(model, result)}, approximate")
+        descriptions.append(f"{phasetype.NAME}{_describe_states(model, result)}, approximate")
     if result.method != simulation.NAME:
-        found.append(f"simulation {simulation_cost(model, result)}")
-    return "; ".join(found)
+        descriptions.append(f"simulation {simulation_cost(model, result)}")
+    return "; ".join(descriptions)
 
 
-def _states(model: Model, result: Result) -> str:
-    """How many states the chain has that a value to a few digits needs; at least, where the
-    markings are not known.
-    """
+def _describe_states(model: Model, result: Result) -> str:
+    """Describe the size of the phase-type chain: a lower bound if markings are uncounted."""
     markings = result.details.get("states")
-    known = result.method in (mrp.NAME, stateclasses.NAME) and isinstance(markings, int)
-    states = phase_states(model.net) * (float(str(markings)) if known else 1.0)
-    return f" {'about' if known else 'more than'} {format_states(states)} states"
+    has_markings = result.method in (mrp.NAME, stateclasses.NAME) and isinstance(markings, int)
+    states = phase_states(model.net) * (float(str(markings)) if has_markings else 1.0)
+    return f" {'about' if has_markings else 'more than'} {format_states(states)} states"

@@ -1,6 +1,4 @@
-"""The exact values against the bounds that structure and mean times give: outside of them they are
-wrong, whatever the residual says.
-"""
+"""A check of exact results against structural bounds, independent of the residual."""
 
 from __future__ import annotations
 
@@ -14,29 +12,29 @@ from spn.structural.throughput import violation
 
 # Smaller chains are solved in less time than it takes to import the LP solver.
 MIN_STATES = 2_000
-# relative; the program that is solved is right to 1e-7, and the nets looked at are not stiff
+# Relative. The LP is accurate to 1e-7, and stiff nets are skipped.
 TOLERANCE = 1e-5
 
 
-def check(net: Net, known: Mapping[Primitive, float], states: int) -> None:
-    """AnalysisError E0680 where long-run throughputs and mean tokens satisfy no solution of the
-    bounds of :mod:`spn.structural.throughput`.
+def check(net: Net, values: Mapping[Primitive, float], states: int) -> None:
+    """Raise AnalysisError E0680 if throughputs and mean token counts violate their bounds.
 
-    Costs one linear program of a few milliseconds; nets that are large or stiff are let pass.
+    This solves one linear program of :mod:`spn.structural.throughput`. Large or stiff nets and
+    chains with fewer than ``MIN_STATES`` states are skipped.
     """
     means = {
-        p.transition: v for p, v in known.items() if isinstance(p, FiringRate) and p.value == ONE
+        p.transition: v for p, v in values.items() if isinstance(p, FiringRate) and p.value == ONE
     }
     tokens = {
         p.value.place: v
-        for p, v in known.items()
+        for p, v in values.items()
         if isinstance(p, TimeAverage) and isinstance(p.value, Tokens)
     }
     if not (means or tokens) or states < MIN_STATES:
         return
     gap = violation(net, means, tokens)
     if gap is not None and gap > TOLERANCE:
-        shown = ", ".join(
+        listing = ", ".join(
             [
                 *(f"throughput({t}) = {v:.6g}" for t, v in means.items()),
                 *(f"E(#{p}) = {v:.6g}" for p, v in tokens.items()),
@@ -46,7 +44,7 @@ def check(net: Net, known: Mapping[Primitive, float], states: int) -> None:
             AnalysisError,
             "E0680",
             f"internal error: the values found lie outside their bounds, by {gap:.1e} of their "
-            f"size: {shown}",
+            f"size: {listing}",
             help="this is a bug, please report it with the model; `spn bounds` shows the "
             "bounds, `spn simulate` estimates the values",
         )

@@ -1,9 +1,8 @@
-"""Independent parts of a net, each answered by the exact method that suits it best.
+"""Splitting of a model into independent components.
 
-What two parts do together is the product of what each does alone, so that the markings of the whole
-multiply while those of the parts add. Every average that a measure is made of must ask about one
-part. A part that no measure asks about is left out, unless immediates or delays of 0 might stop the
-time for all.
+The state counts of separate components add up, while those of the whole net multiply. Each average
+in a measure must refer to one component. An unmeasured component is dropped, unless it could stop
+time through immediate transitions or zero delays.
 """
 
 from __future__ import annotations
@@ -40,9 +39,16 @@ HELP = f"use another method; see `spn check --explain {CODE}`"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decomposition:
-    """``models``: the parts with the measures that ask about each. ``spread``: of measures made of
-    averages in several parts, the names under which these are asked for. ``joint``: measures of
-    which one average needs several parts at once.
+    """A model split into independent components.
+
+    Attributes
+    ----------
+    models : tuple of Model
+        The components, each with its measures.
+    spread : mapping
+        For each measure that combines components, the auxiliary measure name of each average.
+    joint : tuple of Measure
+        Measures with a single average over several components, which prevent the split.
     """
 
     models: tuple[Model, ...]
@@ -71,111 +77,109 @@ def _diagnostic(message: str, span: Span | None) -> Diagnostic:
 
 def solve_each(model: Model, solve: Callable[[Model], Result | Sequence[Diagnostic]]) -> Result:
     """Solve each component of a model that passes :func:`check`, and merge the results."""
-    found = decompose(model)
-    assert found is not None
+    split = decompose(model)
+    assert split is not None
     results = []
-    for part in found.models:
+    for part in split.models:
         outcome = solve(part)
         if not isinstance(outcome, Result):
             message = f"no exact method solves the part of {_name(part.net)}: {outcome[0].message}"
             raise NotApplicableError(_diagnostic(message, outcome[0].span))
         results.append(outcome)
     values = {name: v for r in results for name, v in r.measures.items()}
-    shown = "; ".join(
-        f"{_name(part.net)} by {r.method}" for part, r in zip(found.models, results, strict=True)
+    summary = "; ".join(
+        f"{_name(part.net)} by {r.method}" for part, r in zip(split.models, results, strict=True)
     )
     return Result(
         method=NAME,
-        reason=f"independent parts, each by itself: {shown}",
-        measures={m.name: _value(m, found.spread.get(m.name), values) for m in model.measures},
+        reason=f"independent parts, each by itself: {summary}",
+        measures={m.name: _combine(m, split.spread.get(m.name), values) for m in model.measures},
         residual=max((r.residual or 0.0 for r in results), default=0.0),
         converged=all(r.converged for r in results),
         details={
             "parts": [
                 {"of": _name(part.net), "method": r.method, **r.details}
-                for part, r in zip(found.models, results, strict=True)
+                for part, r in zip(split.models, results, strict=True)
             ]
         },
         notes=tuple(
-            n for part, r in zip(found.models, results, strict=True) for n in _notes(part, r)
+            n for part, r in zip(split.models, results, strict=True) for n in _notes(part, r)
         ),
     )
 
 
-def _value(
+def _combine(
     m: Measure, names: Mapping[Atom, str] | None, values: Mapping[str, Estimate]
 ) -> Estimate:
-    """The value of a measure that one part answers, or else by those of its averages, with their
-    errors to first order.
-    """
+    """Evaluate a measure from the component results, propagating errors to first order."""
     if names is None:
         return values[m.name]
-    known: dict[Node, float] = {atom: values[name].value for atom, name in names.items()}
+    means: dict[Node, float] = {atom: values[name].value for atom, name in names.items()}
     errors = {
         atom: width
         for atom, name in names.items()
         if (width := values[name].half_width) is not None
     }
-    best = evaluate_measure(m.body, known.__getitem__)
-    off = math.fsum(
-        abs(evaluate_measure(m.body, {**known, atom: known[atom] + width}.__getitem__) - best)
+    best = evaluate_measure(m.body, means.__getitem__)
+    error = math.fsum(
+        abs(evaluate_measure(m.body, {**means, atom: means[atom] + width}.__getitem__) - best)
         for atom, width in errors.items()
     )
     return Estimate(
         value=best,
-        half_width=off if errors else None,
+        half_width=error if errors else None,
         unit=m.unit,
         unit_factor=float(m.unit_factor),
     )
 
 
 def _notes(part: Model, r: Result) -> Iterator[str]:
-    """What a part's result says besides its values."""
+    """Yield the notes and the recurrent classes of a component."""
     if len(r.classes) > 1:
-        chances = ", ".join(f"{c.probability:.6g}" for c in r.classes)
+        probabilities = ", ".join(f"{c.probability:.6g}" for c in r.classes)
         yield (
             f"the part of {_name(part.net)} ends in one of {len(r.classes)} classes, with "
-            f"probabilities {chances}"
+            f"probabilities {probabilities}"
         )
     yield from r.notes
 
 
 def _name(part: Net) -> str:
-    """What a part is called: by its first transition, else by its first place or link."""
+    """Name a component after its first transition, place or link."""
     return next(x.name for x in (*part.transitions, *part.places, *part.links))
 
 
-# --- which measure asks about which part
+# --- assignment of measures to components
 
 
 def decompose(model: Model) -> Decomposition | None:
-    """None where the net is one piece."""
-    found = independent_components(model.net)
-    # a place that nothing touches is no part worth a word
-    if sum(bool(part.transitions) for part in found) < 2:
+    """Split a model into components, or return None if it has only one."""
+    parts = independent_components(model.net)
+    # An isolated place does not count as a component.
+    if sum(bool(part.transitions) for part in parts) < 2:
         return None
-    owner = {name: k for k, part in enumerate(found) for name in _names(part)}
-    asking: list[list[Measure]] = [[] for _ in found]
+    owner = {name: k for k, part in enumerate(parts) for name in _names(part)}
+    assigned: list[list[Measure]] = [[] for _ in parts]
     spread: dict[str, dict[Atom, str]] = {}
     joint = []
     for m in model.measures:
-        about = {atom: {owner[name] for name in _read(atom)} for atom in atoms(m.body)}
-        where = set().union(*about.values())
-        if any(len(ks) > 1 for ks in about.values()):
+        owners = {atom: {owner[name] for name in _references(atom)} for atom in atoms(m.body)}
+        where = set().union(*owners.values())
+        if any(len(ks) > 1 for ks in owners.values()):
             joint.append(m)
         elif len(where) < 2:
-            asking[min(where, default=0)].append(m)
+            assigned[min(where, default=0)].append(m)
         else:
-            spread[m.name] = {atom: f"{m.name}: {n}" for n, atom in enumerate(about)}
+            spread[m.name] = {atom: f"{m.name}: {n}" for n, atom in enumerate(owners)}
             for atom, name in spread[m.name].items():
-                asking[min(about[atom], default=0)].append(
+                assigned[min(owners[atom], default=0)].append(
                     Measure(name=name, body=atom, span=m.span)
                 )
     models = [
         replace(
             model, net=part, measures=tuple(measures), properties=(), expectations=(), sweeps=()
         )
-        for part, measures in zip(found, asking, strict=True)
+        for part, measures in zip(parts, assigned, strict=True)
         if measures or _may_stop_time(part)
     ]
     return Decomposition(models=tuple(models), spread=spread, joint=tuple(joint))
@@ -186,8 +190,8 @@ def _names(part: Net) -> Iterator[tuple[str, str]]:
     yield from (("", x.name) for x in (*part.links, *part.transitions))
 
 
-def _read(atom: Atom) -> Iterator[tuple[str, str]]:
-    """The places that an average reads, and the transitions and links that it asks about."""
+def _references(atom: Atom) -> Iterator[tuple[str, str]]:
+    """Yield the places, transitions and links to which an average refers."""
     yield from (("place", p) for e in expressions_in(atom) for p in places_of(e))
     match atom.measure if isinstance(atom, Horizon) else atom:
         case (
@@ -204,9 +208,7 @@ def _read(atom: Atom) -> Iterator[tuple[str, str]]:
 
 
 def _may_stop_time(part: Net) -> bool:
-    """Whether infinitely many firings might take no time: a fault of the whole net, which must not
-    be overlooked.
-    """
+    """Return whether a component might fire for ever in zero time, stopping the whole net."""
     return not all(
         isinstance(t, Timed) and t.distribution.mean() > 0 and (constant(t.scale) or 0) > 0
         for t in part.transitions

@@ -1,9 +1,7 @@
-"""What the other methods would cost, in a line and without trying them: rough figures, for a
-decision whether to ask them.
+"""Rough cost estimates for phase-type approximation and simulation.
 
-The states of a chain of phases are those of the markings, times the phases of every general clock
-that may be alive, by as many as the method takes to settle. A simulation to 1 % takes some 50,000
-firings of each timed transition, more where a fraction of time is small.
+A phase-type chain has a state for each marking and each combination of phases of the active clocks.
+Simulation to 1 % takes about 50,000 firings per timed transition, and more for small probabilities.
 """
 
 from __future__ import annotations
@@ -17,15 +15,15 @@ from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Result
 from spn.statespace.bounded_search import max_concurrent_clocks
 
-STAGES = (128, 32, 16)  # a distribution, of one, two, and more clocks at once
-FIRINGS = 50_000.0  # of each timed transition, for 1 %
-SPEED = 1e7  # firings a second
-START = 0.2  # seconds until a simulation is under way
+STAGES = (128, 32, 16)  # per distribution, for one, two and more concurrent clocks
+FIRINGS = 50_000.0  # per timed transition, for a precision of 1 %
+SPEED = 1e7  # firings per second
+START = 0.2  # start-up time of a simulation, in seconds
 MAX_SECONDS = 86_400.0
 
 
 def phase_type_cost(net: Net) -> str:
-    """How many states of phases there are in a marking."""
+    """Describe the number of phase combinations per marking."""
     return (
         f"about {format_states(phase_states(net))} states for each marking"
         if general_transitions(net)
@@ -34,13 +32,12 @@ def phase_type_cost(net: Net) -> str:
 
 
 def format_states(states: float) -> str:
-    return number(states, 2) if states >= 1e9 else format(_rounded(states), ",")
+    """Format a number of states with two significant digits."""
+    return number(states, 2) if states >= 1e9 else format(_round_count(states), ",")
 
 
 def phase_states(net: Net) -> float:
-    """In how many states of phases the general clocks are that run at once; those of one transition
-    are exchangeable.
-    """
+    """Count the joint phases of general clocks. Those of one transition are exchangeable."""
     clocks = max_concurrent_clocks(net, general_transitions(net))
     stages = STAGES[min(max(1, sum(clocks)), len(STAGES)) - 1]
     return math.exp(
@@ -50,14 +47,14 @@ def phase_states(net: Net) -> float:
     )
 
 
-def _rounded(x: float) -> int:
-    """Two digits of a large number."""
+def _round_count(x: float) -> int:
+    """Round to two significant digits."""
     unit = 10 ** max(0, math.floor(math.log10(max(x, 1.0))) - 1)
     return int(round(x / unit) * unit)
 
 
 def simulation_cost(model: Model, result: Result | None = None) -> str:
-    """How long a simulation takes, longer where a ``result`` shows fractions that are small."""
+    """Describe the duration of a simulation, allowing for small probabilities in `result`."""
     values = result.measures.values() if result is not None else ()
     rare = max((1 / v.value for v in values if not v.unit and 0 < v.value < 1), default=1.0)
     seconds = START + FIRINGS * len(timed_transitions(model.net)) * rare / SPEED

@@ -1,4 +1,4 @@
-"""What no exact method takes: works that are drawn together."""
+"""Detection of correlated work, which only simulation supports."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ CODE = "E0684"
 
 
 def check_independence(model: Model) -> list[Diagnostic]:
-    """One refusal for each transition that draws from a row of which other columns are in use too.
-    Where one column of a row is in use, every draw is of a row of its own: the works are
-    independent, have the column's distribution, and any method may take them for that.
+    """Return a diagnostic for each transition whose work is correlated with another's.
+
+    If only one column of a row is used, each sample comes from a new row. The samples are then
+    independent, and every method may use the marginal distribution.
     """
     return [
         Diagnostic(

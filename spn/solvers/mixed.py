@@ -1,4 +1,4 @@
-"""One result of two methods: some measures exact, the others estimated."""
+"""Merging of exact and simulated measures into one result."""
 
 from __future__ import annotations
 
@@ -10,20 +10,21 @@ from spn.core.result import Result
 EXACT = "exact"
 
 
-def with_exact(drawn: Result, known: Result, names: Sequence[str]) -> Result:
-    """An estimate that is told the exact values of further measures; ``names`` gives the order of
-    all. ``details["exactly"]`` says by which method which of them were answered.
+def with_exact(simulated: Result, solved: Result, names: Sequence[str]) -> Result:
+    """Add exact values to a simulation result, and order the measures by `names`.
+
+    ``details["exactly"]`` maps each exact measure to its method.
     """
-    exact = {n: v if v.note else replace(v, note=EXACT) for n, v in known.measures.items()}
-    both = {**drawn.measures, **exact}
+    exact = {n: v if v.note else replace(v, note=EXACT) for n, v in solved.measures.items()}
+    estimates = {**simulated.measures, **exact}
     return replace(
-        drawn,
-        reason=f"{', '.join(exact)} exactly by {known.method}; {drawn.reason}",
-        measures={n: both[n] for n in names},
-        residual=known.residual,
-        converged=drawn.converged and known.converged,
-        classes=known.classes or drawn.classes,
-        details={**drawn.details, "exactly": dict.fromkeys(exact, known.method)},
-        notes=(*drawn.notes, *known.notes),
-        seconds=drawn.seconds + known.seconds,
+        simulated,
+        reason=f"{', '.join(exact)} exactly by {solved.method}; {simulated.reason}",
+        measures={n: estimates[n] for n in names},
+        residual=solved.residual,
+        converged=simulated.converged and solved.converged,
+        classes=solved.classes or simulated.classes,
+        details={**simulated.details, "exactly": dict.fromkeys(exact, solved.method)},
+        notes=(*simulated.notes, *solved.notes),
+        seconds=simulated.seconds + solved.seconds,
     )

@@ -186,9 +186,7 @@ def _check_runs(
 
 
 def _favour_extremes(distribution: Distribution) -> Distribution:
-    """Return a distribution with the same support in which rare branches and extreme values are
-    likely.
-    """
+    """Reweight a distribution towards rare branches and extremes, keeping its support."""
     parts = [distribution]
     for leaf in leaves(distribution):
         if leaf.distribution.atoms() is None:
@@ -236,12 +234,15 @@ def _simulate_run(
 
 
 def findings(model: Model, limits: Limits) -> dict[str, PropertyResult]:
-    """What is found about every property, by name."""
+    """Return the result for each property, by name."""
     verdicts = check_properties(model.net, model.properties, limits)
-    return {p.name: _finding(model, p, v) for p, v in zip(model.properties, verdicts, strict=True)}
+    return {
+        p.name: _property_result(model, p, v)
+        for p, v in zip(model.properties, verdicts, strict=True)
+    }
 
 
-def _finding(model: Model, p: Property, v: Verdict) -> PropertyResult:
+def _property_result(model: Model, p: Property, v: Verdict) -> PropertyResult:
     marking = (
         None
         if v.marking is None
@@ -257,15 +258,15 @@ def _finding(model: Model, p: Property, v: Verdict) -> PropertyResult:
     )
 
 
-def only(model: Model, limits: Limits) -> Result:
-    """The result of a model that claims properties and measures nothing."""
+def solve_properties_only(model: Model, limits: Limits) -> Result:
+    """Build the result of a model that has properties but no measures."""
     began = time.perf_counter()
-    found = findings(model, limits)
+    verdicts = findings(model, limits)
     return Result(
         method="reachability",
         reason="properties only",
         measures={},
-        properties=found,
+        properties=verdicts,
         seconds=time.perf_counter() - began,
         provenance=provenance(model, {}),
     )

@@ -1,4 +1,4 @@
-"""The recurrent classes that a net may end in, as results list them and speak of them."""
+"""Reporting of the recurrent classes of a net."""
 
 from __future__ import annotations
 
@@ -12,64 +12,61 @@ import numpy as np
 from spn.core.result import RecurrentClass
 from spn.statespace.space import Ints
 
-ROUNDING = 1e-9  # by which the measures of equal classes may differ, relative
-NAMED = 3  # absorbing markings of a kind that notes name
+ROUNDING = 1e-9  # relative tolerance between the measures of equivalent classes
+MAX_LISTED = 3  # absorbing markings of each kind that the notes list
 
 
-def listed(
-    found: Sequence[RecurrentClass], markings: Callable[[int], Hashable]
+def merge_equivalent(
+    candidates: Sequence[RecurrentClass], markings: Callable[[int], Hashable]
 ) -> tuple[RecurrentClass, ...]:
-    """The classes that can be told apart; none where there is but one, in which things go on
-    happening.
+    """Merge indistinguishable classes. Return () if only one, non-absorbing class remains.
 
-    The state of a net knows more than its marking, such as the phase in which a clock is suspended.
-    Where that clock never runs again, every phase makes a class of its own, and nothing else
-    differs. So classes of the same ``markings`` (of class k) and measures are one, whose
-    probability is the sum of theirs.
+    A clock that is suspended for ever creates one class per phase. Classes with equal
+    ``markings(k)`` and equal measures are therefore merged, and their probabilities added.
     """
-    kinds = Counter(c.kind for c in found)
-    apart: dict[Hashable, list[RecurrentClass]] = {}
-    for k, c in enumerate(found):
-        twins = apart.setdefault((c.kind, markings(k) if kinds[c.kind] > 1 else None), [])
+    kinds = Counter(c.kind for c in candidates)
+    groups: dict[Hashable, list[RecurrentClass]] = {}
+    for k, c in enumerate(candidates):
+        group = groups.setdefault((c.kind, markings(k) if kinds[c.kind] > 1 else None), [])
         same = next(
-            (i for i, other in enumerate(twins) if _alike(c.measures, other.measures)), None
+            (i for i, other in enumerate(group) if _same_values(c.measures, other.measures)), None
         )
         if same is None:
-            twins.append(c)
+            group.append(c)
         else:
-            twins[same] = replace(twins[same], probability=twins[same].probability + c.probability)
-    classes = tuple(c for twins in apart.values() for c in twins)
+            group[same] = replace(group[same], probability=group[same].probability + c.probability)
+    classes = tuple(c for group in groups.values() for c in group)
     return classes if len(classes) > 1 or any(c.kind != "recurrent" for c in classes) else ()
 
 
-def _alike(a: Mapping[str, float], b: Mapping[str, float]) -> bool:
+def _same_values(a: Mapping[str, float], b: Mapping[str, float]) -> bool:
     return all(
         math.isclose(a[m], b[m], rel_tol=ROUNDING) or (math.isnan(a[m]) and math.isnan(b[m]))
         for m in a
     )
 
 
-def distinct(rows: Ints) -> Hashable:
-    """The set of some markings (a row each)."""
+def marking_set(rows: Ints) -> Hashable:
+    """Return a hashable key for a set of markings, given one per row."""
     return np.unique(rows, axis=0).tobytes()
 
 
 def notes(classes: Sequence[RecurrentClass]) -> Iterator[str]:
-    """What is worth saying of the classes listed."""
+    """Yield notes on multiple recurrent classes and on absorbing markings."""
     if len(classes) > 1:
         yield (
             f"{len(classes)} recurrent classes: values are mixed with the probabilities of "
             "ending in each"
         )
-    for kind, why in (
+    for kind, reason in (
         ("dead", "no transition is enabled"),
         ("stuck", "transitions are enabled, but every speed is 0"),
     ):
         absorbing = [c for c in classes if c.kind == kind]
-        for c in absorbing[:NAMED]:
+        for c in absorbing[:MAX_LISTED]:
             yield (
                 f"{kind} marking "
-                f"{', '.join(f'{p}={k}' for p, k in c.marking.items()) or '(empty)'}: {why}"
+                f"{', '.join(f'{p}={k}' for p, k in c.marking.items()) or '(empty)'}: {reason}"
             )
-        if len(absorbing) > NAMED:
-            yield f"{len(absorbing) - NAMED} more {kind} markings"
+        if len(absorbing) > MAX_LISTED:
+            yield f"{len(absorbing) - MAX_LISTED} more {kind} markings"

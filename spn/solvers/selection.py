@@ -1,4 +1,4 @@
-"""The choice of a method, in one readable place."""
+"""The entry point :func:`solve`, and automatic method selection."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from spn.core.model import Model, validate_model
 from spn.core.net.model import Net, timed_transitions
 from spn.core.result import Result
 from spn.solvers import components, counters, joint, simulation
-from spn.solvers.alternatives import alternatives
+from spn.solvers.alternatives import describe_alternatives
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.ctmc.solver import CTMCSolver
@@ -36,24 +36,23 @@ from spn.solvers.mrp.solver import MRPSolver
 from spn.solvers.options import check_precise_for, check_targets, with_notes
 from spn.solvers.product_form import solver as productform
 from spn.solvers.product_form.solver import ProductFormSolver
-from spn.solvers.properties import findings, only
+from spn.solvers.properties import findings, solve_properties_only
 from spn.solvers.simulation import Simulation
 from spn.solvers.state_classes.solver import StateClassSolver
 from spn.solvers.state_limit import state_limit
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.token_delay import expand_mean_delays
 
-# for properties and second opinions; the limit for measures is `state_limit`
+# State limit for properties and verification. Measures use `state_limit`.
 AUTO_STATES = 2_000_000
-# markings up to which `auto` solves a net with one general clock at a time
+# Limits under `auto`, in markings unless stated otherwise.
 AUTO_REGENERATIVE = 200_000
-# markings up to which `auto` solves a net whose clocks are all drawn anew at every firing
 AUTO_SEMI_MARKOV = 5_000
-AUTO_CLASSES = 1_000  # markings up to which `auto` looks for classes of clock ages,
-AUTO_POINTS = 1_500  # and points up to which it solves them
-AUTO_SCHEDULE = 5_000  # states of a schedule that `auto` enumerates, fewer where a net is large:
-AUTO_SCHEDULE_WORK = 1_000_000  # times places and transitions
-MANY_STATES = 50_000  # from which `auto` takes a product form rather than the state space
+AUTO_CLASSES = 1_000
+AUTO_POINTS = 1_500  # states of the discretised chain
+AUTO_SCHEDULE = 5_000  # timed states
+AUTO_SCHEDULE_WORK = 1_000_000  # timed states times (places + transitions)
+MANY_STATES = 50_000  # above this, methods without a state space come first
 MEASURES_SHARE = 0.8  # of a time limit, if there are properties to check afterwards
 
 
@@ -77,47 +76,57 @@ class _ComponentStep(Solver):
 
 
 def may_solve(model: Model) -> list[Diagnostic]:
-    """Why the Markov chain does not apply: all refusals, each with its place in the text; empty
-    where it does.
-    """
+    """Return the reasons why a model cannot be solved as a CTMC, or an empty list."""
     return CTMCSolver().check(model)
 
 
 def solve(
     model: Model, method: str | Solver = AUTO, *, max_seconds: float | None = None, **options: Any
 ) -> Result:
-    """The values of the model's measures, and whether its properties hold.
+    """Compute the measures of a model and check its properties.
 
-    ``method`` is one of :data:`spn.solvers.methods.METHODS`, which raises AnalysisError with all
-    its refusals where it does not apply:
+    Parameters
+    ----------
+    model : Model
+        The model.
+    method : str or Solver
+        A solver, or its name. The exact methods are "ctmc", "product-form", "fork-join",
+        "deterministic", "mrp" and "state-classes". The others are "phase-type", "meanfield" and
+        "simulate". The default, "auto", splits the net into independent components and uses the
+        first exact method that applies and is fast. It simulates the remaining measures.
+    max_seconds : float, optional
+        Time limit for the whole call, except for the one-time compilation of kernels. Under "auto"
+        exact methods get half of it. Properties are checked last and are undecided if time runs
+        out. By default exact methods have no limit, simulation has 60 s and properties have 30 s.
+    **options
+        Fields of the solver class, which override those of an instance. "auto" accepts the options
+        of :class:`~spn.solvers.CTMCSolver` and :class:`~spn.solvers.Simulation`.
 
-    - ``"ctmc"``: the Markov chain of the markings; ``"parts"``: independent parts, each by itself
-      (:mod:`spn.solvers.components`); ``"product-form"``: closed networks of any size
-      (:mod:`spn.solvers.product_form.solver`); ``"fork-join"``: rounds with a barrier
-      (:mod:`spn.solvers.fork_join.solver`); ``"mrp"``: one clock at a time that is neither
-      exponential nor phase-type, or repeats its work (:mod:`spn.solvers.mrp.solver`);
-      ``"semi-markov"``: any number of them, all drawn anew at every firing
-      (:mod:`spn.solvers.state_classes.semi_markov`); ``"state-classes"``: general clocks at once,
-      of which at most one age is unknown at a time (:mod:`spn.solvers.state_classes.solver`);
-      ``"max-plus"`` and ``"schedule"``: delays that are constant, or have finitely many values, in
-      fractions. All exact;
-    - ``"phase-type"``: every general distribution replaced by phases, with an estimate of the error
-      (:mod:`spn.solvers.phase_type.solver`); ``"meanfield"``: the fluid limit of large populations
-      with its 1/N correction (:mod:`spn.solvers.mean_field.solver`); ``"simulate"`` takes every
-      model.
+    Returns
+    -------
+    Result
+        Values and verdicts. Under "auto", ``reason`` explains the choice of method, and
+        ``details["alternatives"]`` estimates the cost of others.
 
-    ``"auto"`` takes the first exact one that applies and is quick, else simulates, and says why in
-    ``Result.reason``, and in ``details`` what ``alternatives`` would cost. Options of the chain:
-    ``tolerance``, ``max_states``, ``max_memory``, ``solver``, ``lump`` ("auto" lumps
-    interchangeable replicas, "off" does not); of the mean field ``compare``, the states up to which
-    exact values are given beside; of the simulation those of :func:`spn.simulation.simulate`.
-    ``auto`` takes those of the chain and of the simulation and gives each method its own.
-    AnalysisError names the measures that no method answers.
+    Raises
+    ------
+    NotApplicableError
+        If the method does not support the net or a measure.
+    LimitExceededError
+        If the requested method reaches a limit on states, memory or work.
+    AnalysisError
+        The base class of both. Also if an option is invalid, or time runs out (E0697).
 
-    ``max_seconds`` limits the whole call, except for the one-time compilation of kernels. Under
-    ``auto`` the exact methods get half of the time, and simulation the rest. Properties are checked
-    last and are undecided if time runs out. By default exact methods have no time limit, simulation
-    has 60 s and properties have 30 s. AnalysisError E0697 means that there was no result in time.
+    Examples
+    --------
+    >>> import spn
+    >>> model = spn.parse('''units none
+    ... place up = 1, down
+    ... timed fail : up -> down ~ exp(rate = 1)
+    ... timed repair : down -> up ~ exp(rate = 3)
+    ... measure availability = P(#up > 0)''')
+    >>> round(spn.solve(model)["availability"], 6)
+    0.75
     """
     if isinstance(method, Solver):
         options = method.changed_options() | options
@@ -143,15 +152,17 @@ def add_properties(result: Result | None, model: Model, options: Mapping[str, An
     """Run the second stage of :func:`solve` on the result of :func:`solve_measures`."""
     if result is not None and (not model.properties or result.details.get("interrupted")):
         return result
-    limits = CTMCSolver(**{"max_states": AUTO_STATES, **_of(options, CHAIN_OPTIONS)}).limits()
+    limits = CTMCSolver(
+        **{"max_states": AUTO_STATES, **_select_options(options, CHAIN_OPTIONS)}
+    ).limits()
     return (
-        only(model, limits)
+        solve_properties_only(model, limits)
         if result is None
         else replace(result, properties=findings(model, limits))
     )
 
 
-def _of(options: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]:
+def _select_options(options: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]:
     return {k: v for k, v in options.items() if k in names}
 
 
@@ -169,74 +180,75 @@ def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[s
     if options.get("horizon") is not None:
         reason = "averages up to a horizon are simulated"
         return with_notes(
-            simulation.compute(model, reason=reason, **_of(options, SIMULATION_OPTIONS)),
+            simulation.compute(
+                model, reason=reason, **_select_options(options, SIMULATION_OPTIONS)
+            ),
             model,
             options,
         )
-    found = exactly(model, options)
-    if not isinstance(found, Result):
-        found = _simulated(model, options, _because(found))
-    found = with_notes(found, model, options)
+    outcome = exactly(model, options)
+    if not isinstance(outcome, Result):
+        outcome = _simulate_remaining(model, options, _summarise(outcome))
+    outcome = with_notes(outcome, model, options)
     others = ""
     with suppress(budget.TimeLimitError), budget.share(0.1):
-        others = alternatives(model, found)
-    return replace(found, details={**found.details, "alternatives": others}) if others else found
+        others = describe_alternatives(model, outcome)
+    return (
+        replace(outcome, details={**outcome.details, "alternatives": others}) if others else outcome
+    )
 
 
-def _simulated(model: Model, options: Mapping[str, Any], why: str) -> Result:
-    """By simulation, except for the measures that an exact method answers."""
-    sampling = _of(options, SIMULATION_OPTIONS)
-    known = None
+def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -> Result:
+    """Simulate the measures that no exact method can compute."""
+    sampling = _select_options(options, SIMULATION_OPTIONS)
+    exact = None
     with suppress(budget.TimeLimitError), budget.share(0.25):
-        known = _partly(model, options)
-    if known is None:
-        return simulation.compute(model, reason=f"{why}: simulated", **sampling)
-    rest = replace(model, measures=tuple(m for m in model.measures if m.name not in known.measures))
+        exact = _solve_partially(model, options)
+    if exact is None:
+        return simulation.compute(model, reason=f"{reason}: simulated", **sampling)
+    rest = replace(model, measures=tuple(m for m in model.measures if m.name not in exact.measures))
     if precise_for := [
-        n for n in sampling.pop("precise_for", None) or () if n not in known.measures
+        n for n in sampling.pop("precise_for", None) or () if n not in exact.measures
     ]:
         sampling["precise_for"] = precise_for
-    drawn = simulation.compute(
-        rest, reason=f"{', '.join(m.name for m in rest.measures)} simulated: {why}", **sampling
+    simulated = simulation.compute(
+        rest, reason=f"{', '.join(m.name for m in rest.measures)} simulated: {reason}", **sampling
     )
-    return with_exact(drawn, known, [m.name for m in model.measures])
+    return with_exact(simulated, exact, [m.name for m in model.measures])
 
 
-def _partly(model: Model, options: Mapping[str, Any]) -> Result | None:
-    """The answer of the first exact method that refuses some of the measures alone, to the
-    others.
-    """
-    for solver, taken in for_some(model):
-        found = _tried(
-            replace(model, measures=taken),
+def _solve_partially(model: Model, options: Mapping[str, Any]) -> Result | None:
+    """Return the result of the first exact method that solves a subset of the measures."""
+    for solver, supported in partial_candidates(model):
+        outcome = _try_solver(
+            replace(model, measures=supported),
             _configure(solver, model, options),
         )
-        if isinstance(found, Result):
-            return found
+        if isinstance(outcome, Result):
+            return outcome
     return None
 
 
-def for_some(model: Model) -> Iterator[tuple[Solver, tuple[Measure, ...]]]:
-    """The exact methods that answer some of the measures, but not all, as far as can be told before
-    they compute: each with its limits and what it answers.
-    """
+def partial_candidates(model: Model) -> Iterator[tuple[Solver, tuple[Measure, ...]]]:
+    """Yield the exact solvers that support only some measures, each with those measures."""
     if len(model.measures) < 2 or joint.check_independence(model):
         return
     bare = replace(model, measures=())
     for solver in _candidates(bare, chain=not CTMCSolver().check(bare)):
         budget.check()
-        taken = tuple(m for m in model.measures if not solver.check(replace(model, measures=(m,))))
-        if 0 < len(taken) < len(model.measures):
-            yield solver, taken
+        supported = tuple(
+            m for m in model.measures if not solver.check(replace(model, measures=(m,)))
+        )
+        if 0 < len(supported) < len(model.measures):
+            yield solver, supported
 
 
 def exactly(
     model: Model, options: Mapping[str, Any] | None = None
 ) -> Result | Sequence[Diagnostic]:
-    """The answer of the first exact method that applies and is quick, as ``auto`` takes it; or why
-    there is none and the simulator answers.
+    """Solve with the exact method that ``auto`` selects, or return why there is none.
 
-    AnalysisError where that does not answer either.
+    Raises AnalysisError if simulation is no alternative either.
     """
     model = counters.drop_unmeasured(expand_mean_delays(model))
     can_simulate = math.isfinite(budget.remaining()) and not Simulation().check(model)
@@ -256,20 +268,20 @@ def exactly(
 
 def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Sequence[Diagnostic]:
     dependent = joint.check_independence(model)
-    refused = CTMCSolver().check(model)
-    why: Sequence[Diagnostic] = dependent or refused
-    for solver in () if dependent else _candidates(model, chain=not refused):
-        found = _tried(model, _configure(solver, model, options or {}))
-        if isinstance(found, Result):
-            return found
-        # the last resorts: what the others say tells more
+    diagnostics = CTMCSolver().check(model)
+    reasons: Sequence[Diagnostic] = dependent or diagnostics
+    for solver in () if dependent else _candidates(model, chain=not diagnostics):
+        outcome = _try_solver(model, _configure(solver, model, options or {}))
+        if isinstance(outcome, Result):
+            return outcome
+        # This is the last resort, and the earlier failures are more informative.
         if not isinstance(solver, StateClassSolver):
-            why = found or why
-    if refused:
-        _neither(refused, model)
-    elif also := Simulation().check(model):
-        raise NotApplicableError(*(why or also))
-    return why
+            reasons = outcome or reasons
+    if diagnostics:
+        _require_simulation(diagnostics, model)
+    elif unsupported := Simulation().check(model):
+        raise NotApplicableError(*(reasons or unsupported))
+    return reasons
 
 
 def exact_candidates(model: Model) -> list[Solver]:
@@ -292,12 +304,12 @@ def _fastest_first(model: Model, *, chain: bool) -> Iterator[Solver]:
     the measures that they support.
     """
     yield _ComponentStep()
-    if not chain or productform.markings(model) > MANY_STATES:
+    if not chain or productform.count_markings(model) > MANY_STATES:
         yield ProductFormSolver()
     fork_join = ForkJoinSolver()
     if chain:
         markov = CTMCSolver(max_states=AUTO_STATES)
-        is_small = _with_phases(model.net) <= MANY_STATES
+        is_small = _phase_combinations(model.net) <= MANY_STATES
         yield from (markov, fork_join) if is_small else (fork_join, markov)
         return
     howard = DeterministicSolver(algorithm="max-plus")
@@ -314,30 +326,30 @@ def _fastest_first(model: Model, *, chain: bool) -> Iterator[Solver]:
     yield StateClassSolver(algorithm="clock-ages", max_states=AUTO_CLASSES, max_points=AUTO_POINTS)
 
 
-def _with_phases(net: Net) -> float:
-    """In how many states of their phases the clocks may be that run at once."""
+def _phase_combinations(net: Net) -> float:
+    """Estimate the number of joint phases of the clocks that can run concurrently."""
     chains = [(t, t.distribution.phase_type()) for t in timed_transitions(net)]
     clocks = [
         (t, len(chain.alpha)) for t, chain in chains if chain is not None and len(chain.alpha) > 1
     ]
-    most = max_concurrent_clocks(net, [t for t, _ in clocks]) if clocks else []
+    concurrent = max_concurrent_clocks(net, [t for t, _ in clocks]) if clocks else []
     return math.prod(
-        math.comb(k + phases - 1, k) for k, (_, phases) in zip(most, clocks, strict=True)
+        math.comb(k + phases - 1, k) for k, (_, phases) in zip(concurrent, clocks, strict=True)
     )
 
 
 def _configure(solver: Solver, model: Model, options: Mapping[str, Any]) -> Solver:
     """Apply the caller's options to a candidate. They override the limits of ``auto``."""
     if isinstance(solver, _ComponentStep):
-        return _ComponentStep(chain_options=_of(options, CHAIN_OPTIONS))
+        return _ComponentStep(chain_options=_select_options(options, CHAIN_OPTIONS))
     if isinstance(solver, CTMCSolver):
-        limit = state_limit(model.net, budget.remaining(), _with_phases(model.net))
+        limit = state_limit(model.net, budget.remaining(), _phase_combinations(model.net))
         solver = replace(solver, max_states=limit)
-    return replace(solver, **_of(options, solver.option_names()))
+    return replace(solver, **_select_options(options, solver.option_names()))
 
 
-def _tried(model: Model, solver: Solver) -> Result | Sequence[Diagnostic]:
-    """The answer of a method; or, where the simulator can give one instead, why it gave up."""
+def _try_solver(model: Model, solver: Solver) -> Result | Sequence[Diagnostic]:
+    """Return the result of a solver, or why it gave up if simulation can take over."""
     budget.check()
     try:
         result = solver.solve(model)
@@ -350,18 +362,18 @@ def _tried(model: Model, solver: Solver) -> Result | Sequence[Diagnostic]:
     return ctmc.unsolved(result).diagnostics
 
 
-def _neither(refused: list[Diagnostic], model: Model) -> None:
-    """Refuse what the simulator does not answer either: what neither method takes, or else why
-    neither takes the whole.
-    """
-    also = Simulation().check(model)
-    if also:
-        both = [d for d in refused if any((d.code, d.span) == (a.code, a.span) for a in also)]
-        raise NotApplicableError(*(both or [*also, *refused]))
+def _require_simulation(diagnostics: list[Diagnostic], model: Model) -> None:
+    """Raise if the model cannot be simulated, preferring reasons shared with the CTMC."""
+    unsupported = Simulation().check(model)
+    if unsupported:
+        both = [
+            d for d in diagnostics if any((d.code, d.span) == (a.code, a.span) for a in unsupported)
+        ]
+        raise NotApplicableError(*(both or [*unsupported, *diagnostics]))
 
 
-def _because(refused: Sequence[Diagnostic]) -> str:
-    first, more = refused[0].message, len(refused) - 1
+def _summarise(diagnostics: Sequence[Diagnostic]) -> str:
+    first, more = diagnostics[0].message, len(diagnostics) - 1
     return f"{first}{f' (and {more} more)' if more else ''}"
 
 
@@ -390,7 +402,5 @@ def _resolve_method(method: str | Solver, options: Mapping[str, Any]) -> type[So
 
 
 def one_thread(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options of :func:`solve`, for one among many that are answered at a time: by one thread.
-    The answer is the same.
-    """
+    """Restrict options to one thread, for parallel calls. Results do not depend on it."""
     return {**options, "n_jobs": 1} if method in (AUTO, simulation.NAME) else dict(options)

@@ -1,4 +1,4 @@
-"""Simulation as a method of :func:`spn.solvers.solve`: takes every model."""
+"""Simulation as a solution method."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class Simulation(Solver):
 
 
 def compute(model: Model, *, reason: str = "", **options: Any) -> Result:
-    """Estimates with confidence intervals, by :func:`spn.simulation.simulate` (its options)."""
+    """Call :func:`spn.simulation.simulate` within the current time limit."""
     from spn.simulation import simulate
 
     if math.isfinite(left := budget.remaining()):

@@ -1,6 +1,4 @@
-"""The Markov chain of a net with exponential and phase-type distributions: expanded, lumped where
-replicas are interchangeable, explored.
-"""
+"""Construction of the CTMC of a net, with phase expansion and lumping of replicas."""
 
 from __future__ import annotations
 
@@ -16,7 +14,7 @@ from spn.core.expr.nodes import Atom, Binary, BinaryOp, Node, Unary, UnaryOp, wa
 from spn.core.measure import FiringRate, Primitive, ratio
 from spn.core.net.model import Marking, Net
 from spn.core.net.phase_expansion import Expansion, expand, skeleton
-from spn.solvers.recurrent_classes import distinct
+from spn.solvers.recurrent_classes import marking_set
 from spn.statespace import Limits, StateSpace, explore
 from spn.statespace.explore import state_rewards
 from spn.statespace.graph import Covered, explore_graph
@@ -33,17 +31,26 @@ from spn.structural.symmetry.reduce import (
     unfolded,
 )
 
-RETRIED = 20_000  # states of the unlumped net in which an error is looked for again
-COUNTED = 20_000  # states up to which the unlumped ones are counted
+MAX_RETRY_STATES = 20_000  # for reproducing an error in the unlumped net
+MAX_COUNTED_STATES = 20_000  # largest lumped chain whose unlumped states are counted
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Explored:
-    """``rewards``: of every primitive asked for, its mean per second in each state. ``averaged``
-    are those which, in a lumped chain, are the mean over interchangeable replicas; ``alike`` names
-    for each primitive the first with the same reward, as those of replicas have. ``shown`` gives
-    the non-empty places of a state, in the terms of the model; ``markings`` is the set of markings
-    of some states, for comparison.
+    """A CTMC with its rewards.
+
+    Attributes
+    ----------
+    rewards : mapping
+        The rate of each reward, per second, in each state.
+    shown : callable
+        Maps a state to the non-empty places of the original net.
+    markings : callable
+        Maps states to a comparable set of markings.
+    averaged : frozenset
+        Rewards that lumping has replaced by their mean over the replicas.
+    alike : mapping
+        Maps each reward to the first one with the same vector.
     """
 
     space: StateSpace
@@ -58,67 +65,63 @@ class Explored:
 
 
 def state_space(
-    net: Net, wanted: Sequence[Primitive], limits: Limits, groups: Sequence[Group] = ()
+    net: Net, requested: Sequence[Primitive], limits: Limits, groups: Sequence[Group] = ()
 ) -> Explored:
-    """The expansion of a net, its state space, lumped by ``groups``, and the primitives in each
-    state.
+    """Build the CTMC of a net and evaluate rewards in its states.
 
-    ``groups`` are symmetries of the net and of all that is wanted
-    (:func:`spn.structural.symmetry.groups.symmetry`). An error that speaks of markings is looked
-    for again in the net as it is, so that it has the names and firings of the model.
+    The chain is lumped by `groups`, which must be symmetries of both net and rewards. Errors are
+    reproduced in the unlumped net, so that they use the names of the model.
     """
     if not groups:
-        return _plain(net, wanted, limits)
+        return _build_unlumped(net, requested, limits)
     try:
-        return _lumped(net, wanted, limits, groups)
+        return _build_lumped(net, requested, limits, groups)
     except TooManyImagesError:
-        return _plain(net, wanted, limits)
+        return _build_unlumped(net, requested, limits)
     except LimitExceededError:
         raise
     except (Covered, SpnError) as error:
-        return _again(net, wanted, limits, error)
+        return _retry_unlumped(net, requested, limits, error)
 
 
-def _again(
-    net: Net, wanted: Sequence[Primitive], limits: Limits, first: Covered | SpnError
+def _retry_unlumped(
+    net: Net, requested: Sequence[Primitive], limits: Limits, first: Covered | SpnError
 ) -> Explored:
-    """The net as it is, as far as its size allows: where its error is not met in time, the one of
-    the lumped net is raised.
-    """
+    """Reproduce an error without lumping, or raise `first` if the net is too large."""
     try:
-        return _plain(net, wanted, replace(limits, states=min(limits.states, RETRIED)))
+        return _build_unlumped(
+            net, requested, replace(limits, states=min(limits.states, MAX_RETRY_STATES))
+        )
     except LimitExceededError:
         if isinstance(first, SpnError):
             raise first from None
         raise
 
 
-def _plain(net: Net, wanted: Sequence[Primitive], limits: Limits) -> Explored:
-    """Boundedness and traps are looked at in the net as the user wrote it before phases are added,
-    so that errors speak of it.
-    """
+def _build_unlumped(net: Net, requested: Sequence[Primitive], limits: Limits) -> Explored:
+    """Build the chain. The unexpanded net is explored first, so that errors refer to it."""
     expansion = expand(net)
     if expansion.phases:
         explore_graph(skeleton(net), limits)
         limits = replace(limits, bounded=True)
-    firing = {p: _completions(expansion, p) for p in wanted if isinstance(p, FiringRate)}
+    firing = {p: _completions(expansion, p) for p in requested if isinstance(p, FiringRate)}
     space = explore(expansion.net, list(chain.from_iterable(firing.values())), limits)
     own, others = (
         space.markings.first(len(net.places)),
-        [p for p in wanted if not isinstance(p, FiringRate)],
+        [p for p in requested if not isinstance(p, FiringRate)],
     )
-    # what is enabled, and how fast, no distribution changes
+    # Enabling and speeds do not depend on the distributions.
     inside = state_rewards(skeleton(net) if expansion.phases else net, own, others)
-    known = Sums(
+    rewards = Sums(
         {p: (space.rewards, parts) for p, parts in firing.items()}
         | {p: (inside, (p,)) for p in others}
     )
     return Explored(
         space=space,
-        rewards=known,
+        rewards=rewards,
         phases=expansion.phases,
         shown=lambda i: _non_empty(net, tuple(own[i].tolist())),
-        markings=lambda states: distinct(own[states]),
+        markings=lambda states: marking_set(own[states]),
     )
 
 
@@ -127,7 +130,7 @@ def _non_empty(net: Net, marking: Marking) -> dict[str, int]:
 
 
 def _completions(expansion: Expansion, p: FiringRate) -> list[FiringRate]:
-    """The firing rates in the expanded net whose sum is the one of the model."""
+    """Return the firing rates of the expanded net that sum to `p`."""
     return [
         FiringRate(t, p.value) for t in expansion.completions.get(p.transition, (p.transition,))
     ]
@@ -136,68 +139,69 @@ def _completions(expansion: Expansion, p: FiringRate) -> list[FiringRate]:
 # --- lumped ---------------------------------------------------------------------------------------
 
 
-def _lumped(
-    net: Net, wanted: Sequence[Primitive], limits: Limits, groups: Sequence[Group]
+def _build_lumped(
+    net: Net, requested: Sequence[Primitive], limits: Limits, groups: Sequence[Group]
 ) -> Explored:
     expansion = expand(net)
     parts: dict[Primitive, list[Primitive]] = {
-        p: list(_completions(expansion, p)) if isinstance(p, FiringRate) else [p] for p in wanted
+        p: list(_completions(expansion, p)) if isinstance(p, FiringRate) else [p] for p in requested
     }
-    small = reduction(net, expansion, groups, chain.from_iterable(parts.values()))
-    terms = {p: tuple(t for q in below for t in small.terms[q]) for p, below in parts.items()}
+    reduced = reduction(net, expansion, groups, chain.from_iterable(parts.values()))
+    terms = {p: tuple(t for q in below for t in reduced.terms[q]) for p, below in parts.items()}
     space = explore(
-        small.net,
+        reduced.net,
         list(dict.fromkeys(q for t in terms.values() for _, q in t)),
         limits,
-        canonical=small.canonical,
+        canonical=reduced.canonical,
     )
     first: dict[frozenset[tuple[tuple[float, Primitive], int]], Primitive] = {}
     alike = {
         p: first.setdefault(frozenset(Counter(weighted).items()), p)
         for p, weighted in terms.items()
     }
-    own = {p: _weighted(terms[p], space) for p in first.values()}
+    own = {p: _weighted_sum(terms[p], space) for p in first.values()}
     return Explored(
         space=space,
         rewards={p: own[alike[p]] for p in terms},
         alike=alike,
         phases=expansion.phases,
-        shown=lambda i: unfolded(small, net, tuple(space.markings[i].tolist())),
-        markings=lambda states: frozenset(seen(small, net, space.markings[states])),
+        shown=lambda i: unfolded(reduced, net, tuple(space.markings[i].tolist())),
+        markings=lambda states: frozenset(seen(reduced, net, space.markings[states])),
         averaged=frozenset(
-            p for p, below in parts.items() if any(q in small.averaged for q in below)
+            p for p, below in parts.items() if any(q in reduced.averaged for q in below)
         ),
-        stands_for=_unlumped(small, space),
-        notes=(*describe_reduction(small), *small.notes),
+        stands_for=_count_unlumped(reduced, space),
+        notes=(*describe_reduction(reduced), *reduced.notes),
     )
 
 
-def _weighted(terms: Sequence[tuple[float, Primitive]], space: StateSpace) -> Floats:
-    """A weighted sum of rewards."""
+def _weighted_sum(terms: Sequence[tuple[float, Primitive]], space: StateSpace) -> Floats:
+    """Return a weighted sum of reward vectors."""
     total = np.zeros(space.n)
     for f, q in terms:
         total += space.rewards[q] if f == 1.0 else f * space.rewards[q]
     return total
 
 
-def _unlumped(small: Reduction, space: StateSpace) -> int:
+def _count_unlumped(reduced: Reduction, space: StateSpace) -> int:
     return (
-        stands_for(small, np.asarray(space.markings))
-        if space.n <= COUNTED and not small.orbits
+        stands_for(reduced, np.asarray(space.markings))
+        if space.n <= MAX_COUNTED_STATES and not reduced.orbits
         else 0
     )
 
 
 def linear_in(body: Node, net: Net, averaged: frozenset[Primitive]) -> bool:
-    """Whether a measure adds up its averaged primitives, so that its value within one recurrent
-    class is right as well: the classes that permutations map to one another are one class of the
-    lumped chain, and a sum over replicas is the same in all of them.
+    """Return whether a measure is linear in the rewards that lumping averages.
+
+    Only then is its value per recurrent class valid: lumping merges classes that are permutations
+    of each other, and a sum over replicas is the same in all of them.
     """
 
     def free(node: Node) -> bool:
-        found = [ratio(n, net) for n in walk(node) if isinstance(n, Atom)]
+        ratios = [ratio(n, net) for n in walk(node) if isinstance(n, Atom)]
         return not any(
-            p in averaged for r in found for p in (*r.numerators, *(r.denominators or ()))
+            p in averaged for r in ratios for p in (*r.numerators, *(r.denominators or ()))
         )
 
     if not averaged or free(body):

@@ -1,8 +1,4 @@
-"""Exact answers to questions that are no ratio of long-run averages: values at a time, first
-passage, quantiles.
-
-:func:`refusals` is the one place that says which of them a method cannot answer.
-"""
+"""Transient, first-passage and quantile queries on a CTMC."""
 
 from __future__ import annotations
 
@@ -37,16 +33,16 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.model import Immediate, Net
 from spn.solvers.markov.passage import Passage as Chain
-from spn.solvers.markov.transient import TooStiff, course
+from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
 from spn.statespace.space import Bools, Floats
 from spn.structural.token_delay import check_token_delays as untold
 
-SLACK = 1e-12  # of a distribution's sum, which a quantile must not depend on
+SLACK = 1e-12  # keeps quantiles independent of rounding in cumulative probabilities
 
 
-def asked(model: Model) -> tuple[Special, ...]:
-    """The special questions of a model's measures, in order."""
+def special_queries(model: Model) -> tuple[Special, ...]:
+    """Return the queries that are not long-run averages, in order of appearance."""
     bodies = [m.body for m in model.measures]
     return tuple(
         dict.fromkeys(
@@ -58,11 +54,11 @@ def asked(model: Model) -> tuple[Special, ...]:
     )
 
 
-def refusals(model: Model) -> Iterator[Diagnostic]:
-    """What the exact method does not answer, each with its line."""
+def check_queries(model: Model) -> Iterator[Diagnostic]:
+    """Yield a diagnostic for each query that exact methods do not support."""
     yield from untold(model)
     immediate = {t.name for t in model.net.transitions if isinstance(t, Immediate)}
-    for atom in asked(model):
+    for atom in special_queries(model):
         match atom:
             case Quantile(given=str(t), span=span) if t in immediate:
                 yield Diagnostic(
@@ -77,23 +73,23 @@ def refusals(model: Model) -> Iterator[Diagnostic]:
 # --- what they need -------------------------------------------------------------------------------
 
 
-def needed(questions: Iterable[Special], net: Net) -> tuple[Primitive, ...]:
-    """The rewards whose rates in each state the questions read."""
-    found: dict[Primitive, None] = {}
-    for q in questions:
+def required_rewards(queries: Iterable[Special], net: Net) -> tuple[Primitive, ...]:
+    """Return the rewards that the queries need in each state."""
+    rewards: dict[Primitive, None] = {}
+    for q in queries:
         match q:
             case Horizon(measure=m):
-                found.update(dict.fromkeys(ratio(m, net).numerators))
+                rewards.update(dict.fromkeys(ratio(m, net).numerators))
             case Quantile(value=v, given=None):
-                found[TimeAverage(v)] = None
+                rewards[TimeAverage(v)] = None
             case Quantile(value=v, given=str(t)):
-                found.update({TimeAverage(v): None, FiringRate(t): None})
-    return tuple(found)
+                rewards.update({TimeAverage(v): None, FiringRate(t): None})
+    return tuple(rewards)
 
 
 @dataclass(slots=True)
-class Answers:
-    """The values found, the worst residual, and what is to be said of them."""
+class QueryResults:
+    """Accumulated query values, with the worst residual, notes and algorithms used."""
 
     values: dict[Primitive, float] = field(default_factory=dict)
     residual: float = 0.0
@@ -102,41 +98,41 @@ class Answers:
     methods: list[str] = field(default_factory=list)
 
 
-def at_times(
+def solve_transient(
     questions: Sequence[Horizon],
     net: Net,
     space: StateSpace,
     rewards: Mapping[Primitive, Floats],
-    answers: Answers,
+    results: QueryResults,
 ) -> None:
-    """Values at times and over times, all along one course of the chain."""
+    """Evaluate instantaneous and interval queries from one transient solution."""
     if not questions:
         return
     times = sorted({float(t) for q in questions for t in (q.start, q.end) if t is not None})
     try:
-        found = course(space.rates, space.initial, times)
-    except TooStiff as stiff:
-        raise too_stiff(questions[0], stiff) from None
-    answers.residual = max(answers.residual, found.residual)
-    answers.methods.append(found.method)
+        solution = transient_solution(space.rates, space.initial, times)
+    except StiffnessError as stiff:
+        raise stiffness_error(questions[0], stiff) from None
+    results.residual = max(results.residual, solution.residual)
+    results.methods.append(solution.method)
     for q in questions:
         (reward,) = (rewards[p] for p in ratio(q.measure, net).numerators)
         last = times.index(float(q.end))
         if q.start is None:
-            answers.values[q] = _mean(reward, found.at[last])
+            results.values[q] = _mean(reward, solution.at[last])
             continue
         first = times.index(float(q.start))
-        total = _mean(reward, found.spent[first + 1 : last + 1].sum(axis=0))
-        answers.values[q] = total if q.total else total / (float(q.end) - float(q.start))
+        total = _mean(reward, solution.spent[first + 1 : last + 1].sum(axis=0))
+        results.values[q] = total if q.total else total / (float(q.end) - float(q.start))
 
 
 def _mean(reward: Floats, weights: Floats) -> float:
-    """What is undefined where there is no weight does not matter."""
-    seen = weights > 0
-    return math.fsum((reward[seen] * weights[seen]).tolist())
+    """Return a weighted sum, ignoring undefined rewards of weight 0."""
+    support = weights > 0
+    return math.fsum((reward[support] * weights[support]).tolist())
 
 
-def too_stiff(q: Special, stiff: TooStiff) -> SpnError:
+def stiffness_error(q: Special, stiff: StiffnessError) -> SpnError:
     return make_error(
         NotApplicableError,
         "E0630",
@@ -147,80 +143,77 @@ def too_stiff(q: Special, stiff: TooStiff) -> SpnError:
 
 
 def quantiles(
-    questions: Sequence[Quantile], rewards: Mapping[Primitive, Floats], pi: Floats, answers: Answers
+    queries: Sequence[Quantile],
+    rewards: Mapping[Primitive, Floats],
+    pi: Floats,
+    results: QueryResults,
 ) -> None:
-    """Quantiles of long-run distributions, over time or over firings."""
-    for q in questions:
+    """Evaluate steady-state quantiles, weighted by time or by firings."""
+    for q in queries:
         weights = pi if q.given is None else pi * rewards[FiringRate(q.given)]
-        answers.values[q] = quantile_of(rewards[TimeAverage(q.value)], weights, float(q.level))
+        results.values[q] = quantile_of(rewards[TimeAverage(q.value)], weights, float(q.level))
 
 
 def quantile_of(values: Floats, weights: Floats, level: float) -> float:
-    """The smallest of some values such that the weights of those up to it make a fraction ``level``
-    of all; nan where all weights are 0.
-    """
-    seen = np.flatnonzero(weights > 0)
-    if not len(seen):
+    """Return the lower weighted quantile, or NaN if all weights are 0."""
+    support = np.flatnonzero(weights > 0)
+    if not len(support):
         return math.nan
-    order = seen[np.argsort(values[seen], kind="stable")]
+    order = support[np.argsort(values[support], kind="stable")]
     reached = np.cumsum(weights[order]) / weights[order].sum()
     return float(values[order[min(int(np.searchsorted(reached, level - SLACK)), len(order) - 1)]])
 
 
-def propagated(
-    m: Measure, net: Net, known: Mapping[Primitive, float], errors: Mapping[Primitive, float]
+def propagate_error(
+    m: Measure, net: Net, values: Mapping[Primitive, float], errors: Mapping[Primitive, float]
 ) -> float | None:
-    """The error of a measure, to first order, by those of its primitives; None where none of these
-    has one.
-    """
-    asked = [p for p in primitives(m.body, net) if p in errors]
-    right = value(m.body, net, known)
-    moved = [value(m.body, net, {**known, p: known[p] + errors[p]}) for p in asked]
-    return math.fsum(abs(v - right) for v in moved if v != right) if asked else None
+    """Return the first-order error of a measure, or None if none of its terms has one."""
+    uncertain = [p for p in primitives(m.body, net) if p in errors]
+    nominal = value(m.body, net, values)
+    perturbed = [value(m.body, net, {**values, p: values[p] + errors[p]}) for p in uncertain]
+    return math.fsum(abs(v - nominal) for v in perturbed if v != nominal) if uncertain else None
 
 
 # --- first passage --------------------------------------------------------------------------------
 
 
-def by_condition(questions: Iterable[Special]) -> dict[Node, list[Passage]]:
-    """First passages that are about one and the same time."""
-    found: dict[Node, list[Passage]] = {}
-    for q in questions:
+def group_by_condition(queries: Iterable[Special]) -> dict[Node, list[Passage]]:
+    """Group first-passage queries by their target condition."""
+    groups: dict[Node, list[Passage]] = {}
+    for q in queries:
         if isinstance(q, Passage):
-            found.setdefault(q.condition, []).append(q)
-    return found
+            groups.setdefault(q.condition, []).append(q)
+    return groups
 
 
-def by_ends(questions: Iterable[Special]) -> list[list[Delay]]:
-    """Times of tokens between the same two transitions."""
-    found: dict[tuple[str, str], list[Delay]] = {}
-    for q in questions:
+def group_by_endpoints(queries: Iterable[Special]) -> list[list[Delay]]:
+    """Group token-delay queries by their pair of transitions."""
+    groups: dict[tuple[str, str], list[Delay]] = {}
+    for q in queries:
         if isinstance(q, Delay):
-            found.setdefault((q.first, q.second), []).append(q)
-    return list(found.values())
+            groups.setdefault((q.first, q.second), []).append(q)
+    return list(groups.values())
 
 
 def passages(
-    questions: Sequence[Passage],
+    queries: Sequence[Passage],
     space: StateSpace,
     target: Bools,
-    answers: Answers,
+    results: QueryResults,
     tolerance: float,
 ) -> None:
-    """First passages into the ``target`` states, which meet one condition, in the state space of
-    the net stopped there.
-    """
+    """Evaluate first-passage queries in a state space whose `target` states are absorbing."""
     chain = Chain(space.rates, space.initial, target, tolerance)
-    for q in questions:
+    for q in queries:
         try:
-            answers.values[q] = _passage(q, chain)
-        except TooStiff as stiff:
-            raise too_stiff(q, stiff) from None
+            results.values[q] = _passage(q, chain)
+        except StiffnessError as stiff:
+            raise stiffness_error(q, stiff) from None
     if chain.chance < 1:
-        answers.notes.append(may_never(questions[0], chain.chance))
-    answers.methods.extend(chain.methods)
-    answers.residual = max(answers.residual, chain.residual)
-    answers.converged = answers.converged and chain.converged
+        results.notes.append(unreachable_note(queries[0], chain.chance))
+    results.methods.extend(chain.methods)
+    results.residual = max(results.residual, chain.residual)
+    results.converged = results.converged and chain.converged
 
 
 def _passage(q: Passage, chain: Chain) -> float:
@@ -229,10 +222,11 @@ def _passage(q: Passage, chain: Chain) -> float:
     return chain.mean() if q.quantile is None else chain.quantile(float(q.quantile))
 
 
-def may_never(q: Passage, chance: float) -> str:
-    """What is said of a condition that need not ever be met."""
+def unreachable_note(q: Passage, probability: float) -> str:
+    """Return the note for a condition that is reached with probability below 1."""
     return (
-        f"{_text(q)} is ever met with probability {chance:.6g}, so that the mean time is infinite"
+        f"{_text(q)} is ever met with probability {probability:.6g}, so that the mean time is "
+        "infinite"
     )
 
 

@@ -1,4 +1,4 @@
-"""Exact steady state: phase-type expansion, state space, Markov chain, rewards."""
+"""The CTMC method: phase expansion, state-space generation and reward evaluation."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from spn.solvers import bounds_check, recurrent_classes
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import queries, token_delay
 from spn.solvers.ctmc.chain import Explored, linear_in, state_space
-from spn.solvers.markov import METHODS, Class, LongRun, long_run
+from spn.solvers.markov import METHODS, ClosedClass, LongRun, long_run
 from spn.statespace import Limits
 from spn.statespace.space import LARGE, Floats
 from spn.statespace.states import states
@@ -59,28 +59,30 @@ class ChainSolver(Solver):
     def __post_init__(self) -> None:
         check_choice("solver", self.solver, ("auto", *METHODS))
         if self.lump not in ("auto", "off"):
-            raise make_error(AnalysisError, "E0617", f"lump is {self.lump!r}; it is auto or off")
-        least = (
+            raise make_error(AnalysisError, "E0617", f"lump must be auto or off, got {self.lump!r}")
+        minima = (
             ("tolerance", self.tolerance, 0),
             ("max_states", self.max_states, 1),
             ("max_memory", self.max_memory, 0),
         )
-        for name, given, low in least:
-            if given is None and name == "max_memory":
+        for name, option, low in minima:
+            if option is None and name == "max_memory":
                 continue
             if (
-                isinstance(given, bool)
-                or not isinstance(given, int | float)
-                or not low <= given < math.inf
-                or given == 0
+                isinstance(option, bool)
+                or not isinstance(option, int | float)
+                or not low <= option < math.inf
+                or option == 0
             ):
                 raise make_error(
                     AnalysisError,
                     "E0617",
-                    f"{name} is {given!r}; it is a positive number{' from 1 on' if low else ''}",
+                    f"{name} must be {'at least 1' if low else 'a positive number'}, got "
+                    f"{option!r}",
                 )
 
     def limits(self) -> Limits:
+        """Return the limits for state-space exploration."""
         return (
             Limits(states=self.max_states)
             if self.max_memory is None
@@ -110,44 +112,44 @@ class CTMCSolver(ChainSolver):
     title = "Markov chain of the markings: exponential and phase-type distributions"
 
     def _check(self, model: Model) -> list[Diagnostic]:
-        own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
+        own = chain.from_iterable(check_transition(t) for t in timed_transitions(model.net))
         return [
             *own,
-            *queries.refusals(model),
-            *token_delay.refusals(model.net, queries.asked(model)),
+            *queries.check_queries(model),
+            *token_delay.check_delays(model.net, queries.special_queries(model)),
         ]
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
         return count(states(model, max_states=limits.states).tangible, "marking")
 
     def _compute(self, model: Model) -> Result:
-        found = _Answer(model, self)
-        classes = found.classes()
-        if found.converged() and found.first is not None:
+        solution = _Solution(model, self)
+        classes = solution.classes()
+        if solution.converged() and solution.first is not None:
             bounds_check.check(
                 model.net,
-                {p: found.known[p] for p in found.long_run if p in found.known},
-                found.first.space.n,
+                {p: solution.values[p] for p in solution.long_run if p in solution.values},
+                solution.first.space.n,
             )
         return Result(
             method=NAME,
             reason="all distributions are exponential or phase-type",
             measures={
                 m.name: Estimate(
-                    value=found.value(m), unit=m.unit, unit_factor=float(m.unit_factor)
+                    value=solution.value(m), unit=m.unit, unit_factor=float(m.unit_factor)
                 )
                 for m in model.measures
             },
-            residual=found.residual(),
-            converged=found.converged(),
+            residual=solution.residual(),
+            converged=solution.converged(),
             classes=classes,
-            details=found.details(),
-            notes=tuple(found.notes(classes)),
+            details=solution.details(),
+            notes=tuple(solution.notes(classes)),
         )
 
 
-def refusals_of(t: Timed) -> Iterator[Diagnostic]:
-    """Why the clock of a transition is not one of a Markov chain."""
+def check_transition(t: Timed) -> Iterator[Diagnostic]:
+    """Yield the reasons why the clock of a transition is not Markovian."""
     if t.distribution.phase_type() is None:
         yield Diagnostic(
             code="E0610",
@@ -173,10 +175,10 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
             help="leave the latency out, model it as a transition of its own with a phase-type "
             "distribution, or simulate",
         )
-    yield from _scale_refusals(t)
+    yield from _check_scale(t)
 
 
-def _scale_refusals(t: Timed) -> Iterator[Diagnostic]:
+def _check_scale(t: Timed) -> Iterator[Diagnostic]:
     span = getattr(t.scale, "span", None) or t.span
     if not isinstance(t.scale, Number):
         yield Diagnostic(
@@ -194,86 +196,96 @@ def _scale_refusals(t: Timed) -> Iterator[Diagnostic]:
         )
 
 
-class _Answer:
-    """The values of all primitives: long-run averages and what is asked at times from one chain,
-    first passages from chains that stop.
+class _Solution:
+    """The values of all rewards and queries.
+
+    Steady-state and transient values share one chain. Each first passage has an absorbing chain.
     """
 
     def __init__(self, model: Model, options: CTMCSolver) -> None:
         self.model, self.options = model, options
-        wanted = tuple(
+        requested = tuple(
             dict.fromkeys(
                 chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
             )
         )
-        special = queries.asked(model)
-        self.long_run = tuple(p for p in wanted if not isinstance(p, Special))
-        self.others = queries.Answers()
+        special = queries.special_queries(model)
+        self.long_run = tuple(p for p in requested if not isinstance(p, Special))
+        self.others = queries.QueryResults()
         self.symmetry = symmetry(model.net, model.measures) if options.lump == "auto" else None
         self.first: Explored | None = None
-        self.solved: LongRun | None = None
+        self.steady_state: LongRun | None = None
         self.solvers: list[str] = []
         self.rewards: Mapping[Primitive, Floats] = {}
-        self.known: dict[Primitive, float] = {}
+        self.values: dict[Primitive, float] = {}
         if self.long_run or not special or any(not isinstance(q, Passage | Delay) for q in special):
-            self._course(special)
-        for condition, asked in queries.by_condition(special).items():
-            self._passages(condition, asked)
-        for about in queries.by_ends(special):
-            token_delay.delays(about, model.net, self.others, options.limits(), options.tolerance)
+            self._solve_chain(special)
+        for condition, passages in queries.group_by_condition(special).items():
+            self._passages(condition, passages)
+        for about in queries.group_by_endpoints(special):
+            token_delay.solve_delays(
+                about, model.net, self.others, options.limits(), options.tolerance
+            )
             self.solvers.append("first passage")
-        self.known.update(self.others.values)
+        self.values.update(self.others.values)
 
-    def _course(self, special: Sequence[Special]) -> None:
-        """Answer what is asked of the net as it is."""
+    def _solve_chain(self, special: Sequence[Special]) -> None:
+        """Compute the steady-state and transient values of the unmodified net."""
         net, options = self.model.net, self.options
-        lasting = [q for q in special if isinstance(q, Quantile)]
-        found = self._explored(net, (*self.long_run, *queries.needed(special, net)))
-        self.first, self.rewards = found, found.rewards
-        space, rewards = found.space, found.rewards
+        steady = [q for q in special if isinstance(q, Quantile)]
+        explored = self._explore(net, (*self.long_run, *queries.required_rewards(special, net)))
+        self.first, self.rewards = explored, explored.rewards
+        space, rewards = explored.space, explored.rewards
         timed = [q for q in special if isinstance(q, Horizon)]
-        queries.at_times(timed, net, space, rewards, self.others)
-        if self.long_run or lasting or not special:
-            self.solved = long_run(
+        queries.solve_transient(timed, net, space, rewards, self.others)
+        if self.long_run or steady or not special:
+            self.steady_state = long_run(
                 space.rates, space.initial, options.tolerance, solver=options.solver
             )
-            self.known = averages(rewards, self.long_run, self.solved.pi, found.alike)
-            queries.quantiles(lasting, rewards, self.solved.pi, self.others)
-            self.solvers.append(self.solved.method)
+            self.values = averages(rewards, self.long_run, self.steady_state.pi, explored.alike)
+            queries.quantiles(steady, rewards, self.steady_state.pi, self.others)
+            self.solvers.append(self.steady_state.method)
 
-    def _passages(self, condition: Node, asked: Sequence[Passage]) -> None:
+    def _passages(self, condition: Node, passages: Sequence[Passage]) -> None:
         met = TimeAverage(condition)
-        found = self._explored(make_absorbing(self.model.net, condition), (met,))
+        explored = self._explore(make_absorbing(self.model.net, condition), (met,))
         queries.passages(
-            asked, found.space, found.rewards[met] != 0, self.others, self.options.tolerance
+            passages,
+            explored.space,
+            explored.rewards[met] != 0,
+            self.others,
+            self.options.tolerance,
         )
-        self.first = self.first or found
+        self.first = self.first or explored
         self.solvers.append("first passage")
 
-    def _explored(self, net: Net, wanted: Sequence[Primitive]) -> Explored:
+    def _explore(self, net: Net, requested: Sequence[Primitive]) -> Explored:
         groups = self.symmetry.groups if self.symmetry is not None else ()
-        return state_space(net, wanted, self.options.limits(), groups)
+        return state_space(net, requested, self.options.limits(), groups)
 
     def value(self, m: Measure) -> float:
-        return value(m.body, self.model.net, self.known)
+        return value(m.body, self.model.net, self.values)
 
     def residual(self) -> float:
-        return max(self.others.residual, self.solved.residual if self.solved is not None else 0.0)
+        return max(
+            self.others.residual,
+            self.steady_state.residual if self.steady_state is not None else 0.0,
+        )
 
     def converged(self) -> bool:
-        return self.others.converged and (self.solved is None or self.solved.converged)
+        return self.others.converged and (self.steady_state is None or self.steady_state.converged)
 
     def classes(self) -> tuple[RecurrentClass, ...]:
-        if self.solved is None or self.first is None:
+        if self.steady_state is None or self.first is None:
             return ()
-        lasting = tuple(
+        steady = tuple(
             m
             for m in self.model.measures
             if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))
         )
-        told = tuple(m for m in lasting if linear_in(m.body, self.model.net, self.first.averaged))
-        return listed_classes(
-            replace(self.model, measures=told), self.first, self.rewards, self.solved
+        linear = tuple(m for m in steady if linear_in(m.body, self.model.net, self.first.averaged))
+        return describe_classes(
+            replace(self.model, measures=linear), self.first, self.rewards, self.steady_state
         )
 
     def details(self) -> dict[str, object]:
@@ -282,16 +294,18 @@ class _Answer:
         details = _details(
             self.first, ", ".join(dict.fromkeys([*self.solvers, *self.others.methods]))
         )
-        if self.solved is not None:
-            details.update(flow_balance=self.solved.balance, estimated_error=self.solved.error)
-            details.update(choice=self.solved.reasons, tried=self.solved.tried)
+        if self.steady_state is not None:
+            details.update(
+                flow_balance=self.steady_state.balance, estimated_error=self.steady_state.error
+            )
+            details.update(choice=self.steady_state.reasons, tried=self.steady_state.tried)
         return details
 
     def notes(self, classes: Sequence[RecurrentClass]) -> list[str]:
-        own = _notes(self.first, self.solved, classes) if self.first is not None else []
+        own = _notes(self.first, self.steady_state, classes) if self.first is not None else []
         broken = reasons(self.symmetry) if self.symmetry is not None else []
         return [
-            *undefined({m.name: self.value(m) for m in self.model.measures}),
+            *undefined_notes({m.name: self.value(m) for m in self.model.measures}),
             *own,
             *broken,
             *self.others.notes,
@@ -304,45 +318,40 @@ def _measures(
     pi: Floats,
     alike: Mapping[Primitive, Primitive],
 ) -> dict[str, float]:
-    known = averages(rewards, rewards, pi, alike)
-    return {m.name: value(m.body, model.net, known) for m in model.measures}
+    means = averages(rewards, rewards, pi, alike)
+    return {m.name: value(m.body, model.net, means) for m in model.measures}
 
 
 def averages(
     rewards: Mapping[Primitive, Floats],
-    wanted: Iterable[Primitive],
+    requested: Iterable[Primitive],
     pi: Floats,
     alike: Mapping[Primitive, Primitive],
 ) -> dict[Primitive, float]:
-    """The means of the rewards wanted over a distribution; primitives that are ``alike``, as those
-    of replicas, cost one mean.
-    """
-    done: dict[Primitive, float] = {}
-    for p in wanted:
+    """Return expected rewards under `pi`, computing those that are `alike` only once."""
+    means: dict[Primitive, float] = {}
+    for p in requested:
         first = alike.get(p, p)
-        if first not in done:
-            done[first] = average(rewards[p], pi)
-        done[p] = done[first]
-    return {p: done[p] for p in wanted}
+        if first not in means:
+            means[first] = average(rewards[p], pi)
+        means[p] = means[first]
+    return {p: means[p] for p in requested}
 
 
 def average(reward: Floats, pi: Floats) -> float:
-    """The mean of a reward over a distribution; what is undefined in a state of probability 0 does
-    not matter.
-    """
-    seen = pi > 0
+    """Return the expected reward, ignoring undefined values in states of probability 0."""
+    support = pi > 0
     if len(pi) > LARGE:
-        return float(np.sum(np.where(seen, reward, 0.0) * pi))  # in pairs: as good, and much faster
-    return math.fsum((reward[seen] * pi[seen]).tolist())
+        # Pairwise summation is much faster.
+        return float(np.sum(np.where(support, reward, 0.0) * pi))
+    return math.fsum((reward[support] * pi[support]).tolist())
 
 
-def listed_classes(
-    model: Model, found: Explored, rewards: Mapping[Primitive, Floats], solved: LongRun
+def describe_classes(
+    model: Model, explored: Explored, rewards: Mapping[Primitive, Floats], solved: LongRun
 ) -> tuple[RecurrentClass, ...]:
-    """The recurrent classes that can be told apart, with the measures in each; none where there is
-    one, in which things go on happening.
-    """
-    space = found.space
+    """Return the distinct recurrent classes, or () for a single non-absorbing one."""
+    space = explored.space
     kinds = {
         **dict.fromkeys(space.dead.tolist(), "dead"),
         **dict.fromkeys(space.stuck.tolist(), "stuck"),
@@ -350,65 +359,69 @@ def listed_classes(
     if len(solved.classes) == 1 and not kinds:
         return ()
     rewards = dict(rewards)
-    every = [
-        _class(model, found, rewards, kinds.get(int(c.states[0]), "recurrent"), c)
+    classes = [
+        _describe_class(model, explored, rewards, kinds.get(int(c.states[0]), "recurrent"), c)
         for c in solved.classes
     ]
-    return recurrent_classes.listed(every, lambda k: found.markings(solved.classes[k].states))
+    return recurrent_classes.merge_equivalent(
+        classes, lambda k: explored.markings(solved.classes[k].states)
+    )
 
 
-def _class(
-    model: Model, found: Explored, rewards: Mapping[Primitive, Floats], kind: str, c: Class
+def _describe_class(
+    model: Model, explored: Explored, rewards: Mapping[Primitive, Floats], kind: str, c: ClosedClass
 ) -> RecurrentClass:
-    parts = {p: rewards[p][c.states] for p in rewards if found.alike.get(p, p) == p}
-    inside = {p: parts[found.alike.get(p, p)] for p in rewards}
+    parts = {p: rewards[p][c.states] for p in rewards if explored.alike.get(p, p) == p}
+    inside = {p: parts[explored.alike.get(p, p)] for p in rewards}
     return RecurrentClass(
         probability=c.probability,
         size=len(c.states),
         kind=kind,
-        marking=found.shown(int(c.states[0])),
-        measures=_measures(model, inside, c.solution.pi, found.alike),
+        marking=explored.shown(int(c.states[0])),
+        measures=_measures(model, inside, c.solution.pi, explored.alike),
     )
 
 
-def _details(found: Explored, solver: str) -> dict[str, object]:
-    space = found.space
+def _details(explored: Explored, solver: str) -> dict[str, object]:
+    space = explored.space
     details: dict[str, object] = {
         "states": space.n,
         "arcs": space.arcs,
         "vanishing": space.vanishing,
         "solver": solver,
     }
-    if space.vanishing is None:  # passed over, and not counted
+    if space.vanishing is None:  # The explorer skipped them without counting.
         del details["vanishing"]
-    if found.stands_for > space.n:
-        details["lumped"] = f"for {_short(found.stands_for)} unlumped"
-    if found.phases:
-        details["phases"] = dict(found.phases)
+    if explored.stands_for > space.n:
+        details["lumped"] = f"for {_format_count(explored.stands_for)} unlumped"
+    if explored.phases:
+        details["phases"] = dict(explored.phases)
     return details
 
 
-def _short(many: int) -> str:
-    """A count, by its order of magnitude where it is beyond reading."""
+def _format_count(number: int) -> str:
+    """Format a count, as a power of ten if it is very large."""
     return (
-        f"{many:,}"
-        if many < 10**12
-        else f"10^{len(str(many)) - 1}"
-        if many < 10**4000
+        f"{number:,}"
+        if number < 10**12
+        else f"10^{len(str(number)) - 1}"
+        if number < 10**4000
         else "very many"
     )
 
 
-def undefined(measures: Mapping[str, float]) -> list[str]:
-    """A note on measures without a value."""
+def undefined_notes(measures: Mapping[str, float]) -> list[str]:
+    """Return a note that names the NaN measures, if there are any."""
     names = [name for name, v in measures.items() if math.isnan(v)]
     return [f"{', '.join(names)}: undefined, a division by 0 or the like"] if names else []
 
 
-def _notes(found: Explored, solved: LongRun | None, classes: Sequence[RecurrentClass]) -> list[str]:
-    notes = list(found.notes)
-    if found.phases:
-        phases = ", ".join(f"{t} ({n})" for t, n in found.phases.items())
+def _notes(
+    explored: Explored, solved: LongRun | None, classes: Sequence[RecurrentClass]
+) -> list[str]:
+    notes = list(explored.notes)
+    if explored.phases:
+        phases = ", ".join(f"{t} ({n})" for t, n in explored.phases.items())
         notes.append(
             f"expanded exactly into phases: {phases}; states count markings with the phases of "
             "the clocks"
@@ -430,7 +443,7 @@ def _notes(found: Explored, solved: LongRun | None, classes: Sequence[RecurrentC
 
 
 def unsolved(result: Result) -> AnalysisError:
-    """The error for a result that did not converge, where none but a right figure will do."""
+    """Build the error for a result that did not converge."""
     error = make_error(
         AnalysisError,
         "E0615",

@@ -1,9 +1,8 @@
-"""How the time of a token from one transition to another is distributed, exactly.
+"""The exact distribution of a token's delay between two transitions.
 
-The stationary distribution of the net weights the states in which a token is brought; from there a
-net in which this token is followed (:mod:`spn.core.net.tagged`) runs until it has left: a first
-passage. Both are the same net before a token is followed, so that its states there are those of the
-net, and the arcs that begin to follow tell where a token arrives how often.
+The delay is a first-passage time in a net with one tagged token (:mod:`spn.core.net.tagged`).
+Before tagging, that net has the same states as the original. The stationary flow along the tagging
+arcs therefore gives the initial distribution.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Immediate, Net
 from spn.core.net.phase_expansion import expand
 from spn.core.net.tagged import TaggedNet, tag_token
-from spn.solvers.ctmc.queries import Answers
+from spn.solvers.ctmc.queries import QueryResults
 from spn.solvers.markov import long_run
 from spn.solvers.markov.passage import Passage
 from spn.statespace import Limits, StateSpace, explore
@@ -27,12 +26,10 @@ from spn.structural.token_delay import is_mean
 from spn.structural.token_path import find_token_path
 
 
-def refusals(net: Net, asked: Iterable[Special]) -> Iterator[Diagnostic]:
-    """What is left to simulation: tokens that an immediate brings, several perhaps at one
-    instant.
-    """
+def check_delays(net: Net, queries: Iterable[Special]) -> Iterator[Diagnostic]:
+    """Reject delays that start at an immediate transition, where tokens may arrive together."""
     immediate = {t.name for t in net.transitions if isinstance(t, Immediate)}
-    for q in asked:
+    for q in queries:
         if isinstance(q, Delay) and not is_mean(q) and q.first in immediate:
             yield Diagnostic(
                 code="E0627",
@@ -43,47 +40,48 @@ def refusals(net: Net, asked: Iterable[Special]) -> Iterator[Diagnostic]:
             )
 
 
-def delays(
-    asked: Sequence[Delay], net: Net, answers: Answers, limits: Limits, tolerance: float
+def solve_delays(
+    queries: Sequence[Delay], net: Net, results: QueryResults, limits: Limits, tolerance: float
 ) -> None:
-    """Shares and quantiles of the times between two transitions, one and the same pair for all; the
-    way and its order are taken as told.
+    """Evaluate delay probabilities and quantiles for one pair of transitions.
+
+    The caller must have checked the path and the order of the tokens.
     """
-    first, second = asked[0].first, asked[0].second
-    followed = tag_token(net, first, second, find_token_path(net, first, second).held)
-    plain = explore(expand(net).net, [], limits)
-    solved = long_run(plain.rates, plain.initial, tolerance)
-    space = explore(expand(make_absorbing(followed.net, followed.over)).net, [], limits)
-    chain, chance = _passage(space, followed, plain, solved.pi, tolerance)
-    answers.residual = max(answers.residual, solved.residual)
-    answers.converged = answers.converged and solved.converged
-    for q in asked:
-        if not chance:
-            answers.values[q] = np.nan
+    first, second = queries[0].first, queries[0].second
+    tagged = tag_token(net, first, second, find_token_path(net, first, second).held)
+    untagged = explore(expand(net).net, [], limits)
+    steady_state = long_run(untagged.rates, untagged.initial, tolerance)
+    space = explore(expand(make_absorbing(tagged.net, tagged.over)).net, [], limits)
+    chain, has_arrivals = _passage(space, tagged, untagged, steady_state.pi, tolerance)
+    results.residual = max(results.residual, steady_state.residual)
+    results.converged = results.converged and steady_state.converged
+    for q in queries:
+        if not has_arrivals:
+            results.values[q] = np.nan
         else:
-            answers.values[q] = (
+            results.values[q] = (
                 chain.within(float(q.within))
                 if q.within is not None
                 else chain.quantile(float(q.quantile or 0))
             )
-    answers.residual = max(answers.residual, chain.residual)
-    answers.converged = answers.converged and chain.converged
-    answers.methods.append("a token followed")
-    answers.methods.extend(chain.methods)
+    results.residual = max(results.residual, chain.residual)
+    results.converged = results.converged and chain.converged
+    results.methods.append("a token followed")
+    results.methods.extend(chain.methods)
 
 
 def _passage(
-    space: StateSpace, followed: TaggedNet, plain: StateSpace, pi: Floats, tolerance: float
+    space: StateSpace, tagged: TaggedNet, untagged: StateSpace, pi: Floats, tolerance: float
 ) -> tuple[Passage, bool]:
-    """The chain of the followed token from where it arrives, and whether any does."""
+    """Return the passage of the tagged token, and whether tokens arrive at all."""
     columns = {p.name: i for i, p in enumerate(space.net.places)}
     markings = np.asarray(space.markings)
-    free, ahead = markings[:, columns[followed.free]], markings[:, columns[followed.ahead]]
-    known = {m: i for i, m in enumerate(map(tuple, np.asarray(plain.markings).tolist()))}
-    own = markings[:, [columns[p.name] for p in plain.net.places]]
+    free, ahead = markings[:, columns[tagged.free]], markings[:, columns[tagged.ahead]]
+    index = {m: i for i, m in enumerate(map(tuple, np.asarray(untagged.markings).tolist()))}
+    own = markings[:, [columns[p.name] for p in untagged.net.places]]
     before = np.flatnonzero(free == 1)
     weight = np.zeros(space.n)
-    weight[before] = [pi[known[tuple(m)]] for m in own[before].tolist()]
+    weight[before] = [pi[index[tuple(m)]] for m in own[before].tolist()]
     sources = space.rates.sources()
     begins = (free[sources] == 1) & (free[space.rates.columns] == 0)
     arrivals = np.bincount(

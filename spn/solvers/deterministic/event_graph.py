@@ -5,7 +5,7 @@ The n-th completion of a transition u is the latest of what its input places wai
 delay: with m tokens in a place from t to u, x_u(n) >= x_t(n - m) + d_u, and k servers are a place
 from u to u with k tokens. These are linear equations over (max, +); in a strongly connected part
 the mean time between completions is the largest ratio of delays to tokens over its cycles, and a
-part fed by slower ones goes at their pace.
+part fed by slower ones runs at their rate.
 
 Source: F. Baccelli, G. Cohen, G. J. Olsder and J.-P. Quadrat, Synchronization and Linearity (Wiley,
 1992), chapters 2 and 3.
@@ -28,11 +28,11 @@ from spn.statespace.components import members, strong_components
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rhythm:
-    """Of each transition (by index) the mean time between completions: None where it stops for
-    good. ``slowest``: of each transition the critical cycle that sets its pace, None where nothing
-    limits it or it stops; ``stopped``: a cycle without tokens or a place that nothing fills, which
-    stops it.
+class CycleTimes:
+    """The long-run behaviour of each transition, by index.
+
+    `between` is the mean time between firings, or None if the transition stops. `slowest` is its
+    critical cycle, if any. `stopped` says why it stops, or is "".
     """
 
     between: tuple[Fraction | None, ...]
@@ -40,13 +40,13 @@ class Rhythm:
     stopped: tuple[str, ...]
 
 
-def obstacles(net: Net) -> Iterator[Diagnostic]:
-    """Why a net is no event graph with constant delays, each with its place in the text."""
+def check_event_graph(net: Net) -> Iterator[Diagnostic]:
+    """Yield the reasons why a net is not an event graph with constant delays."""
     for t in net.transitions:
-        yield from (_refusal(what, span or t.span) for what, span in _odd(t))
+        yield from (_diagnostic(what, span or t.span) for what, span in _transition_violations(t))
     for p in net.places:
         if p.capacity is not None:
-            yield _refusal(f"place {p.name} has a capacity", p.span)
+            yield _diagnostic(f"place {p.name} has a capacity", p.span)
     for kind, role in ((ArcKind.OUTPUT, "put tokens into"), (ArcKind.INPUT, "take tokens from")):
         users: dict[str, dict[str, None]] = {}
         for t in net.transitions:
@@ -56,10 +56,10 @@ def obstacles(net: Net) -> Iterator[Diagnostic]:
         spans = {p.name: p.span for p in net.places}
         for place, names in users.items():
             if len(names) > 1:
-                yield _refusal(f"{', '.join(list(names)[:4])} all {role} {place}", spans[place])
+                yield _diagnostic(f"{', '.join(list(names)[:4])} all {role} {place}", spans[place])
 
 
-def _refusal(what: str, span: Span | None) -> Diagnostic:
+def _diagnostic(what: str, span: Span | None) -> Diagnostic:
     return Diagnostic(
         code="E0673",
         message=f"no timed event graph: {what}",
@@ -68,7 +68,7 @@ def _refusal(what: str, span: Span | None) -> Diagnostic:
     )
 
 
-def _odd(t: Transition) -> Iterator[tuple[str, Span | None]]:
+def _transition_violations(t: Transition) -> Iterator[tuple[str, Span | None]]:
     if t.guard is not None:
         yield f"{t.name} has a guard", getattr(t.guard, "span", None)
     if constant(t.weight) == 0:
@@ -88,17 +88,17 @@ def _odd(t: Transition) -> Iterator[tuple[str, Span | None]]:
         if len(set(places)) < len(places):
             yield f"{t.name} has two {kind} arcs at one place", t.span
     if isinstance(t, Timed):
-        yield from _odd_clock(t)
+        yield from _clock_violations(t)
     elif not t.arcs or not any(a.kind is ArcKind.INPUT for a in t.arcs):
         yield f"{t.name}, an immediate transition, has no input", t.span
 
 
-def _odd_clock(t: Timed) -> Iterator[tuple[str, Span | None]]:
+def _clock_violations(t: Timed) -> Iterator[tuple[str, Span | None]]:
     if delay(t) is None:
         constants = t.distribution.family == "det"
         yield (
             (
-                f"the pace of {t.name} depends on the marking"
+                f"the speed of {t.name} depends on the marking"
                 if constants
                 else f"the delay of {t.name} is {t.distribution.describe()}"
             ),
@@ -109,7 +109,7 @@ def _odd_clock(t: Timed) -> Iterator[tuple[str, Span | None]]:
 
 
 def delay(t: Transition) -> Fraction | None:
-    """The constant delay of a transition, 0 of an immediate one; None where it is none."""
+    """Return the delay of a transition (0 if immediate), or None if it is not constant."""
     if isinstance(t, Immediate):
         return Fraction(0)
     atoms = t.distribution.atoms()
@@ -121,28 +121,26 @@ def delay(t: Transition) -> Fraction | None:
         or not t.speed.value > 0
     ):
         return None
-    found, pace = exact(atoms[0][0]), exact(t.speed.value)
+    work, speed = exact(atoms[0][0]), exact(t.speed.value)
     scale = exact(t.scale.value)
     if not (
-        isinstance(found, Fraction) and isinstance(pace, Fraction) and isinstance(scale, Fraction)
+        isinstance(work, Fraction) and isinstance(speed, Fraction) and isinstance(scale, Fraction)
     ):
         return None
-    return found * scale / pace
+    return work * scale / speed
 
 
-def edges_of(net: Net) -> tuple[list[Edge], dict[int, str]]:
-    """The edges, and the transitions that stop because one of their input places is never
-    filled.
-    """
+def build_edges(net: Net) -> tuple[list[Edge], dict[int, str]]:
+    """Return the edges, and the transitions with an input place that is never refilled."""
     before, after = _ends(net.transitions, ArcKind.OUTPUT), _ends(net.transitions, ArcKind.INPUT)
-    found, starved = [], {}
+    edges, starved = [], {}
     for p in net.places:
         if p.name in after:
             if p.name not in before:
                 starved[after[p.name]] = f"nothing puts tokens into {p.name}"
             else:
                 u = after[p.name]
-                found.append(
+                edges.append(
                     Edge(
                         before[p.name],
                         u,
@@ -157,7 +155,7 @@ def edges_of(net: Net) -> tuple[list[Edge], dict[int, str]]:
             # without inputs its degree is 1
             servers = t.servers if t.servers != INFINITE else 0 if inputs else 1
             if servers:
-                found.append(
+                edges.append(
                     Edge(
                         k,
                         k,
@@ -166,7 +164,7 @@ def edges_of(net: Net) -> tuple[list[Edge], dict[int, str]]:
                         f"servers of {t.name}",
                     )
                 )
-    return found, starved
+    return edges, starved
 
 
 def _ends(transitions: tuple[Transition, ...], kind: ArcKind) -> dict[str, int]:
@@ -177,20 +175,20 @@ def _joins(a: Arc, kind: ArcKind) -> bool:
     return a.kind is kind
 
 
-def rhythm(net: Net) -> Rhythm:
-    """The pace of every transition of an event graph (:func:`obstacles` is empty)."""
-    edges, starved = edges_of(net)
+def cycle_times(net: Net) -> CycleTimes:
+    """Compute the cycle times of a net that passes :func:`check_event_graph`."""
+    edges, starved = build_edges(net)
     n = len(net.transitions)
     ordered = sorted(edges, key=lambda e: e.tail)
     indptr = np.searchsorted([e.tail for e in ordered], np.arange(n + 1)).astype(np.int64)
     count, label = strong_components(indptr, np.array([e.head for e in ordered], dtype=np.int64))
     groups = [g.tolist() for g in members(count, label)]
-    pace: list[Fraction | None] = [Fraction(0)] * n
+    periods: list[Fraction | None] = [Fraction(0)] * n
     slowest: list[Cycle | None] = [None] * n
     stopped = [""] * n
     for c in _upstream_first(count, label, edges):
-        _paced(groups[c], c, label, edges, starved, net, pace, slowest, stopped)
-    return Rhythm(between=tuple(pace), slowest=tuple(slowest), stopped=tuple(stopped))
+        _solve_component(groups[c], c, label, edges, starved, net, periods, slowest, stopped)
+    return CycleTimes(between=tuple(periods), slowest=tuple(slowest), stopped=tuple(stopped))
 
 
 def _upstream_first(
@@ -205,29 +203,29 @@ def _upstream_first(
     return list(TopologicalSorter(into).static_order())
 
 
-def _paced(
+def _solve_component(
     group: list[int],
     c: int,
     label: np.ndarray[tuple[int], np.dtype[np.int64]],
     edges: list[Edge],
     starved: dict[int, str],
     net: Net,
-    pace: list[Fraction | None],
+    periods: list[Fraction | None],
     slowest: list[Cycle | None],
     stopped: list[str],
 ) -> None:
-    """The pace of one strongly connected part: its own, or that of the slowest part before it."""
+    """Set the cycle time of a component to the maximum of its own and those upstream."""
     inside = [e for e in edges if label[e.tail] == c and label[e.head] == c]
     feeding = [e.tail for e in edges if label[e.head] == c and label[e.tail] != c]
     number = {v: k for k, v in enumerate(group)}
     local = [Edge(number[e.tail], number[e.head], e.weight, e.tokens, e.label) for e in inside]
-    why = next((starved[v] for v in group if v in starved), "") or next(
+    reason = next((starved[v] for v in group if v in starved), "") or next(
         (stopped[t] for t in feeding if stopped[t]), ""
     )
     empty = tokenless_cycle(len(group), local)
     if empty:
-        why = why or f"the cycle {', '.join(e.label for e in empty)} holds no token"
-    own = maximum_cycle_ratio(len(group), local) if local and not why else None
+        reason = reason or f"the cycle {', '.join(e.label for e in empty)} holds no token"
+    own = maximum_cycle_ratio(len(group), local) if local and not reason else None
     if own is not None:
         own = Cycle(
             own.ratio,
@@ -235,10 +233,10 @@ def _paced(
                 Edge(group[e.tail], group[e.head], e.weight, e.tokens, e.label) for e in own.edges
             ),
         )
-    candidates = [(pace[t] or Fraction(0), slowest[t]) for t in feeding] + (
+    candidates = [(periods[t] or Fraction(0), slowest[t]) for t in feeding] + (
         [(own.ratio, own)] if own else []
     )
     best = max(candidates, key=lambda x: x[0], default=(Fraction(0), None))
     for v in group:
-        stopped[v] = why
-        pace[v], slowest[v] = (None, None) if why else best
+        stopped[v] = reason
+        periods[v], slowest[v] = (None, None) if reason else best

@@ -21,7 +21,7 @@ from math import lcm
 
 @dataclass(frozen=True, slots=True)
 class Edge:
-    """From ``tail`` to ``head``; ``weight`` (time) and ``tokens``; ``label`` for the reader."""
+    """An edge with a `weight` (time), a number of `tokens` and a display `label`."""
 
     tail: int
     head: int
@@ -42,13 +42,13 @@ class Cycle:
 
 
 def tokenless_cycle(n: int, edges: Sequence[Edge]) -> tuple[Edge, ...]:
-    """A cycle all of whose edges have no tokens, or nothing."""
+    """Return a cycle without tokens, or () if there is none."""
     out: list[list[Edge]] = [[] for _ in range(n)]
     for e in edges:
         if not e.tokens:
             out[e.tail].append(e)
     state: list[int] = [0] * n
-    way: list[Edge] = []
+    path: list[Edge] = []
     for root in (v for v in range(n) if not state[v]):
         work = [(root, iter(out[root]))]
         state[root] = 1
@@ -56,23 +56,21 @@ def tokenless_cycle(n: int, edges: Sequence[Edge]) -> tuple[Edge, ...]:
             e = next(work[-1][1], NONE)
             if e is NONE:
                 state[work.pop()[0]] = 2
-                if way:
-                    way.pop()
+                if path:
+                    path.pop()
             elif state[e.head] == 1:
-                way.append(e)
-                first = [x.tail for x in way].index(e.head)
-                return tuple(way[first:])
+                path.append(e)
+                first = [x.tail for x in path].index(e.head)
+                return tuple(path[first:])
             elif not state[e.head]:
                 state[e.head] = 1
-                way.append(e)
+                path.append(e)
                 work.append((e.head, iter(out[e.head])))
     return ()
 
 
 def maximum_cycle_ratio(n: int, edges: Sequence[Edge]) -> Cycle:
-    """The cycle of largest ratio of a strongly connected graph on nodes 0 … n-1 in which every
-    cycle has a token.
-    """
+    """Return a critical cycle of a strongly connected graph whose cycles all have tokens."""
     unit = lcm(*(e.weight.denominator for e in edges))
     out: list[list[int]] = [[] for _ in range(n)]
     into: list[list[int]] = [[] for _ in range(n)]
@@ -90,7 +88,7 @@ def maximum_cycle_ratio(n: int, edges: Sequence[Edge]) -> Cycle:
         p, q = ratio.numerator, ratio.denominator
         gain = [q * w - p * e.tokens for w, e in zip(weight, edges, strict=True)]
         potential = _potentials(edges, gain, policy, cycle, into)
-        better = _improved(edges, gain, policy, potential, out)
+        better = _improve_policy(edges, gain, policy, potential, out)
         if better == policy:
             return Cycle(ratio / unit, tuple(edges[k] for k in cycle))
         policy = better
@@ -103,21 +101,21 @@ def _ratio(edges: Sequence[Edge], weight: Sequence[int], cycle: Sequence[int]) -
 def _best_cycle(
     edges: Sequence[Edge], weight: Sequence[int], policy: Sequence[int]
 ) -> tuple[list[int], Fraction]:
-    """Among the cycles of the policy one of largest ratio."""
+    """Return the policy cycle with the largest ratio, and that ratio."""
     seen = [-1] * len(policy)
     best: list[int] = []
     ratio = Fraction(-1)
     for root in range(len(policy)):
-        v, way = root, []
+        v, path = root, []
         while seen[v] < 0:
             seen[v] = root
-            way.append(policy[v])
+            path.append(policy[v])
             v = edges[policy[v]].head
-        if seen[v] == root and way:
-            cycle = way[next(k for k, e in enumerate(way) if edges[e].tail == v) :]
-            found = _ratio(edges, weight, cycle)
-            if found > ratio:
-                best, ratio = cycle, found
+        if seen[v] == root and path:
+            cycle = path[next(k for k, e in enumerate(path) if edges[e].tail == v) :]
+            candidate = _ratio(edges, weight, cycle)
+            if candidate > ratio:
+                best, ratio = cycle, candidate
     return best, ratio
 
 
@@ -128,9 +126,7 @@ def _potentials(
     cycle: Sequence[int],
     into: Sequence[Sequence[int]],
 ) -> list[int]:
-    """What each node gains on its way to the cycle along the policy. Nodes that do not lead there
-    are led there (``policy`` changes).
-    """
+    """Return each node's gain up to `cycle`, redirecting `policy` in place to reach it."""
     root = edges[cycle[0]].tail
     for k in cycle:
         policy[edges[k].tail] = k
@@ -149,20 +145,20 @@ def _potentials(
     return [x or 0 for x in value]
 
 
-def _improved(
+def _improve_policy(
     edges: Sequence[Edge],
     gain: Sequence[int],
     policy: Sequence[int],
     potential: Sequence[int],
     out: Sequence[Sequence[int]],
 ) -> list[int]:
-    """The policy with the best edge out of every node, the present one where none is better."""
-    found = []
-    for v, kept in enumerate(policy):
-        k = kept
-        most = gain[k] + potential[edges[k].head]
+    """Choose the best outgoing edge of each node, keeping the current one on ties."""
+    improved = []
+    for v, current in enumerate(policy):
+        k = current
+        best_gain = gain[k] + potential[edges[k].head]
         for j in out[v]:
-            if gain[j] + potential[edges[j].head] > most:
-                k, most = j, gain[j] + potential[edges[j].head]
-        found.append(k)
-    return found
+            if gain[j] + potential[edges[j].head] > best_gain:
+                k, best_gain = j, gain[j] + potential[edges[j].head]
+        improved.append(k)
+    return improved

@@ -1,6 +1,4 @@
-"""Exact throughputs of timed event graphs (marked graphs with constant delays): one over the
-largest cycle ratio.
-"""
+"""Exact throughputs of marked graphs with constant delays, from the maximum cycle ratio."""
 
 from __future__ import annotations
 
@@ -15,22 +13,27 @@ from spn.core.model import Model
 from spn.core.net.model import initial_marking
 from spn.core.result import Estimate, Result
 from spn.simulation.engines.zero_time import zero_time_loop
-from spn.solvers.deterministic.event_graph import Rhythm, delay, obstacles, rhythm
-from spn.solvers.deterministic.rational_measures import exact_value, fraction_text, once, rational
+from spn.solvers.deterministic.event_graph import CycleTimes, check_event_graph, cycle_times, delay
+from spn.solvers.deterministic.rational_measures import (
+    deduplicate,
+    exact_value,
+    fraction_text,
+    rational,
+)
 
 NAME = "deterministic"
-SHOWN = 8  # places of a cycle that are named
+MAX_LISTED = 8  # places of a cycle that are named
 
 
 def check(model: Model) -> list[Diagnostic]:
     """Return the reasons why the measures do not follow from cycle ratios."""
     return [
-        *once(obstacles(model.net)),
-        *chain.from_iterable(_unanswered(m, model) for m in model.measures),
+        *deduplicate(check_event_graph(model.net)),
+        *chain.from_iterable(_check_measure(m, model) for m in model.measures),
     ]
 
 
-def _unanswered(m: Measure, model: Model) -> Iterator[Diagnostic]:
+def _check_measure(m: Measure, model: Model) -> Iterator[Diagnostic]:
     for p in primitives(m.body, model.net):
         if not (isinstance(p, RunningClocks) or (isinstance(p, FiringRate) and p.value == ONE)):
             yield Diagnostic(
@@ -45,55 +48,57 @@ def _unanswered(m: Measure, model: Model) -> Iterator[Diagnostic]:
 
 def compute(model: Model) -> Result:
     """Compute throughputs and utilisations. A zero-time cycle is a SemanticsError."""
-    found = rhythm(model.net)
-    _timeless(model, found)
-    wanted = dict.fromkeys(
+    times = cycle_times(model.net)
+    _check_time_passes(model, times)
+    requested = dict.fromkeys(
         chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
     )
-    known: dict[Primitive, Fraction | float] = {p: _value(p, model, found) for p in wanted}
-    values = {m.name: exact_value(m.body, model.net, known) for m in model.measures}
+    rewards: dict[Primitive, Fraction | float] = {p: _value(p, model, times) for p in requested}
+    values = {m.name: exact_value(m.body, model.net, rewards) for m in model.measures}
     return Result(
         method=NAME,
         reason="a timed event graph: one over the largest ratio of delays to tokens",
-        measures={m.name: _shown(m, values[m.name]) for m in model.measures},
-        details=_details(model, found, values),
-        notes=tuple(_notes(model, found)),
+        measures={m.name: _estimate(m, values[m.name]) for m in model.measures},
+        details=_details(model, times, values),
+        notes=tuple(_notes(model, times)),
     )
 
 
-def _value(p: Primitive, model: Model, found: Rhythm) -> Fraction:
+def _value(p: Primitive, model: Model, times: CycleTimes) -> Fraction:
     assert isinstance(p, FiringRate | RunningClocks)
     k = next(k for k, t in enumerate(model.net.transitions) if t.name == p.transition)
-    between = found.between[k]
+    between = times.between[k]
     rate = Fraction(0) if between is None else 1 / between
     return rate if isinstance(p, FiringRate) else rate * (delay(model.net.transitions[k]) or 0)
 
 
-def _shown(m: Measure, found: Fraction | None) -> Estimate:
+def _estimate(m: Measure, fraction: Fraction | None) -> Estimate:
     factor = rational(m.unit_factor)
-    value = float("nan") if found is None else float(found)
+    value = float("nan") if fraction is None else float(fraction)
     return Estimate(
         value=value,
         unit=m.unit,
         unit_factor=float(factor),
-        note="" if found is None else fraction_text(found / factor),
+        note="" if fraction is None else fraction_text(fraction / factor),
     )
 
 
-def _timeless(model: Model, found: Rhythm) -> None:
-    """Where nothing takes time, firings have no end at one moment."""
-    loop = [k for k, x in enumerate(found.between) if x == 0]
+def _check_time_passes(model: Model, times: CycleTimes) -> None:
+    """Raise if a transition fires infinitely often in zero time."""
+    loop = [k for k, x in enumerate(times.between) if x == 0]
     if loop:
         raise zero_time_loop(model.net, initial_marking(model.net), loop, 0.0)
 
 
-def _details(model: Model, found: Rhythm, values: dict[str, Fraction | None]) -> dict[str, object]:
+def _details(
+    model: Model, times: CycleTimes, values: dict[str, Fraction | None]
+) -> dict[str, object]:
     details: dict[str, object] = {
         "transitions": len(model.net.transitions),
         "solver": "Howard",
         "arithmetic": "rational",
     }
-    worst = max((c for c in found.slowest if c is not None), key=lambda c: c.ratio, default=None)
+    worst = max((c for c in times.slowest if c is not None), key=lambda c: c.ratio, default=None)
     if worst is not None:
         details |= {
             "cycle_time": float(worst.ratio),
@@ -103,27 +108,27 @@ def _details(model: Model, found: Rhythm, values: dict[str, Fraction | None]) ->
     return details
 
 
-def _notes(model: Model, found: Rhythm) -> Iterator[str]:
+def _notes(model: Model, times: CycleTimes) -> Iterator[str]:
     unit = "" if model.unitless else " s"
-    # one object a part: hashing thousands of long cycles takes its time
-    cycles = {id(c): c for c in found.slowest if c is not None}
+    # Deduplicate by identity, because hashing long cycles is slow.
+    cycles = {id(c): c for c in times.slowest if c is not None}
     for c in sorted(cycles.values(), key=lambda c: -c.ratio)[:3]:
         names = [model.net.transitions[e.head].name for e in c.edges]
         tokens = sum(e.tokens for e in c.edges)
-        where = f"{_some(names)} (through {_some([e.label for e in c.edges])})"
+        where = f"{_abbreviate(names)} (through {_abbreviate([e.label for e in c.edges])})"
         yield (
             f"critical cycle: {where}: {float(sum(e.weight for e in c.edges)):.10g}{unit} over "
             f"{tokens} token{'s' * (tokens != 1)}"
         )
     if len(cycles) > 1:
         yield f"{len(cycles)} parts have a pace of their own: tokens gather before the slower ones"
-    for k, why in enumerate(found.stopped):
-        if why:
-            yield f"{model.net.transitions[k].name} stops for good: {why}"
+    for k, reason in enumerate(times.stopped):
+        if reason:
+            yield f"{model.net.transitions[k].name} stops for good: {reason}"
             break
 
 
-def _some(names: list[str]) -> str:
-    return ", ".join(names[:SHOWN]) + (
-        f" and {len(names) - SHOWN} more" if len(names) > SHOWN else ""
+def _abbreviate(names: list[str]) -> str:
+    return ", ".join(names[:MAX_LISTED]) + (
+        f" and {len(names) - MAX_LISTED} more" if len(names) > MAX_LISTED else ""
     )

@@ -1,6 +1,4 @@
-"""Measures in rational arithmetic, for the methods whose answers are exact, and refusals without
-repetition.
-"""
+"""Evaluation and formatting of measures in rational arithmetic."""
 
 from __future__ import annotations
 
@@ -13,55 +11,55 @@ from spn.core.expr.nodes import Atom, Exact, Node, exact
 from spn.core.measure import Primitive, ratio
 from spn.core.net.model import Net
 
-LARGEST = 10**15  # denominators beyond this say little to a reader
+MAX_DENOMINATOR = 10**15  # larger fractions are not displayed
 
 
-def once(found: Iterable[Diagnostic]) -> list[Diagnostic]:
-    """Without what is said of the same place again: replicas share their text."""
+def deduplicate(diagnostics: Iterable[Diagnostic]) -> list[Diagnostic]:
+    """Keep one diagnostic per code and source span, since replicas share their source."""
     seen: dict[object, Diagnostic] = {}
-    for d in found:
+    for d in diagnostics:
         seen.setdefault((d.code, d.span) if d.span is not None else d.message, d)
     return list(seen.values())
 
 
 def rational(x: Exact) -> Fraction:
-    """A finite number as a fraction, a float by its decimal digits."""
-    found = exact(x)
-    if not isinstance(found, Fraction):
+    """Convert a finite number to a fraction, a float by its decimal digits."""
+    value = exact(x)
+    if not isinstance(value, Fraction):
         raise ValueError(f"{x} is no finite number")
-    return found
+    return value
 
 
 def exact_value(
-    body: Node, net: Net, known: Mapping[Primitive, Fraction | float]
+    body: Node, net: Net, rewards: Mapping[Primitive, Fraction | float]
 ) -> Fraction | None:
-    """The measure as a rational number; None where it is none, or has no finite value."""
+    """Evaluate a measure as a fraction. Return None if it is inexact or not finite."""
 
     def leaf(atom: Node) -> Exact:
         assert isinstance(atom, Atom)
         r = ratio(atom, net)
-        top = sum((known[p] for p in r.numerators), Fraction(0)) * _factor(r.factor)
+        numerator = sum((rewards[p] for p in r.numerators), Fraction(0)) * _factor(r.factor)
         if r.denominators is None:
-            return top
-        bottom = sum((known[p] for p in r.denominators), Fraction(0))
-        if not bottom:
+            return numerator
+        denominator = sum((rewards[p] for p in r.denominators), Fraction(0))
+        if not denominator:
             raise UndefinedError("a ratio of two values that are 0")
-        return top / bottom
+        return numerator / denominator
 
     try:
-        found = arithmetic(body, leaf)
+        value = arithmetic(body, leaf)
     except (UndefinedError, OverflowError):
         return None
-    return found if isinstance(found, Fraction) else None
+    return value if isinstance(value, Fraction) else None
 
 
 def _factor(f: float) -> Fraction:
-    """One over a number of servers, or over a capacity."""
+    """Recover the exact reciprocal of a server count or a capacity."""
     return 1 / rational(1 / f) if f else Fraction(0)
 
 
 def fraction_text(x: Fraction) -> str:
-    """A fraction that a decimal of six digits does not give exactly, else nothing."""
-    if x.denominator == 1 or x.denominator > LARGEST or (10**6 * x).denominator == 1:
+    """Format a fraction, or return "" if six decimals represent it exactly."""
+    if x.denominator == 1 or x.denominator > MAX_DENOMINATOR or (10**6 * x).denominator == 1:
         return ""
     return f"{x.numerator}/{x.denominator}"

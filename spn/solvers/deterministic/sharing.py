@@ -1,5 +1,6 @@
-"""Rates of transfers on links: :func:`spn.core.net.semantics.link_rates` in rational arithmetic, so
-that transfers end together exactly.
+"""Link sharing in rational arithmetic, so that simultaneous completions are exact.
+
+This mirrors :func:`spn.core.net.semantics.link_rates`.
 """
 
 from __future__ import annotations
@@ -15,8 +16,9 @@ from spn.core.net.semantics import Rules, share
 def link_rates(
     r: Rules, m: Marking, transfers: Mapping[int, int], number: Callable[[Exact], Fraction]
 ) -> dict[int, Fraction]:
-    """Weighted max-min fair rates, bytes/s of one transfer of each transition; ``transfers`` counts
-    those on the links. ``number`` makes a quantity rational.
+    """Return the weighted max-min fair rate of one transfer of each transition, in bytes/s.
+
+    `transfers` counts the active transfers, and `number` converts a quantity to a fraction.
     """
     weight = {t: number(share(r, t, m)) for t, n in transfers.items() if n > 0}
     capacity = {link.name: number(link.capacity) for link in r.net.links}
@@ -43,16 +45,14 @@ def _limit(
     capacity: Mapping[str, Fraction],
     number: Callable[[Exact], Fraction],
 ) -> Fraction:
-    """The level, rate per weight, at which a transfer stops rising: at its cap, or where one of its
-    links is full.
-    """
+    """Return the rate per weight at which a transfer hits its cap or saturates a link."""
     transfer = transfer_of(r, t)
-    found = [] if transfer.cap is None else [number(transfer.cap) / weight[t]]
+    levels = [] if transfer.cap is None else [number(transfer.cap) / weight[t]]
     for name in transfer.links:
         used = sum((rate[u] * transfers[u] for u in rate if _uses(r, u, name)), Fraction(0))
         total = sum((weight[u] * transfers[u] for u in rising if _uses(r, u, name)), Fraction(0))
-        found.append(max(Fraction(0), capacity[name] - used) / total)
-    return min(found)
+        levels.append(max(Fraction(0), capacity[name] - used) / total)
+    return min(levels)
 
 
 def _uses(r: Rules, t: int, link: str) -> bool:
@@ -60,7 +60,7 @@ def _uses(r: Rules, t: int, link: str) -> bool:
 
 
 def transfer_of(r: Rules, t: int) -> Transfer:
-    """The transfer of a transition that has one."""
+    """Return the transfer of a transition, which must have one."""
     transition = r.transitions[t].transition
     assert isinstance(transition, Timed) and transition.transfer is not None
     return transition.transfer

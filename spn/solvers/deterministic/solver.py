@@ -1,11 +1,9 @@
-"""Exact values of nets whose delays take finitely many values: the schedule, enumerated until it
-repeats, in rational arithmetic.
+"""The deterministic method, for delays that take finitely many values.
 
-States are markings with the remaining work of every clock (:mod:`spn.solvers.deterministic`).
-Without chance there is one course, which ends in a cycle: long-run values are averages over its
-period. Where ties, immediates or delays of several values leave something to chance, the states
-form a finite Markov chain embedded at their changes, and values are averages over its closed
-classes by the time spent.
+A state is a marking with the remaining work of every clock. Without random choices, the schedule
+ends in a cycle, and long-run values are averages over its period. Otherwise the states form a
+finite embedded Markov chain, and values are time averages over its closed classes. Marked graphs
+have a fast path, :mod:`spn.solvers.deterministic.max_plus`.
 """
 
 from __future__ import annotations
@@ -49,21 +47,31 @@ from spn.simulation.engines.zero_time import zero_time_loop
 from spn.solvers.base import Solver, check_choice, check_integer
 from spn.solvers.ctmc import queries
 from spn.solvers.deterministic import max_plus
-from spn.solvers.deterministic.rational_measures import exact_value, fraction_text, once, rational
+from spn.solvers.deterministic.rational_measures import (
+    deduplicate,
+    exact_value,
+    fraction_text,
+    rational,
+)
 from spn.solvers.deterministic.state_graph import (
     Class,
     Graph,
-    TooMany,
+    TooManyStatesError,
     Weight,
     average,
     classes,
     explore,
-    growing,
-    lead,
+    find_period,
     length,
+    state_limit_error,
 )
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO
-from spn.solvers.deterministic.transient import TooLong, at, between, first_met
+from spn.solvers.deterministic.transient import (
+    TooManyVisitsError,
+    accumulated_reward,
+    first_passage,
+    reward_at,
+)
 from spn.solvers.deterministic.unboundedness import Growth
 from spn.statespace.space import Limits
 from spn.structural.token_delay import is_mean
@@ -116,12 +124,12 @@ class DeterministicSolver(Solver):
 
 def _check_schedule(model: Model) -> list[Diagnostic]:
     """Return the reasons why the schedule cannot be enumerated."""
-    own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
-    return [*once(own), *queries.refusals(model), *_questions(model)]
+    own = chain.from_iterable(check_transition(t) for t in timed_transitions(model.net))
+    return [*deduplicate(own), *queries.check_queries(model), *_check_queries(model)]
 
 
-def refusals_of(t: Timed) -> Iterator[Diagnostic]:
-    """Why the delay of a transition is none of finitely many."""
+def check_transition(t: Timed) -> Iterator[Diagnostic]:
+    """Yield a diagnostic if a delay does not take finitely many values."""
     if t.distribution.atoms() is None:
         yield Diagnostic(
             code="E0670",
@@ -133,8 +141,8 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
         )
 
 
-def _questions(model: Model) -> Iterator[Diagnostic]:
-    for q in queries.asked(model):
+def _check_queries(model: Model) -> Iterator[Diagnostic]:
+    for q in queries.special_queries(model):
         if isinstance(q, Delay) and not is_mean(q):
             yield Diagnostic(
                 code="E0672",
@@ -165,71 +173,71 @@ def _is_throughput(q: Horizon, model: Model) -> bool:
 def _solve_schedule(model: Model, options: DeterministicSolver) -> Result:
     """Enumerate the schedule until it repeats, and evaluate the measures on it."""
     try:
-        graph = explore(model.net, options.max_states, growing=not queries.asked(model))
-    except TooMany as many:
-        raise growing(model.net, many.state, options.max_states) from None
+        graph = explore(model.net, options.max_states, growing=not queries.special_queries(model))
+    except TooManyStatesError as error:
+        raise state_limit_error(model.net, error.state, options.max_states) from None
     if graph.growth is not None:
-        _gathering(model, graph.growth)
-    found = _Answer(model, graph)
+        _reject_unbounded_measures(model, graph.growth)
+    solution = _Solution(model, graph)
     return Result(
         method=NAME,
-        reason=found.said(),
-        measures={m.name: found.shown(m) for m in model.measures},
-        classes=found.told(),
-        details=found.details(),
-        notes=tuple(found.notes()),
+        reason=solution.reason(),
+        measures={m.name: solution.estimate(m) for m in model.measures},
+        classes=solution.recurrent_classes(),
+        details=solution.details(),
+        notes=tuple(solution.notes()),
     )
 
 
-def _gathering(model: Model, growth: Growth) -> None:
-    """Refuse measures that read places whose tokens gather for ever."""
+def _reject_unbounded_measures(model: Model, growth: Growth) -> None:
+    """Raise E0695 if a measure reads a place that grows without bound."""
     for m in model.measures:
         for p in primitives(m.body, model.net):
             if isinstance(p, TimeAverage | FiringRate) and places_of(p.value) & growth.more.keys():
                 raise make_error(
                     AnalysisError,
                     "E0695",
-                    f"measure {m.name} has no long-run value: {_gathered(growth, model)}, "
+                    f"measure {m.name} has no long-run value: {_describe_growth(growth, model)}, "
                     "without end",
                     span=m.span,
                     help="make the net stable, or ask for a value at a time",
                 )
 
 
-def _gathered(growth: Growth, model: Model) -> str:
+def _describe_growth(growth: Growth, model: Model) -> str:
     per = "time unit" if model.unitless else "second"
     return "tokens gather in " + " and ".join(
         f"{name} ({k:.6g} a {per})" for name, k in growth.more.items()
     )
 
 
-class _Answer:
-    """The values of all primitives, over each closed class and mixed."""
+class _Solution:
+    """The values of all rewards, per closed class and overall."""
 
     def __init__(self, model: Model, graph: Graph) -> None:
         self.model, self.graph = model, graph
-        self.read: dict[tuple[Node, Marking], Fraction] = {}
+        self.cache: dict[tuple[Node, Marking], Fraction] = {}
         self.running = {t.name: k for k, t in enumerate(timed_transitions(model.net))}
         self.classes = classes(graph)
         for c in self.classes:
-            self._moving(c)
-        wanted = tuple(
+            self._check_time_passes(c)
+        requested = tuple(
             dict.fromkeys(
                 chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
             )
         )
-        self.lasting = [p for p in wanted if not isinstance(p, Special)]
-        self.inside = [{p: self._average(c, p) for p in self.lasting} for c in self.classes]
-        self.known: dict[Primitive, Weight] = {
-            p: self._mixed([own[p] for own in self.inside]) for p in self.lasting
+        self.steady = [p for p in requested if not isinstance(p, Special)]
+        self.inside = [{p: self._average(c, p) for p in self.steady} for c in self.classes]
+        self.values: dict[Primitive, Weight] = {
+            p: self._mix([own[p] for own in self.inside]) for p in self.steady
         }
-        self.cut = False
-        for q in wanted:
+        self.truncated = False
+        for q in requested:
             if isinstance(q, Special):
-                self.known[q] = self._special(q)
+                self.values[q] = self._special(q)
 
-    def _moving(self, c: Class) -> None:
-        """Time passes in the class, or it is a marking in which nothing happens any more."""
+    def _check_time_passes(self, c: Class) -> None:
+        """Raise if a class is a zero-time loop."""
         g = self.graph
         if g.after[c.states[0]].wait is not None and not length(g, c):
             fired = [b.fired for i in c.states for b in g.after[i].branches if b.fired is not None]
@@ -239,18 +247,18 @@ class _Answer:
 
     def _expression(self, node: Node, m: Marking) -> Fraction:
         key = node, m
-        if key not in self.read:
+        if key not in self.cache:
             try:
-                found: Exact = exact(semantics.value(self.graph.steps.rules, node, m))
+                value: Exact = exact(semantics.value(self.graph.steps.rules, node, m))
             except UndefinedError:
-                found = math.nan
-            if not isinstance(found, Fraction):
-                raise _undefined(self.model, node, m)
-            self.read[key] = found
-        return self.read[key]
+                value = math.nan
+            if not isinstance(value, Fraction):
+                raise _undefined_error(self.model, node, m)
+            self.cache[key] = value
+        return self.cache[key]
 
     def rate(self, p: Primitive) -> Callable[[int], Fraction] | None:
-        """What grows with time, in each state."""
+        """Return the rate reward as a function of the state, or None."""
         states, after = self.graph.states, self.graph.after
         match p:
             case TimeAverage(value=v):
@@ -262,7 +270,7 @@ class _Answer:
         return None
 
     def firing(self, p: Primitive) -> Callable[[int, int], Fraction] | None:
-        """What a firing brings: by the state before it and the transition."""
+        """Return the impulse reward as a function of state and transition, or None."""
         if not isinstance(p, FiringRate):
             return None
         number, node = self.graph.steps.number[p.transition], p.value
@@ -273,7 +281,7 @@ class _Answer:
     def _average(self, c: Class, p: Primitive) -> Weight:
         return average(self.graph, c, self.rate(p), self.firing(p))
 
-    def _mixed(self, values: Sequence[Weight]) -> Weight:
+    def _mix(self, values: Sequence[Weight]) -> Weight:
         total: Weight = ZERO
         for c, v in zip(self.classes, values, strict=True):
             total = total + c.probability * v
@@ -288,7 +296,7 @@ class _Answer:
                     return self._passage(q)
                 case Quantile():
                     return self._quantile(q)
-        except TooLong:
+        except TooManyVisitsError:
             message = "the time asked about lies too many firings ahead to be followed one by one"
             raise make_error(
                 NotApplicableError,
@@ -305,9 +313,9 @@ class _Answer:
         rate = self.rate(p)
         if q.start is None:
             assert rate is not None
-            return at(self.graph, end, rate)
+            return reward_at(self.graph, end, rate)
         start = rational(q.start)
-        total = between(self.graph, start, end, rate, self.firing(p))
+        total = accumulated_reward(self.graph, start, end, rate, self.firing(p))
         return total if q.total else total / (end - start)
 
     def _passage(self, q: Passage) -> Weight:
@@ -315,15 +323,15 @@ class _Answer:
         holds = [
             s.kind == TANGIBLE and self._expression(q.condition, s.marking) != 0 for s in g.states
         ]
-        met = first_met(g, holds, None if q.within is None else rational(q.within))
-        self.cut = self.cut or not met.complete
+        met = first_passage(g, holds, None if q.within is None else rational(q.within))
+        self.truncated = self.truncated or not met.complete
         if q.within is not None:
             return met.within(rational(q.within))
-        found = met.mean() if q.quantile is None else met.quantile(rational(q.quantile))
-        return math.inf if found is None else found
+        time = met.mean() if q.quantile is None else met.quantile(rational(q.quantile))
+        return math.inf if time is None else time
 
     def _quantile(self, q: Quantile) -> Weight:
-        """The smallest value reached by a fraction of the time, or of the firings."""
+        """Return a steady-state quantile, weighted by time or by firings."""
         shares: dict[Fraction, Weight] = {}
         for c in self.classes:
             for v, w in self._weights(c, q):
@@ -356,22 +364,24 @@ class _Answer:
 
     # --- results
 
-    def shown(self, m: Measure) -> Estimate:
-        found = exact_value(m.body, self.model.net, self.known)
+    def estimate(self, m: Measure) -> Estimate:
+        fraction = exact_value(m.body, self.model.net, self.values)
         value = (
-            value_of(m.body, self.model.net, {p: float(v) for p, v in self.known.items()})
-            if found is None
-            else float(found)
+            value_of(m.body, self.model.net, {p: float(v) for p, v in self.values.items()})
+            if fraction is None
+            else float(fraction)
         )
         factor = m.unit_factor
-        note = "" if not isinstance(found, Fraction) else fraction_text(found / rational(factor))
+        note = (
+            "" if not isinstance(fraction, Fraction) else fraction_text(fraction / rational(factor))
+        )
         return Estimate(value=value, unit=m.unit, unit_factor=float(factor), note=note)
 
-    def told(self) -> tuple[RecurrentClass, ...]:
+    def recurrent_classes(self) -> tuple[RecurrentClass, ...]:
         kinds = [self._kind(c) for c in self.classes]
         if len(kinds) == 1 and kinds[0] == "recurrent":
             return ()
-        lasting = [
+        steady = [
             m
             for m in self.model.measures
             if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))
@@ -385,7 +395,7 @@ class _Answer:
                 marking={p.name: k for p, k in zip(net.places, self._member(c), strict=True) if k},
                 measures={
                     m.name: value_of(m.body, net, {p: float(v) for p, v in own.items()})
-                    for m in lasting
+                    for m in steady
                 },
             )
             for c, kind, own in zip(self.classes, kinds, self.inside, strict=True)
@@ -405,47 +415,48 @@ class _Answer:
             else "stuck"
         )
 
-    def said(self) -> str:
+    def reason(self) -> str:
         if all(t.distribution.family == "det" for t in timed_transitions(self.model.net)):
             return "all delays are constant, and the schedule repeats"
         return "all delays have finitely many values"
 
     def details(self) -> Mapping[str, object]:
         g = self.graph
-        found: dict[str, object] = {"states": g.tangible, "changes": len(g.states) - g.tangible}
-        begins = lead(g) if g.growth is None else None
-        if begins is not None:
-            start, period = begins
-            found |= (
+        details: dict[str, object] = {"states": g.tangible, "changes": len(g.states) - g.tangible}
+        periodicity = find_period(g) if g.growth is None else None
+        if periodicity is not None:
+            start, period = periodicity
+            details |= (
                 {"transient": float(start)}
                 if period is None
                 else {"period": float(period), "transient": float(start)}
             )
         forks = sum(len(t) > 1 for t in g.targets)
         if forks:
-            found["forks"] = forks
-        found["arithmetic"] = "rational" if self._rational() else "double precision"
+            details["forks"] = forks
+        details["arithmetic"] = "rational" if self._rational() else "double precision"
         values = {
-            m.name: exact_value(m.body, self.model.net, self.known) for m in self.model.measures
+            m.name: exact_value(m.body, self.model.net, self.values) for m in self.model.measures
         }
-        found["exact"] = {n: str(v) for n, v in values.items() if isinstance(v, Fraction)}
-        return found
+        details["exact"] = {n: str(v) for n, v in values.items() if isinstance(v, Fraction)}
+        return details
 
     def _rational(self) -> bool:
         return all(c.exact for c in self.classes)
 
     def notes(self) -> Iterator[str]:
         g = self.graph
-        begins = lead(g) if g.growth is None else None
-        if begins is not None and begins[1] is not None:
-            period, start = (_seconds(x, self.model) for x in (begins[1], begins[0]))
+        periodicity = find_period(g) if g.growth is None else None
+        if periodicity is not None and periodicity[1] is not None:
+            period, start = (_seconds(x, self.model) for x in (periodicity[1], periodicity[0]))
             yield (
                 f"the schedule repeats every {period}, from {start} on; long-run values are "
                 "averages over that time"
             )
         if g.growth is not None:
             yield (
-                f"{_gathered(g.growth, self.model)}, without end; the values asked for do not "
+                f"{_describe_growth(g.growth, self.model)}, without end; the values asked for do "
+                "not "
                 "depend on them"
             )
         if len(self.classes) > 1:
@@ -458,9 +469,9 @@ class _Answer:
                 "some quantity is no rational number (a root, a logarithm): it was rounded to "
                 "17 digits"
             )
-        if self.cut:
-            yield "a first passage was followed up to a chance of 1e-18"
-        undefined = [m.name for m in self.model.measures if math.isnan(self.shown(m).value)]
+        if self.truncated:
+            yield "a first passage was followed up to a probability of 1e-18"
+        undefined = [m.name for m in self.model.measures if math.isnan(self.estimate(m).value)]
         if undefined:
             yield f"{', '.join(undefined)}: undefined, a division by 0 or the like"
 
@@ -469,9 +480,9 @@ def _seconds(t: Weight, model: Model) -> str:
     return f"{float(t):.10g}{'' if model.unitless else ' s'}"
 
 
-def _undefined(model: Model, node: Node, m: Marking) -> Exception:
-    shown = semantics.marking_text(model.net, m)
-    message = f"an expression of a measure has no finite value in marking {shown}"
+def _undefined_error(model: Model, node: Node, m: Marking) -> Exception:
+    marking = semantics.marking_text(model.net, m)
+    message = f"an expression of a measure has no finite value in marking {marking}"
     return make_error(
         NotApplicableError,
         "E0672",

@@ -1,11 +1,8 @@
-"""The states of a net whose delays take finitely many values, and what follows each: the semantics
-in exact rational arithmetic.
+"""The semantics of nets with discrete delays, in rational arithmetic.
 
-A state is the marking with the remaining work of every clock, running or suspended. Clocks of one
-transition are exchangeable, so that they are kept sorted. Between two tangible states come settling
-ones, in which no time passes: immediates fire one by one, and then the clocks are brought in line.
-Every choice (of an immediate, of the winner of a tie, of a clock to stop, of a delay with several
-values) is a branch with its probability. What happens in which order is that of
+A state is a marking with the remaining work of all clocks, sorted within each transition. Between
+tangible states lie zero-time settling states, in which immediate transitions fire and clocks are
+then updated. Every random choice is a branch with a probability. The order of events is that of
 :mod:`spn.simulation.engines.reference`.
 """
 
@@ -29,8 +26,9 @@ TANGIBLE, SETTLING, BEGINNING = 0, 1, 2
 
 
 class Clock(NamedTuple):
-    """``left``: of the latency while ``entering`` the links, else of the work. ``total``: the work
-    drawn, where it still matters (before the links are entered, and under memory `repeat`), else 0.
+    """A clock with its remaining latency (while `entering`) or work in `left`.
+
+    `total` is the sampled work during the latency and under memory ``repeat``, and otherwise 0.
     """
 
     entering: bool
@@ -46,9 +44,7 @@ class Clocks(NamedTuple):
 
 
 class State(NamedTuple):
-    """``clocks`` in the order of the timed transitions; ``resets``: the transitions whose clocks
-    end when all immediates have fired.
-    """
+    """A marking, the clocks of each timed transition, and the resets pending after settling."""
 
     kind: int
     marking: Marking
@@ -58,9 +54,7 @@ class State(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """Where a state goes with some probability; ``fired`` is the transition that fires on the way,
-    None where only clocks change.
-    """
+    """A successor state, its probability, and the transition fired, if any."""
 
     chance: Fraction
     state: State
@@ -69,27 +63,23 @@ class Branch:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What follows a state: after ``wait`` (None: never), one of ``branches``. ``used``: the rate
-    used on each link meanwhile.
-    """
+    """The holding time of a state (None if absorbing), its branches, and link rates `used`."""
 
     wait: Fraction | None
     branches: tuple[Branch, ...]
     used: Mapping[str, Fraction]
 
 
-def likely(p: float) -> Fraction:
-    """The rational number of small denominator that a probability in double precision stands for,
-    else the double itself.
-    """
+def rational_probability(p: float) -> Fraction:
+    """Convert a probability to a fraction, with a small denominator if one rounds to it."""
     near = Fraction(p).limit_denominator(MAX_DENOMINATOR)
     return near if float(near) == p else Fraction(p)
 
 
 class Steps:
-    """The steps of a net all of whose distributions have finitely many values; ``rounded`` tells
-    whether some quantity was only known as a double (a root, a logarithm), so that the arithmetic
-    is exact for its decimal value.
+    """The successor function of a net with discrete delays.
+
+    `rounded` is set once an irrational quantity has been replaced by its decimal value.
     """
 
     def __init__(self, net: Net) -> None:
@@ -102,9 +92,7 @@ class Steps:
         self._needed: dict[Marking, tuple[int, ...]] = {}
 
     def first(self) -> State:
-        """The state in which the initial marking has yet to settle; what fires then is not
-        counted.
-        """
+        """Return the unsettled initial state, whose immediate firings are not counted."""
         return State(
             BEGINNING, initial_marking(self.rules.net), tuple(Clocks() for _ in self.timed)
         )
@@ -118,29 +106,27 @@ class Steps:
         if isinstance(x, Fraction):
             return x
         self.rounded = True
-        found = exact(x)
-        assert isinstance(found, Fraction)
-        return found
+        fraction = exact(x)
+        assert isinstance(fraction, Fraction)
+        return fraction
 
     def _transition(self, t: int) -> Timed:
-        found = self.rules.transitions[t].transition
-        assert isinstance(found, Timed)
-        return found
+        transition = self.rules.transitions[t].transition
+        assert isinstance(transition, Timed)
+        return transition
 
     def _atoms(self, t: Timed) -> tuple[tuple[Fraction, Fraction], ...]:
-        """Probability and value of each delay."""
-        found = t.distribution.atoms()
-        assert found is not None
-        parts = [(likely(p), self._rational(v)) for v, p in found if p > 0]
+        """Return the (probability, value) pairs of a delay."""
+        atoms = t.distribution.atoms()
+        assert atoms is not None
+        parts = [(rational_probability(p), self._rational(v)) for v, p in atoms if p > 0]
         total = sum(p for p, _ in parts)
         return tuple((p / total, v) for p, v in parts)
 
     # --- time passes ------------------------------------------------------------------------------
 
     def rates(self, s: State) -> tuple[list[Fraction], dict[str, Fraction]]:
-        """The rate at which each timed transition's working clocks run, and what is used on each
-        link.
-        """
+        """Return the clock speed of each timed transition and the rate used on each link."""
         working = [sum(not c.entering for c in own.running) for own in s.clocks]
         speeds = [
             self._rational(semantics.speed(self.rules, t, s.marking)) if n else ZERO
@@ -175,15 +161,17 @@ class Steps:
             return Step(None, (), used)
         wait = min(waits)
         clocks = tuple(
-            self._passed(own, rate, wait) for own, rate in zip(s.clocks, rates, strict=True)
+            self._advance(own, rate, wait) for own, rate in zip(s.clocks, rates, strict=True)
         )
         entering = any(c.entering and c.left == 0 for own in clocks for c in own.running)
         if entering:
-            inside = tuple(self._entered(t, own) for t, own in zip(self.timed, clocks, strict=True))
+            inside = tuple(
+                self._enter_links(t, own) for t, own in zip(self.timed, clocks, strict=True)
+            )
             return Step(wait, (Branch(ONE, State(TANGIBLE, s.marking, inside)),), used)
         return Step(wait, tuple(self._expiries(s.marking, clocks, rates)), used)
 
-    def _passed(self, own: Clocks, rate: Fraction, wait: Fraction) -> Clocks:
+    def _advance(self, own: Clocks, rate: Fraction, wait: Fraction) -> Clocks:
         if not own.running or not wait:
             return own
         moved = (
@@ -192,8 +180,8 @@ class Steps:
         )
         return Clocks(tuple(sorted(moved)), own.suspended)
 
-    def _entered(self, t: int, own: Clocks) -> Clocks:
-        """The transfers whose latency has passed are on their links."""
+    def _enter_links(self, t: int, own: Clocks) -> Clocks:
+        """Start the transfers whose latency has elapsed."""
         keep = self._transition(t).memory is Memory.REPEAT
         moved = (
             Clock(False, c.total, c.total if keep else ZERO) if c.entering and c.left == 0 else c
@@ -204,9 +192,7 @@ class Steps:
     def _expiries(
         self, m: Marking, clocks: tuple[Clocks, ...], rates: Sequence[Fraction]
     ) -> Iterable[Branch]:
-        """One of the clocks with no work left fires: of the transitions the highest priority, then
-        by weight.
-        """
+        """Yield the firings of expired clocks, choosing by priority and then by weight."""
         ready = [
             t
             for k, t in enumerate(self.timed)
@@ -238,10 +224,10 @@ class Steps:
     def _settling_step(self, s: State) -> Step:
         choices = semantics.enabled_immediates(self.rules, s.marking)
         if not choices:
-            return Step(ZERO, tuple(self._in_line(s)), {})
+            return Step(ZERO, tuple(self._update_clocks(s)), {})
         weighted = [(t, self._rational(w)) for t, w in choices]
         total = sum(w for _, w in weighted)
-        found = []
+        branches = []
         for t, w in weighted:
             state = State(
                 s.kind,
@@ -249,34 +235,36 @@ class Steps:
                 s.clocks,
                 s.resets | self._resets(t),
             )
-            found.append(Branch(w / total, state, t if s.kind == SETTLING else None))
-        return Step(ZERO, tuple(found), {})
+            branches.append(Branch(w / total, state, t if s.kind == SETTLING else None))
+        return Step(ZERO, tuple(branches), {})
 
     def needed(self, m: Marking) -> tuple[int, ...]:
-        """How many clocks of each timed transition run."""
+        """Return the number of running clocks of each timed transition."""
         if m not in self._needed:
             self._needed[m] = tuple(semantics.running_clocks(self.rules, t, m) for t in self.timed)
         return self._needed[m]
 
-    def _in_line(self, s: State) -> Iterable[Branch]:
-        """The marking is tangible: stop the clocks in excess, start those missing."""
-        ways: list[tuple[Fraction, tuple[Clocks, ...]]] = [(ONE, ())]
+    def _update_clocks(self, s: State) -> Iterable[Branch]:
+        """Stop surplus clocks and start missing ones in a tangible marking."""
+        combinations: list[tuple[Fraction, tuple[Clocks, ...]]] = [(ONE, ())]
         for t, own, n in zip(self.timed, s.clocks, self.needed(s.marking), strict=True):
             budget.check()
-            outcomes = self._adjusted(t, Clocks() if t in s.resets else own, n, s.marking)
-            ways = [(p * q, (*before, o)) for p, before in ways for o, q in outcomes.items()]
-        for p, clocks in ways:
+            outcomes = self._adjust(t, Clocks() if t in s.resets else own, n, s.marking)
+            combinations = [
+                (p * q, (*before, o)) for p, before in combinations for o, q in outcomes.items()
+            ]
+        for p, clocks in combinations:
             yield Branch(p, State(TANGIBLE, s.marking, clocks))
 
-    def _adjusted(self, t: int, own: Clocks, n: int, m: Marking) -> dict[Clocks, Fraction]:
-        found = {own: ONE}
+    def _adjust(self, t: int, own: Clocks, n: int, m: Marking) -> dict[Clocks, Fraction]:
+        outcomes = {own: ONE}
         for _ in range(len(own.running) - n):
-            found = _spread(found, lambda c: self._stopped(t, c))
+            outcomes = _spread(outcomes, lambda c: self._stop_clock(t, c))
         for _ in range(n - len(own.running)):
-            found = _spread(found, lambda c: self._started(t, c, m))
-        return found
+            outcomes = _spread(outcomes, lambda c: self._start_clock(t, c, m))
+        return outcomes
 
-    def _stopped(self, t: int, own: Clocks) -> Iterable[tuple[Fraction, Clocks]]:
+    def _stop_clock(self, t: int, own: Clocks) -> Iterable[tuple[Fraction, Clocks]]:
         memory = self._transition(t).memory
         for c, k in Counter(own.running).items():
             suspended = own.suspended
@@ -286,20 +274,22 @@ class Steps:
                 suspended = tuple(sorted((*suspended, Clock(False, ZERO, c.total))))
             yield Fraction(k, len(own.running)), Clocks(_without(own.running, c), suspended)
 
-    def _started(self, t: int, own: Clocks, m: Marking) -> Iterable[tuple[Fraction, Clocks]]:
+    def _start_clock(self, t: int, own: Clocks, m: Marking) -> Iterable[tuple[Fraction, Clocks]]:
         transition = self._transition(t)
         if not own.suspended:
             scale = self._rational(semantics.scale(self.rules, t, m))
             for p, value in self.atoms[t]:
-                yield p, self._running(own, self._begun(transition, value * scale))
+                yield p, self._running(own, self._new_clock(transition, value * scale))
             return
         for c, k in Counter(own.suspended).items():
             rest = Clocks(own.running, _without(own.suspended, c))
-            goes_on = self._begun(transition, c.total) if transition.memory is Memory.REPEAT else c
-            yield Fraction(k, len(own.suspended)), self._running(rest, goes_on)
+            resumed = (
+                self._new_clock(transition, c.total) if transition.memory is Memory.REPEAT else c
+            )
+            yield Fraction(k, len(own.suspended)), self._running(rest, resumed)
 
-    def _begun(self, t: Timed, work: Fraction) -> Clock:
-        """A clock with all its work (and latency) before it."""
+    def _new_clock(self, t: Timed, work: Fraction) -> Clock:
+        """Create a clock with its full work and latency remaining."""
         if t.transfer is not None and t.transfer.latency > 0:
             return Clock(True, self._rational(t.transfer.latency), work)
         return Clock(False, work, work if t.memory is Memory.REPEAT else ZERO)
@@ -320,11 +310,11 @@ def _without(clocks: tuple[Clock, ...], c: Clock) -> tuple[Clock, ...]:
 
 
 def _spread(
-    found: Mapping[Clocks, Fraction], step: Callable[[Clocks], Iterable[tuple[Fraction, Clocks]]]
+    outcomes: Mapping[Clocks, Fraction], step: Callable[[Clocks], Iterable[tuple[Fraction, Clocks]]]
 ) -> dict[Clocks, Fraction]:
-    """One random change of each, the same outcomes merged."""
+    """Apply a random step to a distribution, merging equal outcomes."""
     after: dict[Clocks, Fraction] = {}
-    for c, p in found.items():
+    for c, p in outcomes.items():
         budget.check()
         for q, d in step(c):
             after[d] = after.get(d, ZERO) + p * q

@@ -1,6 +1,4 @@
-"""A schedule followed from the beginning: what has happened by a time, and when a condition is
-first met, with all chances exact.
-"""
+"""Exact transient and first-passage analysis of a schedule."""
 
 from __future__ import annotations
 
@@ -14,50 +12,48 @@ from spn.solvers.deterministic.state_graph import Graph
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO
 
 MAX_VISITS = 1_000_000  # of states along the way
-NEGLIGIBLE = Fraction(1, 10**18)  # a chance that is left and no longer followed
+NEGLIGIBLE = Fraction(1, 10**18)  # remaining probability at which a first passage is truncated
 
 
-class TooLong(Exception):
-    """The time asked about is too many states away; the argument is the time reached."""
+class TooManyVisitsError(Exception):
+    """The requested time is too many steps away. The argument is the time reached."""
 
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """With ``chance``, state ``state`` is entered at ``time``."""
+    """An entry into `state` at `time`, with its probability."""
 
     time: Fraction
     state: int
     chance: Fraction
 
 
-def visits(g: Graph, goes_on: Callable[[int], bool] = lambda i: True) -> Iterator[Visit]:
-    """All visits in the order of time, those to one state at one time joined as far as they are met
-    together; a state for which ``goes_on`` is false is not followed.
-    """
-    chance = {(ZERO, 0): ONE}
+def visits(g: Graph, follow: Callable[[int], bool] = lambda i: True) -> Iterator[Visit]:
+    """Yield visits in time order, merging pending duplicates and pruning by `follow`."""
+    pending = {(ZERO, 0): ONE}
     queue: list[tuple[Fraction, int]] = [(ZERO, 0)]
     done = 0
     while queue:
         budget.check()
         time, i = heapq.heappop(queue)
-        p = chance.pop((time, i))
+        p = pending.pop((time, i))
         yield Visit(time, i, p)
         done += 1
         if done > MAX_VISITS:
-            raise TooLong(time)
+            raise TooManyVisitsError(time)
         wait = g.after[i].wait
-        if wait is None or not goes_on(i):
+        if wait is None or not follow(i):
             continue
         for b, j in zip(g.after[i].branches, g.targets[i], strict=True):
             key = time + wait, j
-            if key not in chance:
-                chance[key] = ZERO
+            if key not in pending:
+                pending[key] = ZERO
                 heapq.heappush(queue, key)
-            chance[key] += p * b.chance
+            pending[key] += p * b.chance
 
 
-def at(g: Graph, time: Fraction, rate: Callable[[int], Fraction]) -> Fraction:
-    """The mean of a quantity at a time, what happens at that time having happened."""
+def reward_at(g: Graph, time: Fraction, rate: Callable[[int], Fraction]) -> Fraction:
+    """Return the expected rate reward at `time`, after the events at that time."""
     total = ZERO
     for v in visits(g):
         if v.time > time:
@@ -68,16 +64,14 @@ def at(g: Graph, time: Fraction, rate: Callable[[int], Fraction]) -> Fraction:
     return total
 
 
-def between(
+def accumulated_reward(
     g: Graph,
     start: Fraction,
     end: Fraction,
     rate: Callable[[int], Fraction] | None,
     firing: Callable[[int, int], Fraction] | None,
 ) -> Fraction:
-    """The mean of the integral of a rate over a time and of what the firings bring: those after
-    ``start`` (from 0 on: at 0 as well) and up to ``end``, both of its ends included.
-    """
+    """Return the expected reward over (start, end], or over [0, end] if `start` is 0."""
     total = ZERO
     for v in visits(g):
         if v.time > end:
@@ -99,24 +93,22 @@ def between(
 
 
 @dataclass(frozen=True, slots=True)
-class Met:
-    """When a condition is first met: ``times`` with their chances, ascending, and the chance that
-    it ``never`` is.
-    """
+class PassageTime:
+    """A discrete distribution: ascending (time, probability) pairs and the mass at infinity."""
 
     times: tuple[tuple[Fraction, Fraction], ...]
     never: Fraction
     complete: bool
 
     def mean(self) -> Fraction | None:
-        """None for infinity."""
+        """Return the mean, or None if it is infinite."""
         return None if self.never else sum((t * p for t, p in self.times), ZERO)
 
     def within(self, time: Fraction) -> Fraction:
         return sum((p for t, p in self.times if t <= time), ZERO)
 
     def quantile(self, level: Fraction) -> Fraction | None:
-        """None for infinity."""
+        """Return a quantile, or None if it is infinite."""
         reached = ZERO
         for t, p in self.times:
             reached += p
@@ -125,40 +117,40 @@ class Met:
         return None
 
 
-def first_met(g: Graph, holds: Sequence[bool], until: Fraction | None = None) -> Met:
-    """When a tangible state in which ``holds`` is entered first, up to ``until`` at least;
-    ``complete`` is false where a chance of less than 1e-18 was left out. TooLong where it takes too
-    many states.
+def first_passage(g: Graph, holds: Sequence[bool], until: Fraction | None = None) -> PassageTime:
+    """Compute the first-passage distribution, at least up to `until`.
+
+    ``complete`` is False if a probability below 1e-18 was truncated. May raise TooManyVisitsError.
     """
-    hopeful = _leading_to(g, holds)
-    found: dict[Fraction, Fraction] = {}
+    can_reach = _leading_to(g, holds)
+    masses: dict[Fraction, Fraction] = {}
     never, settled = ZERO, ZERO
-    for v in visits(g, lambda i: not holds[i] and hopeful[i]):
+    for v in visits(g, lambda i: not holds[i] and can_reach[i]):
         if until is not None and v.time > until:
             break
         if holds[v.state]:
-            found[v.time] = found.get(v.time, ZERO) + v.chance
-        elif not hopeful[v.state]:
+            masses[v.time] = masses.get(v.time, ZERO) + v.chance
+        elif not can_reach[v.state]:
             never += v.chance
         else:
             continue
         settled += v.chance
         if ONE - settled < NEGLIGIBLE:
             break
-    return Met(tuple(sorted(found.items())), never, settled == ONE or until is not None)
+    return PassageTime(tuple(sorted(masses.items())), never, settled == ONE or until is not None)
 
 
 def _leading_to(g: Graph, holds: Sequence[bool]) -> list[bool]:
-    """The states from which one that ``holds`` can be reached."""
+    """Mark the states from which a target state is reachable."""
     before: list[list[int]] = [[] for _ in g.states]
     for i, row in enumerate(g.targets):
         for j in row:
             before[j].append(i)
-    found = list(holds)
+    can_reach = list(holds)
     work = [i for i, h in enumerate(holds) if h]
     while work:
         for i in before[work.pop()]:
-            if not found[i]:
-                found[i] = True
+            if not can_reach[i]:
+                can_reach[i] = True
                 work.append(i)
-    return found
+    return can_reach

@@ -26,8 +26,8 @@ from spn.core.expr.linear import linear_form
 from spn.core.measure import Primitive, RunningClocks, TimeAverage
 from spn.core.net.model import INFINITE, Timed
 from spn.solvers.fork_join.lattice import Time
-from spn.solvers.fork_join.makespan import Crowd, delayed, needs
-from spn.solvers.fork_join.round_times import Times, Timing, one_after_another, work_factor
+from spn.solvers.fork_join.makespan import Arrivals, mean_queueing_delay, needs
+from spn.solvers.fork_join.round_times import Times, Timing, sum_distribution, work_factor
 from spn.structural.rounds import Phase
 
 # The cost of the emptying time grows with both numbers.
@@ -77,7 +77,7 @@ class _Route:
 
     def arrival_time(self) -> Time:
         """Return the time to the first station, or to the barrier if there is none."""
-        return one_after_another(
+        return sum_distribution(
             [step.distribution for step in self.steps[: min(self.visits, default=None)]]
         )
 
@@ -186,8 +186,10 @@ class Contention:
         counts = tuple(r.tokens for r in routes)
         work, tail = first.steps[first.visits[0]].distribution.mean(), first.tail_time()
         deadlines = needs(sum(counts), lambda n: tail + self.station.batch_time(n, work))
-        queue = Crowd(distributions=tuple(a.cdf for a in arrivals), counts=counts, needs=deadlines)
-        waiting, waiting_error = delayed(queue, breakpoints(arrivals), last_arrival)
+        queue = Arrivals(
+            distributions=tuple(a.cdf for a in arrivals), counts=counts, needs=deadlines
+        )
+        waiting, waiting_error = mean_queueing_delay(queue, breakpoints(arrivals), last_arrival)
         return last_arrival + deadlines[-1][1] + waiting, error + waiting_error
 
 

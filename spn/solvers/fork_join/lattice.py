@@ -1,17 +1,11 @@
-"""The mean of the largest of independent times that are sums, or largest of others: times of
-series-parallel work.
+"""Expected completion time of series-parallel work, on a lattice.
 
-Every distribution is spread over the multiples of a step h, each value over the two beside it so
-that its mean is kept. The chance of at most jh is then the average of the distribution function
-from jh to (j + 1)h, and sums are convolutions, by the fast Fourier transform. What is spread is
-larger in the convex order (Shaked and Shanthikumar 2007, Stochastic Orders, section 3.A,
-doi:10.1007/978-0-387-34675-5), and a largest of sums is convex in every distribution, so that the
-mean on a lattice is *never too small*, and falls as h is halved. Means at h, 2h, 4h and 8h are
-extrapolated by powers of h^2 (Romberg) as far as their differences shrink; twice the last
-difference is the error stated.
+Each distribution is discretised to multiples of h, preserving its mean, and sums are convolved by
+FFT. Discretisation increases a variable in the convex order (Shaked and Shanthikumar 2007,
+Stochastic Orders, section 3.A, doi:10.1007/978-0-387-34675-5), so the lattice mean is an upper
+bound that decreases with h. Means at h, 2h, 4h and 8h are extrapolated in powers of h^2 (Romberg).
 
-h divides jumps and ends of the distributions where they have a common divisor that is not too
-small: then constants and discrete distributions are exact.
+If possible, h divides all atoms and endpoints, which makes discrete distributions exact.
 """
 
 from __future__ import annotations
@@ -29,17 +23,17 @@ from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.nodes import Exact
 
 FIRST, LAST = 13, 18  # binary logarithms of the numbers of points
-ENOUGH = 1e-10  # relative error at which no more points are taken
-BEYOND = 1e-8  # chance of what is beyond the last point
+TOLERANCE = 1e-10  # relative error at which no more points are taken
+TAIL = 1e-8  # probability beyond the last point
 ROUNDING = 1e-13
-# error of a distribution function, for every point that a Fourier transform went over
+# CDF error per point of a Fourier transform.
 TRANSFORM = 1e-18
 NODES = 4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sum:
-    """``shift`` and independent ``parts``, one after another."""
+    """The sum of a constant `shift` and independent `parts`."""
 
     parts: tuple[Time, ...]
     shift: Exact = Fraction(0)
@@ -47,7 +41,7 @@ class Sum:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Largest:
-    """The largest of ``n`` independent times of each kind."""
+    """The maximum of independent times, given as (time, count) pairs."""
 
     parts: tuple[tuple[Time, int], ...]
 
@@ -56,9 +50,7 @@ Time = Distribution | Sum | Largest
 
 
 def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, float]:
-    """The mean of the largest of ``n`` independent times of each kind, and an estimate of its
-    absolute error; (inf, 0) where one of the means is infinite.
-    """
+    """Return the expected maximum and its absolute error, or (inf, 0) if a mean is infinite."""
     largest = Largest(parts=tuple(parts))
     distributions = tuple(_distributions(largest))
     if not all(math.isfinite(distribution.mean()) for distribution in distributions):
@@ -67,24 +59,22 @@ def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, floa
         [x for distribution in distributions for x in _corners(distribution)]
         + list(_shifts(largest))
     )
-    top, many = _top(largest, divisor), _many(largest)
+    top, terms = _upper_limit(largest, divisor), _count_terms(largest)
     best = math.nan, math.inf
     for bits in range(FIRST, LAST + 1):
         step, points = _grid(top, 1 << bits, divisor)
-        value, error = _extrapolated(
+        value, error = _extrapolate(
             [_Lattice(step * 2**k, points >> k).mean(largest) for k in (3, 2, 1, 0)]
         )
-        error += ROUNDING * value + TRANSFORM * points * many * top
-        best = min(best, (value, error), key=lambda found: found[1])
-        if error <= ENOUGH * value:
+        error += ROUNDING * value + TRANSFORM * points * terms * top
+        best = min(best, (value, error), key=lambda estimate: estimate[1])
+        if error <= TOLERANCE * value:
             break
     return best
 
 
-def _extrapolated(means: Sequence[float]) -> tuple[float, float]:
-    """The best column of Romberg's table of four means, by the last change in it, which twice is
-    the error.
-    """
+def _extrapolate(means: Sequence[float]) -> tuple[float, float]:
+    """Return the best entry of Romberg's table and twice its last change as the error."""
     column, best = list(means), (means[-1], math.inf)
     for order in range(1, 4):
         error = 2 * abs(column[-1] - column[-2])
@@ -121,7 +111,7 @@ def _shifts(time: Time) -> Iterator[Exact]:
 
 
 def _corners(distribution: Distribution) -> Iterator[Exact]:
-    """Where a distribution jumps, begins and ends."""
+    """Yield the atoms and finite endpoints of a distribution."""
     for leaf in leaves(distribution):
         atoms = leaf.distribution.atoms()
         ends = leaf.distribution.quantile(np.array([0.0, 1.0])).tolist()
@@ -134,56 +124,54 @@ def _corners(distribution: Distribution) -> Iterator[Exact]:
 
 
 def _divisor(corners: Sequence[Exact]) -> float:
-    """A step that all corners are multiples of; 0 where there is none, or no corner but 0."""
-    found = Fraction(0)
+    """Return the greatest common divisor of `corners`, or 0 if all are 0."""
+    divisor = Fraction(0)
     for x in corners:
         y = x if isinstance(x, Fraction) else Fraction(repr(float(x)))
-        found = Fraction(
-            math.gcd(found.numerator * y.denominator, y.numerator * found.denominator),
-            found.denominator * y.denominator,
+        divisor = Fraction(
+            math.gcd(divisor.numerator * y.denominator, y.numerator * divisor.denominator),
+            divisor.denominator * y.denominator,
         )
-    return float(found)
+    return float(divisor)
 
 
 def _grid(top: float, points: int, divisor: float) -> tuple[float, int]:
-    """Step and number of points of a grid of about so many; eight steps divide the divisor, if that
-    is long enough.
-    """
+    """Choose step and size of a grid so that, if possible, eight steps divide `divisor`."""
     step = top / points
     if divisor >= 8 * step:
         step = divisor / (8 * math.ceil(divisor / (8 * step)))
     return step, 8 * math.ceil(top / (8 * step))
 
 
-def _top(largest: Largest, divisor: float) -> float:
-    """What the largest exceeds with next to no chance: by quantiles, then by a first grid."""
-    many = _many(largest)
-    top = _most(largest, BEYOND / many) * (1 + 1e-9)
+def _upper_limit(largest: Largest, divisor: float) -> float:
+    """Return a time that the maximum exceeds with negligible probability."""
+    terms = _count_terms(largest)
+    top = _upper_bound(largest, TAIL / terms) * (1 + 1e-9)
     for _ in range(3):
         step, points = _grid(top, 1 << FIRST, divisor)
         below = _Lattice(step, points).below(largest)
-        reached = int(np.searchsorted(below, 1 - BEYOND))
+        reached = int(np.searchsorted(below, 1 - TAIL))
         if reached >= points // 2:
             break
         top = step * (reached + 2)
     return top
 
 
-def _many(time: Time) -> int:
+def _count_terms(time: Time) -> int:
     match time:
         case Sum(parts=parts):
-            return sum(_many(part) for part in parts)
+            return sum(_count_terms(part) for part in parts)
         case Largest(parts=kinds):
-            return sum(n * _many(part) for part, n in kinds)
+            return sum(n * _count_terms(part) for part, n in kinds)
     return 1
 
 
-def _most(time: Time, beyond: float) -> float:
+def _upper_bound(time: Time, beyond: float) -> float:
     match time:
         case Sum(parts=parts, shift=shift):
-            return float(shift) + math.fsum(_most(part, beyond) for part in parts)
+            return float(shift) + math.fsum(_upper_bound(part, beyond) for part in parts)
         case Largest(parts=kinds):
-            return max(_most(part, beyond) for part, _ in kinds)
+            return max(_upper_bound(part, beyond) for part, _ in kinds)
     return float(time.quantile(1 - beyond))
 
 
@@ -191,14 +179,14 @@ def _most(time: Time, beyond: float) -> float:
 
 
 class _Lattice:
-    """Times on the multiples of ``step``, ``points`` of them from 0 on."""
+    """Distributions on the first `points` multiples of `step`."""
 
     def __init__(self, step: float, points: int) -> None:
         self.step, self.points = step, points
-        self._known: dict[Time, tuple[Floats, float]] = {}
+        self._cache: dict[Time, tuple[Floats, float]] = {}
 
     def mean(self, time: Time) -> float:
-        """The mean, with the part of it that is beyond the points."""
+        """Return the mean, including the tail beyond the lattice."""
         return self._of(time)[1]
 
     def below(self, time: Time) -> Floats:
@@ -206,15 +194,15 @@ class _Lattice:
         return self._of(time)[0]
 
     def _of(self, time: Time) -> tuple[Floats, float]:
-        if time not in self._known:
-            self._known[time] = (
+        if time not in self._cache:
+            self._cache[time] = (
                 self._sum(time)
                 if isinstance(time, Sum)
                 else self._largest(time)
                 if isinstance(time, Largest)
                 else self._distribution(time)
             )
-        return self._known[time]
+        return self._cache[time]
 
     def _distribution(self, distribution: Distribution) -> tuple[Floats, float]:
         below = np.zeros(self.points)
@@ -224,20 +212,20 @@ class _Lattice:
 
     def _sum(self, time: Sum) -> tuple[Floats, float]:
         size = 1 << (2 * self.points - 1).bit_length()
-        chances = [np.diff(self.below(part), prepend=0.0) for part in time.parts]
-        whole = chances[0]
-        # one after another: what is beyond the points must not come round
-        for chance in chances[1:]:
-            whole = np.fft.irfft(np.fft.rfft(whole, size) * np.fft.rfft(chance, size), size)[
+        pmfs = [np.diff(self.below(part), prepend=0.0) for part in time.parts]
+        whole = pmfs[0]
+        # Truncate after each convolution to avoid wrap-around.
+        for pmf in pmfs[1:]:
+            whole = np.fft.irfft(np.fft.rfft(whole, size) * np.fft.rfft(pmf, size), size)[
                 : self.points
             ]
         below = np.clip(np.cumsum(whole), 0.0, 1.0)
-        return self._later(below, float(time.shift)), float(time.shift) + math.fsum(
+        return self._shift(below, float(time.shift)), float(time.shift) + math.fsum(
             self.mean(part) for part in time.parts
         )
 
-    def _later(self, below: Floats, shift: float) -> Floats:
-        """The same a constant later, spread over the two points beside it."""
+    def _shift(self, below: Floats, shift: float) -> Floats:
+        """Shift a CDF by a constant, interpolating linearly."""
         whole = math.floor(shift / self.step * (1 + 1e-14))
         rest = min(1.0, max(0.0, shift / self.step - whole))
         moved = np.concatenate([np.zeros(min(whole + 1, self.points + 1)), below])
@@ -254,22 +242,20 @@ class _Lattice:
         return below, inside + (tail if tail > ROUNDING * inside else 0.0)
 
     def _until(self, below: Floats) -> float:
-        """The integral of 1 - F up to the last point."""
+        """Integrate 1 - F up to the last point."""
         return self.step * float(np.sum(1.0 - below))
 
 
 def cell_averages(leaf: Leaf, step: float, points: int) -> Floats:
-    """The average of a distribution function over every cell from a point to the next. All in
-    steps, so that widths do not round.
-    """
+    """Average a CDF over each cell, working in units of `step` to keep widths exact."""
     cell = np.arange(points)
     scale, shift = float(leaf.scale), float(leaf.shift)
     atoms = leaf.distribution.atoms()
     if atoms is not None:
-        found = np.zeros(points)
+        averages = np.zeros(points)
         for v, p in atoms:
-            found += p * np.clip(cell + 1 - (shift + scale * float(v)) / step, 0.0, 1.0)
-        return found
+            averages += p * np.clip(cell + 1 - (shift + scale * float(v)) / step, 0.0, 1.0)
+        return averages
     first, last = (
         (shift + scale * float(x)) / step for x in leaf.distribution.quantile(np.array([0.0, 1.0]))
     )

@@ -20,9 +20,10 @@ from spn.structural.rounds import BEGINNING, Join, Path, Phase
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Timing:
-    """Mean times of one phase: ``stages``, how long a token stays in every stage of every branch,
-    ``clocks``, how long a clock runs for it; ``meets``, when the last token comes to every join;
-    ``error`` of the sum of all.
+    """Mean times of one phase.
+
+    `stages` and `clocks` hold the sojourn and service time per branch and stage. `meets` holds the
+    last arrival at each join, and `error` the total error.
     """
 
     stages: tuple[tuple[float, ...], ...]
@@ -32,27 +33,25 @@ class Timing:
 
 
 class Times:
-    """The times of clocks that run alone, and means of the largest of them."""
+    """Uncontended service times and their expected maxima."""
 
     def __init__(self, net: Net) -> None:
         self.capacities = {link.name: link.capacity for link in net.links}
         self.grids = False
 
     def mean(self, t: Timed | None) -> float:
-        """The mean time of a clock, alone on its links; 0 of an immediate."""
+        """Return the mean uncontended delay, or 0 for an immediate transition."""
         if t is None:
             return 0.0
-        return t.distribution.mean() * float(self._by(t)) + (
+        return t.distribution.mean() * float(self._seconds_per_work(t)) + (
             float(t.transfer.latency) if t.transfer is not None else 0.0
         )
 
     def distribution(self, stages: Sequence[Timed | None]) -> Time:
-        """The distribution of the time of clocks that run one after another, each alone on its
-        links.
-        """
+        """Return the distribution of the total delay of consecutive uncontended stages."""
         distributions: list[Distribution] = []
         for t in (t for t in stages if t is not None):
-            by = self._by(t)
+            by = self._seconds_per_work(t)
             if t.transfer is not None:
                 distributions.append(Deterministic(value=t.transfer.latency))
             if isinstance(t.distribution, Deterministic):
@@ -61,50 +60,46 @@ class Times:
                 distributions.append(
                     t.distribution if by == 1 else Scaled(distribution=t.distribution, by=by)
                 )
-        return one_after_another(distributions)
+        return sum_distribution(distributions)
 
     def phase(self, p: Phase) -> Timing:
-        """Mean times of a phase in which no token waits for another on its way."""
+        """Compute the mean times of a phase without queueing."""
         stages = tuple(tuple(self.mean(s.timed) for s in b.stages) for b in p.branches)
         meets: list[float] = []
         error = 0.0
         for join in p.joins:
-            found, off = self._meets(p, join, meets, stages)
-            meets.append(found)
-            error += off
+            arrival, join_error = self._last_arrival(p, join, meets, stages)
+            meets.append(arrival)
+            error += join_error
         return Timing(stages=stages, clocks=stages, meets=tuple(meets), error=error)
 
     def largest(self, parts: Sequence[tuple[Time, int]]) -> tuple[float, float]:
-        """The mean of the largest of so many independent times of each kind, and its error."""
-        together: dict[Time, int] = {}
+        """Return the expected maximum of (time, count) pairs, and its error."""
+        counts: dict[Time, int] = {}
         for part, n in parts:
-            together[part] = together.get(part, 0) + n
-        distributions = [
-            (part, n) for part, n in together.items() if isinstance(part, Distribution)
-        ]
-        if len(distributions) == len(together):
+            counts[part] = counts.get(part, 0) + n
+        distributions = [(part, n) for part, n in counts.items() if isinstance(part, Distribution)]
+        if len(distributions) == len(counts):
             return expected_maximum(distributions)
         self.grids = True
-        return mean_of_largest_time(list(together.items()))
+        return mean_of_largest_time(list(counts.items()))
 
-    def _meets(
+    def _last_arrival(
         self, p: Phase, join: Join, meets: Sequence[float], stages: Sequence[Sequence[float]]
     ) -> tuple[float, float]:
-        """When all tokens of a join are there, on average. The time of the join that they all go
-        back to is added.
-        """
-        began = self.fired(p, join.since, meets)
+        """Return the mean last arrival at a join since the start of the phase, and its error."""
+        start = self.fired(p, join.since, meets)
         if sum(p.branches[k].tokens for k in join.branches) == 1:
-            return began + math.fsum(stages[join.branches[0]]), 0.0
+            return start + math.fsum(stages[join.branches[0]]), 0.0
         longest, error = self.largest(self._paths(p, join.paths))
-        return began + longest, error
+        return start + longest, error
 
     def fired(self, p: Phase, join: int, meets: Sequence[float]) -> float:
-        """When a join has fired, on average; 0 for the beginning."""
+        """Return the mean firing time of a join, or 0 for the start of the phase."""
         return 0.0 if join == BEGINNING else meets[join] + self.mean(p.joins[join].timed)
 
     def _paths(self, p: Phase, paths: Sequence[Path]) -> list[tuple[Time, int]]:
-        """The times of independent paths, and how many there are of each."""
+        """Return the duration and multiplicity of each independent path."""
         return [self._path(p, path) for path in paths]
 
     def _path(self, p: Phase, path: Path) -> tuple[Time, int]:
@@ -118,8 +113,8 @@ class Times:
         )
         return Sum(parts=(before, *clock, after)), 1
 
-    def _by(self, t: Timed) -> Exact:
-        """Seconds for one unit of work."""
+    def _seconds_per_work(self, t: Timed) -> Exact:
+        """Return the seconds per unit of work."""
         factor = work_factor(t)
         if t.transfer is None:
             return factor
@@ -127,20 +122,20 @@ class Times:
         return factor / min([*rates, t.transfer.cap] if t.transfer.cap is not None else rates)
 
 
-def one_after_another(distributions: Sequence[Distribution]) -> Time:
-    """The distribution of the sum of independent times."""
+def sum_distribution(distributions: Sequence[Distribution]) -> Time:
+    """Return the distribution of a sum of independent times."""
     fixed: Exact = Fraction(0)
-    drawn: list[Distribution] = []
+    random: list[Distribution] = []
     for distribution in distributions:
         if isinstance(distribution, Deterministic):
             fixed = fixed + distribution.value
         else:
-            drawn.append(distribution)
-    if not drawn:
+            random.append(distribution)
+    if not random:
         return Deterministic(value=fixed)
-    if len(drawn) == 1:
-        return drawn[0] if fixed == 0 else Shifted(distribution=drawn[0], by=fixed)
-    return Sum(parts=tuple(drawn), shift=fixed)
+    if len(random) == 1:
+        return random[0] if fixed == 0 else Shifted(distribution=random[0], by=fixed)
+    return Sum(parts=tuple(random), shift=fixed)
 
 
 def work_factor(t: Timed) -> Exact:

@@ -1,12 +1,10 @@
-"""Fork and join: long-run values of nets that go through rounds, from the means of the largest of
-independent times, for any distributions.
+"""The fork-join method: steady state from expected maxima of independent times.
 
-What nets these are, :mod:`spn.structural.rounds` says. The throughput of a barrier of n workers is
-one over the mean of the largest of n computations: no state space, whatever n is. Every value is
-linear in the mean times at which joins fire. Where single distributions meet, a quadrature gives
-these (:mod:`spn.core.distributions.order_statistics`), where sums of distributions do, or joins
-inside of joins, a grid (:mod:`spn.solvers.fork_join.lattice`). Shared links and servers are handled
-by :mod:`spn.solvers.fork_join.contention`.
+:mod:`spn.structural.rounds` defines the supported nets. Every measure follows from the mean firing
+times of the joins, so no state space is needed. Maxima of single distributions use quadrature
+(:mod:`spn.core.distributions.order_statistics`). Sums and nested joins use
+:mod:`spn.solvers.fork_join.lattice`, and shared links and servers
+:mod:`spn.solvers.fork_join.contention`.
 """
 
 from __future__ import annotations
@@ -43,8 +41,8 @@ from spn.statespace.space import Limits
 from spn.structural.rounds import CODE, Phase, rounds
 
 NAME = "fork-join"
-ACCURATE = 1e-6  # relative error up to which an answer is one
-SAID = 1e-9  # from which the error is told
+TOLERANCE = 1e-6  # relative error up to which a result has converged
+REPORTED_ERROR = 1e-9  # larger errors are reported in a note
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,10 +53,10 @@ class ForkJoinSolver(Solver):
     title = "rounds with a barrier, any distributions and any number of workers"
 
     def _check(self, model: Model) -> list[Diagnostic]:
-        found = rounds(model.net)
-        phases = tuple(p for p in found if isinstance(p, Phase))
+        structure = rounds(model.net)
+        phases = tuple(p for p in structure if isinstance(p, Phase))
         if not phases:
-            return [d for d in found if isinstance(d, Diagnostic)]
+            return [d for d in structure if isinstance(d, Diagnostic)]
         if transfers := {
             t.name: _unsupported(reason, t)
             for p in phases
@@ -82,21 +80,21 @@ class ForkJoinSolver(Solver):
         timings = [
             c.timing() if (c := find_contention(p, times)) else times.phase(p) for p in phases
         ]
-        done = summed(phases, timings, times)
-        measures = answers(model, done, phases)
-        error = done.error / done.seconds
+        totals = sum_round(phases, timings, times)
+        measures = evaluate_measures(model, totals, phases)
+        error = totals.error / totals.seconds
         return Result(
             method=NAME,
             reason="rounds of fork and join of independent times: means of the largest of them",
             measures=measures,
             residual=error,
-            converged=error <= ACCURATE,
+            converged=error <= TOLERANCE,
             details={
                 "solver": "grid" if times.grids else "quadrature",
                 "phases": len(phases),
-                "tokens": most_tokens(phases),
+                "tokens": max_tokens(phases),
             },
-            notes=(f"estimated relative error {error:.1e}",) if error > SAID else (),
+            notes=(f"estimated relative error {error:.1e}",) if error > REPORTED_ERROR else (),
         )
 
 
@@ -150,9 +148,7 @@ def _check_measure(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Round:
-    """Sums over one cycle: seconds, token seconds of each place, firings and clock seconds of each
-    transition, bytes over each link.
-    """
+    """Totals per cycle: duration, token-seconds, firings, clock-seconds and bytes sent."""
 
     seconds: float
     error: float
@@ -162,33 +158,33 @@ class Round:
     sent: dict[str, float]
 
 
-def answers(model: Model, done: Round, phases: Sequence[Phase]) -> dict[str, Estimate]:
-    """The measures of a model from the sums over a cycle."""
-    if not done.seconds > 0:
+def evaluate_measures(model: Model, totals: Round, phases: Sequence[Phase]) -> dict[str, Estimate]:
+    """Evaluate the measures from the totals of one cycle."""
+    if not totals.seconds > 0:
         span = next((t.span for t in model.net.transitions), None)
         help = "give one of the transitions in the round a delay above 0"
         raise make_error(
             AnalysisError, "E0701", "a round of fork and join takes no time", span=span, help=help
         )
-    known = {
-        p: _value(p, done, phases) for m in model.measures for p in primitives(m.body, model.net)
+    rewards = {
+        p: _value(p, totals, phases) for m in model.measures for p in primitives(m.body, model.net)
     }
     return {
         m.name: Estimate(
-            value=value(m.body, model.net, known), unit=m.unit, unit_factor=float(m.unit_factor)
+            value=value(m.body, model.net, rewards), unit=m.unit, unit_factor=float(m.unit_factor)
         )
         for m in model.measures
     }
 
 
-def most_tokens(phases: Sequence[Phase]) -> int:
-    """How many tokens there are at most."""
+def max_tokens(phases: Sequence[Phase]) -> int:
+    """Return the largest number of tokens in any phase."""
     return max(sum(b.tokens for b in p.branches) for p in phases)
 
 
-def summed(phases: Sequence[Phase], timings: Sequence[Timing], times: Times) -> Round:
-    """The sums over a cycle of phases."""
-    done = Round(
+def sum_round(phases: Sequence[Phase], timings: Sequence[Timing], times: Times) -> Round:
+    """Accumulate the totals over one cycle of phases."""
+    totals = Round(
         seconds=math.fsum(
             t.meets[-1] + times.mean(p.gate.timed) for p, t in zip(phases, timings, strict=True)
         ),
@@ -199,61 +195,63 @@ def summed(phases: Sequence[Phase], timings: Sequence[Timing], times: Times) -> 
         sent={},
     )
     for p, t in zip(phases, timings, strict=True):
-        _add_joins(done, p, t, times)
+        _add_joins(totals, p, t, times)
         for b, stages, clocks in zip(p.branches, t.stages, t.clocks, strict=True):
             for s, stay, runs in zip(b.stages, stages, clocks, strict=True):
-                _add(done.tokens, s.place, b.tokens * stay)
-                _add_firings(done, s.transition, s.timed, b.tokens, runs)
-    return done
+                _add(totals.tokens, s.place, b.tokens * stay)
+                _add_firings(totals, s.transition, s.timed, b.tokens, runs)
+    return totals
 
 
-def _add_joins(done: Round, p: Phase, t: Timing, times: Times) -> None:
+def _add_joins(totals: Round, p: Phase, t: Timing, times: Times) -> None:
     for join, meets in zip(p.joins, t.meets, strict=True):
         after = times.mean(join.timed)
-        _add_firings(done, join.transition, join.timed, 1, after)
+        _add_firings(totals, join.transition, join.timed, 1, after)
         for k in join.branches:
             b = p.branches[k]
-            began = times.fired(p, b.origin, t.meets)
-            _add(done.tokens, b.end, b.tokens * (meets - began - math.fsum(t.stages[k]) + after))
+            start = times.fired(p, b.origin, t.meets)
+            _add(totals.tokens, b.end, b.tokens * (meets - start - math.fsum(t.stages[k]) + after))
 
 
-def _add_firings(done: Round, name: str, t: Timed | None, n: int, runs: float) -> None:
-    _add(done.firings, name, n)
-    _add(done.clocks, name, n * runs)
+def _add_firings(totals: Round, name: str, t: Timed | None, n: int, runs: float) -> None:
+    _add(totals.firings, name, n)
+    _add(totals.clocks, name, n * runs)
     for link in t.transfer.links if t is not None and t.transfer is not None else ():
         assert t is not None
-        _add(done.sent, link, n * t.distribution.mean() * float(work_factor(t)))
+        _add(totals.sent, link, n * t.distribution.mean() * float(work_factor(t)))
 
 
 def _add(sums: dict[str, float], name: str, x: float) -> None:
     sums[name] = sums.get(name, 0.0) + x
 
 
-def _value(p: Primitive, done: Round, phases: Sequence[Phase]) -> float:
+def _value(p: Primitive, totals: Round, phases: Sequence[Phase]) -> float:
     match p:
         case TimeAverage(value=v):
-            found = linear_form(v)
-            assert found is not None
+            form = linear_form(v)
+            assert form is not None
             return math.fsum(
                 [
-                    float(found[1]),
+                    float(form[1]),
                     *(
-                        float(c) * done.tokens.get(q, 0.0) / done.seconds
-                        for q, c in found[0].items()
+                        float(c) * totals.tokens.get(q, 0.0) / totals.seconds
+                        for q, c in form[0].items()
                     ),
                 ]
             )
         case FiringRate(transition=t, value=v):
             if (fixed := constant(v)) is not None:
-                return float(fixed) * done.firings.get(t, 0.0) / done.seconds
-            return math.fsum(_before(v, q) for q in phases if q.gate.transition == t) / done.seconds
+                return float(fixed) * totals.firings.get(t, 0.0) / totals.seconds
+            return (
+                math.fsum(_before(v, q) for q in phases if q.gate.transition == t) / totals.seconds
+            )
         case RunningClocks(transition=t):
-            return done.clocks.get(t, 0.0) / done.seconds
+            return totals.clocks.get(t, 0.0) / totals.seconds
         case LinkRate(link=link):
-            return done.sent.get(link, 0.0) / done.seconds
+            return totals.sent.get(link, 0.0) / totals.seconds
     raise TypeError(f"no mean of a round: {p!r}")
 
 
 def _before(v: Node, p: Phase) -> float:
-    """An expression in the marking just before a gate fires."""
+    """Evaluate an expression in the marking just before a gate fires."""
     return float(evaluate(v, {q: p.waiting.get(q, 0) for q in places_of(v)}))

@@ -1,9 +1,10 @@
-"""Aggregation-disaggregation for nearly decomposable chains (Koury, McAllister and Stewart, SIAM J.
-Alg. Disc. Meth. 5 (1984) 164).
+"""Aggregation-disaggregation for nearly decomposable chains.
 
-The states fall into groups with fast rates inside and slow ones between. In turn, the weights of
-the groups are solved for with the shares inside held fixed, and the shares inside with the flows
-between the groups held fixed. The error shrinks by about the ratio of slow to fast in each round.
+States form groups with fast internal and slow external rates. Each round solves for the group
+weights and then for the distributions within groups. It reduces the error by about the ratio of
+slow to fast rates.
+
+Source: Koury, McAllister and Stewart, SIAM J. Alg. Disc. Meth. 5 (1984) 164.
 """
 
 from __future__ import annotations
@@ -15,34 +16,35 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
-from spn.solvers.markov.jumps import Solved
+from spn.solvers.markov.jumps import Solution
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
-ROUNDS = 60
-GOAL = 0.1  # of the tolerance
+MAX_ROUNDS = 60
+GOAL = 0.1  # target error as a fraction of the tolerance
 ROUNDING = 2.3e-16
-LARGEST_GROUP = 5_000  # states of a group that is solved as a whole
+MAX_GROUP_SIZE = 5_000  # largest group that is factorised, in states
 
 
-Solver = Callable[[Rates], Floats]
+StationarySolver = Callable[[Rates], Floats]
 
 
-def by_aggregation(rates: Rates, tolerance: float, label: Ints, solve: Solver) -> Solved:
-    """Stationary probabilities by alternating between the groups of ``label`` and their members;
-    ``solve`` gives those of the small chain between groups. The error is judged from how fast the
-    changes of a round shrink.
+def solve_aggregation(
+    rates: Rates, tolerance: float, label: Ints, solve: StationarySolver
+) -> Solution:
+    """Compute the stationary distribution, given the group `label` of each state.
 
-    Raises RuntimeError or MemoryError where the equations inside the groups cannot be factored.
+    `solve` handles the aggregated chain. The error is estimated from the rate of convergence.
+    Raises RuntimeError or MemoryError if the blocks cannot be factorised.
     """
-    members = _Members(rates, label)
+    members = _BlockSystem(rates, label)
     pi = np.full(rates.n, 1.0 / rates.n)
     last, error, rounds = math.inf, math.inf, 0
-    while rounds < ROUNDS:
+    while rounds < MAX_ROUNDS:
         budget.check()
         rounds += 1
-        better = members.solve(regroup(rates, pi, label, solve))
-        change = float(np.abs(better - pi).sum())
-        pi = better
+        updated = members.solve(regroup(rates, pi, label, solve))
+        change = float(np.abs(updated - pi).sum())
+        pi = updated
         if change == 0 or (last < math.inf and change >= last and error <= tolerance):
             break
         if change < last < math.inf:
@@ -50,13 +52,13 @@ def by_aggregation(rates: Rates, tolerance: float, label: Ints, solve: Solver) -
         if error <= GOAL * tolerance:
             break
         last = change
-    # Weights last: in a group that is hardly ever left the equations are nearly singular, which
-    # costs digits of its weight, not its shares.
-    return Solved(regroup(rates, pi, label, solve), error, f"{rounds} rounds")
+    # End with aggregation. A group that is rarely left has nearly singular equations, which makes
+    # its weight inaccurate but not its conditional distribution.
+    return Solution(regroup(rates, pi, label, solve), error, f"{rounds} rounds")
 
 
-def regroup(rates: Rates, pi: Floats, label: Ints, solve: Solver) -> Floats:
-    """The same shares inside the groups, the weights of the groups exact for these shares."""
+def regroup(rates: Rates, pi: Floats, label: Ints, solve: StationarySolver) -> Floats:
+    """Recompute the group weights, keeping the distribution within each group."""
     count = int(label.max()) + 1
     mass = np.bincount(label, pi, count)
     share = np.where(
@@ -69,10 +71,8 @@ def regroup(rates: Rates, pi: Floats, label: Ints, solve: Solver) -> Floats:
     return np.asarray(solve(coupling)[label] * share)
 
 
-class _Members:
-    """The equations inside the groups, factored once: flow out of each state = flow in from its
-    group + flow in from elsewhere.
-    """
+class _BlockSystem:
+    """The factorised balance equations within groups, with external inflow as input."""
 
     def __init__(self, rates: Rates, label: Ints) -> None:
         from scipy.sparse import csc_array
@@ -95,5 +95,5 @@ class _Members:
 
     def solve(self, pi: Floats) -> Floats:
         flow: Floats = self.factors.solve(self.between @ (pi * self.exits))
-        solved = np.maximum(flow, 0.0) / self.exits
-        return np.asarray(solved / solved.sum(), dtype=np.float64)
+        unnormalised = np.maximum(flow, 0.0) / self.exits
+        return np.asarray(unnormalised / unnormalised.sum(), dtype=np.float64)

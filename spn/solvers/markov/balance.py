@@ -1,25 +1,22 @@
-"""How far a vector is from the stationary one, computed from the rates alone and without
-cancellation.
-"""
+"""Residuals of a stationary distribution, computed from the rates without cancellation."""
 
 from __future__ import annotations
 
 import numpy as np
 
-from spn.solvers.markov.jumps import Jumps, unbalance
+from spn.solvers.markov.jumps import JumpChain, unbalance
 from spn.statespace.components import strong_components
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
 DECADES = 3  # between the rate thresholds at which aggregates are formed
-NEGLIGIBLE = 1e-12  # probability of an aggregate whose weight matters to nobody
-LEVELS = 6  # thresholds looked at, from the slowest up
+NEGLIGIBLE = 1e-12  # aggregates of lower probability are ignored
+LEVELS = 6  # number of thresholds, starting from the slowest
 
 
-def imbalance(rates: Rates, pi: Floats, jumps: Jumps | None = None) -> float:
-    """Sum over states of |flow in - flow out|, relative to the total flow: 0 for the stationary
-    vector.
+def imbalance(rates: Rates, pi: Floats, jumps: JumpChain | None = None) -> float:
+    """Return the sum of |inflow - outflow| over the states, relative to the total flow.
 
-    nan where the vector holds a nan. ``jumps`` of the same chain make it faster.
+    NaN propagates. Passing the jump chain speeds up the computation.
     """
     if jumps is not None:
         return unbalance(jumps, pi * jumps.exits)
@@ -31,32 +28,31 @@ def imbalance(rates: Rates, pi: Floats, jumps: Jumps | None = None) -> float:
 
 
 def aggregate_imbalance(rates: Rates, pi: Floats) -> float:
-    """The worst relative difference between flow into and out of an aggregate of states.
+    """Return the largest relative flow imbalance of an aggregate of states.
 
-    Aggregates are the strongly connected components under the rates above a threshold, for several
-    thresholds: the groups among which a stiff chain moves seldom. The flows across their borders
-    are summed by themselves, so that an error in the weights of the groups shows even where the
-    global residual is drowned by the fast rates inside.
+    In a stiff chain, fast internal rates dominate the global residual. Summing only the flows
+    between :func:`aggregates` reveals errors in their weights.
     """
     return max((_border(rates, pi, label) for label in aggregates(rates)), default=0.0)
 
 
 def aggregates(rates: Rates) -> list[Ints]:
-    """Partitions of the states (labels), finest first: components under the rates above each of
-    some thresholds; trivial ones left out.
+    """Return non-trivial partitions of the states as label arrays, finest first.
+
+    Each consists of the strongly connected components under the rates above a threshold.
     """
     if rates.n < 2 or len(rates.values) == 0:
         return []
     low, high = np.log10(rates.values.min()), np.log10(rates.values.max())
     sources = rates.sources()
-    found: dict[int, Ints] = {}
+    partitions: dict[int, Ints] = {}
     for threshold in np.arange(high, low, -DECADES)[1:][-LEVELS:]:
         fast = rates.values >= 10.0**threshold
-        kept = compressed(rates.n, sources[fast], rates.columns[fast], rates.values[fast])
-        count, label = strong_components(kept.indptr, kept.columns)
+        fast_rates = compressed(rates.n, sources[fast], rates.columns[fast], rates.values[fast])
+        count, label = strong_components(fast_rates.indptr, fast_rates.columns)
         if 1 < count < rates.n:
-            found.setdefault(count, label)
-    return [found[count] for count in sorted(found, reverse=True)]
+            partitions.setdefault(count, label)
+    return [partitions[count] for count in sorted(partitions, reverse=True)]
 
 
 def _border(rates: Rates, pi: Floats, label: Ints) -> float:
@@ -67,5 +63,5 @@ def _border(rates: Rates, pi: Floats, label: Ints) -> float:
     into = np.bincount(label[rates.columns[crossing]], flow, count)
     out = np.bincount(label[sources[crossing]], flow, count)
     mass = np.bincount(label, pi, count)
-    seen = (mass > NEGLIGIBLE * mass.sum()) & (np.maximum(into, out) > 0)
-    return float((np.abs(into - out)[seen] / np.maximum(into, out)[seen]).max(initial=0.0))
+    relevant = (mass > NEGLIGIBLE * mass.sum()) & (np.maximum(into, out) > 0)
+    return float((np.abs(into - out)[relevant] / np.maximum(into, out)[relevant]).max(initial=0.0))

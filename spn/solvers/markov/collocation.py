@@ -1,6 +1,4 @@
-"""Gauss points on (0, 1) and the Lagrange polynomials through them: values, slopes and
-integrals.
-"""
+"""Gauss-Legendre collocation on (0, 1) with a Lagrange basis."""
 
 from __future__ import annotations
 
@@ -12,16 +10,25 @@ from numpy.polynomial import legendre
 
 from spn.statespace.space import Floats
 
-FINER = 6  # more points than polynomials, of the rule for integrals of their slopes
+FINER = 6  # extra points of the fine rule
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """``points`` (m) and ``weights`` (m) of the Gauss-Legendre rule on (0, 1); ``integrals`` (m,
-    m): of each polynomial (columns) from 0 up to each point; ``fine_points`` and ``fine_weights``:
-    of a rule with more points; ``ends`` (m + 1): Chebyshev points, the ends 0 and 1 among them.
-    ``basis`` (m, m) and ``slope`` (m - 1, m): the polynomials and their slopes in Legendre
-    polynomials of 2 x - 1.
+    """A collocation rule with m points.
+
+    Attributes
+    ----------
+    points, weights : ndarray, shape (m,)
+        The Gauss-Legendre rule on (0, 1).
+    integrals : ndarray, shape (m, m)
+        The integral of each basis polynomial (column) from 0 to each point.
+    fine_points, fine_weights : ndarray
+        A rule of higher order.
+    ends : ndarray, shape (m + 1,)
+        Chebyshev points, including 0 and 1.
+    basis, slope : ndarray, shapes (m, m) and (m - 1, m)
+        Legendre coefficients, in 2 x - 1, of the basis and its derivatives.
     """
 
     points: Floats
@@ -35,25 +42,26 @@ class Rule:
     differences: Floats
 
     def values(self, x: Floats) -> Floats:
-        """Of all polynomials (columns) at some places."""
+        """Evaluate the basis polynomials at `x`, one per column."""
         return np.asarray(legendre.legvander(2 * x - 1, len(self.basis) - 1) @ self.basis)
 
     def slopes(self, x: Floats) -> Floats:
-        """Derivatives of all polynomials (columns) at some places."""
+        """Evaluate the derivatives of the basis polynomials at `x`, one per column."""
         return np.asarray(legendre.legvander(2 * x - 1, len(self.slope) - 1) @ self.slope)
 
-    def density(self, cumulated: Floats, h: float) -> Floats:
-        """The derivative at the points of a function given at ``ends``, stretched to a length
-        ``h``: its integral is the difference of the function at the two ends but for rounding.
+    def density(self, cumulative: Floats, h: float) -> Floats:
+        """Differentiate a function given at `ends`, on an interval of length `h`.
+
+        The values at `points` integrate to the increment of the function, up to rounding.
         """
-        return np.asarray(self.differences @ (cumulated - cumulated[0]) / h)
+        return np.asarray(self.differences @ (cumulative - cumulative[0]) / h)
 
 
 @cache
 def rule(points: int) -> Rule:
-    """The rule with so many points."""
+    """Return the rule with the given number of points."""
     x, w = legendre.leggauss(points)
-    fine, heavy = legendre.leggauss(points + FINER)
+    fine, fine_weights = legendre.leggauss(points + FINER)
     basis = np.asarray(np.linalg.inv(legendre.legvander(x, points - 1)), dtype=np.float64)
     ends = -np.cos(np.pi * np.arange(points + 1) / points)
     through = np.linalg.inv(legendre.legvander(ends, points))
@@ -63,7 +71,7 @@ def rule(points: int) -> Rule:
         weights=w / 2,
         integrals=legendre.legvander(x, points) @ inside,
         fine_points=(fine + 1) / 2,
-        fine_weights=heavy / 2,
+        fine_weights=fine_weights / 2,
         ends=(ends + 1) / 2,
         basis=basis,
         slope=np.asarray(2 * legendre.legder(basis), dtype=np.float64),

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.solvers.markov.jumps import Solved
+from spn.solvers.markov.jumps import Solution
 from spn.statespace.space import Floats, Rates
 
 REFINEMENTS = 4
@@ -15,11 +15,10 @@ ROUNDING = 2.3e-16
 
 
 def flow_matrix(rates: Rates, pinned: int) -> Any:
-    """I - P^T with the row of one state replaced by that of the identity (scipy CSC), P the jump
-    probabilities.
+    """Build I - P^T in CSC format, with an identity row for the pinned state.
 
-    Its solution for the unit vector of the pinned state is the flow through every state, relative
-    to that through the pinned one.
+    P is the jump matrix. Solving for the unit vector of the pinned state gives all flows relative
+    to the flow through that state.
     """
     from scipy.sparse import csc_array
 
@@ -33,27 +32,23 @@ def flow_matrix(rates: Rates, pinned: int) -> Any:
     return csc_array((values, (rows, columns)), shape=(n, n))
 
 
-def by_lu(rates: Rates, pinned: int = 0) -> Solved:
-    """Stationary probabilities of an irreducible chain by sparse LU with a minimum-degree ordering,
-    refined.
+def solve_lu(rates: Rates, pinned: int = 0) -> Solution:
+    """Compute the stationary distribution by sparse LU with iterative refinement.
 
-    The system is solved for the flows through the states, relative to that through a pinned one; if
-    that proves improbable, again with the most probable one pinned. The error stated is the last
-    correction. Raises MemoryError where the factors do not fit, RuntimeError where they are
-    singular.
+    If the pinned state has little flow, the system is solved again with the busiest state pinned.
+    The error estimate is the last correction. Raises MemoryError if the factors are too large and
+    RuntimeError if they are singular.
     """
     flow, error = _solve(rates, pinned)
     best = int(np.argmax(flow))
     if flow[best] > 1e4 * flow[pinned]:
         flow, error = _solve(rates, best)
     pi = np.maximum(flow, 0.0) / rates.exits()
-    return Solved(pi / pi.sum(), error)
+    return Solution(pi / pi.sum(), error)
 
 
 def _solve(rates: Rates, pinned: int) -> tuple[Floats, float]:
-    """The flows, and the relative size of the correction that was left when it stopped
-    shrinking.
-    """
+    """Return the flows and the relative size of the last correction."""
     from scipy.sparse.linalg import splu
 
     matrix = flow_matrix(rates, pinned)
@@ -71,8 +66,8 @@ def _solve(rates: Rates, pinned: int) -> tuple[Floats, float]:
     error = np.inf
     for _ in range(REFINEMENTS):
         correction = lu.solve(unit - matrix @ flow)
-        left = float(np.abs(correction).sum() / np.abs(flow).sum())
-        if not left < error:
+        step_size = float(np.abs(correction).sum() / np.abs(flow).sum())
+        if not step_size < error:
             break
-        flow, error = flow + correction, left
+        flow, error = flow + correction, step_size
     return flow, max(error, ROUNDING)

@@ -1,9 +1,7 @@
-"""The algorithm of Grassmann, Taksar and Heyman: the stationary vector of a small irreducible chain
-without a subtraction.
+"""The Grassmann-Taksar-Heyman algorithm for small irreducible chains.
 
-Every figure is a sum, product or quotient of positive numbers, so each probability is right to a
-relative error of about n times the rounding unit, however far apart the rates are (O'Cinneide,
-Numer. Math. 65 (1993) 109).
+It never subtracts, so each probability has a relative error of about n times the unit roundoff
+regardless of stiffness (O'Cinneide, Numer. Math. 65 (1993) 109).
 """
 
 from __future__ import annotations
@@ -16,7 +14,7 @@ HUGE = 1e150
 
 
 def gth(rates: Rates) -> Floats:
-    """Stationary probabilities (n) of an irreducible chain; O(n^3) time, O(n^2) memory."""
+    """Compute the stationary distribution in O(n^3) time and O(n^2) memory."""
     n = rates.n
     a = np.zeros((n, n))
     a[rates.sources(), rates.columns] = rates.values
@@ -25,13 +23,11 @@ def gth(rates: Rates) -> Floats:
         onto = np.flatnonzero(a[k, :k])
         a[into, k] /= a[k, onto].sum()
         a[np.ix_(into, onto)] += np.outer(a[into, k], a[k, onto])
-    return _unfold(a)
+    return _back_substitute(a)
 
 
-def _unfold(a: Floats) -> Floats:
-    """Probabilities one after the other, each from those before; rescaled on the way, so that
-    nothing overflows.
-    """
+def _back_substitute(a: Floats) -> Floats:
+    """Recover the probabilities by back substitution, rescaling to avoid overflow."""
     pi = np.zeros(len(a))
     pi[0] = 1.0
     for k in range(1, len(a)):

@@ -9,23 +9,23 @@ from numpy.typing import NDArray
 
 from spn.statespace.space import Floats, Ints, Rates
 
-Narrow = NDArray[np.int32]
+Int32s = NDArray[np.int32]
 
 
 @dataclass(frozen=True, slots=True)
-class Jumps:
-    """A chain without absorbing states: ``exits`` (n) are the total rates out of its states,
-    ``columns`` the targets of ``rates`` as 32-bit numbers, and ``starts``, ``sources``, ``values``
-    the rows of T, where T(i, j) = rate(j, i) / exit rate(j).
+class JumpChain:
+    """The transposed jump matrix T of a chain without absorbing states.
 
-    The flows through the states (probability times exit rate) are the fixed vector of T.
+    T(i, j) = rate(j, i) / exits[j] is stored in CSR form as `starts`, `sources` and `values`. Its
+    fixed point is the flow, probability times exit rate. `columns` holds the targets of `rates` as
+    32-bit integers.
     """
 
     rates: Rates
-    columns: Narrow
+    columns: Int32s
     exits: Floats
     starts: Ints
-    sources: Narrow
+    sources: Int32s
     values: Floats
 
     @property
@@ -33,24 +33,22 @@ class Jumps:
         return len(self.exits)
 
     @property
-    def rows(self) -> tuple[Ints, Narrow, Floats]:
-        """What the kernels take for T."""
+    def rows(self) -> tuple[Ints, Int32s, Floats]:
+        """The arrays of T, as the kernels take them."""
         return self.starts, self.sources, self.values
 
 
 @dataclass(frozen=True, slots=True)
-class Solved:
-    """Stationary probabilities, the estimated sum of their absolute errors (infinite where nothing
-    useful came), and what was done.
-    """
+class Solution:
+    """A stationary distribution, its estimated L1 error (inf on failure) and the work done."""
 
     pi: Floats
     error: float
     work: str = ""
 
 
-def jumps_of(rates: Rates) -> Jumps:
-    """T in linear time; twelve bytes a rate."""
+def build_jump_chain(rates: Rates) -> JumpChain:
+    """Build the jump chain in linear time, using 12 bytes per rate."""
     from spn.solvers.markov import kernels
 
     n, count = rates.n, len(rates.values)
@@ -63,32 +61,31 @@ def jumps_of(rates: Rates) -> Jumps:
         np.empty(count),
     )
     kernels.transpose_jumps(rates.starts, columns, rates.values, exits, starts, sources, values)
-    return Jumps(rates, columns, exits, starts, sources, values)
+    return JumpChain(rates, columns, exits, starts, sources, values)
 
 
-def irreducible(jumps: Jumps) -> bool:
-    """Whether every state is reached from the first one, and the first one from every state."""
+def is_irreducible(jumps: JumpChain) -> bool:
+    """Return whether all states communicate."""
     from spn.solvers.markov import kernels
 
     queue, seen = np.empty(jumps.n, dtype=np.int32), np.empty(jumps.n, dtype=np.bool_)
-    ways = ((jumps.rates.starts, jumps.columns), (jumps.starts, jumps.sources))
+    directions = ((jumps.rates.starts, jumps.columns), (jumps.starts, jumps.sources))
     return all(
-        kernels.reach(indptr, columns, 0, queue, seen)[0] == jumps.n for indptr, columns in ways
+        kernels.reach(indptr, columns, 0, queue, seen)[0] == jumps.n
+        for indptr, columns in directions
     )
 
 
-def depth(jumps: Jumps) -> int:
-    """Levels of a breadth-first search from the first state."""
+def depth(jumps: JumpChain) -> int:
+    """Count the levels of a breadth-first search from state 0."""
     from spn.solvers.markov import kernels
 
     queue, seen = np.empty(jumps.n, dtype=np.int32), np.empty(jumps.n, dtype=np.bool_)
     return int(kernels.reach(jumps.rates.starts, jumps.columns, 0, queue, seen)[1])
 
 
-def breadth(jumps: Jumps) -> int:
-    """Levels of the same search along and against the rates: those of any one level cut the states
-    before it from the ones behind.
-    """
+def undirected_depth(jumps: JumpChain) -> int:
+    """Count the breadth-first levels of the undirected graph. Each level is a separator."""
     from spn.solvers.markov import kernels
 
     rows = np.diff(jumps.rates.starts), np.diff(jumps.starts)
@@ -100,16 +97,16 @@ def breadth(jumps: Jumps) -> int:
     return int(kernels.reach(jumps.rates.starts + jumps.starts, both, 0, queue, seen)[1])
 
 
-def unbalance(jumps: Jumps, flow: Floats) -> float:
-    """Sum over the states of |flow in - flow out|, relative to the total flow."""
+def unbalance(jumps: JumpChain, flow: Floats) -> float:
+    """Return the sum of |inflow - outflow| over the states, relative to the total flow."""
     from spn.solvers.markov import kernels
 
     error, total = kernels.unbalance(*jumps.rows, flow)
     return float(error / total) if total > 0 else float("inf")
 
 
-def normalised(jumps: Jumps, flow: Floats) -> Floats:
-    """Probabilities from flows; what rounding made negative counts as 0."""
+def flow_to_probabilities(jumps: JumpChain, flow: Floats) -> Floats:
+    """Convert flows to probabilities, clipping negative rounding errors."""
     pi = np.maximum(flow, 0.0) / jumps.exits
     total = pi.sum()
     return pi / total if total > 0 else pi

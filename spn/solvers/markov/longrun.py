@@ -1,6 +1,4 @@
-"""Long-run behaviour of any finite chain: its recurrent classes, the probability of ending in each,
-and the stationary vector inside.
-"""
+"""Long-run distributions of finite chains that may be reducible."""
 
 from __future__ import annotations
 
@@ -10,13 +8,13 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from spn.solvers.markov.jumps import irreducible, jumps_of
+from spn.solvers.markov.jumps import build_jump_chain, is_irreducible
 from spn.solvers.markov.stationary import (
     ELIMINATIONS,
     QUICK,
     TOLERANCE,
     Stationary,
-    fits,
+    fits_in_memory,
     stationary,
 )
 from spn.statespace.components import closed, members, strong_components
@@ -24,10 +22,8 @@ from spn.statespace.space import Floats, Ints, Rates, compressed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Class:
-    """A recurrent class: its ``states``, ascending; the ``probability`` of ending in it; the
-    ``solution`` over its states.
-    """
+class ClosedClass:
+    """A recurrent class: sorted states, absorption probability and stationary solution."""
 
     states: Ints
     probability: float
@@ -36,13 +32,14 @@ class Class:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LongRun:
-    """``pi`` (n): the long-run fraction of time in each state from the initial distribution.
-    ``residual`` is the worst of all systems solved, ``error`` the estimated sum of the errors of
-    ``pi``; ``reasons`` say why each was solved as it was.
+    """The long-run fraction of time `pi` in each state.
+
+    `residual` is the worst over all linear systems, `error` estimates the L1 error of `pi`, and
+    `reasons` explains the choice of algorithms.
     """
 
     pi: Floats
-    classes: tuple[Class, ...]
+    classes: tuple[ClosedClass, ...]
     residual: float
     converged: bool
     method: str
@@ -52,20 +49,33 @@ class LongRun:
     tried: tuple[str, ...] = ()
 
 
-MAX_SPREAD = 1e-12  # of the slower pace to the fastest rate
+MAX_SPREAD = 1e-12  # smallest ratio of the restart rate to the fastest rate
 ABSORBED = Stationary(pi=np.ones(1), residual=0.0, converged=True, method="absorbing state")
 
 
 def long_run(
     rates: Rates, initial: Floats, tolerance: float = TOLERANCE, *, solver: str = "auto"
 ) -> LongRun:
-    """The long-run distribution of a chain from ``initial`` (n), all states reachable from it. Each
-    class is solved on its own, by ``solver`` (:func:`spn.solvers.markov.stationary.stationary`).
+    """Compute the long-run distribution, solving each recurrent class separately.
+
+    Parameters
+    ----------
+    rates : Rates
+        A chain whose n states are all reachable from `initial`.
+    initial : ndarray, shape (n,)
+        The initial distribution.
+    tolerance, solver
+        See :func:`~spn.solvers.markov.stationary.stationary`.
+
+    Returns
+    -------
+    LongRun
+        The distribution and the recurrent classes.
     """
-    if rates.n > QUICK and fits(rates, 12):
-        jumps = jumps_of(rates)
-        if irreducible(jumps):
-            return _whole(rates, stationary(rates, tolerance, solver=solver, jumps=jumps))
+    if rates.n > QUICK and fits_in_memory(rates, 12):
+        jumps = build_jump_chain(rates)
+        if is_irreducible(jumps):
+            return _single_class(rates, stationary(rates, tolerance, solver=solver, jumps=jumps))
         del jumps
     count, label = strong_components(rates.indptr, rates.columns)
     groups = members(count, label)
@@ -78,36 +88,34 @@ def long_run(
     ]
     final.sort(key=lambda g: int(g[0]))
     reaching = absorption(rates, initial, final, tolerance) if len(final) > 1 else None
-    chances = np.ones(1) if reaching is None else reaching.pi
-    solved = [
+    probabilities = np.ones(1) if reaching is None else reaching.pi
+    solutions = [
         ABSORBED if len(g) == 1 else stationary(restrict(rates, g), tolerance, solver=solver)
         for g in final
     ]
     classes = [
-        Class(states=g, probability=float(p), solution=s)
-        for g, p, s in zip(final, chances.tolist(), solved, strict=True)
+        ClosedClass(states=g, probability=float(p), solution=s)
+        for g, p, s in zip(final, probabilities.tolist(), solutions, strict=True)
     ]
     pi = np.zeros(rates.n)
     for c in classes:
         pi[c.states] = c.probability * c.solution.pi
     own = math.fsum(c.probability * c.solution.error for c in classes)
-    return _joined(
-        pi, tuple(classes), [*solved, *([reaching] if reaching is not None else [])], own
+    return _combine(
+        pi, tuple(classes), [*solutions, *([reaching] if reaching is not None else [])], own
     )
 
 
-def _whole(rates: Rates, s: Stationary) -> LongRun:
-    return _joined(
-        s.pi, (Class(states=np.arange(rates.n), probability=1.0, solution=s),), [s], s.error
+def _single_class(rates: Rates, s: Stationary) -> LongRun:
+    return _combine(
+        s.pi, (ClosedClass(states=np.arange(rates.n), probability=1.0, solution=s),), [s], s.error
     )
 
 
-def _joined(
-    pi: Floats, classes: tuple[Class, ...], parts: list[Stationary], error: float
+def _combine(
+    pi: Floats, classes: tuple[ClosedClass, ...], parts: list[Stationary], error: float
 ) -> LongRun:
-    """``parts`` are all the systems solved; of those beyond the classes the errors are added to
-    ``error``.
-    """
+    """Merge the statistics of all systems. Those after the classes add to `error`."""
     extra = math.fsum(p.error for p in parts[len(classes) :])
     return LongRun(
         pi=pi,
@@ -127,7 +135,7 @@ def _joined(
 
 
 def restrict(rates: Rates, states: Ints) -> Rates:
-    """The chain on a closed set of states, renumbered in their order."""
+    """Restrict a chain to a closed set of states, renumbered in order."""
     if len(states) == rates.n:
         return rates
     number = np.full(rates.n, -1, dtype=np.int64)
@@ -140,9 +148,10 @@ def restrict(rates: Rates, states: Ints) -> Rates:
 
 
 def absorption(rates: Rates, initial: Floats, final: list[Ints], tolerance: float) -> Stationary:
-    """Probabilities of ending in each class (``pi``), as a stationary problem: every class is one
-    state, which starts the chain anew at some rate from the initial distribution. The time spent in
-    the state of a class is in proportion to its probability.
+    """Compute the absorption probability of each class as a stationary problem.
+
+    Each class becomes one state that restarts the chain. The time spent in that state is
+    proportional to its absorption probability.
     """
     number = np.zeros(rates.n, dtype=np.int64)
     number[np.concatenate(final)] = -1
@@ -157,36 +166,37 @@ def absorption(rates: Rates, initial: Floats, final: list[Ints], tolerance: floa
     rows = np.concatenate([number[sources[moving]], np.arange(k), np.full(len(starts), hub)])
     columns = np.concatenate([number[rates.columns[moving]], np.full(k, hub), number[starts]])
 
-    def chain(pace: float) -> Rates:
+    def chain(restart_rate: float) -> Rates:
         return compressed(
             n,
             rows,
             columns,
-            np.concatenate([rates.values[moving], np.full(k, pace), pace * initial[starts]]),
+            np.concatenate(
+                [rates.values[moving], np.full(k, restart_rate), restart_rate * initial[starts]]
+            ),
         )
 
-    found, _ = restarted(chain, np.arange(k), rates, tolerance)
-    chances = found.pi[:k]
-    return replace(found, pi=chances / chances.sum())
+    solution, _ = solve_with_restart(chain, np.arange(k), rates, tolerance)
+    probabilities = solution.pi[:k]
+    return replace(solution, pi=probabilities / probabilities.sum())
 
 
-def restarted(
+def solve_with_restart(
     chain: Callable[[float], Rates], ends: Ints, rates: Rates, tolerance: float
 ) -> tuple[Stationary, float]:
-    """The solution of a chain that starts anew from ``ends``, and the pace of that; ``error`` is
-    relative to the weight of the ends.
+    """Solve a chain that restarts from `ends`. Return the solution and the restart rate.
 
-    The pace is first the typical rate. Where the chain is then hardly ever at an end, so that the
-    error of its weight may be relatively large, a second pace keeps it there half the time.
+    The error is relative to the probability of `ends`. The median rate is tried first. If that
+    probability is too small to be accurate, a slower rate raises it to about one half.
     """
-    pace = float(np.median(rates.values)) if len(rates.values) else 1.0
-    found = stationary(chain(pace), tolerance)
-    weight = float(found.pi[ends].sum())
-    if 0 < weight < 0.1 and not found.error <= tolerance * weight:
-        slower = max(pace * weight, MAX_SPREAD * float(rates.values.max()))
-        again = stationary(chain(slower), tolerance)
-        if again.converged or not found.converged:
-            found, pace, weight = again, slower, float(again.pi[ends].sum())
-    error = found.error / weight if weight > 0 else math.inf
-    sure = found.method in ELIMINATIONS or error <= tolerance
-    return replace(found, error=error, converged=found.converged and sure), pace
+    restart_rate = float(np.median(rates.values)) if len(rates.values) else 1.0
+    solution = stationary(chain(restart_rate), tolerance)
+    weight = float(solution.pi[ends].sum())
+    if 0 < weight < 0.1 and not solution.error <= tolerance * weight:
+        slower = max(restart_rate * weight, MAX_SPREAD * float(rates.values.max()))
+        retry = stationary(chain(slower), tolerance)
+        if retry.converged or not solution.converged:
+            solution, restart_rate, weight = retry, slower, float(retry.pi[ends].sum())
+    error = solution.error / weight if weight > 0 else math.inf
+    accurate = solution.method in ELIMINATIONS or error <= tolerance
+    return replace(solution, error=error, converged=solution.converged and accurate), restart_rate

@@ -1,4 +1,4 @@
-"""First passage: when a Markov chain is in one of its target states for the first time."""
+"""First-passage times of a Markov chain."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ import math
 import numpy as np
 
 from spn.core import budget
-from spn.solvers.markov.longrun import long_run, restarted
+from spn.solvers.markov.longrun import long_run, solve_with_restart
 from spn.solvers.markov.stationary import TOLERANCE
-from spn.solvers.markov.transient import Walk
+from spn.solvers.markov.transient import Propagator
 from spn.statespace.space import Bools, Floats, Rates, compressed
 
-STEPS = 200  # of the search for a quantile
+MAX_ITERATIONS = 200  # of the search for a quantile
 
 
 class Passage:
-    """The time to the ``target`` states of a chain from ``initial`` (n).
+    """The time to reach the `target` states from the distribution `initial`.
 
-    The targets are one absorbing state, the last, of the chain kept here; ``chance`` is the
-    probability that it is ever reached.
+    The targets are merged into one absorbing state, numbered last. `chance` is the probability of
+    ever reaching it.
     """
 
     def __init__(
@@ -37,10 +37,10 @@ class Passage:
         self.initial = np.bincount(number, initial, self.hub + 1).astype(np.float64)
         self.tolerance, self.residual, self.converged = tolerance, 0.0, True
         self.methods: list[str] = []
-        self.chance = self._chance() if target.any() else 0.0
+        self.chance = self._hitting_probability() if target.any() else 0.0
 
-    def _chance(self) -> float:
-        """1 where no other end can be reached."""
+    def _hitting_probability(self) -> float:
+        """Return the hitting probability, exactly 1 if there is no other recurrent class."""
         if self.initial[self.hub] >= 1:
             return 1.0
         ends = long_run(self.rates, self.initial, self.tolerance)
@@ -52,11 +52,10 @@ class Passage:
         )
 
     def mean(self) -> float:
-        """The mean time, infinite where the targets may never be reached.
+        """Return the mean time, which is infinite if the target can be missed.
 
-        As a stationary problem: the target starts the chain anew, at rate r; the times spent in the
-        states are then in proportion to their probabilities, and the mean is (1 - p) / (p r) where
-        p is that of the target.
+        If the target restarts the chain at rate r and has stationary probability p, the mean is (1
+        - p) / (p r).
         """
         if self.chance < 1:
             return math.inf
@@ -66,58 +65,63 @@ class Passage:
         r, starts = self.rates, np.flatnonzero(self.initial[: self.hub])
         rows = np.concatenate([r.sources(), np.full(len(starts), self.hub)])
         columns = np.concatenate([r.columns, starts])
-        anew = self.initial[starts] / self.initial[starts].sum()
+        restart = self.initial[starts] / self.initial[starts].sum()
 
-        def chain(pace: float) -> Rates:
-            return compressed(r.n, rows, columns, np.concatenate([r.values, pace * anew]))
+        def chain(restart_rate: float) -> Rates:
+            return compressed(
+                r.n, rows, columns, np.concatenate([r.values, restart_rate * restart])
+            )
 
-        found, pace = restarted(chain, np.array([self.hub]), r, self.tolerance)
+        solution, restart_rate = solve_with_restart(chain, np.array([self.hub]), r, self.tolerance)
         self.residual, self.converged = (
-            max(self.residual, found.residual),
-            self.converged and found.converged,
+            max(self.residual, solution.residual),
+            self.converged and solution.converged,
         )
-        waiting = math.fsum(found.pi[: self.hub].tolist()) / (float(found.pi[self.hub]) * pace)
+        waiting = math.fsum(solution.pi[: self.hub].tolist()) / (
+            float(solution.pi[self.hub]) * restart_rate
+        )
         return (1.0 - at_once) * waiting
 
     def within(self, time: float) -> float:
-        """The probability that the targets are reached by ``time``."""
-        walk = Walk(self.rates)
-        after, _ = walk.go(self.initial, time)
-        self._note(walk)
+        """Return the probability of reaching the target by `time`."""
+        propagator = Propagator(self.rates)
+        after, _ = propagator.go(self.initial, time)
+        self._record(propagator)
         return float(after[self.hub])
 
-    def _note(self, walk: Walk) -> None:
-        self.residual = max(self.residual, walk.error)
-        self.methods.append(walk.method())
+    def _record(self, propagator: Propagator) -> None:
+        self.residual = max(self.residual, propagator.error)
+        self.methods.append(propagator.method())
 
     def quantile(self, level: float) -> float:
-        """The least time by which the probability is ``level``; infinite where it never is."""
+        """Return the quantile at `level`, or infinity if that level is never reached."""
         if self.initial[self.hub] >= level:
             return 0.0
         if self.chance <= level:
             return math.inf
-        walk = Walk(self.rates)
-        low, high, p = 0.0, 1.0 / walk.q, self.initial
-        while (beyond := walk.go(p, high - low)[0])[self.hub] < level:
+        propagator = Propagator(self.rates)
+        low, high, p = 0.0, 1.0 / propagator.q, self.initial
+        while (beyond := propagator.go(p, high - low)[0])[self.hub] < level:
             budget.check()
             low, high, p = high, 2.0 * high, beyond
-        found = self._between(walk, p, low, high, level)
-        self._note(walk)
-        return found
+        time = self._find_root(propagator, p, low, high, level)
+        self._record(propagator)
+        return time
 
-    def _between(self, walk: Walk, p: Floats, low: float, high: float, level: float) -> float:
-        """Newton's steps on the probability, whose slope is the flow into the target; halving where
-        a step leaves the bracket.
+    def _find_root(
+        self, propagator: Propagator, p: Floats, low: float, high: float, level: float
+    ) -> float:
+        """Find a bracketed quantile by Newton's method, safeguarded by bisection.
 
-        ``p`` is the distribution at ``low``; the time found is a root to rounding.
+        `p` is the distribution at `low`. The derivative is the flow into the target.
         """
         into = np.zeros(self.rates.n)
         entering = self.rates.columns == self.hub
         into[self.rates.sources()[entering]] = self.rates.values[entering]
         at, time = p, low
-        for _ in range(STEPS):
+        for _ in range(MAX_ITERATIONS):
             gap = level - float(at[self.hub])
-            if abs(gap) <= walk.error:
+            if abs(gap) <= propagator.error:
                 break
             if gap >= 0:
                 low, p = time, at
@@ -128,5 +132,5 @@ class Passage:
             time, last = (guess if low < guess < high else 0.5 * (low + high)), time
             if abs(time - last) <= 1e-13 * time:
                 break
-            at, _ = walk.go(p, time - low)
+            at, _ = propagator.go(p, time - low)
         return time

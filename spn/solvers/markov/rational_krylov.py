@@ -1,12 +1,12 @@
-"""The course of a stiff chain over a long time: Krylov spaces of (I - g Q)^-1, whose size does not
-grow with the fastest rate.
+"""Transient analysis of stiff chains by a shift-and-invert Krylov method.
 
-p exp(h Q) is taken from the space spanned by p, p S, p S^2, … with S = (I - g Q)^-1 and g a
-fraction of h, into which the matrix is projected (van den Eshof and Hochbruck, SIAM J. Sci. Comput.
-27 (2006) 1438; Moret and Novati, BIT 44 (2004) 595). The time spent in the states comes from the
-same space. What a Krylov space says of its own error can be wrong, so everything is done twice with
-different g, and the difference of the two answers is the error stated; where it is too large the
-time is halved.
+p exp(h Q) and its integral are approximated in the span of p, p S, p S^2, ..., where S = (I - g
+Q)^-1 and g is a fraction of h. The dimension does not grow with the fastest rate. Krylov error
+estimates are unreliable, so the reported error is the difference between two values of g. The step
+is halved if it is too large.
+
+Sources: van den Eshof and Hochbruck, SIAM J. Sci. Comput. 27 (2006) 1438; Moret and Novati, BIT 44
+(2004) 595.
 """
 
 from __future__ import annotations
@@ -16,76 +16,73 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.solvers.markov.reduction import Plan, plan
+from spn.solvers.markov.reduction import EliminationPlan, plan_elimination
 from spn.statespace.space import Floats, Ints, Rates
 
 POLES = (1.0 / 7.0, 1.0 / 11.0)  # g as fractions of h
-MOST = 70  # vectors of a space
-LOOK = 5  # vectors between two looks at the error
+MAX_DIMENSION = 70
+CHECK_INTERVAL = 5  # iterations between convergence checks
 HALVINGS = 6
 MAX_STATES = 300_000
 MAX_FILL = 1.2e8  # entries of factors
-MAX_WORK = 1e11  # multiplications to make them
+MAX_WORK = 1e11  # multiplications of the factorisation
 TOLERANCE = 1e-11
 
 
-class Unfit(Exception):
-    """Too large to be factored, or the two answers do not agree."""
+class KrylovError(Exception):
+    """The chain is too large to factorise, or the method did not converge."""
 
 
 @dataclass(frozen=True, slots=True)
-class Moved:
-    """The distribution after the time, the time spent in each state, and the estimated sum of the
-    errors of the first.
-    """
+class KrylovStep:
+    """The final distribution, the time spent in each state, and the estimated L1 error."""
 
     after: Floats
     spent: Floats
     error: float
 
 
-def order_of(rates: Rates) -> Plan:
-    """The order of elimination that :func:`advance` needs. Raises :class:`Unfit` where that would
-    be too costly.
-    """
+def elimination_order(rates: Rates) -> EliminationPlan:
+    """Plan the factorisation for :func:`advance`. Raise KrylovError if it is too costly."""
     if rates.n > MAX_STATES:
-        raise Unfit("too many states to look for an order")
-    order = plan(rates)
+        raise KrylovError("too many states to look for an order")
+    order = plan_elimination(rates)
     if order.start[-1] > MAX_FILL or order.work > MAX_WORK:
-        raise Unfit("the factors are too large")
+        raise KrylovError("the factors are too large")
     return order
 
 
-def advance(order: Plan, p: Floats, time: float, tolerance: float = TOLERANCE) -> Moved:
-    """``p`` (n) after ``time``. Raises :class:`Unfit`."""
+def advance(
+    order: EliminationPlan, p: Floats, time: float, tolerance: float = TOLERANCE
+) -> KrylovStep:
+    """Propagate the distribution `p` over `time`. Raise KrylovError on failure."""
     error = math.inf
     for halvings in range(HALVINGS):
         steps = 2**halvings
         one, other = (
-            _course(order, p, time / steps, steps, pole, tolerance / steps) for pole in POLES
+            _propagate(order, p, time / steps, steps, pole, tolerance / steps) for pole in POLES
         )
         error = float(np.abs(one[0] - other[0]).sum())
         drift = float(np.abs(one[1] - other[1]).sum()) / time
         if max(error, drift) <= tolerance:
-            return _clean(other, time, max(error, drift))
-    raise Unfit(f"two answers differ by {error:.1e}")
+            return _normalise(other, time, max(error, drift))
+    raise KrylovError(f"two solutions differ by {error:.1e}")
 
 
-def _clean(found: tuple[Floats, Floats], time: float, error: float) -> Moved:
-    """Without what rounding made negative, and with the sums that are known."""
-    after, spent = (np.maximum(part, 0.0) for part in found)
-    return Moved(after / after.sum(), spent * (time / spent.sum()), error)
+def _normalise(solution: tuple[Floats, Floats], time: float, error: float) -> KrylovStep:
+    """Clip negative rounding errors and restore the known sums."""
+    after, spent = (np.maximum(part, 0.0) for part in solution)
+    return KrylovStep(after / after.sum(), spent * (time / spent.sum()), error)
 
 
 class _Resolvent:
-    """S = (I - g Q)^-1 applied to row vectors, by factors that hold no subtraction.
+    """The operator (I - g Q)^-1 on row vectors, factorised without subtraction.
 
-    The chain also leaves every state for a sink at rate 1 / g, and is eliminated in the order of
-    ``plan`` as in :mod:`spn.solvers.markov.reduction`; so the smallest rates keep all their digits
-    beside the fastest.
+    Every state gets a rate 1 / g to a sink and is eliminated as in
+    :mod:`spn.solvers.markov.reduction`, so slow rates keep their precision.
     """
 
-    def __init__(self, p: Plan, shift: float) -> None:
+    def __init__(self, p: EliminationPlan, shift: float) -> None:
         from spn.solvers.markov import kernels
 
         n = len(p.order)
@@ -123,10 +120,8 @@ class _Resolvent:
         return x
 
 
-def _with_sink(p: Plan, rate: float) -> tuple[Ints, Ints, Floats]:
-    """The permuted symmetric pattern with one more state, to which all others lead at ``rate`` and
-    which leads nowhere (explicit zeros).
-    """
+def _with_sink(p: EliminationPlan, rate: float) -> tuple[Ints, Ints, Floats]:
+    """Extend the symmetric pattern by an absorbing state that all others enter at `rate`."""
     n = len(p.order)
     ends = p.indptr[1:]
     columns = np.concatenate([np.insert(p.columns, ends, n), np.arange(n)])
@@ -135,8 +130,8 @@ def _with_sink(p: Plan, rate: float) -> tuple[Ints, Ints, Floats]:
     return indptr, columns, values
 
 
-def _course(
-    p: Plan, start: Floats, h: float, steps: int, pole: float, tolerance: float
+def _propagate(
+    p: EliminationPlan, start: Floats, h: float, steps: int, pole: float, tolerance: float
 ) -> tuple[Floats, Floats]:
     resolvent = _Resolvent(p, pole * h)
     after, spent = start, np.zeros_like(start)
@@ -149,51 +144,53 @@ def _course(
 def _step(
     resolvent: _Resolvent, p: Floats, h: float, pole: float, tolerance: float
 ) -> tuple[Floats, Floats]:
-    """p exp(h Q) and its integral over (0, h) from a space that grows until both stand still."""
+    """Compute p exp(h Q) and its integral, growing the subspace until both converge."""
     size = float(np.sqrt(np.einsum("i,i", p, p)))
-    basis = np.empty((MOST + 1, len(p)))
+    basis = np.empty((MAX_DIMENSION + 1, len(p)))
     basis[0] = p / size
-    small = np.zeros((MOST + 1, MOST))
+    hessenberg = np.zeros((MAX_DIMENSION + 1, MAX_DIMENSION))
     last: tuple[Floats, Floats] | None = None
-    for k in range(MOST):
+    for k in range(MAX_DIMENSION):
         w = resolvent(basis[k])
         for _ in range(2):  # twice, so that the vectors stay orthogonal
             along = np.einsum("ij,j->i", basis[: k + 1], w)
             w = w - np.einsum("i,ij->j", along, basis[: k + 1])
-            small[: k + 1, k] += along
-        small[k + 1, k] = np.sqrt(np.einsum("i,i", w, w))
-        closed = small[k + 1, k] <= 1e-14
-        if closed or (k + 1) % LOOK == 0 or k == MOST - 1:
-            coefficients = _projected(small[: k + 1, : k + 1], h, pole)
+            hessenberg[: k + 1, k] += along
+        hessenberg[k + 1, k] = np.sqrt(np.einsum("i,i", w, w))
+        closed = hessenberg[k + 1, k] <= 1e-14
+        if closed or (k + 1) % CHECK_INTERVAL == 0 or k == MAX_DIMENSION - 1:
+            coefficients = _projected_exponential(hessenberg[: k + 1, : k + 1], h, pole)
             now = tuple(size * np.einsum("i,ij->j", c, basis[: k + 1]) for c in coefficients)
-            moved = (
+            change = (
                 math.inf
                 if last is None
                 else float(np.abs(now[0] - last[0]).sum() + np.abs(now[1] - last[1]).sum() / h)
             )
             last = now[0], now[1]
-            if closed or moved <= 0.1 * tolerance:
+            if closed or change <= 0.1 * tolerance:
                 break
-        basis[k + 1] = w / small[k + 1, k]
+        basis[k + 1] = w / hessenberg[k + 1, k]
     assert last is not None
     return last
 
 
-def _projected(small: Floats, h: float, pole: float) -> tuple[Floats, Floats]:
-    """The first columns of exp(h B) and of its integral over (0, h), where (I - g B)^-1 is the
-    matrix projected (g = ``pole`` h).
+def _projected_exponential(hessenberg: Floats, h: float, pole: float) -> tuple[Floats, Floats]:
+    """Return the first columns of exp(h B) and of its integral over (0, h).
 
-    As functions of that matrix, whose values are all of the size of 1: B itself holds the fastest
-    rates and would drown the slow ones.
+    The input is (I - g B)^-1 with g = `pole` h. B is never formed, because its fast rates would
+    swamp the slow ones.
     """
-    values, vectors = np.linalg.eig(small)
-    along = np.linalg.solve(vectors, np.eye(len(small))[0])
+    values, vectors = np.linalg.eig(hessenberg)
+    along = np.linalg.solve(vectors, np.eye(len(hessenberg))[0])
     with np.errstate(all="ignore"):
         x = (1.0 - 1.0 / values) / pole
-        grown = np.where(x.real > -700, np.exp(x), 0.0)
+        exponential = np.where(x.real > -700, np.exp(x), 0.0)
         # (e^x - 1) / x, by its series near 0, where the difference would lose digits
-        mean = np.where(np.abs(x) > 1e-5, (grown - 1.0) / x, 1.0 + x / 2.0 + x * x / 6.0)
-    if not (np.all(np.isfinite(grown)) and np.all(np.isfinite(mean))) or float(x.real.max()) > 1.0:
-        raise Unfit("the projected matrix has a growing mode")
-    after, spent = (vectors @ (f * along) for f in (grown, h * mean))
+        mean = np.where(np.abs(x) > 1e-5, (exponential - 1.0) / x, 1.0 + x / 2.0 + x * x / 6.0)
+    if (
+        not (np.all(np.isfinite(exponential)) and np.all(np.isfinite(mean)))
+        or float(x.real.max()) > 1.0
+    ):
+        raise KrylovError("the projected matrix has a growing mode")
+    after, spent = (vectors @ (f * along) for f in (exponential, h * mean))
     return np.ascontiguousarray(after.real), np.ascontiguousarray(spent.real)

@@ -1,8 +1,7 @@
-"""State reduction without subtraction for sparse chains: the Grassmann-Taksar-Heyman algorithm in a
-fill-reducing order.
+"""The sparse Grassmann-Taksar-Heyman algorithm, in a fill-reducing order.
 
-As accurate as the dense algorithm (:mod:`spn.solvers.markov.gth`): every probability has a small
-relative error however stiff the chain is. Its cost depends on the fill, so that is counted first.
+It is as accurate as :mod:`spn.solvers.markov.gth`. Its cost depends on the fill-in, which is
+counted first.
 """
 
 from __future__ import annotations
@@ -14,14 +13,16 @@ import numpy as np
 
 from spn.statespace.space import Floats, Ints, Rates
 
-MAX_FILL = 1.5e8  # entries kept of the reduced chains, 24 bytes each
+MAX_FILL = 1.5e8  # stored entries, 24 bytes each
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
-    """Everything but the numbers: ``order[k]`` is the state eliminated as number k, the permuted
-    symmetric pattern with its rates, the elimination tree, and the offsets of the lists of later
-    states. ``work`` counts multiplications.
+class EliminationPlan:
+    """A symbolic factorisation.
+
+    ``order[k]`` is the k-th state to eliminate. `indptr`, `columns` and `values` hold the permuted
+    symmetric pattern, `parent` the elimination tree and `start` the row offsets of the factors.
+    `work` counts multiplications.
     """
 
     order: Ints
@@ -33,16 +34,12 @@ class Plan:
     work: float
 
 
-def by_reduction(rates: Rates, most_work: float) -> Floats:
-    """Stationary probabilities of an irreducible chain.
-
-    Raises MemoryError where more than ``most_work`` multiplications or too much memory would be
-    needed.
-    """
+def solve_sparse_gth(rates: Rates, max_work: float) -> Floats:
+    """Compute the stationary distribution. Raise MemoryError if work or fill is too large."""
     from spn.solvers.markov import kernels
 
-    p = plan(rates)
-    if p.work > most_work or p.start[-1] > MAX_FILL:
+    p = plan_elimination(rates)
+    if p.work > max_work or p.start[-1] > MAX_FILL:
         raise MemoryError(f"state reduction would take {p.work:.1e} multiplications")
     fill = int(p.start[-1])
     later, lower, upper = np.empty(fill, dtype=np.int64), np.empty(fill), np.empty(fill)
@@ -56,8 +53,8 @@ def by_reduction(rates: Rates, most_work: float) -> Floats:
     return pi
 
 
-def plan(rates: Rates) -> Plan:
-    """The order of elimination and its cost."""
+def plan_elimination(rates: Rates) -> EliminationPlan:
+    """Compute the elimination order and its cost."""
     from scipy.sparse import coo_array
 
     from spn.solvers.markov import kernels
@@ -76,15 +73,13 @@ def plan(rates: Rates) -> Plan:
     parent, size = np.empty(n, dtype=np.int64), np.zeros(n, dtype=np.int64)
     kernels.elimination_tree(indptr, targets, parent, size)
     start = np.concatenate([[0], np.cumsum(size)])
-    return Plan(
+    return EliminationPlan(
         order, indptr, targets, both.data, parent, start, float((size.astype(float) ** 2).sum())
     )
 
 
 def minimum_degree(rates: Rates) -> Ints:
-    """A fill-reducing order of the states: SuperLU's multiple minimum degree, had from incomplete
-    factors that drop everything.
-    """
+    """Return SuperLU's minimum-degree order, through an ILU that drops all entries."""
     from scipy.sparse import csc_array, eye_array
     from scipy.sparse.linalg import spilu
 

@@ -1,6 +1,4 @@
-"""The stationary vector of an irreducible chain: which method, why, and whether its answer is good
-enough.
-"""
+"""Stationary distributions of irreducible chains: algorithm selection and accuracy checks."""
 
 from __future__ import annotations
 
@@ -12,11 +10,11 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, make_error
-from spn.solvers.markov.aggregation import LARGEST_GROUP, by_aggregation
+from spn.solvers.markov.aggregation import MAX_GROUP_SIZE, solve_aggregation
 from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
-from spn.solvers.markov.direct import by_lu
+from spn.solvers.markov.direct import solve_lu
 from spn.solvers.markov.gth import gth
-from spn.solvers.markov.jumps import Jumps, Solved, breadth, depth, jumps_of
+from spn.solvers.markov.jumps import JumpChain, Solution, build_jump_chain, depth, undirected_depth
 from spn.statespace.space import Floats, Ints, Rates, available_memory
 
 TOLERANCE = 1e-10
@@ -27,13 +25,12 @@ STIFF = 1e6  # ratio of exit rates from which iteration is not tried first
 STIFF_SPARSE = 200_000  # states up to which a stiff chain is eliminated first
 THIN = 8  # rates per state up to which a fill-reducing order is found fast
 SHORT_WORK = 3e9  # multiplications of an elimination that comes first, some seconds
-# of one that comes first where many iterations are to be expected, half a minute
+# The same if slow convergence is expected, half a minute.
 MEDIUM_WORK = 4e10
-# levels over the root of the states, from which a chain is like a strip or a plane, not like a
-# block
+# Breadth-first depth over sqrt(n) above which a chain has small separators.
 DEEP = 1.2
-PLANE = 2_000_000  # states of such a chain up to which a fill-reducing order is looked for
-LONG_WORK = 2e11  # of one that is the last resort, some minutes
+PLANE = 2_000_000  # largest such chain for which an elimination order is computed
+LONG_WORK = 2e11  # multiplications of a last-resort elimination, a few minutes
 BAND_WORK = 2e9  # multiplications of a banded elimination
 SHARE = 0.8  # of the available memory that a method may take
 ROUNDING = 2.3e-16
@@ -43,13 +40,22 @@ METHODS = ("gth", "lu", "sparse-gth", "aggregation", "idr", "sor", "power")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stationary:
-    """Stationary probabilities ``pi`` (n), summing to 1.
+    """A stationary distribution and its accuracy.
 
-    ``residual`` is the larger of the relative imbalance of flow over all states and ``balance``,
-    the one over the aggregates of a stiff chain (:mod:`spn.solvers.markov.balance`), computed from
-    ``pi`` and the rates alone. ``error`` is the method's estimate (of an elimination without
-    subtraction: bound) of the sum of the errors of ``pi``, which may exceed the residual by far.
-    ``reason`` says why this method; ``tried`` names all that were tried, with what each left.
+    Attributes
+    ----------
+    pi : ndarray, shape (n,)
+        Probabilities that sum to 1.
+    residual : float
+        The larger of the relative flow imbalance over states and `balance`.
+    balance : float
+        The imbalance over aggregates; see :mod:`spn.solvers.markov.balance`.
+    error : float
+        Estimated L1 error (a bound for GTH). It can be much larger than the residual.
+    method, reason : str
+        The algorithm, and why it was chosen.
+    tried : tuple of str
+        The outcome of each algorithm that was tried.
     """
 
     pi: Floats
@@ -68,35 +74,55 @@ class Step:
 
     name: str
     reason: str
-    run: Callable[[], Solved]
+    run: Callable[[], Solution]
 
 
 def stationary(
-    rates: Rates, tolerance: float = TOLERANCE, *, solver: str = "auto", jumps: Jumps | None = None
+    rates: Rates,
+    tolerance: float = TOLERANCE,
+    *,
+    solver: str = "auto",
+    jumps: JumpChain | None = None,
 ) -> Stationary:
-    """The stationary vector of an irreducible chain, to ``tolerance`` (of residual and estimated
-    error) or marked as not converged.
+    """Compute the stationary distribution of an irreducible chain.
 
-    ``solver`` is ``"auto"`` or one of :data:`METHODS`, tried alone. The first answer that meets the
-    tolerance is taken, else the one with the least residual, with ``converged`` False. ``jumps``
-    saves work where it is at hand. AnalysisError (E0640) where a rate is not a positive finite
-    number, or so far from the others that its ratio to them is beyond double precision.
+    Parameters
+    ----------
+    rates : Rates
+        The transition rates.
+    tolerance : float
+        Target for both the residual and the estimated error.
+    solver : str
+        "auto", or the one algorithm of :data:`METHODS` to use.
+    jumps : JumpChain, optional
+        The jump chain, if it is already built.
+
+    Returns
+    -------
+    Stationary
+        The first solution within the tolerance. Otherwise the one with the smallest residual,
+        with ``converged`` False.
+
+    Raises
+    ------
+    AnalysisError
+        E0640 if a rate is not positive and finite, or the rates span more than double precision.
     """
-    _sound(rates)
+    _check_rates(rates)
     best: Stationary | None = None
     tried: list[str] = []
     for step in _steps(rates, tolerance, solver, jumps):
-        solved = _attempt(step.run)
-        if solved is None:
+        solution = _attempt(step.run)
+        if solution is None:
             tried.append(f"{step.name}: too large, or broke down")
             continue
-        found = _judged(rates, solved, step, tolerance, jumps)
-        tried.append(f"{step.name}: residual {found.residual:.1e}, error {found.error:.1e}")
-        found = replace(found, tried=tuple(tried))
-        if found.converged:
-            return found
-        if best is None or not best.residual <= found.residual:
-            best = found
+        candidate = _assess(rates, solution, step, tolerance, jumps)
+        tried.append(f"{step.name}: residual {candidate.residual:.1e}, error {candidate.error:.1e}")
+        candidate = replace(candidate, tried=tuple(tried))
+        if candidate.converged:
+            return candidate
+        if best is None or not best.residual <= candidate.residual:
+            best = candidate
     if best is None:
         flat = np.full(rates.n, 1.0 / rates.n)
         best = Stationary(
@@ -109,8 +135,8 @@ def stationary(
     return replace(best, tried=tuple(tried))
 
 
-def _sound(rates: Rates) -> None:
-    """Refuse rates with which no arithmetic is possible."""
+def _check_rates(rates: Rates) -> None:
+    """Reject rates that double precision cannot handle."""
     values = rates.values
     if not len(values):
         return
@@ -131,38 +157,36 @@ def _sound(rates: Rates) -> None:
     )
 
 
-def _judged(
-    rates: Rates, solved: Solved, step: Step, tolerance: float, jumps: Jumps | None
+def _assess(
+    rates: Rates, solution: Solution, step: Step, tolerance: float, jumps: JumpChain | None
 ) -> Stationary:
-    plain, balance = residuals(rates, solved.pi, jumps)
+    plain, balance = residuals(rates, solution.pi, jumps)
     residual = max(plain, balance)
     return Stationary(
-        pi=solved.pi,
+        pi=solution.pi,
         residual=residual,
         balance=balance,
-        error=solved.error,
+        error=solution.error,
         converged=residual <= tolerance
-        and (solved.error <= tolerance or step.name in ELIMINATIONS),
+        and (solution.error <= tolerance or step.name in ELIMINATIONS),
         method=step.name,
-        reason=f"{step.reason}{f': {solved.work}' if solved.work else ''}",
+        reason=f"{step.reason}{f': {solution.work}' if solution.work else ''}",
     )
 
 
-def residuals(rates: Rates, pi: Floats, jumps: Jumps | None = None) -> tuple[float, float]:
-    """The imbalance over the states and over the aggregates; infinite for a vector that holds nan
-    or is negative somewhere.
-    """
+def residuals(rates: Rates, pi: Floats, jumps: JumpChain | None = None) -> tuple[float, float]:
+    """Return the imbalances over states and aggregates, infinite if `pi` is invalid."""
     if not np.all(pi >= 0) or not math.isfinite(float(pi.sum())):
         return math.inf, math.inf
     return imbalance(rates, pi, jumps), aggregate_imbalance(rates, pi)
 
 
 def residual_of(rates: Rates, pi: Floats) -> float:
-    """The residual that :class:`Stationary` states."""
+    """Return the residual as defined in :class:`Stationary`."""
     return max(residuals(rates, pi))
 
 
-# --- the choice -----------------------------------------------------------------------------------
+# --- algorithm selection
 
 GTH, LU, SPARSE_GTH, AGGREGATION, IDR, SOR, POWER = (
     "GTH",
@@ -173,131 +197,130 @@ GTH, LU, SPARSE_GTH, AGGREGATION, IDR, SOR, POWER = (
     "SOR",
     "damped power",
 )
-ELIMINATIONS = frozenset({GTH, SPARSE_GTH})  # whose stated error is a bound that is seldom near
+ELIMINATIONS = frozenset({GTH, SPARSE_GTH})  # Their error is a pessimistic bound.
 
 
-def _steps(rates: Rates, tolerance: float, solver: str, jumps: Jumps | None) -> Iterator[Step]:
+def _steps(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None) -> Iterator[Step]:
     if solver != "auto":
-        yield _asked(rates, tolerance, solver, jumps)
+        yield _requested_step(rates, tolerance, solver, jumps)
         return
     n = rates.n
     if n <= DENSE:
         yield Step(
             GTH,
             f"{_count(n)}, at most {DENSE}: eliminated without subtraction",
-            lambda: _exact(n, gth(rates)),
+            lambda: _with_rounding_bound(n, gth(rates)),
         )
         return
     if n <= QUICK:
-        yield Step(LU, f"{_count(n)}, at most {QUICK:,}", lambda: by_lu(rates))
-    yield from _large(rates, tolerance, jumps)
+        yield Step(LU, f"{_count(n)}, at most {QUICK:,}", lambda: solve_lu(rates))
+    yield from _large_chain_steps(rates, tolerance, jumps)
 
 
-def _large(rates: Rates, tolerance: float, jumps: Jumps | None) -> Iterator[Step]:
-    from spn.solvers.markov.krylov import by_idr
-    from spn.solvers.markov.sor import by_power, by_sweeps
+def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) -> Iterator[Step]:
+    from spn.solvers.markov.krylov import solve_idr
+    from spn.solvers.markov.sor import solve_power, solve_sor
 
     n = rates.n
     exits = rates.exits() if jumps is None else jumps.exits
     stiff = exits.max() > STIFF * exits.min()
     groups = _groups(rates) if stiff and n > SPARSE else None
     if groups is not None:
-        yield _aggregated(rates, tolerance, groups)
+        yield _aggregation_step(rates, tolerance, groups)
     eliminated, work = _elimination(rates, stiff, jumps)
     if eliminated:
         yield Step(
             SPARSE_GTH,
             f"{_count(n)}, {eliminated}: eliminated without subtraction",
-            lambda: _reduced(rates, work),
+            lambda: _sparse_gth(rates, work),
         )
-    if fits(rates, 12):
-        j = jumps or jumps_of(rates)
-        roomy = fits(rates, 0, vectors=12)
-        if roomy:
-            yield Step(IDR, f"{_count(n)}: too many to eliminate", lambda: by_idr(j, tolerance))
+    if fits_in_memory(rates, 12):
+        j = jumps or build_jump_chain(rates)
+        has_memory = fits_in_memory(rates, 0, vectors=12)
+        if has_memory:
+            yield Step(IDR, f"{_count(n)}: too many to eliminate", lambda: solve_idr(j, tolerance))
         if work < MEDIUM_WORK and len(rates.values) <= THIN * n:
             yield Step(
                 SPARSE_GTH,
                 f"{_count(n)}, and iteration fell short",
-                lambda: _reduced(rates, MEDIUM_WORK),
+                lambda: _sparse_gth(rates, MEDIUM_WORK),
             )
-        why = f"{IDR} fell short" if roomy else f"no memory for the vectors of {IDR}"
-        yield Step(SOR, f"{_count(n)}: {why}", lambda: by_sweeps(j, tolerance))
+        reason = f"{IDR} fell short" if has_memory else f"no memory for the vectors of {IDR}"
+        yield Step(SOR, f"{_count(n)}: {reason}", lambda: solve_sor(j, tolerance))
     else:
         yield Step(
             POWER,
             f"{_count(n)}: no memory for a second copy of the rates",
-            lambda: by_power(rates, exits, tolerance),
+            lambda: solve_power(rates, exits, tolerance),
         )
-    yield Step(SPARSE_GTH, f"{_count(n)}, and iteration failed", lambda: _reduced(rates, LONG_WORK))
+    yield Step(
+        SPARSE_GTH, f"{_count(n)}, and iteration failed", lambda: _sparse_gth(rates, LONG_WORK)
+    )
     if groups is None and (groups := _groups(rates)) is not None:
-        yield _aggregated(rates, tolerance, groups)
+        yield _aggregation_step(rates, tolerance, groups)
 
 
-def _asked(rates: Rates, tolerance: float, solver: str, jumps: Jumps | None) -> Step:
-    """The one method asked for by name."""
-    from spn.solvers.markov.krylov import by_idr
-    from spn.solvers.markov.sor import by_power, by_sweeps
+def _requested_step(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None) -> Step:
+    """Return the algorithm requested by name."""
+    from spn.solvers.markov.krylov import solve_idr
+    from spn.solvers.markov.sor import solve_power, solve_sor
 
-    def grouped() -> Solved:
+    def grouped() -> Solution:
         groups = _groups(rates)
         if groups is None:
             raise ZeroDivisionError("no grouping of the states by their rates")
-        return by_aggregation(rates, tolerance, groups, _small)
+        return solve_aggregation(rates, tolerance, groups, _solve_aggregated)
 
-    table: dict[str, tuple[str, Callable[[], Solved]]] = {
-        "gth": (GTH, lambda: _exact(rates.n, gth(rates))),
-        "lu": (LU, lambda: by_lu(rates)),
-        "sparse-gth": (SPARSE_GTH, lambda: _reduced(rates, math.inf)),
+    table: dict[str, tuple[str, Callable[[], Solution]]] = {
+        "gth": (GTH, lambda: _with_rounding_bound(rates.n, gth(rates))),
+        "lu": (LU, lambda: solve_lu(rates)),
+        "sparse-gth": (SPARSE_GTH, lambda: _sparse_gth(rates, math.inf)),
         "aggregation": (AGGREGATION, grouped),
-        "idr": (IDR, lambda: by_idr(jumps or jumps_of(rates), tolerance)),
-        "sor": (SOR, lambda: by_sweeps(jumps or jumps_of(rates), tolerance)),
-        "power": (POWER, lambda: by_power(rates, rates.exits(), tolerance)),
+        "idr": (IDR, lambda: solve_idr(jumps or build_jump_chain(rates), tolerance)),
+        "sor": (SOR, lambda: solve_sor(jumps or build_jump_chain(rates), tolerance)),
+        "power": (POWER, lambda: solve_power(rates, rates.exits(), tolerance)),
     }
     name, run = table[solver]
     return Step(name, "asked for", run)
 
 
-def _aggregated(rates: Rates, tolerance: float, groups: Ints) -> Step:
+def _aggregation_step(rates: Rates, tolerance: float, groups: Ints) -> Step:
     count = int(groups.max()) + 1
     reason = f"{_count(rates.n)} in {count:,} groups between which it seldom moves"
-    return Step(AGGREGATION, reason, lambda: by_aggregation(rates, tolerance, groups, _small))
+    return Step(
+        AGGREGATION, reason, lambda: solve_aggregation(rates, tolerance, groups, _solve_aggregated)
+    )
 
 
-def _small(rates: Rates) -> Floats:
+def _solve_aggregated(rates: Rates) -> Floats:
     return stationary(rates).pi
 
 
 def _groups(rates: Rates) -> Ints | None:
-    """The coarsest partition by rates without a group too large to be solved as a whole, if there
-    is one.
-    """
-    fitting = [label for label in aggregates(rates) if np.bincount(label).max() <= LARGEST_GROUP]
+    """Return the coarsest partition whose groups are small enough to factorise, if any."""
+    fitting = [label for label in aggregates(rates) if np.bincount(label).max() <= MAX_GROUP_SIZE]
     return fitting[-1] if fitting else None
 
 
-def _exact(n: int, pi: Floats) -> Solved:
-    return Solved(pi, 2.0 * n * ROUNDING)
+def _with_rounding_bound(n: int, pi: Floats) -> Solution:
+    return Solution(pi, 2.0 * n * ROUNDING)
 
 
-def _reduced(rates: Rates, most_work: float) -> Solved:
-    from spn.solvers.markov.reduction import by_reduction
+def _sparse_gth(rates: Rates, max_work: float) -> Solution:
+    from spn.solvers.markov.reduction import solve_sparse_gth
 
-    return _exact(rates.n, by_reduction(rates, most_work))
+    return _with_rounding_bound(rates.n, solve_sparse_gth(rates, max_work))
 
 
-def _elimination(rates: Rates, stiff: bool, jumps: Jumps | None) -> tuple[str, float]:
-    """Why elimination comes before iteration, "" where it does not, and the multiplications it may
-    take.
-    """
+def _elimination(rates: Rates, stiff: bool, jumps: JumpChain | None) -> tuple[str, float]:
+    """Return the reason to try elimination first ("" if none) and its work limit."""
     thin = len(rates.values) <= THIN * rates.n
     if thin and rates.n <= (STIFF_SPARSE if stiff else SPARSE):
         return "rates far apart" if stiff else "few rates each", SHORT_WORK
-    jumps = jumps or jumps_of(rates)
+    jumps = jumps or build_jump_chain(rates)
     if (levels := depth(jumps)) >= DEEP * math.sqrt(rates.n):
-        # rates that lead far back, as from the last phase of a clock, join what lies deep to what
-        # does not
-        levels = breadth(jumps)
+        # Long backward arcs, as from the last phase of a clock, connect distant levels.
+        levels = undirected_depth(jumps)
     if narrow_band(rates, levels):
         return "a narrow band", SHORT_WORK
     if thin and rates.n <= PLANE and levels >= DEEP * math.sqrt(rates.n):
@@ -306,11 +329,9 @@ def _elimination(rates: Rates, stiff: bool, jumps: Jumps | None) -> tuple[str, f
 
 
 def narrow_band(rates: Rates, levels: int, work: float = BAND_WORK) -> bool:
-    """Whether a bandwidth-reducing order leaves so narrow a band that banded elimination takes at
-    most ``work`` operations.
+    """Return whether banded elimination takes at most `work` operations after reordering.
 
-    No order has a band narrower than n / 2 ``levels`` (of a breadth-first search), which rules out
-    most chains at once.
+    The bandwidth is at least n / (2 `levels`), which rules out most chains cheaply.
     """
     n = rates.n
     if n * (n / (2.0 * levels)) ** 2 > work:
@@ -325,8 +346,8 @@ def narrow_band(rates: Rates, levels: int, work: float = BAND_WORK) -> bool:
     return n * float(band) ** 2 <= work
 
 
-def fits(rates: Rates, per_rate: int, vectors: int = 4) -> bool:
-    """Whether so many bytes a rate and vectors of doubles find room in memory."""
+def fits_in_memory(rates: Rates, per_rate: int, vectors: int = 4) -> bool:
+    """Return whether `per_rate` bytes per rate and `vectors` float vectors fit in memory."""
     return per_rate * len(rates.values) + 8.0 * vectors * rates.n <= SHARE * available_memory()
 
 
@@ -334,8 +355,8 @@ def _count(n: int) -> str:
     return f"{n:,} states"
 
 
-def _attempt(run: Callable[[], Solved]) -> Solved | None:
-    """The answer, or None where the method broke down (out of memory, singular factors)."""
+def _attempt(run: Callable[[], Solution]) -> Solution | None:
+    """Run an algorithm. Return None if it runs out of memory or breaks down."""
     budget.check()
     try:
         with np.errstate(all="ignore"):

@@ -1,4 +1,4 @@
-"""The course of a Markov chain over time, by uniformisation.
+"""Transient analysis of a Markov chain by uniformisation.
 
 With q at least the largest exit rate, P = I + Q / q is a stochastic matrix and p(t) = sum over k of
 Poisson(k; qt) p(0) P^k; the time spent in each state over (0, t) is the sum over k of P(N > k) p(0)
@@ -23,20 +23,20 @@ from typing import Any
 import numpy as np
 
 from spn.core import budget
-from spn.solvers.markov.jumps import Narrow
-from spn.solvers.markov.rational_krylov import Unfit, advance, order_of
-from spn.solvers.markov.reduction import Plan
+from spn.solvers.markov.jumps import Int32s
+from spn.solvers.markov.rational_krylov import KrylovError, advance, elimination_order
+from spn.solvers.markov.reduction import EliminationPlan
 from spn.statespace.space import Floats, Ints, Rates
 
-TAIL = 1e-16  # of the Poisson distribution that is left out, on each side
+TAIL = 1e-16  # Poisson mass truncated on each side
 # relative change of every transition probability below which squaring has converged
-AT_REST = 1e-14
-SETTLED = 1e-13  # how far the rest of the products can move the distribution when they are given up
+SQUARING_TOLERANCE = 1e-14
+STEADY_TOLERANCE = 1e-13  # stop once the remaining products change the distribution less
 DENSE = 200  # states up to which matrices are dense
 SQUARED = 1_000  # states up to which squaring is possible
-# multiplications of the products up to which nothing else is thought of: some seconds
+# Multiplications up to which plain uniformisation is always used, a few seconds.
 QUICK_WORK = 2e9
-MAX_WORK = 2e11  # up to which they are a last resort: some minutes
+MAX_WORK = 2e11  # limit when it is the last resort, a few minutes
 MANY_STEPS = 1e4  # below this, a Krylov space costs more than the products
 # Costs in units of one multiplication of the sparse kernel, about a nanosecond.
 PYTHON_STEP = 1e4  # one product in the interpreted loop
@@ -47,8 +47,8 @@ UNDERFLOW, RESCALE = 1e-300, 2.0**505
 SERIES_TERMS = 20  # of the Poisson series with mean 1
 
 
-class TooStiff(Exception):
-    """The products needed are too many: ``steps`` of them."""
+class StiffnessError(Exception):
+    """Uniformisation would need too many `steps`."""
 
     def __init__(self, steps: float) -> None:
         super().__init__(f"{steps:.2g} steps")
@@ -56,10 +56,19 @@ class TooStiff(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Course:
-    """At each of the times: ``at`` (times, n) the distribution; ``spent`` (times, n) the mean time
-    spent in each state since the time before (0 for the first). ``residual`` is the largest error
-    of the sums of probabilities, or estimated one of the method. ``method`` says which, and why.
+class TransientSolution:
+    """The transient solution at several times.
+
+    Attributes
+    ----------
+    at : ndarray, shape (times, n)
+        The distribution at each time.
+    spent : ndarray, shape (times, n)
+        Expected time in each state since the previous time, or since 0.
+    residual : float
+        The largest normalisation error or estimated error.
+    method : str
+        The algorithms used.
     """
 
     at: Floats
@@ -68,15 +77,13 @@ class Course:
     method: str = "uniformisation"
 
 
-def course(rates: Rates, initial: Floats, times: Sequence[float]) -> Course:
-    """The chain at ascending ``times`` (not negative) from ``initial`` (n) on. Raises
-    :class:`TooStiff`.
-    """
-    walk = Walk(rates)
+def transient_solution(rates: Rates, initial: Floats, times: Sequence[float]) -> TransientSolution:
+    """Solve a chain at ascending, non-negative `times`. May raise StiffnessError."""
+    propagator = Propagator(rates)
     at, spent = np.zeros((len(times), rates.n)), np.zeros((len(times), rates.n))
     p, before, worst = initial.astype(np.float64), 0.0, 0.0
     for i, time in enumerate(times):
-        p, spent[i] = walk.go(p, time - before)
+        p, spent[i] = propagator.go(p, time - before)
         at[i] = p
         worst = max(
             worst,
@@ -84,20 +91,20 @@ def course(rates: Rates, initial: Floats, times: Sequence[float]) -> Course:
             abs(time - before - math.fsum(spent[i].tolist())) / max(time, 1e-300),
         )
         before = time
-    return Course(at=at, spent=spent, residual=max(worst, walk.error), method=walk.method())
+    return TransientSolution(
+        at=at, spent=spent, residual=max(worst, propagator.error), method=propagator.method()
+    )
 
 
-class Walk:
-    """Steps of a chain, each by the method that suits its length; ``error`` is the worst estimate
-    of those that estimate one.
-    """
+class Propagator:
+    """Time stepping that selects an algorithm per step. `error` is the worst estimate."""
 
     def __init__(self, rates: Rates) -> None:
         self.rates = rates
         self.q = float(rates.exits().max(initial=0.0)) * 1.01
-        self._moves: tuple[Ints, Narrow, Floats] | None = None
+        self._moves: tuple[Ints, Int32s, Floats] | None = None
         self._matrix: Any = None
-        self._order: Plan | None = None
+        self._order: EliminationPlan | None = None
         self._powers: list[Floats] = []
         self._converged = False
         self._work = 0.0
@@ -105,18 +112,14 @@ class Walk:
         self.used: dict[str, float] = {}
 
     def method(self) -> str:
-        """The methods used, with the largest number of steps of length 1 / q that each was used
-        for.
-        """
+        """Describe the algorithms used, each with its largest q t."""
         return (
             ", ".join(f"{name} (q t = {mean:.3g})" for name, mean in self.used.items())
             or "uniformisation"
         )
 
     def go(self, p: Floats, time: float) -> tuple[Floats, Floats]:
-        """The distribution after ``time`` from ``p``, and the mean time spent in each state on the
-        way.
-        """
+        """Return the distribution after `time`, and the expected time spent in each state."""
         if time <= 0 or self.q == 0:
             return p, p * max(time, 0.0)
         mean = self.q * time
@@ -126,33 +129,35 @@ class Walk:
         if n <= SQUARED:
             squaring = (math.log2(self.q) + math.log2(time)) * n**3 / DENSE_SPEEDUP
             if work > NEGLIGIBLE_WORK and self._work > squaring:
-                return self._noted("squared uniformisation", mean, self._squares(p, time))
+                return self._record("squared uniformisation", mean, self._squares(p, time))
         if n <= SQUARED or (self._work if mean > MANY_STEPS else work) <= QUICK_WORK:
-            return self._noted("uniformisation", mean, self._products(p, mean))
+            return self._record("uniformisation", mean, self._products(p, mean))
         try:
-            return self._noted("rational Krylov", mean, self._rational(p, time))
-        except Unfit:
+            return self._record("rational Krylov", mean, self._rational(p, time))
+        except KrylovError:
             if work <= MAX_WORK:
-                return self._noted("uniformisation", mean, self._products(p, mean))
-        raise TooStiff(mean)
+                return self._record("uniformisation", mean, self._products(p, mean))
+        raise StiffnessError(mean)
 
-    def _noted(self, name: str, mean: float, found: tuple[Floats, Floats]) -> tuple[Floats, Floats]:
+    def _record(
+        self, name: str, mean: float, solution: tuple[Floats, Floats]
+    ) -> tuple[Floats, Floats]:
         self.used[name] = max(self.used.get(name, 0.0), mean)
-        return found
+        return solution
 
     def _rational(self, p: Floats, time: float) -> tuple[Floats, Floats]:
         if self._order is None:
-            self._order = order_of(self.rates)
-        moved = advance(self._order, p, time)
-        self.error = max(self.error, moved.error)
-        return moved.after, moved.spent
+            self._order = elimination_order(self.rates)
+        step = advance(self._order, p, time)
+        self.error = max(self.error, step.error)
+        return step.after, step.spent
 
     def _products(self, p: Floats, mean: float) -> tuple[Floats, Floats]:
         first, weights = poisson(mean)
-        beyond = np.concatenate([np.cumsum(weights[::-1])[::-1][1:], [0.0]])  # P(N > first + i)
+        survival = np.concatenate([np.cumsum(weights[::-1])[::-1][1:], [0.0]])  # P(N > first + i)
         after, spent = np.zeros_like(p), np.zeros_like(p)
         if self.rates.n <= DENSE:
-            self._small_products(p, first, weights, beyond, after, spent)
+            self._small_products(p, first, weights, survival, after, spent)
         else:
             from spn.solvers.markov import kernels
 
@@ -163,34 +168,34 @@ class Walk:
                 p.astype(np.float64),
                 first,
                 weights,
-                beyond,
-                SETTLED,
+                survival,
+                STEADY_TOLERANCE,
                 after,
                 spent,
             )
         return after, spent / self.q
 
     def _small_products(
-        self, x: Floats, first: int, weights: Floats, beyond: Floats, after: Floats, spent: Floats
+        self, x: Floats, first: int, weights: Floats, survival: Floats, after: Floats, spent: Floats
     ) -> None:
-        """The kernel's loop with a dense matrix, for chains not worth its loading."""
+        """Uniformise with a dense matrix, which avoids loading the kernel for small chains."""
         matrix, last = self._dense(), first + len(weights) - 1
         for k in range(last + 1):
             budget.check()
             i = k - first
             if i >= 0:
                 after += weights[i] * x
-            spent += (beyond[i] if i >= 0 else 1.0) * x
+            spent += (survival[i] if i >= 0 else 1.0) * x
             y = x @ matrix
-            if k < last and float(np.abs(y - x).sum()) * (last - k) <= SETTLED:
+            if k < last and float(np.abs(y - x).sum()) * (last - k) <= STEADY_TOLERANCE:
                 i = max(0, k + 1 - first)
                 after += float(weights[i:].sum()) * y
-                spent += (max(0, first - (k + 1)) + float(beyond[i:].sum())) * y
+                spent += (max(0, first - (k + 1)) + float(survival[i:].sum())) * y
                 return
             x = y
 
-    def _transposed(self) -> tuple[Ints, Narrow, Floats]:
-        """The moves of P = I + Q / q, by target."""
+    def _transposed(self) -> tuple[Ints, Int32s, Floats]:
+        """Return the off-diagonal entries of I + Q / q, grouped by target."""
         if self._moves is None:
             from spn.solvers.markov import kernels
 
@@ -200,12 +205,12 @@ class Walk:
                 np.empty(len(r.values), dtype=np.int32),
                 np.empty(len(r.values)),
             )
-            pace = np.full(n, self.q)
+            uniform_rates = np.full(n, self.q)
             kernels.transpose_jumps(
                 r.starts,
                 r.columns.astype(np.int32, copy=False),
                 r.values,
-                pace,
+                uniform_rates,
                 starts,
                 sources,
                 moves,
@@ -254,15 +259,13 @@ class Walk:
             square = scaled @ scaled
             square /= square.sum(axis=1, keepdims=True)
             # The test is relative: the probability of a slow transition is tiny, but still doubles.
-            self._converged = np.allclose(square, last, rtol=AT_REST, atol=UNDERFLOW)
+            self._converged = np.allclose(square, last, rtol=SQUARING_TOLERANCE, atol=UNDERFLOW)
             self._powers.append(square)
         return self._powers[min(k, len(self._powers) - 1)]
 
 
 def poisson(mean: float) -> tuple[int, Floats]:
-    """The first k and the probabilities of k, k + 1, … of a Poisson distribution, up to tails of
-    about :data:`TAIL`.
-    """
+    """Return the first index and the Poisson probabilities, truncated at :data:`TAIL`."""
     mode = int(mean)
     width = int(10 * math.sqrt(mean) + 40)
     low = max(0, mode - width)
@@ -271,5 +274,5 @@ def poisson(mean: float) -> tuple[int, Floats]:
     above = np.cumprod(mean / np.arange(mode + 1, mode + width + 1))
     relative = np.concatenate([below[::-1], [1.0], above])
     weights = relative / math.fsum(relative.tolist())
-    kept = np.flatnonzero(weights > TAIL / width)
-    return low + int(kept[0]), weights[kept[0] : kept[-1] + 1]
+    significant = np.flatnonzero(weights > TAIL / width)
+    return low + int(significant[0]), weights[significant[0] : significant[-1] + 1]

@@ -78,7 +78,7 @@ class MeanFieldSolver(Solver):
     def _check(self, model: Model) -> list[Diagnostic]:
         model, _ = _by_means(model)
         refused = list(
-            chain.from_iterable(ctmc.refusals_of(t) for t in timed_transitions(model.net))
+            chain.from_iterable(ctmc.check_transition(t) for t in timed_transitions(model.net))
         )
         if refused:
             return _once(refused)

@@ -23,7 +23,7 @@ from spn.core.errors import (
     make_error,
 )
 from spn.solvers.markov.direct import flow_matrix
-from spn.solvers.markov.reduction import plan
+from spn.solvers.markov.reduction import plan_elimination
 from spn.solvers.mrp.renewal import Renewal
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
@@ -105,7 +105,7 @@ class _System:
         return solve
 
     def _fits(self) -> bool:
-        p = plan(self.chain)
+        p = plan_elimination(self.chain)
         return bool(self.chain.n <= MAX_FACTORS and p.work <= MAX_WORK and p.start[-1] <= MAX_FILL)
 
     def _factors(self, pinned: int) -> tuple[Any, Floats]:

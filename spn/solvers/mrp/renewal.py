@@ -33,7 +33,7 @@ from spn.core.errors import (
     SpnError,
     make_error,
 )
-from spn.solvers.markov.jumps import Narrow
+from spn.solvers.markov.jumps import Int32s
 from spn.solvers.mrp.jump_counts import Counts, counts
 from spn.solvers.mrp.preemptive_repeat import ROUNDING, Repeated
 from spn.solvers.mrp.random_work import Averaged, Rule, averaged
@@ -304,7 +304,7 @@ class _Subordinated:
         self.cut = max(self.counts.rest, self.counts.later / (self.q * self.clock.mean()))
 
     @cached_property
-    def _transposed(self) -> tuple[Ints, Narrow, Floats]:
+    def _transposed(self) -> tuple[Ints, Int32s, Floats]:
         from spn.solvers.markov import kernels
 
         n, order = len(self.running), np.lexsort((self.moves.columns, self.moves.rows))

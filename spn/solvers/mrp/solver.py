@@ -49,7 +49,7 @@ from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
-from spn.solvers.markov.transient import TooStiff
+from spn.solvers.markov.transient import StiffnessError
 from spn.solvers.mrp import variable_speed
 from spn.solvers.mrp.first_passage import mean_passage
 from spn.solvers.mrp.preemptive_repeat import Endless
@@ -79,7 +79,7 @@ class MRPSolver(ctmc.ChainSolver):
 
     def _check(self, model: Model) -> list[Diagnostic]:
         own = (d for t in timed_transitions(model.net) for d in refusals_of(t) if d.code != "E0611")
-        return [*own, *queries.refusals(model), *_unanswered(model)]
+        return [*own, *queries.check_queries(model), *_unanswered(model)]
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
         _, process = _explored(model.net, (), limits)
@@ -115,7 +115,7 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
     """Why the clock of a transition has no distribution of work that is drawn alike in all
     markings.
     """
-    yield from (d for d in ctmc.refusals_of(t) if d.code != "E0610")
+    yield from (d for d in ctmc.check_transition(t) if d.code != "E0610")
     if t.distribution.phase_type() is None and not 0 < t.distribution.mean() < math.inf:
         size = "infinite" if t.distribution.mean() else "0"
         yield Diagnostic(
@@ -131,7 +131,7 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
 
 def _unanswered(model: Model) -> Iterator[Diagnostic]:
     """How times are distributed, and quantiles of first passages."""
-    for q in queries.asked(model):
+    for q in queries.special_queries(model):
         if isinstance(q, Delay) and not is_mean(q):
             yield Diagnostic(
                 code="E0662",
@@ -254,16 +254,16 @@ class _Answer:
                 chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
             )
         )
-        special = queries.asked(model)
+        special = queries.special_queries(model)
         lasting = [q for q in special if isinstance(q, Quantile)]
         plain = tuple(p for p in wanted if not isinstance(p, Special))
-        self.others = queries.Answers()
+        self.others = queries.QueryResults()
         self.course: _Course | None = None
         self.known: dict[Primitive, float] = {}
         self.errors: dict[Primitive, float] = {}
         timely = [q for q in special if isinstance(q, Horizon)]
         if plain or lasting or timely or not special:
-            needed = tuple(dict.fromkeys((*plain, *queries.needed(special, model.net))))
+            needed = tuple(dict.fromkeys((*plain, *queries.required_rewards(special, model.net))))
             c, process = _explored(model.net, needed, options.limits())
             self._at_times(timely, c, process)
             self.course = _Course(
@@ -271,7 +271,7 @@ class _Answer:
                 process=process,
                 solved=self._lasting(c, process, plain, lasting, not timely),
             )
-        for condition, asked in queries.by_condition(special).items():
+        for condition, asked in queries.group_by_condition(special).items():
             self._passages(condition, asked)
         self.known.update(self.others.values)
 
@@ -325,8 +325,8 @@ class _Answer:
             clocks = [clock_of(t) for t in c.general]
             by_work = variable_speed.needed(process, clocks)
             found = (variable_speed.moments if by_work else moments)(process, clocks, times)
-        except TooStiff as stiff:
-            raise queries.too_stiff(q, stiff) from None
+        except StiffnessError as stiff:
+            raise queries.stiffness_error(q, stiff) from None
         except AnalysisError as error:
             raise type(error)(
                 *(replace(d, span=d.span or q.span) for d in error.diagnostics)
@@ -362,7 +362,7 @@ class _Answer:
             answers.methods.append("first passage")
             solved = mean.solved
             if mean.chance < 1:
-                answers.notes.append(queries.may_never(asked[0], mean.chance))
+                answers.notes.append(queries.unreachable_note(asked[0], mean.chance))
         if self.course is None:
             self.course = _Course(clocked=c, process=process, solved=solved)
 
@@ -371,7 +371,7 @@ class _Answer:
 
     def off(self, m: Measure) -> float | None:
         """The estimated error of a measure of values at times, None for others."""
-        return queries.propagated(m, self.model.net, self.known, self.errors)
+        return queries.propagate_error(m, self.model.net, self.known, self.errors)
 
     def classes(self) -> tuple[RecurrentClass, ...]:
         if (
@@ -391,8 +391,9 @@ class _Answer:
             self._class(self.course, kinds.get(int(c.states[0]), "recurrent"), c)
             for c in solved.classes
         ]
-        return recurrent_classes.listed(
-            every, lambda k: recurrent_classes.distinct(process.markings[solved.classes[k].states])
+        return recurrent_classes.merge_equivalent(
+            every,
+            lambda k: recurrent_classes.marking_set(process.markings[solved.classes[k].states]),
         )
 
     def _class(self, course: _Course, kind: str, c: RegenerativeClass) -> RecurrentClass:
@@ -438,7 +439,7 @@ class _Answer:
         assert self.course is not None
         solved = self.course.solved
         notes = [
-            *ctmc.undefined({m.name: self.value(m.body) for m in self.model.measures}),
+            *ctmc.undefined_notes({m.name: self.value(m.body) for m in self.model.measures}),
             *recurrent_classes.notes(classes),
         ]
         if not self.others.converged:

@@ -37,7 +37,7 @@ from spn.core.errors import (
 )
 from spn.core.expr.nodes import exact
 from spn.solvers.markov.collocation import Rule, rule
-from spn.solvers.markov.transient import TooStiff, poisson
+from spn.solvers.markov.transient import StiffnessError, poisson
 from spn.solvers.mrp.firing_time import HALVINGS, Life, life_of
 from spn.solvers.mrp.renewal import Clock
 from spn.solvers.mrp.state_space import NOBODY, Moves, Regenerative
@@ -98,7 +98,7 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
     for halved in range(REFINED + 1):
         try:
             grid = _grid(p, lives, times, 2.0**-halved)
-        except TooStiff:
+        except StiffnessError:
             if best is None:
                 raise
             break
@@ -169,7 +169,7 @@ def _grid(
     panels = float(times[-1]) / longest
     memory = min(panels, max((life.end for life in alive), default=0.0) / longest)
     if panels * FINE * (ITERATIONS * p.n**2 * 4 + memory * (p.n**2 + FINE * p.n)) > MAX_WORK:
-        raise TooStiff(panels)
+        raise StiffnessError(panels)
     places = _places(alive, times)
     rough = any(life.rough for life in alive)
     found = [0.0]

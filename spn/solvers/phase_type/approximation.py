@@ -1,13 +1,12 @@
-"""Phase-type distributions near any distribution: by moments, or by mixtures of Erlangs that
-converge to it.
+"""Phase-type approximation by moment matching or by convergent Erlang mixtures.
 
-Mixtures of Erlangs. ``converging(distribution, k)`` spreads the distribution over the points j/c, c
-= k/mean, each value over the two points beside it so that its mean is kept, and makes an Erlang
-distribution of j stages of every point. All measures that depend smoothly on the distribution have
-an expansion in powers of 1/k, so that extrapolation (Romberg) from k, 2k, 4k … gains an order each.
-A constant becomes the Erlang distribution of k stages. Source: S. Asmussen, Applied Probability and
-Queues, 2nd ed. (Springer, 2003), theorem III.4.2; H. C. Tijms, Stochastic Models (Wiley, 1994), p.
-163.
+Mixtures of Erlangs. ``erlang_mixture(distribution, k)`` spreads the distribution over the points
+j/c, c = k/mean, each value over the two points beside it so that its mean is kept, and makes an
+Erlang distribution of j stages of every point. All measures that depend smoothly on the
+distribution have an expansion in powers of 1/k, so that extrapolation (Romberg) from k, 2k, 4k …
+gains an order each. A constant becomes the Erlang distribution of k stages. Source: S. Asmussen,
+Applied Probability and Queues, 2nd ed. (Springer, 2003), theorem III.4.2; H. C. Tijms, Stochastic
+Models (Wiley, 1994), p. 163.
 
 Three moments. The acyclic distribution of fewest phases that has them: see :func:`three_moments`.
 """
@@ -28,37 +27,32 @@ from spn.core.distributions.hyperexponential import balanced
 Bools = NDArray[np.bool_]
 
 MAX_PHASES = 1_000
-TAIL = 1e-8  # of a distribution is beyond the points, or what is beyond
-FAR = 30.0  # means
-FORGOTTEN = 1e-13  # chances of a first phase that are given to the next
+TAIL = 1e-8  # probability beyond the last grid point
+FAR = 30.0  # largest grid point, in multiples of the mean
+NEGLIGIBLE = 1e-13  # smaller initial probabilities move to the next phase
 NODES = 8  # Gauss points in every interval
 GRID = 400  # points at which distributions are compared
-FASTEST = 1000.0  # times the pace of n phases: no phase is faster
-ALIKE = 1e-9  # relative, to which moments are alike
-SEARCHED = 400  # places where a root is looked for, towards each end
+FASTEST = 1000.0  # largest rate, relative to that of an Erlang distribution of equal order
+MOMENT_TOLERANCE = 1e-9  # relative
+SEARCH_POINTS = 400  # grid points per half interval for bracketing a root
 BISECTIONS = 60
 MAX_SPREAD = 1e12  # of the third moment to the cube of the mean
 
 
-class Unfit(ValueError):
-    """No such approximation: the message says why."""
+class ApproximationError(ValueError):
+    """The requested approximation does not exist."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Distance:
-    """Between two distributions: ``kolmogorov``, the largest difference of their distribution
-    functions, and ``area`` between those, over the mean of the first (the Wasserstein distance of
-    order 1).
-    """
+    """The Kolmogorov distance, and the 1-Wasserstein distance relative to the mean."""
 
     kolmogorov: float
     area: float
 
 
 def distance(distribution: Distribution, other: Distribution) -> Distance:
-    """Both distances, on a grid of quantiles of the two distributions that is refined where jumps
-    are; the largest difference is met to the grid's precision, the area to some percent.
-    """
+    """Estimate both distances on a grid. The area is accurate to a few percent."""
     p = (np.arange(GRID) + 0.5) / GRID
     points = np.unique(
         np.concatenate(
@@ -82,105 +76,106 @@ def distance(distribution: Distribution, other: Distribution) -> Distance:
 # --- mixtures of Erlangs --------------------------------------------------------------------------
 
 
-def converging(distribution: Distribution, k: int) -> Acyclic:
-    """The mixture of Erlangs of ``k`` stages a mean; its mean is that of the distribution. Unfit
-    where it takes too many phases, or where the mean is 0 or infinite.
+def erlang_mixture(distribution: Distribution, k: int) -> Acyclic:
+    """Build a mean-preserving Erlang mixture with `k` stages per mean.
 
-    What lies beyond the last point (``FAR`` means, or all but 1e-8 of the distribution) is that
-    point plus an exponential of the right mean; what is nearer to 0 than to the first point goes to
-    the first point, and all rates are changed so that the mean is kept.
+    The tail beyond the grid becomes an exponential excess. Mass at 0 moves to the first grid point,
+    and the rates are rescaled to keep the mean. Raises ApproximationError if the mean is 0 or
+    infinite, or too many phases are needed.
     """
     mean = distribution.mean()
     if not 0 < mean < math.inf:
-        raise Unfit("its mean is infinite" if mean > 0 else "it is 0")
+        raise ApproximationError("its mean is infinite" if mean > 0 else "it is 0")
     top = min(float(distribution.quantile(1 - TAIL)), FAR * mean)
     n = max(1, math.ceil(k * top / mean * (1 - 1e-12)))
     if n > MAX_PHASES:
-        raise Unfit(f"{k} stages a mean take {n} phases")
-    pace = k / mean
-    weights = _points(distribution, n, pace)
+        raise ApproximationError(f"{k} stages a mean take {n} phases")
+    rate = k / mean
+    weights = _points(distribution, n, rate)
     beyond = 1.0 - float(np.sum(weights))
     alpha = np.concatenate([[max(0.0, beyond)], weights[:0:-1]])
     alpha[-1] += weights[0]
-    alpha = _tidied(alpha)
-    rates = np.full(n + 1, pace)
+    alpha = _merge_negligible(alpha)
+    rates = np.full(n + 1, rate)
     if alpha[0] > 0:
-        rates[0] = 1 / _excess(distribution, n / pace, float(alpha[0]))
+        rates[0] = 1 / _excess(distribution, n / rate, float(alpha[0]))
     else:
         alpha, rates = alpha[1:], rates[1:]
     first = int(np.flatnonzero(alpha)[0])
-    made = Acyclic(
+    unscaled = Acyclic(
         alpha=tuple((alpha[first:] / alpha.sum()).tolist()), rates=tuple(rates[first:].tolist())
     )
-    return Acyclic(alpha=made.alpha, rates=tuple(r * made.mean() / mean for r in made.rates))
+    return Acyclic(
+        alpha=unscaled.alpha, rates=tuple(r * unscaled.mean() / mean for r in unscaled.rates)
+    )
 
 
 def _excess(distribution: Distribution, top: float, beyond: float) -> float:
-    """The mean of what exceeds ``top``, given that it does, which has the chance ``beyond``: over
-    the quantiles on a logarithmic scale.
-    """
+    """Return the mean excess over `top`, which is exceeded with probability `beyond`."""
     y = np.linspace(0.0, 12.0, 241)
     over = np.maximum(np.asarray(distribution.quantile(1 - beyond * np.exp(-y))) - top, 0.0)
-    found = float(_simpson(over * np.exp(-y), y[1]))
-    return found if 0 < found < math.inf else top
+    excess = float(_simpson(over * np.exp(-y), y[1]))
+    return excess if 0 < excess < math.inf else top
 
 
-def _points(distribution: Distribution, n: int, pace: float) -> Floats:
-    """The chances of 0, 1, …, n points when every value goes to the two beside it in proportion;
-    what is beyond n points is left out.
-    """
+def _points(distribution: Distribution, n: int, rate: float) -> Floats:
+    """Discretise to the points 0, ..., n by linear interpolation, omitting the tail."""
     atoms = distribution.atoms()
     if atoms is not None:
-        return _points_of_atoms([(float(v), p) for v, p in atoms], n, pace)
+        return _points_of_atoms([(float(v), p) for v, p in atoms], n, rate)
     node, weight = np.polynomial.legendre.leggauss(NODES)
-    middle = (np.arange(n) + 0.5) / pace
+    middle = (np.arange(n) + 0.5) / rate
     # the mean of F over each interval
-    inside = (distribution.cdf(middle[:, None] + node[None, :] / (2 * pace)) @ weight) / 2
+    inside = (distribution.cdf(middle[:, None] + node[None, :] / (2 * rate)) @ weight) / 2
     level = np.concatenate([[0.0], inside])
-    last = float(distribution.cdf(n / pace))
-    chance = np.diff(np.concatenate([level, [last]]))
-    return np.maximum(chance, 0.0)
+    last = float(distribution.cdf(n / rate))
+    probability = np.diff(np.concatenate([level, [last]]))
+    return np.maximum(probability, 0.0)
 
 
-def _points_of_atoms(atoms: list[tuple[float, float]], n: int, pace: float) -> Floats:
-    chance = np.zeros(n + 1)
+def _points_of_atoms(atoms: list[tuple[float, float]], n: int, rate: float) -> Floats:
+    probability = np.zeros(n + 1)
     for v, p in atoms:
-        x = v * pace
+        x = v * rate
         if x > n * (1 + 1e-9):
             continue
         x = min(x, float(n))
         j = min(int(x + 1e-9), n - 1) if n else 0
         part = x - j
-        chance[j] += p * (1 - part)
-        chance[min(j + 1, n)] += p * part
-    return chance
+        probability[j] += p * (1 - part)
+        probability[min(j + 1, n)] += p * part
+    return probability
 
 
-def _tidied(alpha: Floats) -> Floats:
-    """Tiny chances of the first phase are given to the next one, each of them a transition less."""
-    found = alpha.copy()
-    for i in range(len(found) - 1):
-        if 0 < found[i] < FORGOTTEN:
-            found[i + 1] += found[i]
-            found[i] = 0.0
-    return found
+def _merge_negligible(alpha: Floats) -> Floats:
+    """Move negligible initial probabilities to the next phase, which saves transitions."""
+    merged = alpha.copy()
+    for i in range(len(merged) - 1):
+        if 0 < merged[i] < NEGLIGIBLE:
+            merged[i + 1] += merged[i]
+            merged[i] = 0.0
+    return merged
 
 
 # --- moments --------------------------------------------------------------------------------------
 
 
 def two_moments(distribution: Distribution) -> Distribution:
-    """A distribution of few phases with the mean and the variance: below a coefficient of variation
-    of 1 a mixture of Erlangs of k - 1 and k stages of one rate (Tijms 1994, p. 358), from 1 on two
-    exponentials of balanced means. Unfit for constants and infinite variances.
+    """Match mean and variance with few phases.
+
+    For cv < 1 this mixes Erlangs of k - 1 and k stages (Tijms 1994, p. 358), and otherwise two
+    exponentials with balanced means. Raises ApproximationError if the variance is too small or
+    infinite.
     """
     mean, cv = distribution.mean(), distribution.cv()
     if not math.isfinite(cv):
-        raise Unfit("its variance is infinite")
+        raise ApproximationError("its variance is infinite")
     if cv >= 1:
         return balanced(mean, cv)
     if cv * cv * MAX_PHASES < 1:
-        raise Unfit(f"a coefficient of variation of {cv:.3g} takes more than {MAX_PHASES} phases")
+        raise ApproximationError(
+            f"a coefficient of variation of {cv:.3g} takes more than {MAX_PHASES} phases"
+        )
     square = cv * cv
     k = max(2, math.ceil(1 / square - 1e-9))
     p = (k * square - math.sqrt(max(0.0, k * (1 + square) - k * k * square))) / (1 + square)
@@ -189,9 +184,7 @@ def two_moments(distribution: Distribution) -> Distribution:
 
 
 def third_moment(distribution: Distribution) -> float:
-    """E X^3 by quadrature over quantiles, both halves on their own logarithmic scale; infinite
-    where the tail has not died out.
-    """
+    """Compute E[X^3] by quadrature over quantiles. Return inf if the tail does not decay."""
     y = np.linspace(0.0, 32.0, 6_401)
     with np.errstate(over="ignore"):
         low = np.asarray(distribution.quantile(0.5 * np.exp(-y))) ** 3 * 0.5 * np.exp(-y)
@@ -207,42 +200,45 @@ def _simpson(values: Floats, step: float) -> float:
 
 
 def three_moments(distribution: Distribution) -> Acyclic:
-    """The acyclic phase-type distribution of fewest phases with the mean, the variance and the
-    third moment, in canonical form.
+    """Match three moments with a minimal acyclic phase-type distribution.
 
-    Whatever n acyclic phases can have for three moments, n - 1 of one rate and an exponential of
-    another can: the exponential first or last, and the part that comes first left out with some
-    chance. Source: A. Bobbio, A. Horváth and M. Telek, Matching three moments with minimal acyclic
-    phase type distributions, Stoch. Models 21 (2005) 303, doi:10.1081/STM-200056210. Unfit for
-    constants, infinite moments and where that takes too many phases.
+    The result is an Erlang and an exponential part in either order, the first of which may be
+    skipped. Raises ApproximationError for constants, infinite moments or too many phases.
+
+    Source: A. Bobbio, A. Horváth and M. Telek, Stoch. Models 21 (2005) 303,
+    doi:10.1081/STM-200056210.
     """
     mean, variance, third = distribution.mean(), distribution.variance(), third_moment(distribution)
     if not math.isfinite(third) or third > MAX_SPREAD * mean**3:
-        raise Unfit("its third moment is infinite")
+        raise ApproximationError("its third moment is infinite")
     if variance <= 0:
-        raise Unfit("it is constant")
+        raise ApproximationError("it is constant")
     second, third = 1 + variance / mean**2, third / mean**3
-    least = max(1, math.ceil((1 - ALIKE) / (second - 1)))
+    least = max(1, math.ceil((1 - MOMENT_TOLERANCE) / (second - 1)))
     erlang = (least + 1) / least, (least + 1) * (least + 2) / least**2
-    if abs(second - erlang[0]) <= ALIKE and abs(third - erlang[1]) <= ALIKE * third:
+    if (
+        abs(second - erlang[0]) <= MOMENT_TOLERANCE
+        and abs(third - erlang[1]) <= MOMENT_TOLERANCE * third
+    ):
         return Acyclic(alpha=(1.0, *(0.0,) * (least - 1)), rates=(least / mean,) * least)
     for n in range(max(2, least), MAX_PHASES + 1):
-        for way in (_exponential_first, _exponential_last):
-            found = way(n - 1, second, third)
+        for form in (_exponential_first, _exponential_last):
+            fit = form(n - 1, second, third)
             # else one phase is nearly a value of 0
-            if found is not None and min(found[1]) * FASTEST * n >= 1:
-                alpha, means = found
+            if fit is not None and min(fit[1]) * FASTEST * n >= 1:
+                alpha, means = fit
                 return Acyclic(alpha=alpha, rates=tuple(1 / (mean * x) for x in means))
-    raise Unfit(f"its three moments take more than {MAX_PHASES} phases")
+    raise ApproximationError(f"its three moments take more than {MAX_PHASES} phases")
 
 
-# chances of the first phase, mean times in the phases
+# Initial probabilities and mean times of the phases.
 Chain = tuple[tuple[float, ...], tuple[float, ...]]
 
 
 def _exponential_first(k: int, second: float, third: float) -> Chain | None:
-    """With a chance p an exponential time of mean b, then k phases of mean a, the mean of all being
-    1.
+    """Fit an optional exponential (probability p, mean b), then k phases of mean a.
+
+    The total mean is 1.
     """
 
     def parts(rest: Floats) -> tuple[Floats, Floats, Floats]:
@@ -266,8 +262,9 @@ def _exponential_first(k: int, second: float, third: float) -> Chain | None:
 
 
 def _exponential_last(k: int, second: float, third: float) -> Chain | None:
-    """With a chance p first k phases of mean a, then an exponential time of mean b, the mean of all
-    being 1.
+    """Fit k optional phases (probability p, mean a each), then an exponential of mean b.
+
+    The total mean is 1.
     """
 
     def parts(rest: Floats) -> tuple[Floats, Floats, Floats]:
@@ -288,18 +285,16 @@ def _exponential_last(k: int, second: float, third: float) -> Chain | None:
 def _root(
     parts: Callable[[Floats], tuple[Floats, Floats, Floats]],
     third: float,
-    chance: Callable[[Floats, Floats], Floats],
+    probability: Callable[[Floats, Floats], Floats],
 ) -> float | None:
-    """A mean of the first part with which the third moment is right and all is a probability or
-    positive, or None.
-    """
+    """Find a feasible mean of the first part that matches the third moment, or None."""
 
     def off(x: Floats) -> tuple[Floats, Bools]:
         with np.errstate(divide="ignore", invalid="ignore"):
-            _, free, found = parts(x)
-            return found - third, (free > 0) & (chance(x, free) <= 1 + ALIKE)
+            _, free, moment = parts(x)
+            return moment - third, (free > 0) & (probability(x, free) <= 1 + MOMENT_TOLERANCE)
 
-    near = np.geomspace(1e-12, 0.5, SEARCHED)
+    near = np.geomspace(1e-12, 0.5, SEARCH_POINTS)
     x = np.unique(np.concatenate([near, 1 - near]))
     gap = off(x)[0]
     for i in np.flatnonzero(gap[:-1] * gap[1:] <= 0).tolist():
@@ -307,7 +302,7 @@ def _root(
         for _ in range(BISECTIONS):
             middle = (low + high) / 2
             low, high = (middle, high) if off(middle)[0] * sign > 0 else (low, middle)
-        left, fine = off(high)
-        if fine and abs(left) <= ALIKE * third:
+        left, feasible = off(high)
+        if feasible and abs(left) <= MOMENT_TOLERANCE * third:
             return float(high)
     return None

@@ -1,4 +1,4 @@
-"""The limit of values computed with k, 2k, 4k … phases, and how far it may be off."""
+"""Extrapolation of values computed with k, 2k, 4k, ... phases."""
 
 from __future__ import annotations
 
@@ -7,22 +7,19 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
-# relative, to 2^p: what the ratio of successive differences may be off for column p to count as
-# regular
-NEAR = 0.3
+# Column p is regular if its differences shrink by 2^p within this relative tolerance.
+RATIO_TOLERANCE = 0.3
 SLOW, FAST = 1.15, 20.0  # ratios between which a geometric series is summed
-SAFETY = 2.0  # of the error of an extrapolated value, over its last change
-# values from which on their differences are trusted, and how much less fewer are
-ENOUGH, DOUBT = 5, 3.0
-STEADY = 0.1  # to which two ratios agree
-SAME = 1e-13
+SAFETY = 2.0  # ratio of the reported error to the last change
+# The error of shorter sequences is multiplied by the penalty.
+MIN_VALUES, SHORT_PENALTY = 5, 3.0
+STEADY = 0.1  # relative tolerance between successive ratios
+ROUNDING = 1e-13
 
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """``order``: the power of 1/k by which the values themselves approach it, nan where that cannot
-    be told.
-    """
+    """A limit, its error, and the observed order of convergence in 1/k (NaN if unknown)."""
 
     value: float
     error: float
@@ -30,20 +27,20 @@ class Limit:
 
 
 def limit(values: Sequence[float]) -> Limit:
-    """Extrapolation (L. F. Richardson 1911; W. Romberg 1955) column by column, as long as the
-    differences of a column shrink by the ratio that an expansion in powers of 1/k has: 2 in the
-    first, 4 in the second and so on. Where they do not (a distribution with corners or jumps that
-    meets another one gives broken powers), the last regular column is summed as a geometric series.
+    """Extrapolate a sequence to its limit (L. F. Richardson 1911; W. Romberg 1955).
 
-    The error is twice the last difference of the column that is used (or what the one before lets
-    expect), or of its sum; both are larger than what is left. Of fewer than ``ENOUGH`` values,
-    whose differences may look regular by chance, it is three times that, and not less than what was
-    extrapolated. Infinite for a single value.
+    Columns are eliminated while their differences shrink by 2, 4, 8, ... Non-smooth distributions
+    can give fractional orders; the last column is then summed as a geometric series.
+
+    The error is twice the last observed or expected change. For fewer than five values it is
+    tripled, and at least the extrapolated distance. For a single value it is infinite.
     """
-    found = _limit(values)
-    if not 1 < len(values) < ENOUGH or _settled(values):
-        return found
-    return replace(found, error=max(DOUBT * found.error, abs(found.value - values[-1])))
+    estimate = _limit(values)
+    if not 1 < len(values) < MIN_VALUES or _has_converged(values):
+        return estimate
+    return replace(
+        estimate, error=max(SHORT_PENALTY * estimate.error, abs(estimate.value - values[-1]))
+    )
 
 
 def _limit(values: Sequence[float]) -> Limit:
@@ -51,35 +48,35 @@ def _limit(values: Sequence[float]) -> Limit:
         return Limit(values[-1], 0.0 if len(values) > 1 and values[-2] == values[-1] else math.inf)
     column, ratio, order = list(values), 2.0, math.nan
     while len(column) > 2:
-        found = _ratio(column)
-        if math.isnan(order) and found > 0:
-            order = math.log2(found)
-        if _settled(column) or not ratio * (1 - NEAR) < found < ratio * (1 + NEAR):
+        observed = _ratio(column)
+        if math.isnan(order) and observed > 0:
+            order = math.log2(observed)
+        if _has_converged(column) or not ratio * (1 - RATIO_TOLERANCE) < observed < ratio * (
+            1 + RATIO_TOLERANCE
+        ):
             break
         column = [b + (b - a) / (ratio - 1) for a, b in pairwise(column)]
         ratio *= 2
-    found = _ratio(column) if len(column) > 2 and not _settled(column) else math.nan
-    rounding = SAME * abs(column[-1])
-    if SLOW < found < FAST:
+    observed = _ratio(column) if len(column) > 2 and not _has_converged(column) else math.nan
+    rounding = ROUNDING * abs(column[-1])
+    if SLOW < observed < FAST:
         value = _geometric(column)
-        return Limit(value, SAFETY * _error_of_sum(column, value, found) + rounding, order)
+        return Limit(value, SAFETY * _error_of_sum(column, value, observed) + rounding, order)
     step = column[-1] - column[-2]
-    # what a step should be: one may be small by chance
+    # The expected step, in case the last one is accidentally small.
     before = (column[-2] - column[-3]) / (2 * ratio) if len(column) > 2 else 0.0
-    slow = 4.0 if found <= SLOW and not _settled(column) else SAFETY
+    slow = 4.0 if observed <= SLOW and not _has_converged(column) else SAFETY
     return Limit(column[-1], slow * max(abs(step), abs(before)) + rounding, order)
 
 
 def _geometric(column: Sequence[float]) -> float:
-    """The sum of a geometric series, from its last three partial sums (A. C. Aitken, Proc. R. Soc.
-    Edinb. 46 (1926) 289).
-    """
+    """Apply Aitken's delta-squared process (Proc. R. Soc. Edinb. 46 (1926) 289)."""
     ratio = _ratio(column)
     return column[-1] + (column[-1] - column[-2]) / (ratio - 1)
 
 
 def _error_of_sum(column: Sequence[float], value: float, ratio: float) -> float:
-    """What is left out of the sum itself; less where the sum one step earlier says the same."""
+    """Estimate the error of an Aitken sum, which is smaller if the previous sum agrees."""
     whole = max(abs(value - column[-1]), abs(column[-1] - column[-2]))
     if len(column) < 4 or not abs(_ratio(column[:-1]) / ratio - 1) < STEADY:
         return whole
@@ -91,6 +88,6 @@ def _ratio(column: Sequence[float]) -> float:
     return (column[-2] - column[-3]) / step if step else math.nan
 
 
-def _settled(column: Sequence[float]) -> bool:
-    """What is left is rounding."""
-    return abs(column[-1] - column[-2]) <= 10 * SAME * abs(column[-1])
+def _has_converged(column: Sequence[float]) -> bool:
+    """Return whether the last difference is within rounding."""
+    return abs(column[-1] - column[-2]) <= 10 * ROUNDING * abs(column[-1])

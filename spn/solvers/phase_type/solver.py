@@ -1,10 +1,8 @@
-"""Any distribution by phase type: nets with general distributions as Markov chains, with the error
-of the approximation estimated.
+"""The phase-type method: approximation of general distributions, with an error estimate.
 
-Distributions that are phase-type are expanded exactly, as by :mod:`spn.solvers.ctmc.solver`. Every
-other distribution is replaced by one near it (:mod:`spn.solvers.phase_type.approximation`).
-Mixtures of Erlangs converge as their number of stages k grows; the chain is solved for k = 2, 4, 8,
-… and the values are extrapolated to the limit, until the correction is small.
+Each general distribution is replaced by an Erlang mixture of order k
+(:mod:`spn.solvers.phase_type.approximation`). The CTMC is solved for k = 2, 4, 8, ..., and the
+values are extrapolated until the correction is small.
 """
 
 from __future__ import annotations
@@ -32,11 +30,11 @@ from spn.solvers.base import Solver, check_choice, check_integer
 from spn.solvers.cost import phase_type_cost
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
-from spn.solvers.deterministic.rational_measures import once
+from spn.solvers.deterministic.rational_measures import deduplicate
 from spn.solvers.phase_type.approximation import (
-    Unfit,
-    converging,
+    ApproximationError,
     distance,
+    erlang_mixture,
     three_moments,
     two_moments,
 )
@@ -46,13 +44,13 @@ from spn.statespace.space import Limits
 from spn.structural.classes import classes
 
 NAME = "phase-type"
-HIGHEST = 128  # stages a mean
-ROUNDING = 1e-9  # of a value: from here on corrections are those of the linear solver
+MAX_ORDER = 128  # stages per mean
+ROUNDING = 1e-9  # smaller values are dominated by the error of the linear solver
 BY_MOMENTS: Mapping[str, Callable[[Distribution], Distribution]] = {
     "moments2": two_moments,
     "moments3": three_moments,
 }
-WAYS = ("converging", "moments2", "moments3")
+SCHEMES = ("converging", "moments2", "moments3")
 MIN_ORDERS = 3  # orders before the values may count as settled
 
 
@@ -88,27 +86,27 @@ class PhaseTypeSolver(Solver):
     max_seconds: float = math.inf
 
     def __post_init__(self) -> None:
-        check_choice("phases", self.phases, WAYS)
+        check_choice("phases", self.phases, SCHEMES)
         check_integer("max_states", self.max_states)
         if self.order is not None:
             check_integer("order", self.order)
-        for name, found, most in (
+        for name, value, excluded in (
             ("accuracy", self.accuracy, math.inf),
             ("max_seconds", self.max_seconds, math.nan),
         ):
             if (
-                isinstance(found, bool)
-                or not isinstance(found, int | float)
-                or not found > 0
-                or found == most
+                isinstance(value, bool)
+                or not isinstance(value, int | float)
+                or not value > 0
+                or value == excluded
             ):
                 raise make_error(
-                    AnalysisError, "E0617", f"{name} is {found!r}; it is a positive number"
+                    AnalysisError, "E0617", f"{name} must be a positive number, got {value!r}"
                 )
 
     def _check(self, model: Model) -> list[Diagnostic]:
-        own = chain.from_iterable(refusals_of(t) for t in timed_transitions(model.net))
-        return [*once(own), *_coinciding(model), *queries.refusals(model)]
+        own = chain.from_iterable(check_transition(t) for t in timed_transitions(model.net))
+        return [*deduplicate(own), *_check_ties(model), *queries.check_queries(model)]
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
         return phase_type_cost(model.net)
@@ -122,23 +120,21 @@ class PhaseTypeSolver(Solver):
             return replace(
                 exact, reason="all distributions are phase-type: nothing is approximated"
             )
-        found = _Answer(model, general, self)
+        sequence = _OrderSequence(model, general, self)
         return Result(
             method=NAME,
-            reason=f"{found.names()} by phases",
-            measures=found.measures(),
-            residual=found.results[-1].residual,
-            converged=found.converged(),
-            classes=found.classes(),
-            details=found.details(),
-            notes=tuple(found.notes()),
+            reason=f"{sequence.names()} by phases",
+            measures=sequence.measures(),
+            residual=sequence.results[-1].residual,
+            converged=sequence.converged(),
+            classes=sequence.classes(),
+            details=sequence.details(),
+            notes=tuple(sequence.notes()),
         )
 
 
-def _coinciding(model: Model) -> Iterator[Diagnostic]:
-    """Where all delays have finitely many values, firings coincide and their order counts; with
-    phases they never do, however many.
-    """
+def _check_ties(model: Model) -> Iterator[Diagnostic]:
+    """Reject nets of discrete delays in which ties matter, since phases never tie."""
     clocks = timed_transitions(model.net)
     discrete = [t for t in clocks if t.distribution.atoms() is not None]
     if (
@@ -156,9 +152,9 @@ def _coinciding(model: Model) -> Iterator[Diagnostic]:
         )
 
 
-def refusals_of(t: Timed) -> Iterator[Diagnostic]:
-    """Why the clock of a transition is none of a Markov chain even with another distribution."""
-    yield from (d for d in ctmc.refusals_of(t) if d.code != "E0610")
+def check_transition(t: Timed) -> Iterator[Diagnostic]:
+    """Yield the reasons why a clock is not Markovian even after approximation."""
+    yield from (d for d in ctmc.check_transition(t) if d.code != "E0610")
     mean = t.distribution.mean()
     if t.distribution.phase_type() is None and not 0 < mean < math.inf:
         what = (
@@ -172,8 +168,8 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
         )
 
 
-class _Answer:
-    """The results for one order after the other, and their limits."""
+class _OrderSequence:
+    """The results for increasing orders, and their limits."""
 
     def __init__(self, model: Model, general: tuple[Timed, ...], options: PhaseTypeSolver) -> None:
         self.model, self.general, self.options = model, general, options
@@ -182,24 +178,25 @@ class _Answer:
         self.distributions: dict[str, Distribution] = {}
         self.stopped = ""
         self.spent: list[float] = []  # seconds of each order
-        for order in self._planned():
-            if self._too_long(order) or not self._solve(order) or self._enough():
+        for order in self._order_schedule():
+            if self._too_long(order) or not self._solve(order) or self._is_accurate():
                 break
 
-    def growing(self) -> bool:
+    def extrapolates(self) -> bool:
         return self.options.order is None and self.options.phases not in BY_MOMENTS
 
-    def _planned(self) -> list[int]:
+    def _order_schedule(self) -> list[int]:
         if self.options.phases in BY_MOMENTS:
             return [0]
         if self.options.order is not None:
             return [self.options.order]
-        return [2**i for i in range(1, int(math.log2(HIGHEST)) + 1)]
+        return [2**i for i in range(1, int(math.log2(MAX_ORDER)) + 1)]
 
     def _too_long(self, order: int) -> bool:
-        """Whether the next order, and those that are needed at least, would take more than the time
-        left: each as many times longer than the last one as that took longer than the one before,
-        at least twice; after the first, twice for every clock that runs at once.
+        """Return whether the orders still needed would exceed the remaining time.
+
+        Run time is assumed to grow by the last observed factor, at least 2. After the first order
+        the factor is 2 per concurrent clock.
         """
         left = min(budget.remaining(), self.options.max_seconds - math.fsum(self.spent))
         if not self.spent or left == math.inf:
@@ -221,10 +218,10 @@ class _Answer:
         return True
 
     def _solve(self, order: int) -> bool:
-        """Solve for one order; false where it is too high, which is an error only of the first."""
-        began = time.perf_counter()
+        """Solve for one order. Return False if it is too high, or raise if it is the first."""
+        start = time.perf_counter()
         try:
-            distributions = {t.name: self._near(t, order) for t in self.general}
+            distributions = {t.name: self._approximate(t, order) for t in self.general}
             net = self.model.net
             changed = tuple(
                 replace(t, distribution=distributions[t.name])
@@ -252,24 +249,24 @@ class _Answer:
                 ) from None
             self.stopped = f"order {order} was out of reach: {first.message}"
             return False
-        self.spent.append(time.perf_counter() - began)
+        self.spent.append(time.perf_counter() - start)
         self.orders.append(order)
         self.results.append(result)
         self.distributions = distributions
         return True
 
-    def _near(self, t: Timed, order: int) -> Distribution:
-        way = self.options.phases
+    def _approximate(self, t: Timed, order: int) -> Distribution:
+        scheme = self.options.phases
         try:
-            if way in BY_MOMENTS:
-                return BY_MOMENTS[way](t.distribution)
-            return converging(t.distribution, order)
-        except Unfit as why:
+            if scheme in BY_MOMENTS:
+                return BY_MOMENTS[scheme](t.distribution)
+            return erlang_mixture(t.distribution, order)
+        except ApproximationError as error:
             raise make_error(
                 NotApplicableError,
                 "E0676",
                 f"the distribution of {t.name}, {t.distribution.describe()}, has no such "
-                f"phase-type distribution near it: {why}",
+                f"phase-type distribution near it: {error}",
                 span=t.distribution_span or t.span,
                 help="use --phases converging with a lower order, or simulate",
             ) from None
@@ -277,43 +274,48 @@ class _Answer:
     def limit(self, name: str) -> Limit:
         return limit([r.measures[name].value for r in self.results])
 
-    def _enough(self) -> bool:
+    def _is_accurate(self) -> bool:
         return len(self.results) >= MIN_ORDERS and all(
             self._close(m.name) for m in self.model.measures
         )
 
     def _close(self, name: str) -> bool:
-        found = self.limit(name)
-        return math.isnan(found.value) or found.error <= self.options.accuracy * max(
-            abs(found.value), ROUNDING
+        estimate = self.limit(name)
+        return math.isnan(estimate.value) or estimate.error <= self.options.accuracy * max(
+            abs(estimate.value), ROUNDING
         )
 
     def measures(self) -> dict[str, Estimate]:
         last = self.results[-1].measures
-        if not self.growing():
+        if not self.extrapolates():
             return dict(last)
-        found = {}
+        estimates = {}
         for name, v in last.items():
             end = self.limit(name)
             error = end.error + (self.results[-1].residual or 0.0) * abs(end.value)
-            found[name] = replace(v, value=end.value, half_width=error)
-        return found
+            estimates[name] = replace(v, value=end.value, half_width=error)
+        return estimates
 
     def classes(self) -> tuple[RecurrentClass, ...]:
-        """Those of the highest order; chances and values extrapolated, where every order has the
-        same classes.
-        """
+        """Return the recurrent classes, extrapolated if all orders have the same ones."""
         last = self.results[-1].classes
-        every = [{(c.kind, tuple(c.marking.items())): c for c in r.classes} for r in self.results]
-        if not self.growing() or any(found.keys() != every[-1].keys() for found in every):
+        by_order = [
+            {(c.kind, tuple(c.marking.items())): c for c in r.classes} for r in self.results
+        ]
+        if not self.extrapolates() or any(
+            index.keys() != by_order[-1].keys() for index in by_order
+        ):
             return last
         return tuple(
-            _limits([found[c.kind, tuple(c.marking.items())] for found in every]) for c in last
+            _extrapolate_class([index[c.kind, tuple(c.marking.items())] for index in by_order])
+            for c in last
         )
 
     def converged(self) -> bool:
         own = all(r.converged for r in self.results)
-        return own and (not self.growing() or all(self._close(m.name) for m in self.model.measures))
+        return own and (
+            not self.extrapolates() or all(self._close(m.name) for m in self.model.measures)
+        )
 
     def names(self) -> str:
         return ", ".join(t.name for t in self.general[:4]) + (
@@ -322,28 +324,28 @@ class _Answer:
 
     def details(self) -> dict[str, object]:
         last = self.results[-1].details
-        found: dict[str, object] = {
+        details: dict[str, object] = {
             "states": last.get("states", 0),
             "arcs": last.get("arcs", 0),
             "solver": last.get("solver", ""),
         }
         if self.orders != [0]:
-            found["order"] = self.orders[-1]
-        found["phases"] = last.get("phases", {})
-        found["orders"] = list(self.orders)
-        found["course"] = {
+            details["order"] = self.orders[-1]
+        details["phases"] = last.get("phases", {})
+        details["orders"] = list(self.orders)
+        details["course"] = {
             m.name: [r.measures[m.name].value for r in self.results] for m in self.model.measures
         }
-        return found
+        return details
 
     def notes(self) -> Iterator[str]:
         seen: dict[Distribution, str] = {}
         for t in self.general:
             seen.setdefault(t.distribution, t.name)
         for distribution, name in list(seen.items())[:6]:
-            near = self.distributions[name]
-            d = distance(distribution, near)
-            phases = near.phase_type()
+            approximation = self.distributions[name]
+            d = distance(distribution, approximation)
+            phases = approximation.phase_type()
             n = len(phases.alpha) if phases is not None else 0
             yield (
                 f"{name}: {distribution.describe()} by {n} phase{'s' * (n != 1)}, largest "
@@ -359,7 +361,7 @@ class _Answer:
                 f"where firings of {names} coincide with positive probability and their order "
                 "counts, phases have another limit"
             )
-        if not self.growing():
+        if not self.extrapolates():
             yield "an approximation of fixed order: nothing is known about its error"
         else:
             yield (
@@ -373,11 +375,13 @@ class _Answer:
             yield "the values of the classes are those of the highest order, not extrapolated"
 
 
-def _limits(same: Sequence[RecurrentClass]) -> RecurrentClass:
-    """One class, by growing orders."""
-    measures = {name: limit([c.measures[name] for c in same]).value for name in same[-1].measures}
+def _extrapolate_class(by_order: Sequence[RecurrentClass]) -> RecurrentClass:
+    """Extrapolate the probability and measures of one recurrent class."""
+    measures = {
+        name: limit([c.measures[name] for c in by_order]).value for name in by_order[-1].measures
+    }
     return replace(
-        same[-1],
-        probability=min(1.0, max(0.0, limit([c.probability for c in same]).value)),
+        by_order[-1],
+        probability=min(1.0, max(0.0, limit([c.probability for c in by_order]).value)),
         measures=measures,
     )

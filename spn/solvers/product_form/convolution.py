@@ -25,8 +25,9 @@ MAX_WORK = 2e10  # multiplications of the convolutions
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Queue:
-    """``demands`` (chains): visits times work; ``pace`` (n): work per second with 1, 2, … tokens,
-    the last for all beyond.
+    """A station with a service demand per chain and load-dependent rates.
+
+    ``pace[k]`` is the work per second with k + 1 tokens. The last entry applies beyond that.
     """
 
     demands: Floats
@@ -34,10 +35,10 @@ class Queue:
 
 
 class Convolution:
-    """All constants up to ``populations`` (chains), for the total ``delays`` (chains, seconds) and
-    the ``queues``.
+    """Normalising constants for all population vectors up to `populations`.
 
-    Time O(L^2) a queue, memory O(L) a queue, with L the product of (populations + 1).
+    `delays` is the total think time of each chain, in seconds. Each queue takes O(L^2) time and
+    O(L) memory, where L is the product of (populations + 1).
     """
 
     def __init__(self, populations: Sequence[int], delays: Floats, queues: Sequence[Queue]) -> None:
@@ -55,14 +56,14 @@ class Convolution:
         self.terms = [self._queue(q) for q in queues]
         self._without: dict[int, Floats] = {}
         self._after: list[Floats] = []
-        self.delay = self.delayed(delays)
+        self.delay = self.delay_terms(delays)
         self._before = [self.delay]
         for term in self.terms:
-            self._before.append(self.convolved(self._before[-1], term))
+            self._before.append(self.convolve(self._before[-1], term))
         self.total = self._before[-1]
 
     def throughput(self, chain: int, less: Sequence[int] = ()) -> float:
-        """Of one visit a cycle, with the tokens of the chains ``less`` taken away."""
+        """Return the throughput per unit visit ratio, with a token removed per entry of `less`."""
         whole = self._index(less)
         if whole[chain] == 0:
             return 0.0
@@ -71,9 +72,7 @@ class Convolution:
         )
 
     def marginal(self, queue: int, less: Sequence[int] = ()) -> Floats:
-        """Joint distribution of the tokens of every chain at a queue, over the lattice of the
-        population.
-        """
+        """Return the joint distribution of the tokens of all chains at a queue."""
         others = self.without(queue)
         at = self._index(less)
         box = tuple(slice(0, k + 1) for k in at)
@@ -83,12 +82,10 @@ class Convolution:
     def delayed_marginal(
         self, chain: int, demand: float, rest: Floats, less: Sequence[int] = ()
     ) -> Floats:
-        """Distribution of the tokens of a chain in a part of its delays with this ``demand``;
-        ``rest`` are the delays without it.
-        """
-        others = self.delayed(rest)
+        """Return the distribution of a chain's tokens at one delay. `rest` holds the others."""
+        others = self.delay_terms(rest)
         for term in self.terms:
-            others = self.convolved(others, term)
+            others = self.convolve(others, term)
         at = self._index(less)
         n = np.arange(at[chain] + 1)
         logs = n * math.log(demand * self.scale[chain]) - self.factorials[n]
@@ -99,21 +96,21 @@ class Convolution:
         return np.asarray(p / p.sum())
 
     def without(self, queue: int) -> Floats:
-        """Constants of the network without one queue: of those before it and those after it."""
+        """Return the constants of the network without one queue."""
         if not self._after:
             for term in reversed(self.terms[1:]):
-                self._after.append(self.convolved(self._after[-1], term) if self._after else term)
+                self._after.append(self.convolve(self._after[-1], term) if self._after else term)
             self._after.reverse()
         if queue not in self._without:
             before = self._before[queue]
             self._without[queue] = (
-                self.convolved(before, self._after[queue]) if queue < len(self._after) else before
+                self.convolve(before, self._after[queue]) if queue < len(self._after) else before
             )
         return self._without[queue]
 
-    def delayed(self, delays: Floats) -> Floats:
-        """The terms of delays."""
-        return _positive(
+    def delay_terms(self, delays: Floats) -> Floats:
+        """Return the product-form terms of the delay stations."""
+        return _scaled_exp(
             sum(
                 (
                     _powers(d * y, k) - self.factorials[k]
@@ -124,27 +121,27 @@ class Convolution:
         )
 
     def _queue(self, q: Queue) -> Floats:
-        together = self.counts.sum(axis=0)
-        paces = np.concatenate(
+        totals = self.counts.sum(axis=0)
+        padded_rates = np.concatenate(
             [q.pace, np.full(max(0, sum(self.populations) - len(q.pace)), q.pace[-1])]
         )
-        slow = np.concatenate([[0.0], np.cumsum(np.log(paces))])[together]
-        logs = self.factorials[together] - slow
+        slow = np.concatenate([[0.0], np.cumsum(np.log(padded_rates))])[totals]
+        logs = self.factorials[totals] - slow
         for d, y, k in zip(q.demands, self.scale, self.counts, strict=True):
             logs = logs + _powers(d * y, k) - self.factorials[k]
-        return _positive(logs)
+        return _scaled_exp(logs)
 
-    def convolved(self, a: Floats, b: Floats) -> Floats:
-        """The part of a convolution within the lattice, relative to its largest entry."""
+    def convolve(self, a: Floats, b: Floats) -> Floats:
+        """Convolve two arrays, truncate to the lattice and scale the maximum to 1."""
         if a.ndim == 1:
-            made = np.convolve(a, b)[: len(a)]
+            product = np.convolve(a, b)[: len(a)]
         else:
-            made = np.zeros(self.shape)
+            product = np.zeros(self.shape)
             for at in zip(*np.nonzero(a), strict=True):
                 budget.check()
                 left = tuple(slice(None, n - int(k)) for n, k in zip(self.shape, at, strict=True))
-                made[tuple(slice(int(k), None) for k in at)] += a[at] * b[left]
-        return np.asarray(made / made.max())
+                product[tuple(slice(int(k), None) for k in at)] += a[at] * b[left]
+        return np.asarray(product / product.max())
 
     def _index(self, less: Sequence[int]) -> tuple[int, ...]:
         at = list(self.populations)
@@ -154,23 +151,23 @@ class Convolution:
 
 
 def work(populations: Sequence[int], queues: int) -> float:
-    """Multiplications of all convolutions."""
+    """Estimate the multiplications of all convolutions."""
     return math.prod(float(n + 1) for n in populations) ** 2 * max(1, queues) ** 2
 
 
-def log_factorials(most: int) -> Floats:
-    """Logarithms of n! for n = 0 .. most."""
-    return np.concatenate([[0.0], np.cumsum(np.log(np.arange(1.0, most + 1.0)))])
+def log_factorials(n: int) -> Floats:
+    """Return log(k!) for k = 0, ..., n."""
+    return np.concatenate([[0.0], np.cumsum(np.log(np.arange(1.0, n + 1.0)))])
 
 
 def _powers(base: float, k: NDArray[np.int_]) -> Floats:
-    """Logarithms of base^k, that of 0^0 being 0."""
+    """Return log(base^k), with 0^0 = 1."""
     return np.asarray(
         k * math.log(base) if base > 0 else np.where(k > 0, -math.inf, 0.0), dtype=np.float64
     )
 
 
-def _positive(logs: Floats) -> Floats:
+def _scaled_exp(logs: Floats) -> Floats:
     return np.asarray(np.exp(logs - logs.max()))
 
 
@@ -179,11 +176,9 @@ def _alone(q: Queue, chain: int) -> tuple[float, Floats]:
 
 
 def _scale(tokens: int, delay: float, queues: Sequence[tuple[float, Floats]]) -> float:
-    """The factor of the demands of a chain, alone in the network, at which independent stations
-    hold ``tokens`` tokens on average.
-    """
+    """Return the demand scaling at which independent stations hold `tokens` on average."""
     logs = [_logs(tokens, delay, None)] if delay > 0 else []
-    logs += [_logs(tokens, d, pace) for d, pace in queues if d > 0]
+    logs += [_logs(tokens, d, rates) for d, rates in queues if d > 0]
     n = np.arange(tokens + 1)
 
     def held(y: float) -> float:
@@ -205,9 +200,11 @@ def _scale(tokens: int, delay: float, queues: Sequence[tuple[float, Floats]]) ->
     return math.exp(high)
 
 
-def _logs(tokens: int, demand: float, pace: Floats | None) -> Floats:
+def _logs(tokens: int, demand: float, rates: Floats | None) -> Floats:
     n = np.arange(tokens + 1)
-    if pace is None:
+    if rates is None:
         return np.asarray(n * math.log(demand) - log_factorials(tokens))
-    paces = np.concatenate([pace[:tokens], np.full(max(0, tokens - len(pace)), pace[-1])])
-    return np.asarray(n * math.log(demand) - np.concatenate([[0.0], np.cumsum(np.log(paces))]))
+    padded_rates = np.concatenate([rates[:tokens], np.full(max(0, tokens - len(rates)), rates[-1])])
+    return np.asarray(
+        n * math.log(demand) - np.concatenate([[0.0], np.cumsum(np.log(padded_rates))])
+    )

@@ -1,10 +1,9 @@
-"""Product form: exact long-run values of closed queueing networks of any size from the means of
-their distributions alone.
+"""The product-form method for closed queueing networks.
 
-What networks these are, :mod:`spn.structural.stations` says; the figures come from normalising
-constants (:mod:`spn.solvers.product_form.convolution`). Conditions on firings use that a token on
-its way sees the network without itself (Sevcik and Mitrani 1981, J. ACM 28, 358,
-doi:10.1145/322248.322257; Lavenberg and Reiser 1980, J. Appl. Probab. 17, 1048).
+:mod:`spn.structural.stations` defines the supported nets. Values follow from the normalising
+constants and depend only on mean service times. Averages over firings use the arrival theorem
+(Sevcik and Mitrani 1981, J. ACM 28, 358, doi:10.1145/322248.322257; Lavenberg and Reiser 1980, J.
+Appl. Probab. 17, 1048).
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ from spn.structural.stations import CODE, Chain, Network, Stage, stations
 NAME = "product-form"
 
 
-class Joint(Exception):
+class JointDistributionError(Exception):
     """An expression needs a joint distribution that is not computed."""
 
 
@@ -53,31 +52,33 @@ class ProductFormSolver(Solver):
     title = "closed networks of delays, shared links and exponential servers, of any size"
 
     def _check(self, model: Model) -> list[Diagnostic]:
-        found = stations(model.net)
-        if not isinstance(found, Network):
-            return list(found)
-        return refusals(model, found)
+        network = stations(model.net)
+        if not isinstance(network, Network):
+            return list(network)
+        return _check_network(model, network)
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
         network = stations(model.net)
         assert isinstance(network, Network)
         return (
-            f"{markings(model):.3g} markings, none of them built; {len(network.stations)} stations"
+            f"{count_markings(model):.3g} markings, none of them built; {len(network.stations)} "
+            "stations"
         )
 
     def _compute(self, model: Model) -> Result:
         network = stations(model.net)
         assert isinstance(network, Network)
-        measures, residual = answers(model, network)
+        measures, residual = evaluate_measures(model, network)
         return Result(
             method=NAME,
-            reason="a closed network of product form, in which distributions matter by their means alone",
+            reason="a closed network of product form, in which distributions matter by their "
+            "means alone",
             measures=measures,
             residual=residual,
             converged=residual < 1e-8,
             details={
                 "solver": "convolution",
-                "chains": len(_Merged(network).populations),
+                "chains": len(_MergedChains(network).populations),
                 "stations": len(network.stations),
                 "tokens": sum(c.tokens for c in network.chains),
             },
@@ -85,13 +86,14 @@ class ProductFormSolver(Solver):
         )
 
 
-def refusals(model: Model, network: Network) -> list[Diagnostic]:
-    """Why measures do not follow from the product form of a network, or take too long."""
-    merged = _Merged(network)
+def _check_network(model: Model, network: Network) -> list[Diagnostic]:
+    """Return diagnostics for unsupported measures or an excessive cost."""
+    merged = _MergedChains(network)
     cost = work(merged.populations, len(merged.queues))
     if cost > MAX_WORK:
         message = (
-            f"the convolution takes {cost:.1e} multiplications for {_said(merged)}, more than "
+            f"the convolution takes {cost:.1e} multiplications for {_describe_chains(merged)}, "
+            "more than "
             f"{MAX_WORK:.0e}"
         )
         return [
@@ -102,82 +104,76 @@ def refusals(model: Model, network: Network) -> list[Diagnostic]:
                 help="lower the populations, or use another method",
             )
         ]
-    return [d for m in model.measures for d in _unanswered(m, model, network)]
+    return [d for m in model.measures for d in _check_measure(m, model, network)]
 
 
-def markings(model: Model) -> int:
-    """How many markings a closed network has, without those of vanishing places; 0 where the net is
-    none.
-    """
-    found = stations(model.net)
-    if not isinstance(found, Network):
+def count_markings(model: Model) -> int:
+    """Count the tangible markings of a closed network, or return 0 for any other net."""
+    network = stations(model.net)
+    if not isinstance(network, Network):
         return 0
     placed = [
-        len({s.place for s in found.stages if s.chain == c}) for c in range(len(found.chains))
+        len({s.place for s in network.stages if s.chain == c}) for c in range(len(network.chains))
     ]
     return math.prod(
         math.comb(chain.tokens + n - 1, n - 1)
-        for chain, n in zip(found.chains, placed, strict=True)
+        for chain, n in zip(network.chains, placed, strict=True)
     )
 
 
-def _unanswered(m: Measure, model: Model, network: Network) -> Iterator[Diagnostic]:
-    answer = Expressions(network)
+def _check_measure(m: Measure, model: Model, network: Network) -> Iterator[Diagnostic]:
+    expressions = Expressions(network)
     for p in primitives(m.body, model.net):
         try:
             match p:
                 case TimeAverage(value=v):
-                    answer.check(v)
+                    expressions.check(v)
                 case FiringRate(value=v):
-                    answer.check(v, given=True)
+                    expressions.check(v, given=True)
                 case RunningClocks() | LinkRate():
                     pass
                 case _:
-                    raise Joint("it is no long-run average")
-        except Joint as why:
+                    raise JointDistributionError("it is no long-run average")
+        except JointDistributionError as error:
             help = (
                 "ask for throughputs, utilisations, and averages of one place each; or use "
                 "another method"
             )
             yield Diagnostic(
                 code=CODE,
-                message=f"measure {m.name} does not follow from the product form: {why}",
+                message=f"measure {m.name} does not follow from the product form: {error}",
                 span=m.span,
                 help=help,
             )
             return
 
 
-def answers(model: Model, network: Network) -> tuple[dict[str, Estimate], float]:
-    """The measures of a model from the product form of a network, and how far mean tokens are from
-    the tokens there are, relative.
-    """
-    solved = Solved(model, network)
-    values = {m.name: value(m.body, model.net, solved.known([m])) for m in model.measures}
-    found = {
+def evaluate_measures(model: Model, network: Network) -> tuple[dict[str, Estimate], float]:
+    """Return the measures and the relative error in the conservation of tokens."""
+    solution = _Solution(model, network)
+    values = {m.name: value(m.body, model.net, solution.rewards([m])) for m in model.measures}
+    estimates = {
         m.name: Estimate(value=values[m.name], unit=m.unit, unit_factor=float(m.unit_factor))
         for m in model.measures
     }
-    return found, solved.residual()
+    return estimates, solution.residual()
 
 
-# --- the network with like chains as one
+# --- merging of identical chains
 
 
-class _Merged:
-    """Visits and demands, where single tokens with equal demands, in places of their own, count as
-    one chain.
-    """
+class _MergedChains:
+    """Visit ratios and demands, with identical single-token chains merged."""
 
     def __init__(self, network: Network) -> None:
         self.network = network
         self.visits = {p: v for chain in network.chains for p, v in _visits(chain).items()}
-        met: list[set[int]] = [set() for _ in network.stations]
+        visitors: list[set[int]] = [set() for _ in network.stations]
         for s in network.stages:
             if s.station is not None:
-                met[s.station].add(s.chain)
+                visitors[s.station].add(s.chain)
         self.alone = [
-            len(chains) == 1 and network.chains[min(chains)].tokens == 1 for chains in met
+            len(chains) == 1 and network.chains[min(chains)].tokens == 1 for chains in visitors
         ]
         self.queues = [i for i, alone in enumerate(self.alone) if not alone]
         profiles: dict[object, int] = {}
@@ -200,13 +196,13 @@ class _Merged:
         ]
 
     def seconds(self, s: Stage) -> float | None:
-        """Time in a stage that is a delay."""
+        """Return the sojourn time of a delay stage, or None for a queue."""
         if s.station is None:
             return s.work
         return s.work / self.network.stations[s.station].pace[0] if self.alone[s.station] else None
 
     def demand(self, s: Stage) -> float:
-        """Visits times work, or times seconds of a delay."""
+        """Return the visit ratio times the work, or times the duration of a delay."""
         delay = self.seconds(s)
         return self.visits[s.place] * (s.work if delay is None else delay)
 
@@ -219,7 +215,7 @@ class _Merged:
         return delay, [math.fsum(held.get(q, ())) for q in self.queues]
 
     def convolution(self, tokens: int | None = None) -> Convolution:
-        """The constants; with so many ``tokens`` in the one chain, if given."""
+        """Compute the normalising constants. `tokens` overrides a single chain's population."""
         populations = self.populations if tokens is None else [tokens]
         demands = np.array(self.demands).reshape(len(self.members), len(self.queues))
         queues = [
@@ -230,7 +226,7 @@ class _Merged:
 
 
 def _visits(chain: Chain) -> dict[str, float]:
-    """Visits to each place, 1 to the first that is visited."""
+    """Return the visit ratio of each place, scaled to a maximum of 1."""
     if len(chain.places) == 1:
         return {chain.places[0]: 1.0}
     index = {p: k for k, p in enumerate(chain.places)}
@@ -251,7 +247,7 @@ def _visits(chain: Chain) -> dict[str, float]:
     return {p: float(pi[k] / pi.max()) for p, k in index.items()}
 
 
-def _said(merged: _Merged) -> str:
+def _describe_chains(merged: _MergedChains) -> str:
     return (
         f"{count(len(merged.populations), 'chain')} of "
         f"{', '.join(f'{n:,}' for n in merged.populations)} tokens"
@@ -272,11 +268,11 @@ class Expressions:
             self.stages.setdefault(s.place, []).append(s)
 
     def check(self, e: Node, *, given: bool = False) -> None:
-        """Joint where the average of ``e`` (``given`` a firing) is not computed."""
+        """Raise JointDistributionError if marginals do not determine the average of `e`."""
         for _, part in terms(e):
             for p in self.varying(part):
                 if not is_tokens(part) and len(self.stages[p]) > 1 and self._tokens(p) > 1:
-                    raise Joint(
+                    raise JointDistributionError(
                         f"the tokens of {p} are at two stages, of latency and transfer, of which "
                         "only the mean is known"
                     )
@@ -286,28 +282,27 @@ class Expressions:
                     and len(self.network.chains) > 1
                     and not isinstance(part, Number)
                 ):
-                    raise Joint(
+                    raise JointDistributionError(
                         "averages over firings are not computed where a token goes round alone "
                         "beside others"
                     )
 
     def varying(self, part: Node) -> list[str]:
-        """The places of a term that can hold tokens in the long run and do so for a while: one at
-        most.
-        """
-        found = [p for p in sorted(places_of(part)) if p in self.stages]
-        if len(found) > 1:
-            raise Joint(
-                f"{' and '.join(found)} stand in one term, whose joint distribution is not computed"
+        """Return the tangible, recurrent place that a term reads, if any. Raise if several."""
+        places = [p for p in sorted(places_of(part)) if p in self.stages]
+        if len(places) > 1:
+            raise JointDistributionError(
+                f"{' and '.join(places)} stand in one term, whose joint distribution is not "
+                "computed"
             )
-        return found
+        return places
 
     def _tokens(self, place: str) -> int:
         return self.network.chains[self.chain[place]].tokens
 
 
 def terms(e: Node, factor: float = 1.0) -> Iterator[tuple[float, Node]]:
-    """An expression as a weighted sum, as far as its additions go."""
+    """Split an expression into (factor, term) summands."""
     match e:
         case Binary(op=BinaryOp.ADD | BinaryOp.SUB as op, left=a, right=b):
             yield from terms(a, factor)
@@ -326,34 +321,34 @@ def terms(e: Node, factor: float = 1.0) -> Iterator[tuple[float, Node]]:
 
 
 def is_tokens(e: Node) -> bool:
-    """Whether an expression is the number of tokens of a place, or a number."""
+    """Return whether an expression is a token count or a constant."""
     return isinstance(e, Number | Tokens)
 
 
-# --- the answer
+# --- measures
 
 
-class Solved:
-    """The constants of a network, and what follows from them."""
+class _Solution:
+    """The normalising constants of a network and the measures derived from them."""
 
     def __init__(self, model: Model, network: Network) -> None:
         self.model = model
         self.network = network
-        self.merged = _Merged(network)
+        self.merged = _MergedChains(network)
         self.expressions = Expressions(network)
         self.constants = self.merged.convolution()
         self.transitions = {t.name: t for t in model.net.transitions}
         self.hops = {h.transition: h for chain in network.chains for h in chain.hops}
 
-    def known(self, measures: Sequence[Measure]) -> dict[Primitive, float]:
-        found: dict[Primitive, float] = {}
+    def rewards(self, measures: Sequence[Measure]) -> dict[Primitive, float]:
+        values: dict[Primitive, float] = {}
         for m in measures:
             for p in primitives(m.body, self.model.net):
-                found[p] = self.average(p)
-        return found
+                values[p] = self.average(p)
+        return values
 
     def residual(self) -> float:
-        """How far the mean tokens of all places are from the tokens that there are, relative."""
+        """Return the largest relative error in the population of a chain."""
         return max(
             abs(
                 sum(self.mean(p) for p in chain.places if p in self.expressions.stages)
@@ -364,7 +359,7 @@ class Solved:
         )
 
     def average(self, p: Primitive) -> float:
-        """A long-run average."""
+        """Return the long-run average of a reward."""
         match p:
             case TimeAverage(value=v):
                 return self._average(v, None)
@@ -389,9 +384,7 @@ class Solved:
     # --- flows
 
     def flow(self, place: str, less: Sequence[int] = ()) -> float:
-        """Tokens per second through a place; ``less`` are groups of chains that have a token
-        less.
-        """
+        """Return tokens per second through a place, with a token removed per entry of `less`."""
         c = self.expressions.chain.get(place)
         if c is None:
             return 0.0
@@ -421,7 +414,7 @@ class Solved:
     # --- tokens
 
     def mean(self, place: str, less: Sequence[int] = ()) -> float:
-        """Mean tokens of a place."""
+        """Return the mean number of tokens in a place."""
         return math.fsum(self._stage_mean(s, less) for s in self.expressions.stages.get(place, ()))
 
     def _stage_mean(self, s: Stage, less: Sequence[int]) -> float:
@@ -453,14 +446,12 @@ class Solved:
         queue = self.merged.queues.index(s.station)
         joint = self.constants.marginal(queue, less)
         held = np.moveaxis(joint, g, 0).reshape(joint.shape[g], -1).sum(axis=1)
-        return _thinned(held, self.merged.demand(s) / self.merged.demands[g][queue])
+        return _thin(held, self.merged.demand(s) / self.merged.demands[g][queue])
 
-    def _average(self, e: Node, given: str | None) -> float:
-        """The average of an expression over time, or over the firings of a transition, in the
-        marking just before.
-        """
-        source = self.hops[given].source if given else ""
-        less = (self.merged.group[self.expressions.chain[source]],) if given else ()
+    def _average(self, e: Node, transition: str | None) -> float:
+        """Average an expression over time, or just before the firings of `transition`."""
+        source = self.hops[transition].source if transition else ""
+        less = (self.merged.group[self.expressions.chain[source]],) if transition else ()
         parts = [factor * self._term(part, source, less) for factor, part in terms(e)]
         return math.fsum(parts)
 
@@ -475,21 +466,19 @@ class Solved:
         more = int(place == source)
         if is_tokens(part):
             return self.mean(place, less) + more
-        chances = enumerate(self.distribution(place, less).tolist())
+        probabilities = enumerate(self.distribution(place, less).tolist())
         return math.fsum(
-            p * float(evaluate(part, {**rest, place: n + more})) for n, p in chances if p > 0
+            p * float(evaluate(part, {**rest, place: n + more})) for n, p in probabilities if p > 0
         )
 
 
-def _thinned(held: Floats, share: float) -> Floats:
-    """The tokens of one place among those at a station: each is of that place with probability
-    ``share``, independently.
-    """
+def _thin(held: Floats, share: float) -> Floats:
+    """Apply binomial thinning with probability `share` to a distribution of counts."""
     if share >= 1.0 - 1e-15:
         return held
-    made = np.zeros(len(held))
+    thinned = np.zeros(len(held))
     row = np.array([1.0])  # of a binomial distribution
     for n, p in enumerate(held.tolist()):
-        made[: n + 1] += p * row
+        thinned[: n + 1] += p * row
         row = np.convolve(row, [1.0 - share, share])
-    return made
+    return thinned

@@ -55,7 +55,7 @@ def check(model: Model) -> list[Diagnostic]:
     aging = {t.name for t in general(model.net)}
     reset = {name for t in model.net.transitions for name in t.resets}
     own = chain.from_iterable(_refusals_of(t, aging, reset) for t in timed_transitions(model.net))
-    return [*own, *queries.refusals(model), *_unanswered(model)]
+    return [*own, *queries.check_queries(model), *_unanswered(model)]
 
 
 def _refusals_of(t: Timed, aging: set[str], reset: set[str]) -> Iterator[Diagnostic]:
@@ -75,7 +75,7 @@ HELP = "use another method, or simulate"
 
 
 def _unanswered(model: Model) -> Iterator[Diagnostic]:
-    for q in queries.asked(model):
+    for q in queries.special_queries(model):
         match q:
             case Delay():
                 what = "times of tokens"
@@ -103,7 +103,8 @@ def compute(model: Model, options: ctmc.ChainSolver) -> Result:
     classes = found.classes()
     return Result(
         method=NAME,
-        reason="every firing starts all clocks anew, but for exponential ones: a semi-Markov process",
+        reason="every firing starts all clocks anew, but for exponential ones: a semi-Markov "
+        "process",
         measures={
             m.name: Estimate(
                 value=value(m.body, model.net, found.known),
@@ -124,7 +125,7 @@ def compute(model: Model, options: ctmc.ChainSolver) -> Result:
 class _Answer:
     def __init__(self, model: Model, options: ctmc.ChainSolver) -> None:
         self.model, self.options = model, options
-        self.answers = queries.Answers()
+        self.answers = queries.QueryResults()
         self.known: dict[Primitive, float] = {}
         self.error = 0.0
         self.errors: dict[Primitive, float] = {}
@@ -135,13 +136,13 @@ class _Answer:
                 chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
             )
         )
-        special = queries.asked(model)
+        special = queries.special_queries(model)
         plain = [p for p in wanted if not isinstance(p, Special)]
         lasting = [q for q in special if isinstance(q, Quantile)]
         if plain or lasting or not special:
             self._lasting(plain, lasting)
         self._at_times([q for q in special if isinstance(q, Horizon)])
-        for condition, asked in queries.by_condition(special).items():
+        for condition, asked in queries.group_by_condition(special).items():
             self._passages(condition, asked)
         self.known.update(self.answers.values)
 
@@ -153,7 +154,7 @@ class _Answer:
 
     def _lasting(self, plain: Sequence[Primitive], lasting: Sequence[Quantile]) -> None:
         space = self._explored(
-            self.model.net, [*plain, *queries.needed(lasting, self.model.net)]
+            self.model.net, [*plain, *queries.required_rewards(lasting, self.model.net)]
         ).space
         self.solved = long_run(
             space.rates, space.initial, self.options.tolerance, solver=self.options.solver
@@ -168,7 +169,7 @@ class _Answer:
         """Values at times and over times, all along one course."""
         if not asked:
             return
-        process = self._explored(self.model.net, queries.needed(asked, self.model.net))
+        process = self._explored(self.model.net, queries.required_rewards(asked, self.model.net))
         times = sorted(
             {Fraction(exact(t)) for q in asked for t in (q.start, q.end) if t is not None}
         )
@@ -226,7 +227,7 @@ class _Answer:
         """The estimated error of a measure of values at a time, to first order; None where its
         figures are exact but for rounding.
         """
-        return queries.propagated(m, self.model.net, self.known, self.errors)
+        return queries.propagate_error(m, self.model.net, self.known, self.errors)
 
     def classes(self) -> tuple[RecurrentClass, ...]:
         if self.solved is None or self.process is None:
@@ -259,7 +260,8 @@ class _Answer:
                     measures={m.name: value(m.body, self.model.net, known) for m in lasting},
                 )
             )
-        return recurrent_classes.listed(found, lambda k: k)  # a marking is all that a state is
+        # a marking is all that a state is
+        return recurrent_classes.merge_equivalent(found, lambda k: k)
 
     def _shown(self, state: int) -> dict[str, int]:
         assert self.process is not None
@@ -280,7 +282,7 @@ class _Answer:
 
     def notes(self, classes: Sequence[RecurrentClass]) -> Iterator[str]:
         assert self.process is not None
-        yield from ctmc.undefined(
+        yield from ctmc.undefined_notes(
             {m.name: value(m.body, self.model.net, self.known) for m in self.model.measures}
         )
         yield from recurrent_classes.notes(classes)

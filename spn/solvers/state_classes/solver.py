@@ -120,7 +120,7 @@ class StateClassSolver(ctmc.ChainSolver):
 def _check_clock_ages(model: Model) -> list[Diagnostic]:
     """Return the structural reasons why clock ages cannot be tracked."""
     own = chain.from_iterable(mrp.refusals_of(t) for t in timed_transitions(model.net))
-    return [*own, *_resets(model), *queries.refusals(model), *_unanswered(model)]
+    return [*own, *_resets(model), *queries.check_queries(model), *_unanswered(model)]
 
 
 def _resets(model: Model) -> Iterator[Diagnostic]:
@@ -134,7 +134,7 @@ def _resets(model: Model) -> Iterator[Diagnostic]:
 
 
 def _unanswered(model: Model) -> Iterator[Diagnostic]:
-    for q in queries.asked(model):
+    for q in queries.special_queries(model):
         match q:
             case Quantile():
                 continue
@@ -157,10 +157,10 @@ def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
     wanted = dict.fromkeys(
         chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
     )
-    lasting = [q for q in queries.asked(model) if isinstance(q, Quantile)]
+    lasting = [q for q in queries.special_queries(model) if isinstance(q, Quantile)]
     plain = [p for p in wanted if not isinstance(p, Special)]
     classes = age_classes(
-        model.net, [*plain, *queries.needed(lasting, model.net)], options.limits()
+        model.net, [*plain, *queries.required_rewards(lasting, model.net)], options.limits()
     )
     lives = _lives(classes)
     fine, coarse = (
@@ -259,7 +259,9 @@ def _value(
 def _classes(model: Model, a: AgeClasses, run: AgedRun) -> tuple[RecurrentClass, ...]:
     """The recurrent classes, where there are several or one of them is absorbing."""
     found = tuple(_class(model, a, c) for c in run.classes)
-    return ends.listed(found, lambda k: ends.distinct(a.markings[run.classes[k].pi > 0]))
+    return ends.merge_equivalent(
+        found, lambda k: ends.marking_set(a.markings[run.classes[k].pi > 0])
+    )
 
 
 def _class(model: Model, a: AgeClasses, c: AgedClass) -> RecurrentClass:
@@ -286,7 +288,7 @@ def _class(model: Model, a: AgeClasses, c: AgedClass) -> RecurrentClass:
 def _notes(
     classes: Sequence[RecurrentClass], found: dict[str, float], worst: float
 ) -> Iterator[str]:
-    yield from ctmc.undefined(found)
+    yield from ctmc.undefined_notes(found)
     yield from ends.notes(classes)
     if worst > ACCURACY:
         yield f"not converged: figures by {COARSE} and {FINE} points a panel differ by {worst:.1e}"

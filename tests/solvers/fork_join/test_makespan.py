@@ -11,7 +11,7 @@ from scipy.integrate import quad
 
 from spn.core.distributions.families import Exponential, Lognormal, Uniform
 from spn.core.distributions.order_statistics import breakpoints, expected_maximum, integrate
-from spn.solvers.fork_join.makespan import Crowd, delayed, needs
+from spn.solvers.fork_join.makespan import Arrivals, mean_queueing_delay, needs
 
 FLAT = Uniform(low=0.0, high=1.0)
 
@@ -24,7 +24,7 @@ def mean_from(cdf, high):
 
 def emptied(kinds, work, servers=1):
     n = sum(k for _, k in kinds)
-    crowd = Crowd(
+    crowd = Arrivals(
         distributions=tuple(distribution.cdf for distribution, _ in kinds),
         counts=tuple(k for _, k in kinds),
         needs=needs(n, lambda j: -(-j // servers) * work),
@@ -88,7 +88,7 @@ def test_runs_agree(many, few, servers):
 def test_how_much_later_by_meeting_others(n, w):
     crowd, _ = emptied([(FLAT, n)], w)
     largest, _ = expected_maximum([(FLAT, n)])
-    late, error = delayed(crowd, breakpoints([FLAT]), largest)
+    late, error = mean_queueing_delay(crowd, breakpoints([FLAT]), largest)
     assert abs(largest + w + late - _through_after(n, w)) <= error + 1e-11 * (1 + n * w)
     assert error <= 1e-8
 
@@ -129,4 +129,6 @@ def _through_after(n, w):
 def test_two_tokens_wait_for_what_their_times_differ_less_than_the_work(distribution, meeting):
     """E(w - |A - B|)^+ later than the last one alone."""
     crowd, _ = emptied([(distribution, 2)], 0.1)
-    assert delayed(crowd, breakpoints([distribution]), 1.0)[0] == pytest.approx(meeting, rel=1e-10)
+    assert mean_queueing_delay(crowd, breakpoints([distribution]), 1.0)[0] == pytest.approx(
+        meeting, rel=1e-10
+    )

@@ -13,9 +13,15 @@ from spn.core.errors import AnalysisError
 from spn.solvers.markov import long_run, stationary
 from spn.solvers.markov import stationary as chosen
 from spn.solvers.markov.gth import gth
-from spn.solvers.markov.jumps import breadth, depth, irreducible, jumps_of, unbalance
-from spn.solvers.markov.krylov import by_idr, signs
-from spn.solvers.markov.sor import by_power, by_sweeps
+from spn.solvers.markov.jumps import (
+    build_jump_chain,
+    depth,
+    is_irreducible,
+    unbalance,
+    undirected_depth,
+)
+from spn.solvers.markov.krylov import shadow_vectors, solve_idr
+from spn.solvers.markov.sor import solve_power, solve_sor
 from spn.solvers.markov.stationary import METHODS
 from spn.statespace.space import Rates, compressed
 from tests.bench.chains import product_form, ring
@@ -35,7 +41,7 @@ def cycle(n: int, seed: int = 5) -> tuple[Rates, np.ndarray]:
 
 def test_the_transposed_jump_chain() -> None:
     rates, _ = tandem(6, 3, (1.0, 2.0, 0.5))
-    j = jumps_of(rates)
+    j = build_jump_chain(rates)
     dense = np.zeros((rates.n, rates.n))
     dense[rates.sources(), rates.columns] = rates.values
     right = (dense / dense.sum(axis=1)[:, None]).T
@@ -49,13 +55,13 @@ def test_the_transposed_jump_chain() -> None:
 
 
 def test_irreducible() -> None:
-    assert irreducible(jumps_of(cycle(5)[0]))
-    assert not irreducible(jumps_of(triplets(3, (0, 1, 1.0), (1, 0, 1.0), (1, 2, 1.0))))
-    assert not irreducible(jumps_of(triplets(3, (0, 1, 1.0), (1, 0, 1.0), (2, 0, 1.0))))
+    assert is_irreducible(build_jump_chain(cycle(5)[0]))
+    assert not is_irreducible(build_jump_chain(triplets(3, (0, 1, 1.0), (1, 0, 1.0), (1, 2, 1.0))))
+    assert not is_irreducible(build_jump_chain(triplets(3, (0, 1, 1.0), (1, 0, 1.0), (2, 0, 1.0))))
 
 
 def test_shadow_vectors_are_signs() -> None:
-    drawn = signs(1001, np.random.default_rng(0))
+    drawn = shadow_vectors(1001, np.random.default_rng(0))
     assert drawn.shape == (2, 1001) and set(np.unique(drawn)) == {-1, 1}
     assert abs(int(drawn.sum())) < 300
 
@@ -65,7 +71,10 @@ def test_shadow_vectors_are_signs() -> None:
 
 @pytest.mark.parametrize(
     "method",
-    [lambda r: by_idr(jumps_of(r), 1e-10), lambda r: by_sweeps(jumps_of(r), 1e-10)],
+    [
+        lambda r: solve_idr(build_jump_chain(r), 1e-10),
+        lambda r: solve_sor(build_jump_chain(r), 1e-10),
+    ],
     ids=["IDR", "SOR"],
 )
 @pytest.mark.parametrize("tokens", [8, 25])
@@ -103,7 +112,7 @@ def test_a_ring_that_one_direction_of_sweeps_never_solves(reverse: bool) -> None
         sources = rates.sources()
         rates = compressed(600, 599 - sources, 599 - rates.columns, rates.values)
         right = right[::-1]
-    found = by_sweeps(jumps_of(rates), 1e-10)
+    found = solve_sor(build_jump_chain(rates), 1e-10)
     np.testing.assert_allclose(found.pi, right, rtol=1e-9)
     assert found.error < 1e-10
 
@@ -111,7 +120,7 @@ def test_a_ring_that_one_direction_of_sweeps_never_solves(reverse: bool) -> None
 def test_the_damped_power_method_on_a_periodic_chain() -> None:
     """A ring of 6 has period 6: undamped, the power method would never converge."""
     rates, right = cycle(6)
-    found = by_power(rates, rates.exits(), 1e-11)
+    found = solve_power(rates, rates.exits(), 1e-11)
     assert found.error < 1e-11
     np.testing.assert_allclose(found.pi, right, rtol=1e-9)
 
@@ -219,7 +228,7 @@ def test_a_large_walk_between_two_ends() -> None:
 
 def test_the_residual_is_that_of_the_vector() -> None:
     rates, states = ring(12, SPEEDS)
-    j = jumps_of(rates)
+    j = build_jump_chain(rates)
     right = product_form(states, SPEEDS)
     assert unbalance(j, right * j.exits) < 1e-14
     assert unbalance(j, np.ones(j.n)) > 0.01
@@ -274,8 +283,8 @@ def test_a_chain_that_only_looks_deep_is_iterated() -> None:
         columns,
         np.concatenate([np.full(int(can.sum()), rate) for can, rate, _ in moves]),
     )
-    jumps = jumps_of(rates)
-    assert depth(jumps) > 800 and breadth(jumps) < 100
+    jumps = build_jump_chain(rates)
+    assert depth(jumps) > 800 and undirected_depth(jumps) < 100
     found = stationary(rates)
     assert found.converged and found.method == "IDR(2)"
     queue = load ** np.arange(room)

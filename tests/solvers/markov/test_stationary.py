@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 
 from spn.solvers.markov import long_run, stationary
 from spn.solvers.markov.balance import aggregate_imbalance, imbalance
-from spn.solvers.markov.direct import by_lu
+from spn.solvers.markov.direct import solve_lu
 from spn.solvers.markov.gth import gth
-from spn.solvers.markov.jumps import jumps_of
-from spn.solvers.markov.krylov import by_idr
-from spn.solvers.markov.reduction import by_reduction
-from spn.solvers.markov.sor import by_sweeps
+from spn.solvers.markov.jumps import build_jump_chain
+from spn.solvers.markov.krylov import solve_idr
+from spn.solvers.markov.reduction import solve_sparse_gth
+from spn.solvers.markov.sor import solve_sor
 from spn.solvers.markov.stationary import DENSE, QUICK, SPARSE, residual_of
 from spn.statespace import explore
 from spn.statespace.space import Rates, compressed
@@ -28,10 +28,10 @@ from tests.oracles import chains
 TOLERANCE = 1e-10
 METHODS = {
     "GTH": gth,
-    "sparse LU": lambda r: by_lu(r).pi,
-    "sparse GTH": lambda r: by_reduction(r, 1e12),
-    "IDR": lambda r: by_idr(jumps_of(r), TOLERANCE).pi,
-    "SOR": lambda r: by_sweeps(jumps_of(r), TOLERANCE).pi,
+    "sparse LU": lambda r: solve_lu(r).pi,
+    "sparse GTH": lambda r: solve_sparse_gth(r, 1e12),
+    "IDR": lambda r: solve_idr(build_jump_chain(r), TOLERANCE).pi,
+    "SOR": lambda r: solve_sor(build_jump_chain(r), TOLERANCE).pi,
 }
 
 

@@ -14,8 +14,8 @@ from scipy.linalg import expm
 
 from spn.solvers.markov import stationary
 from spn.solvers.markov.passage import Passage
-from spn.solvers.markov.rational_krylov import Unfit, advance, order_of
-from spn.solvers.markov.transient import Walk, course, poisson
+from spn.solvers.markov.rational_krylov import KrylovError, advance, elimination_order
+from spn.solvers.markov.transient import Propagator, poisson, transient_solution
 from spn.statespace.space import Floats, Rates, compressed
 
 
@@ -42,7 +42,7 @@ def test_poisson_weights(mean: float) -> None:
 @pytest.mark.parametrize("time", [0.0, 0.1, 1.0, 5.0, 20.0, 1e4, 1e7])
 def test_two_states(time: float) -> None:
     """Failures at 0.02, repairs at 0.5: A(t) = 25/26 + e^(-0.52 t) / 26."""
-    found = course(chain(2, [(0, 1, 0.02), (1, 0, 0.5)]), start(2), [time])
+    found = transient_solution(chain(2, [(0, 1, 0.02), (1, 0, 0.5)]), start(2), [time])
     assert found.at[0, 0] == pytest.approx(25 / 26 + math.exp(-0.52 * time) / 26, rel=1e-12)
     assert found.spent[0, 0] == pytest.approx(
         25 / 26 * time + -math.expm1(-0.52 * time) / 26 / 0.52, rel=1e-11
@@ -53,7 +53,7 @@ def test_two_states(time: float) -> None:
 def test_small_probabilities_are_exact_to_the_last_digits() -> None:
     """No subtraction: a Poisson count of 30 after a time in which 0.01 are expected."""
     rates = chain(31, [(k, k + 1, 1.0) for k in range(30)])
-    found = course(rates, start(31), [0.01]).at[0]
+    found = transient_solution(rates, start(31), [0.01]).at[0]
     for k in (0, 5, 12):
         assert found[k] == pytest.approx(math.exp(-0.01) * 0.01**k / math.factorial(k), rel=1e-12)
 
@@ -63,7 +63,7 @@ def test_a_fast_chain_over_a_long_time_is_squared() -> None:
     balance.
     """
     rates = chain(3, [(0, 1, 1e6), (1, 0, 1e6), (1, 2, 1e-3)])
-    p = course(rates, start(3), [1000.0]).at[0]
+    p = transient_solution(rates, start(3), [1000.0]).at[0]
     assert p[2] == pytest.approx(-math.expm1(-0.5), rel=1e-8)
 
 
@@ -79,7 +79,7 @@ def test_any_chain_against_the_matrix_exponential(n: int, seed: int, time: float
     np.fill_diagonal(q, -q.sum(axis=1))
     whole = np.block([[q, np.eye(n)], [np.zeros((n, n)), np.zeros((n, n))]])
     e = expm(whole * time)
-    found = course(rates, start(n), [time / 3, time])
+    found = transient_solution(rates, start(n), [time / 3, time])
     assert found.at[1] == pytest.approx(e[0, :n], abs=1e-10)
     assert found.spent.sum(axis=0) == pytest.approx(e[0, n:], abs=1e-9 * max(1, time))
 
@@ -87,7 +87,7 @@ def test_any_chain_against_the_matrix_exponential(n: int, seed: int, time: float
 def test_large_chains_by_sparse_products() -> None:
     n = 400
     rates = chain(n, [(k, k + 1, 2.0) for k in range(n - 1)])
-    p = course(rates, start(n), [50.0]).at[0]
+    p = transient_solution(rates, start(n), [50.0]).at[0]
     assert p[100] == pytest.approx(
         math.exp(-100 + 100 * math.log(100) - math.lgamma(101)), rel=1e-10
     )
@@ -143,7 +143,7 @@ def test_a_rare_target() -> None:
 
 
 def test_nothing_moves() -> None:
-    still = Walk(
+    still = Propagator(
         compressed(2, np.array([], dtype=np.int64), np.array([], dtype=np.int64), np.array([]))
     )
     p, spent = still.go(start(2), 3.0)
@@ -178,7 +178,7 @@ def test_a_large_stiff_chain_over_a_long_time(time: float) -> None:
     """The number of failed machines is binomial at any time; q t is up to 1.8e10."""
     machines, fail, repair = 40, 1e-6, 1e-5
     rates = machines_and_queue(machines, 30, fail, repair, 800.0, 1000.0)
-    found = course(rates, start(rates.n), [time])
+    found = transient_solution(rates, start(rates.n), [time])
     down = fail / (fail + repair) * -math.expm1(-(fail + repair) * time)
     binomial = [
         math.comb(machines, k) * down**k * (1 - down) ** (machines - k) for k in range(machines + 1)
@@ -207,10 +207,10 @@ def test_rational_spaces_against_the_matrix_exponential(
     rows, columns = np.nonzero(q)
     rates = compressed(n, rows, columns, q[rows, columns])
     try:
-        found = advance(order_of(rates), start(n), time)
-    except Unfit:
+        found = advance(elimination_order(rates), start(n), time)
+    except KrylovError:
         return  # said, not wrong; that it works at all is tested above
-    squared = Walk(rates)
+    squared = Propagator(rates)
     after, spent = squared._squares(start(n), time)
     assert np.abs(found.after - after).sum() < 1e-9
     assert np.abs(found.spent - spent).sum() < 1e-9 * time
@@ -223,7 +223,7 @@ def test_uniformisation_over_a_million_steps(monkeypatch: pytest.MonkeyPatch) ->
     n = 210
     rates = chain(n, [(k, k + 1, 0.1) for k in range(n - 1)] + [(n - 1, 0, 1e3)])
     monkeypatch.setattr("spn.solvers.markov.transient.SQUARED", 0)
-    walk = Walk(rates)
+    walk = Propagator(rates)
     after, spent = walk.go(start(n), 1000.0)
     assert walk.used == {"uniformisation": pytest.approx(1.01e6)}
     assert math.fsum(after.tolist()) == pytest.approx(1, abs=1e-12)
@@ -244,7 +244,7 @@ def test_the_steady_state_is_noticed() -> None:
         [(k, (k + 1) % n, 1.0) for k in range(n)]
         + [(k, (k * 7 + 3) % n, 2.0) for k in range(n) if (k * 7 + 3) % n != k],
     )
-    after, spent = Walk(rates).go(start(n), 1e5)
+    after, spent = Propagator(rates).go(start(n), 1e5)
     right = stationary(rates).pi
     np.testing.assert_allclose(after, right, atol=1e-13)
     assert np.abs(spent / 1e5 - right).sum() < 1e-4

@@ -26,9 +26,9 @@ from spn.core.distributions.families import (
     Weibull,
 )
 from spn.solvers.phase_type.approximation import (
-    Unfit,
-    converging,
+    ApproximationError,
     distance,
+    erlang_mixture,
     third_moment,
     three_moments,
     two_moments,
@@ -53,7 +53,7 @@ DISTRIBUTIONS = [
 )
 @pytest.mark.parametrize("k", [2, 8])
 def test_mixtures_of_erlangs_keep_the_mean(distribution, k: int) -> None:
-    near = converging(distribution, k)
+    near = erlang_mixture(distribution, k)
     assert near.mean() == pytest.approx(distribution.mean(), rel=1e-12)
 
 
@@ -66,16 +66,16 @@ def test_mixtures_of_erlangs_come_nearer_as_one_over_k(distribution) -> None:
     """The area between the distribution functions shrinks at least as 1/sqrt(k) (jumps), the
     variance as 1/k: a stage has 1/k of it.
     """
-    areas = [distance(distribution, converging(distribution, k)).area for k in (4, 16)]
+    areas = [distance(distribution, erlang_mixture(distribution, k)).area for k in (4, 16)]
     assert areas[1] < 0.6 * areas[0]
     if isinstance(distribution, Weibull) and distribution.shape < 1:
         return  # singular at 0, where all stages are too long: other powers of k take part
-    extra = [converging(distribution, k).variance() - distribution.variance() for k in (8, 16)]
+    extra = [erlang_mixture(distribution, k).variance() - distribution.variance() for k in (8, 16)]
     assert extra[0] / extra[1] == pytest.approx(2.0, rel=0.2)
 
 
 def test_a_constant_becomes_an_erlang_distribution() -> None:
-    near, right = converging(Deterministic(value=Fraction(3)), 5), Erlang(k=5, rate=5 / 3)
+    near, right = erlang_mixture(Deterministic(value=Fraction(3)), 5), Erlang(k=5, rate=5 / 3)
     x = np.linspace(0, 12, 25)
     assert near.cdf(x) == pytest.approx(right.cdf(x), abs=1e-12)
 
@@ -188,15 +188,19 @@ def test_three_moments_never_take_more_phases_than_a_distribution_that_has_them(
         (three_moments, Pareto(alpha=3.0, scale=1.0), "third moment is infinite"),
         (three_moments, Deterministic(value=Fraction(1)), "constant"),
         (
-            lambda distribution: converging(distribution, 4),
+            lambda distribution: erlang_mixture(distribution, 4),
             Pareto(alpha=1.0, scale=1.0),
             "mean is infinite",
         ),
-        (lambda distribution: converging(distribution, 2000), Uniform(low=0.0, high=1.0), "phases"),
+        (
+            lambda distribution: erlang_mixture(distribution, 2000),
+            Uniform(low=0.0, high=1.0),
+            "phases",
+        ),
     ],
 )
 def test_out_of_reach(make, distribution, why: str) -> None:
-    with pytest.raises(Unfit, match=why):
+    with pytest.raises(ApproximationError, match=why):
         make(distribution)
 
 

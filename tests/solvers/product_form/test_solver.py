@@ -14,8 +14,7 @@ from spn.core.errors import AnalysisError
 from spn.io.loading import load, parse
 from spn.solvers import ProductFormSolver, solve
 from spn.solvers.product_form.convolution import Convolution, Queue
-
-from ..oracles.constants import network
+from tests.oracles.constants import network
 
 ROUND = """units none
 param n : count = 6
