@@ -1,11 +1,7 @@
-"""The closed classes of a net's markings, where the net is small enough to see all of them before a
-run.
+"""The closed classes of the untimed reachability graph of a small net.
 
-Only markings are looked at, not clocks: a transition that can fire in a marking is taken to fire
-there sooner or later. So more may look possible than the distributions allow, never less; a net
-with one closed class that is no single absorbing marking has one long run. Where two clocks of
-bounded times run at once on a circle outside of the closed classes, that need not be so: a run may
-go round there for ever.
+Clocks are ignored, so the graph contains every timed run and possibly more. If two clocks with
+bounded delays compete on a cycle outside the closed classes, a timed run may stay on it for ever.
 """
 
 from __future__ import annotations
@@ -13,19 +9,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+import numpy as np
+
 from spn.core.errors import SpnError
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, Transition, initial_marking
 from spn.core.net.semantics import Rules
+from spn.statespace.components import strong_components
 
-BUDGET = 20_000  # enablings looked at
+BUDGET = 20_000  # markings times transitions
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClosedClass:
-    """Markings that, once entered, are never left. ``absorbing``: a single marking in which nothing
-    ever fires.
-    """
+    """A set of markings that cannot be left. It is ``absorbing`` if nothing fires in it."""
 
     markings: frozenset[Marking]
     absorbing: bool
@@ -33,16 +30,16 @@ class ClosedClass:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MarkingGraph:
-    """All reachable markings, vanishing ones too, with their successors, and the closed classes."""
+    """All reachable markings, including vanishing ones, with their successors."""
 
     net: Net
     successors: Mapping[Marking, tuple[Marking, ...]]
     closed: tuple[ClosedClass, ...]
-    evadable: bool = False  # times may keep a run out of all closed classes for ever
+    evadable: bool = False  # timing may keep a run out of all closed classes
 
     @property
     def lasting(self) -> tuple[Marking, ...]:
-        """The markings that may count in the long run."""
+        """The markings that may have a positive long-run probability."""
         return (
             tuple(self.successors)
             if self.evadable
@@ -51,7 +48,7 @@ class MarkingGraph:
 
     @property
     def one_long_run(self) -> bool:
-        """Whether every run ends in one and the same class, in which things go on happening."""
+        """Whether there is exactly one closed class and it is not absorbing."""
         return len(self.closed) == 1 and not self.closed[0].absorbing
 
     @property
@@ -62,25 +59,23 @@ class MarkingGraph:
         return self.one_long_run and not any(map(_is_bounded, self.net.transitions))
 
     def class_of(self) -> dict[Marking, int]:
-        """The index of the closed class of every marking that is in one."""
+        """Map each marking in a closed class to the index of that class."""
         return {m: i for i, c in enumerate(self.closed) for m in c.markings}
 
 
 def marking_graph(net: Net) -> MarkingGraph | None:
-    """The markings reachable from the initial one; None where the net is too large, or means
-    nothing in some marking (which the run will report if it gets there).
-    """
+    """Build the graph, or return None if it is too large or contains an invalid marking."""
     r = semantics.rules(net)
     try:
-        graph = _graph(r)
+        graph = _explore(r)
         if graph is None:
             return None
         components = [frozenset(c) for c in _components(graph)]
         closed = [c for c in components if all(set(graph[m]) <= c for m in c)]
-        passing = [
+        transient = [
             c for c in components if c not in closed and any(s in c for m in c for s in graph[m])
         ]
-        evadable = any(_timed_apart(r, m) for c in passing for m in c)
+        evadable = any(_has_bounded_race(r, m) for c in transient for m in c)
     except SpnError:
         return None
     return MarkingGraph(
@@ -94,10 +89,8 @@ def marking_graph(net: Net) -> MarkingGraph | None:
     )
 
 
-def _timed_apart(r: Rules, m: Marking) -> bool:
-    """Whether two clocks whose times are bounded, below or above, run in a tangible marking, so
-    that one may always be first.
-    """
+def _has_bounded_race(r: Rules, m: Marking) -> bool:
+    """Return whether two clocks with bounded delays compete, so that one may always win."""
     if semantics.enabled_immediates(r, m):
         return False
     running = (
@@ -115,25 +108,25 @@ def _is_bounded(t: Transition) -> bool:
 
 
 def closed_classes(net: Net) -> tuple[ClosedClass, ...] | None:
-    """The closed classes alone, None as for :func:`marking_graph`."""
+    """Return the closed classes, or None if :func:`marking_graph` does."""
     graph = marking_graph(net)
     return None if graph is None else graph.closed
 
 
-def _graph(r: Rules) -> dict[Marking, tuple[Marking, ...]] | None:
-    """The reachable markings, vanishing ones too, with their successors; None beyond the budget."""
-    found: dict[Marking, tuple[Marking, ...]] = {}
+def _explore(r: Rules) -> dict[Marking, tuple[Marking, ...]] | None:
+    """Map each reachable marking to its successors; return None beyond the budget."""
+    successors: dict[Marking, tuple[Marking, ...]] = {}
     waiting = [initial_marking(r.net)]
-    most = BUDGET // max(1, len(r.transitions))
+    max_markings = BUDGET // max(1, len(r.transitions))
     while waiting:
         m = waiting.pop()
-        if m in found:
+        if m in successors:
             continue
-        if len(found) >= most:
+        if len(successors) >= max_markings:
             return None
-        found[m] = tuple(dict.fromkeys(_successors(r, m)))
-        waiting.extend(s for s in found[m] if s not in found)
-    return found
+        successors[m] = tuple(dict.fromkeys(_successors(r, m)))
+        waiting.extend(s for s in successors[m] if s not in successors)
+    return successors
 
 
 def _successors(r: Rules, m: Marking) -> Iterator[Marking]:
@@ -147,49 +140,15 @@ def _successors(r: Rules, m: Marking) -> Iterator[Marking]:
 
 
 def _components(graph: Mapping[Marking, tuple[Marking, ...]]) -> Iterator[set[Marking]]:
-    """Strongly connected components (Tarjan, SIAM J. Comput. 1, 1972), without recursion."""
-    number: dict[Marking, int] = {}
-    low: dict[Marking, int] = {}
-    open_: list[Marking] = []
-    inside: set[Marking] = set()
-    for root in graph:
-        if root in number:
-            continue
-        path: list[tuple[Marking, Iterator[Marking]]] = []
-        _enter(root, graph, number, low, open_, inside, path)
-        while path:
-            m, successors = path[-1]
-            step = next((s for s in successors if s not in number or s in inside), None)
-            if step is None:
-                path.pop()
-                if path:
-                    low[path[-1][0]] = min(low[path[-1][0]], low[m])
-                if low[m] == number[m]:
-                    yield _close(m, open_, inside)
-            elif step in number:
-                low[m] = min(low[m], number[step])
-            else:
-                _enter(step, graph, number, low, open_, inside, path)
-
-
-def _enter(
-    m: Marking,
-    graph: Mapping[Marking, tuple[Marking, ...]],
-    number: dict[Marking, int],
-    low: dict[Marking, int],
-    open_: list[Marking],
-    inside: set[Marking],
-    path: list[tuple[Marking, Iterator[Marking]]],
-) -> None:
-    number[m] = low[m] = len(number)
-    open_.append(m)
-    inside.add(m)
-    path.append((m, iter(graph[m])))
-
-
-def _close(m: Marking, open_: list[Marking], inside: set[Marking]) -> set[Marking]:
-    component: set[Marking] = set()
-    while m not in component:
-        component.add(open_.pop())
-    inside -= component
-    return component
+    """Yield the strongly connected components of a graph of markings."""
+    markings = list(graph)
+    index = {m: i for i, m in enumerate(markings)}
+    starts = np.cumsum([0, *map(len, graph.values())])
+    targets = np.array(
+        [index[s] for successors in graph.values() for s in successors], dtype=np.int64
+    )
+    count, labels = strong_components(starts, targets)
+    components: list[set[Marking]] = [set() for _ in range(count)]
+    for marking, label in zip(markings, labels.tolist(), strict=True):
+        components[label].add(marking)
+    yield from components
