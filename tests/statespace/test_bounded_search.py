@@ -7,7 +7,7 @@ import pytest
 from spn.core.errors import AnalysisError
 from spn.core.net.model import timed_transitions
 from spn.io.loading import parse
-from spn.solvers.state_classes.semi_markov_space import drawn_anew
+from spn.solvers.state_classes.semi_markov_space import count_markings
 from spn.statespace.bounded_search import MOST, early, max_concurrent_clocks
 from spn.statespace.space import Limits
 
@@ -38,4 +38,4 @@ def test_how_many_clocks_run_together():
 )
 def test_a_net_too_large_to_explore_is_refused_for_its_clocks(more, said):
     with pytest.raises(AnalysisError, match=said):
-        drawn_anew(parse(MANY.format(n=10**6, more=more)).net, Limits(states=300))
+        count_markings(parse(MANY.format(n=10**6, more=more)).net, Limits(states=300))

@@ -1,8 +1,7 @@
-"""Values with first and second derivatives of marking expressions, markings taken as real numbers.
+"""Second-order automatic differentiation of expressions over real-valued markings.
 
-Where an expression is not smooth (a minimum of equal arguments, a condition on the marking) the
-derivatives are those of the branch taken, and the *switch*, the difference that decides the branch,
-is recorded with its gradient, so that the caller can tell how near it is.
+At a minimum or a condition, the active branch is differentiated. The difference that selects the
+branch is recorded as a switch, so that callers can measure the distance to it.
 """
 
 from __future__ import annotations
@@ -31,8 +30,8 @@ from spn.core.expr.nodes import (
 Floats = NDArray[np.float64]
 
 
-class NotSmooth(Exception):
-    """An expression has no derivatives, or jumps: the message says why."""
+class NotSmoothError(Exception):
+    """An expression is not differentiable."""
 
 
 _NO_SLOPE: Floats = np.zeros(0)
@@ -41,9 +40,7 @@ _NO_BEND: Floats = np.zeros((0, 0))
 
 @dataclass(frozen=True, slots=True)
 class Jet:
-    """A value, its gradient (d) and its second derivatives (d, d); both empty where they are not
-    wanted.
-    """
+    """A value with its gradient `slope` and Hessian `bend`, which are empty if not needed."""
 
     value: float
     slope: Floats
@@ -68,13 +65,13 @@ class Jet:
         )
 
     def times(self, factor: float) -> Jet:
-        """The jet multiplied by a number."""
+        """Multiply by a constant."""
         if not self.slope.size:
             return Jet(factor * self.value, _NO_SLOPE, _NO_BEND)
         return Jet(factor * self.value, factor * self.slope, factor * self.bend)
 
     def through(self, value: float, first: float, second: float) -> Jet:
-        """The jet of f(self), from the value and the two derivatives of f there."""
+        """Apply the chain rule, given the value and two derivatives of the outer function."""
         if not self.slope.size:
             return Jet(value, _NO_SLOPE, _NO_BEND)
         return Jet(
@@ -84,16 +81,14 @@ class Jet:
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """Where an expression changes its branch: at ``gap`` 0."""
+    """A change of branch, which occurs where `gap` is 0."""
 
     gap: Jet
 
 
 @dataclass(slots=True)
 class Point:
-    """A real marking, ``x`` (d) in the order of ``index``, and the switches met while expressions
-    were evaluated there. ``plain`` wants values only, no derivatives and no switches.
-    """
+    """A real-valued marking that records switches. With `plain`, only values are computed."""
 
     index: Mapping[str, int]
     x: Floats
@@ -101,14 +96,14 @@ class Point:
     switches: list[Switch] = field(default_factory=list)
 
     def number(self, value: float) -> Jet:
-        """A constant."""
+        """Return the jet of a constant."""
         if self.plain:
             return Jet(value, _NO_SLOPE, _NO_BEND)
         d = len(self.x)
         return Jet(value, np.zeros(d), np.zeros((d, d)))
 
     def place(self, name: str) -> Jet:
-        """The tokens of a place."""
+        """Return the jet of a token count."""
         if self.plain:
             return Jet(float(self.x[self.index[name]]), _NO_SLOPE, _NO_BEND)
         d = len(self.x)
@@ -117,15 +112,13 @@ class Point:
         return Jet(float(self.x[self.index[name]]), slope, np.zeros((d, d)))
 
     def least(self, a: Jet, b: Jet) -> Jet:
-        """The smaller of two."""
+        """Return the minimum and record its switch."""
         if not self.plain and (np.any(a.slope != b.slope) or np.any(a.bend != b.bend)):
             self.switches.append(Switch(a - b))
         return a if a.value <= b.value else b
 
     def jet(self, node: Node) -> Jet:
-        """An expression with its derivatives. NotSmooth for floors, remainders, and conditions that
-        are asked for as numbers.
-        """
+        """Evaluate an expression with derivatives. Raise NotSmoothError for step functions."""
         match node:
             case Number(value=v):
                 return self.number(float(v))
@@ -142,24 +135,24 @@ class Point:
             case Conditional(test=c, then=a, otherwise=b):
                 return self.jet(a) if self.holds(c) else self.jet(b)
             case Call(function=Function.MIN, arguments=arguments):
-                found = self.jet(arguments[0])
+                operand = self.jet(arguments[0])
                 for argument in arguments[1:]:
-                    found = self.least(found, self.jet(argument))
-                return found
+                    operand = self.least(operand, self.jet(argument))
+                return operand
             case Call(function=Function.MAX, arguments=arguments):
-                found = self.jet(arguments[0]).times(-1.0)
+                operand = self.jet(arguments[0]).times(-1.0)
                 for argument in arguments[1:]:
-                    found = self.least(found, self.jet(argument).times(-1.0))
-                return found.times(-1.0)
+                    operand = self.least(operand, self.jet(argument).times(-1.0))
+                return operand.times(-1.0)
             case Call(function=f, arguments=(argument,)) if f in _SMOOTH:
                 return _SMOOTH[f](self.jet(argument))
             case Call(function=Function.ABS, arguments=(argument,)):
-                found = self.jet(argument)
-                return self.least(found, found.times(-1.0)).times(-1.0)
-        raise NotSmooth("it jumps with the marking")
+                operand = self.jet(argument)
+                return self.least(operand, operand.times(-1.0)).times(-1.0)
+        raise NotSmoothError("it jumps with the marking")
 
     def holds(self, node: Node) -> bool:
-        """Whether a condition holds, its switch recorded."""
+        """Evaluate a condition and record its switch."""
         match node:
             case Unary(op=UnaryOp.NOT, operand=x):
                 return not self.holds(x)
@@ -167,15 +160,15 @@ class Point:
                 return self.holds(a) and self.holds(b)
             case Binary(op=BinaryOp.OR, left=a, right=b):
                 return self.holds(a) or self.holds(b)
-            case Binary(op=op, left=a, right=b) if op in _COMPARED:
+            case Binary(op=op, left=a, right=b) if op in _COMPARISONS:
                 gap = self.jet(a) - self.jet(b)
                 if not self.plain and places_of(node):
                     self.switches.append(Switch(gap))
-                return _COMPARED[op](gap.value)
-        found = self.jet(node)
+                return _COMPARISONS[op](gap.value)
+        operand = self.jet(node)
         if not self.plain:
-            self.switches.append(Switch(found))
-        return found.value != 0
+            self.switches.append(Switch(operand))
+        return operand.value != 0
 
 
 def _constant(node: Node) -> float:
@@ -184,37 +177,37 @@ def _constant(node: Node) -> float:
     try:
         return float(evaluate(node, {}))
     except (UndefinedError, OverflowError) as error:
-        raise NotSmooth(f"it is undefined ({error})") from None
+        raise NotSmoothError(f"it is undefined ({error})") from None
 
 
 def _power(a: Jet, b: Jet) -> Jet:
     if np.any(b.slope) or np.any(b.bend):
         if a.value <= 0:
-            raise NotSmooth("it is a power of 0 with an exponent that depends on the marking")
+            raise NotSmoothError("it is a power of 0 with an exponent that depends on the marking")
         return _exp(_ln(a) * b)
     k, v = b.value, a.value
     if v == 0 and k not in (0, 1) and k < 2:
-        raise NotSmooth("it is a root of 0")
+        raise NotSmoothError("it is a root of 0")
     return a.through(
         v**k, k * v ** (k - 1) if k else 0.0, k * (k - 1) * v ** (k - 2) if k not in (0, 1) else 0.0
     )
 
 
-def _divided(a: Jet, b: Jet) -> Jet:
+def _divide(a: Jet, b: Jet) -> Jet:
     if b.value == 0:
-        raise NotSmooth("it is a division by 0")
+        raise NotSmoothError("it is a division by 0")
     return a * b.through(1 / b.value, -1 / b.value**2, 2 / b.value**3)
 
 
 def _ln(a: Jet) -> Jet:
     if a.value <= 0:
-        raise NotSmooth("it is the logarithm of 0")
+        raise NotSmoothError("it is the logarithm of 0")
     return a.through(math.log(a.value), 1 / a.value, -1 / a.value**2)
 
 
 def _sqrt(a: Jet) -> Jet:
     if a.value <= 0:
-        raise NotSmooth("it is the root of 0")
+        raise NotSmoothError("it is the root of 0")
     root = math.sqrt(a.value)
     return a.through(root, 0.5 / root, -0.25 / root**3)
 
@@ -228,7 +221,7 @@ _ARITHMETIC: Mapping[BinaryOp, Callable[[Jet, Jet], Jet]] = {
     BinaryOp.ADD: Jet.__add__,
     BinaryOp.SUB: Jet.__sub__,
     BinaryOp.MUL: Jet.__mul__,
-    BinaryOp.DIV: _divided,
+    BinaryOp.DIV: _divide,
     BinaryOp.POW: _power,
 }
 _SMOOTH: Mapping[Function, Callable[[Jet], Jet]] = {
@@ -236,7 +229,7 @@ _SMOOTH: Mapping[Function, Callable[[Jet], Jet]] = {
     Function.LN: _ln,
     Function.EXP: _exp,
 }
-_COMPARED: Mapping[BinaryOp, Callable[[float], bool]] = {
+_COMPARISONS: Mapping[BinaryOp, Callable[[float], bool]] = {
     BinaryOp.EQ: lambda gap: gap == 0,
     BinaryOp.NE: lambda gap: gap != 0,
     BinaryOp.LT: lambda gap: gap < 0,

@@ -37,100 +37,105 @@ from spn.core.net.model import (
     place_index,
     timed_transitions,
 )
-from spn.solvers.mean_field.autodiff import Floats, Jet, NotSmooth, Point, Switch
+from spn.solvers.mean_field.autodiff import Floats, Jet, NotSmoothError, Point, Switch
 
 if TYPE_CHECKING:
     from scipy.integrate import LSODA
 
-SETTLED = 1e-9  # net flow over gross flow at which a trajectory has come to rest
+SETTLED = 1e-9  # ratio of net to gross flow that counts as equilibrium
 MAX_CALLS = 20_000  # evaluations of the drift along one trajectory
 RTOL = 1e-9  # of the integration
-ROUGH = 1e-5  # of one that looks for other ends
-STARTS = 5  # other beginnings from which the same end is looked for
-WITHOUT_LIMIT = 1e7  # times the initial tokens: what grows so far grows for ever
-CLOSE = 1e-3  # of the population: two ends as close are one
+ROUGH = 1e-5  # tolerance when searching for other fixed points
+STARTS = 5  # initial points of that search
+DIVERGENCE = 1e7  # growth factor that counts as unbounded
+CLOSE = 1e-3  # fixed points closer than this share of the population are equal
 NEAR = 3.0  # standard deviations from a switch within which a warning is due
 AT = 1.0  # and within which no refinement is given
 
 
-# --- may I ----------------------------------------------------------------------------------------
+# --- applicability
 
 
-def refusals(net: Net) -> list[Diagnostic]:
-    """Why a net whose distributions are exponential has no fluid limit; empty where it has one."""
+def check_net(net: Net) -> list[Diagnostic]:
+    """Return the reasons why an exponential net has no fluid limit."""
     capacity = {p.name for p in net.places if p.capacity is not None}
-    return [d for t in net.transitions for d in _refused(t, capacity)] + list(_refused_links(net))
+    return [d for t in net.transitions for d in _check_transition(t, capacity)] + list(
+        _check_links(net)
+    )
 
 
-def _refused(t: Transition, capacity: set[str]) -> Iterator[Diagnostic]:
+def _check_transition(t: Transition, capacity: set[str]) -> Iterator[Diagnostic]:
     if isinstance(t, Immediate):
-        yield _refusal(
+        yield _diagnostic(
             t,
             "is immediate, and takes no part in a flow over time",
             "put what it does into the timed transitions around it",
         )
     elif (phases := t.distribution.phase_type()) is None or len(phases.alpha) != 1:
-        yield _refusal(
+        yield _diagnostic(
             t,
             "has a distribution that is not exponential",
             "replicas may have phase-type distributions; others take an exponential one",
         )
     if t.guard is not None and not isinstance(t.guard, Number):
-        yield _refusal(
+        yield _diagnostic(
             t,
             "has a guard, which switches it on and off",
             "a rate that falls to 0 smoothly has a limit",
         )
     for a in t.arcs:
         if a.kind in (ArcKind.TEST, ArcKind.INHIBITOR):
-            yield _refusal(
+            yield _diagnostic(
                 t,
                 f"is switched on and off by the tokens of {a.place}",
                 "a rate that depends on them smoothly has a limit",
             )
         elif a.kind is ArcKind.FLUSH:
-            yield _refusal(t, f"empties {a.place} at one blow", "a limit has small steps")
+            yield _diagnostic(t, f"empties {a.place} at one blow", "a limit has small steps")
         elif not isinstance(a.multiplicity, Number):
-            yield _refusal(
+            yield _diagnostic(
                 t,
                 f"moves a number of tokens of {a.place} that depends on the marking",
                 "a limit has small steps",
             )
         elif a.kind is ArcKind.OUTPUT and a.place in capacity:
-            yield _refusal(
+            yield _diagnostic(
                 t,
                 f"stops where {a.place} is full",
                 "leave the capacity out if the place never fills",
             )
 
 
-def _refusal(t: Transition, what: str, help: str) -> Diagnostic:
+def _diagnostic(t: Transition, what: str, help: str) -> Diagnostic:
     return Diagnostic(
         code="E0650", message=f"no fluid limit: {t.name} {what}", span=t.span, help=help
     )
 
 
-def _refused_links(net: Net) -> Iterator[Diagnostic]:
-    """Sharing of links is smooth where every transfer uses one link, and all on it have one cap and
-    share, or none has a cap.
-    """
+def _check_links(net: Net) -> Iterator[Diagnostic]:
+    """Require single-link transfers of constant speed, with equal shares if capped."""
     for link in net.links:
         users = [
             t
             for t in timed_transitions(net)
             if t.transfer is not None and link.name in t.transfer.links
         ]
-        found = [t.transfer for t in users if t.transfer is not None]
-        if any(len(x.links) > 1 for x in found):
-            yield _refusal(users[0], "goes over several links", "let every transfer use one link")
-        elif any(x.cap is not None for x in found) and len({(x.cap, x.share) for x in found}) > 1:
-            yield _refusal(
+        transfers = [t.transfer for t in users if t.transfer is not None]
+        if any(len(x.links) > 1 for x in transfers):
+            yield _diagnostic(
+                users[0], "goes over several links", "let every transfer use one link"
+            )
+        elif (
+            any(x.cap is not None for x in transfers)
+            and len({(x.cap, x.share) for x in transfers}) > 1
+        ):
+            yield _diagnostic(
                 users[0],
                 f"has a cap or share on {link.name} that others do not have",
                 "give all the same",
             )
         elif any(not isinstance(t.speed, Number) for t in users):
-            yield _refusal(
+            yield _diagnostic(
                 users[0],
                 "has a speed that depends on the marking, on a link",
                 "let the share depend on it",
@@ -159,8 +164,8 @@ def is_compartmental(net: Net) -> bool:
             ("OUTPUT", True),
         ]
 
-    taken = [a.place for t in net.transitions for a in t.arcs if a.kind is ArcKind.INPUT]
-    return len(set(taken)) == len(taken) and all(map(simple, net.transitions))
+    inputs = [a.place for t in net.transitions for a in t.arcs if a.kind is ArcKind.INPUT]
+    return len(set(inputs)) == len(inputs) and all(map(simple, net.transitions))
 
 
 # --- the flow -------------------------------------------------------------------------------------
@@ -168,7 +173,7 @@ def is_compartmental(net: Net) -> bool:
 
 @dataclass(slots=True)
 class Fluid:
-    """A net as a flow: ``changes`` (transitions, places) per firing, ``start`` (places)."""
+    """The ODE of a net, with `changes` (transitions, places) and initial value `start`."""
 
     net: Net
     index: Mapping[str, int] = field(init=False)
@@ -179,13 +184,13 @@ class Fluid:
     capacity: Mapping[str, float] = field(init=False)
     # of each transition the tokens of each place that a clock takes
     needs: Mapping[str, Mapping[str, float]] = field(init=False)
-    paces: Mapping[str, float] = field(init=False)  # firings per second of a clock at speed 1
+    base_rates: Mapping[str, float] = field(init=False)  # firings per second of a clock at speed 1
 
     def __post_init__(self) -> None:
         self.index = place_index(self.net)
         self.flows = timed_transitions(self.net)
         self.needs = {t.name: _needs(t) for t in self.flows}
-        self.paces = {t.name: _pace(t) for t in self.flows}
+        self.base_rates = {t.name: _base_rate(t) for t in self.flows}
         self.start = np.array([p.initial for p in self.net.places], dtype=np.float64)
         self.changes = np.array([self._change(t) for t in self.flows]).reshape(
             len(self.flows), len(self.start)
@@ -202,33 +207,31 @@ class Fluid:
         change = np.zeros(len(self.start))
         for a in t.arcs:
             sign = {ArcKind.INPUT: -1, ArcKind.OUTPUT: 1}.get(a.kind, 0)
-            change[self.index[a.place]] += sign * _whole(a.multiplicity)
+            change[self.index[a.place]] += sign * _multiplicity(a.multiplicity)
         return change
 
     def point(self, x: Floats, plain: bool = False) -> Point:
-        """A place at which rates are evaluated; negative rounding is 0."""
+        """Create an evaluation point, clipping negative rounding errors."""
         return Point(self.index, np.maximum(x, 0.0), plain)
 
     def clocks(self, t: Timed, at: Point) -> Jet:
-        """How many clocks run: the least of servers and tokens over multiplicities."""
+        """Return the real-valued enabling degree, limited by the number of servers."""
         degrees = [
             at.place(p).times(1.0 / k) if k != 1 else at.place(p)
             for p, k in self.needs[t.name].items()
         ] or [at.number(1.0)]
-        found = degrees[0]
+        minimum = degrees[0]
         for degree in degrees[1:]:
-            found = at.least(found, degree)
-        return found if t.servers == INFINITE else at.least(found, at.number(float(t.servers)))
+            minimum = at.least(minimum, degree)
+        return minimum if t.servers == INFINITE else at.least(minimum, at.number(float(t.servers)))
 
     def rate(self, t: Timed, at: Point) -> Jet:
-        """Firings per second."""
-        work = self.work(t, at).times(self.paces[t.name])
+        """Return the firings per second."""
+        work = self.work(t, at).times(self.base_rates[t.name])
         return work if t.speed == ONE else at.jet(t.speed) * work
 
     def work(self, t: Timed, at: Point) -> Jet:
-        """Clocks times what the link gives to each of them. Less than one transfer in all, as a
-        single server with less than one token, uses the link in part.
-        """
+        """Return the clocks times their link rate. Less than one transfer uses a link partly."""
         running = self.clocks(t, at)
         if t.transfer is None:
             return running
@@ -261,7 +264,7 @@ class Fluid:
         return np.array([self.rate(t, at).value for t in self.flows]) @ self.changes
 
     def gross(self, x: Floats) -> float:
-        """The sum of what all transitions change per second."""
+        """Return the total absolute token flow per second."""
         at = self.point(x, plain=True)
         return float(
             sum(
@@ -281,11 +284,11 @@ def _needs(t: Timed) -> dict[str, float]:
     needs: dict[str, float] = {}
     for a in t.arcs:
         if a.kind is ArcKind.INPUT:
-            needs[a.place] = needs.get(a.place, 0.0) + _whole(a.multiplicity)
+            needs[a.place] = needs.get(a.place, 0.0) + _multiplicity(a.multiplicity)
     return needs
 
 
-def _pace(t: Timed) -> float:
+def _base_rate(t: Timed) -> float:
     distribution = t.distribution.phase_type()
     assert distribution is not None
     return -distribution.generator[0][0] / float(
@@ -293,23 +296,21 @@ def _pace(t: Timed) -> float:
     )
 
 
-def _whole(node: object) -> float:
+def _multiplicity(node: object) -> float:
     assert isinstance(node, Number)
     return float(node.value)
 
 
-# --- where it goes --------------------------------------------------------------------------------
+# --- integration
 
 
-class NoEnd(Exception):
-    """A trajectory could not be followed."""
+class IntegrationError(Exception):
+    """The integration failed or diverged."""
 
 
 @dataclass(frozen=True, slots=True)
-class Course:
-    """Where a trajectory was followed to: ``x`` after ``time``; ``settled`` where it came to rest
-    there.
-    """
+class Endpoint:
+    """The last point of a trajectory. `settled` says whether it is an equilibrium."""
 
     x: Floats
     time: float
@@ -320,34 +321,32 @@ def follow(
     fluid: Fluid,
     start: Floats,
     calls: int = MAX_CALLS,
-    known: Sequence[Floats] = (),
+    equilibria: Sequence[Floats] = (),
     rtol: float = RTOL,
-) -> Course:
-    """Follow the flow until it comes to rest, or is close to a point ``known`` for one where it
-    does, or for as long as the number of ``calls`` of the drift allows.
-    """
+) -> Endpoint:
+    """Integrate until a new or known equilibrium, or for at most `calls` evaluations."""
     u = fluid.basis
     if not u.shape[1]:
-        return Course(start, 0.0, True)
+        return Endpoint(start, 0.0, True)
     gross = fluid.gross(start)
     norm = float(np.linalg.norm(fluid.jacobian(start), 2)) or 1.0
     y, at, span, left = np.zeros(u.shape[1]), 0.0, 1.0 / norm, calls
     while left > 0:
         x = start + u @ y
-        if any(np.abs(x - point).max() <= CLOSE * _size(start) for point in known):
-            return Course(x, at, True)
+        if any(np.abs(x - point).max() <= CLOSE * _size(start) for point in equilibria):
+            return Endpoint(x, at, True)
         gross = max(gross * 1e-6, fluid.gross(x))
         if float(np.abs(fluid.drift(x)).sum()) <= SETTLED * gross or gross == 0:
-            return Course(np.maximum(x, 0.0), at, True)
+            return Endpoint(np.maximum(x, 0.0), at, True)
         y, used = _advance(fluid, start, y, span, left, rtol)
         at, span, left = at + span, 2.0 * span, left - used
-    return Course(np.maximum(start + u @ y, 0.0), at, False)
+    return Endpoint(np.maximum(start + u @ y, 0.0), at, False)
 
 
 def _advance(
     fluid: Fluid, start: Floats, y: Floats, span: float, calls: int, rtol: float = RTOL
 ) -> tuple[Floats, int]:
-    """The coordinates after ``span``, or when the ``calls`` are used up, and how many were used."""
+    """Integrate over `span`, within `calls`. Return the coordinates and the calls used."""
     solver, used = _solver(fluid, start, y, span, rtol), 0
     while solver.status == "running":
         budget.check()
@@ -377,44 +376,42 @@ def _size(start: Floats) -> float:
 
 
 def _step(solver: LSODA, start: Floats) -> None:
-    """One step; NoEnd where it fails, or the marking grows without limit."""
+    """Take one step. Raise IntegrationError on failure or divergence."""
     with np.errstate(all="ignore"), warnings.catch_warnings():
         warnings.simplefilter("ignore")
         solver.step()
-    if solver.status == "failed" or not np.abs(solver.y).max(initial=0.0) <= WITHOUT_LIMIT * _size(
+    if solver.status == "failed" or not np.abs(solver.y).max(initial=0.0) <= DIVERGENCE * _size(
         start
     ):
-        raise NoEnd
+        raise IntegrationError
 
 
-def sampled(fluid: Fluid, start: Floats, times: Floats) -> list[Floats]:
-    """The markings at ascending times from ``start``; NoEnd where too much work would be needed."""
+def sample_trajectory(fluid: Fluid, start: Floats, times: Floats) -> list[Floats]:
+    """Return the markings at ascending times. Raise IntegrationError if too costly."""
     u = fluid.basis
     solver = _solver(fluid, start, np.zeros(u.shape[1]), float(times[-1]))
-    found: list[Floats] = [start for t in times.tolist() if t <= 0]
-    while len(found) < len(times):
+    markings: list[Floats] = [start for t in times.tolist() if t <= 0]
+    while len(markings) < len(times):
         budget.check()
         _step(solver, start)
         dense = solver.dense_output()
-        while len(found) < len(times) and times[len(found)] <= solver.t:
-            found.append(np.maximum(start + u @ dense(times[len(found)]), 0.0))
+        while len(markings) < len(times) and times[len(markings)] <= solver.t:
+            markings.append(np.maximum(start + u @ dense(times[len(markings)]), 0.0))
         if solver.nfev > 10 * MAX_CALLS:
-            raise NoEnd
-    return found
+            raise IntegrationError
+    return markings
 
 
 def state_at(fluid: Fluid, time: float) -> Floats:
-    """The marking after ``time`` from the initial one."""
+    """Return the marking at `time`."""
     if not fluid.basis.shape[1] or time <= 0:
         return fluid.start
     y, _ = _advance(fluid, fluid.start, np.zeros(fluid.basis.shape[1]), time, 50 * MAX_CALLS)
     return np.maximum(fluid.start + fluid.basis @ y, 0.0)
 
 
-def polished(fluid: Fluid, x: Floats) -> Floats:
-    """Newton's steps from where a trajectory came to rest; the point itself where they lead
-    away.
-    """
+def polish_fixed_point(fluid: Fluid, x: Floats) -> Floats:
+    """Refine a fixed point by Newton's method. Return `x` if the iteration moves away."""
     u, size = fluid.basis, max(1.0, float(np.abs(x).sum()))
     y = np.zeros(u.shape[1])
     for _ in range(30):
@@ -435,31 +432,32 @@ def polished(fluid: Fluid, x: Floats) -> Floats:
     return np.maximum(x + u @ y, 0.0)
 
 
-def other_ends(fluid: Fluid, end: Course) -> list[Floats]:
-    """Where trajectories from elsewhere come to rest, if not in the same point. The beginnings have
-    the same conserved sums: they are reached with other rates. Not sought where there is none
-    (:func:`is_compartmental`).
+def other_fixed_points(fluid: Fluid, end: Endpoint) -> list[Floats]:
+    """Search for other fixed points with the same invariants.
+
+    Initial points come from runs with perturbed rates. Compartmental nets have no other fixed
+    point.
     """
     if is_compartmental(fluid.net):
         return []
     rng = np.random.default_rng(20171)
     size = max(1.0, float(np.abs(fluid.start).sum()))
-    found: list[Floats] = []
+    fixed_points: list[Floats] = []
     for _ in range(STARTS):
         factors = np.exp(rng.normal(0.0, 2.0, len(fluid.flows)))
         try:
-            begin = follow(_Faster(fluid.net, factors), fluid.start, MAX_CALLS // 50).x
-            known = [end.x, *found]
-            course = follow(fluid, begin, MAX_CALLS // 4, known, ROUGH)
-        except (NoEnd, NotSmooth):
+            begin = follow(_ScaledFluid(fluid.net, factors), fluid.start, MAX_CALLS // 50).x
+            equilibria = [end.x, *fixed_points]
+            endpoint = follow(fluid, begin, MAX_CALLS // 4, equilibria, ROUGH)
+        except (IntegrationError, NotSmoothError):
             continue
-        x = polished(fluid, course.x)
-        if course.settled and all(np.abs(x - other).max() > CLOSE * size for other in known):
-            found.append(x)
-    return found
+        x = polish_fixed_point(fluid, endpoint.x)
+        if endpoint.settled and all(np.abs(x - other).max() > CLOSE * size for other in equilibria):
+            fixed_points.append(x)
+    return fixed_points
 
 
-class _Faster(Fluid):
+class _ScaledFluid(Fluid):
     """The same flow with every rate multiplied by a factor."""
 
     def __init__(self, net: Net, factors: Floats) -> None:
@@ -474,79 +472,77 @@ class _Faster(Fluid):
 
 
 @dataclass(frozen=True, slots=True)
-class Refined:
-    """Around a fixed point: ``shift`` V (places), ``covariance`` W (places, places), ``slowest``
-    the rate at which deviations die out.
-    """
+class Correction:
+    """The mean shift V, the covariance W and the slowest decay rate at a fixed point."""
 
     shift: Floats
     covariance: Floats
     slowest: float
 
 
-class Unstable(Exception):
+class UnstableError(Exception):
     """A fixed point does not attract, or is not isolated."""
 
 
-def refined(fluid: Fluid, x: Floats) -> Refined:
-    """The correction at a fixed point; Unstable where the linearised flow does not come back to
-    it.
-    """
+def compute_correction(fluid: Fluid, x: Floats) -> Correction:
+    """Compute the 1/N correction. Raise UnstableError unless `x` is linearly stable."""
     from scipy.linalg import solve_continuous_lyapunov
 
     u, places = fluid.basis, len(x)
     if not u.shape[1]:
-        return Refined(np.zeros(places), np.zeros((places, places)), math.inf)
+        return Correction(np.zeros(places), np.zeros((places, places)), math.inf)
     at = fluid.point(x)
     rates = [fluid.rate(t, at) for t in fluid.flows]
     c = fluid.changes
     a = u.T @ (c.T @ np.array([r.slope for r in rates])) @ u
     slowest = -float(np.linalg.eigvals(a).real.max())
     if slowest <= 1e-12 * float(np.abs(a).max()):
-        raise Unstable
+        raise UnstableError
     q = u.T @ np.einsum("t,ti,tj->ij", np.array([r.value for r in rates]), c, c) @ u
     w = u @ solve_continuous_lyapunov(a, -q) @ u.T
     bend = np.array([float(np.sum(r.bend * w)) for r in rates]) @ c
-    return Refined(-0.5 * u @ np.linalg.solve(a, u.T @ bend), w, slowest)
+    return Correction(-0.5 * u @ np.linalg.solve(a, u.T @ bend), w, slowest)
 
 
-def expected(h: Jet, by: Refined) -> float:
-    """The mean of a smooth function of the marking."""
-    return h.value + float(h.slope @ by.shift) + 0.5 * float(np.sum(h.bend * by.covariance))
+def expected(h: Jet, correction: Correction) -> float:
+    """Return the corrected mean of a smooth function of the marking."""
+    return (
+        h.value
+        + float(h.slope @ correction.shift)
+        + 0.5 * float(np.sum(h.bend * correction.covariance))
+    )
 
 
-def nearest_switch(switches: Sequence[Switch], by: Refined) -> float:
-    """The distance to the nearest switch, in standard deviations of what it compares; infinite
-    where there is none.
-    """
+def nearest_switch(switches: Sequence[Switch], correction: Correction) -> float:
+    """Return the distance to the nearest switch in standard deviations, or infinity."""
     near = math.inf
     for s in switches:
-        spread = math.sqrt(max(0.0, float(s.gap.slope @ by.covariance @ s.gap.slope)))
+        spread = math.sqrt(max(0.0, float(s.gap.slope @ correction.covariance @ s.gap.slope)))
         if spread > 0:
             near = min(near, abs(s.gap.value) / spread)
     return near
 
 
-# --- what is asked --------------------------------------------------------------------------------
+# --- rewards
 
 
 def reward(fluid: Fluid, p: Primitive, at: Point) -> Jet:
-    """A long-run average as a function of the marking; NotSmooth where it is none."""
+    """Evaluate a reward with derivatives. Raise NotSmoothError if that is impossible."""
     match p:
         case TimeAverage(value=v):
             return at.jet(v)
         case FiringRate(transition=t, value=v):
-            return fluid.rate(_named(fluid, t), at) * at.jet(v)
+            return fluid.rate(_transition(fluid, t), at) * at.jet(v)
         case RunningClocks(transition=t):
-            return fluid.clocks(_named(fluid, t), at)
+            return fluid.clocks(_transition(fluid, t), at)
         case LinkRate(link=link):
             total = at.number(0.0)
             for u in fluid.flows:
                 if u.transfer is not None and link in u.transfer.links:
                     total = total + fluid.work(u, at)
             return total
-    raise NotSmooth("it is no long-run average")
+    raise NotSmoothError("it is no long-run average")
 
 
-def _named(fluid: Fluid, name: str) -> Timed:
+def _transition(fluid: Fluid, name: str) -> Timed:
     return next(t for t in fluid.flows if t.name == name)

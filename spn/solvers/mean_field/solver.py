@@ -1,6 +1,4 @@
-"""Mean field: long-run values of nets with large populations from the fluid limit and its 1/N
-correction, beside the exact ones where those are within reach.
-"""
+"""The mean-field method: the fluid limit and its 1/N correction."""
 
 from __future__ import annotations
 
@@ -39,18 +37,18 @@ from spn.core.source import Span
 from spn.solvers.base import Solver, check_integer
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.mean_field import fluid_limit as fluid
-from spn.solvers.mean_field.autodiff import Floats, NotSmooth
-from spn.solvers.mean_field.fluid_limit import Fluid, NoEnd, Refined, Unstable
+from spn.solvers.mean_field.autodiff import Floats, NotSmoothError
+from spn.solvers.mean_field.fluid_limit import Correction, Fluid, IntegrationError, UnstableError
 from spn.statespace.space import Limits
 from spn.structural.symmetry.groups import symmetry
 from spn.structural.symmetry.images import TooManyImagesError
 from spn.structural.symmetry.reduce import Reduction, describe_reduction, reduction
 
 NAME = "meanfield"
-FEW = 10  # tokens in the fullest place below which a warning is due
-SAMPLES = 4_000  # points of a trajectory that does not come to rest
-STRETCHES = (300.0, 3_000.0, 30_000.0)  # how long it is followed, in times of the fastest change
-AGREE = 1e-4  # of the population: to what its halves agree
+MIN_POPULATION = 10  # warn if no place initially holds this many tokens
+SAMPLES = 4_000  # samples of a trajectory without equilibrium
+STRETCHES = (300.0, 3_000.0, 30_000.0)  # averaging windows, in fastest time constants
+AGREE = 1e-4  # tolerance between the halves of a window, relative to the population
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -76,55 +74,62 @@ class MeanFieldSolver(Solver):
         check_integer("compare", self.compare, 0)
 
     def _check(self, model: Model) -> list[Diagnostic]:
-        model, _ = _by_means(model)
-        refused = list(
+        model, _ = _replace_insensitive(model)
+        diagnostics = list(
             chain.from_iterable(ctmc.check_transition(t) for t in timed_transitions(model.net))
         )
-        if refused:
-            return _once(refused)
-        small = _small(model)
-        return _once(fluid.refusals(small.net) + _sharing(small))
+        if diagnostics:
+            return _deduplicate(diagnostics)
+        reduced = _fold_replicas(model)
+        return _deduplicate(fluid.check_net(reduced.net) + _check_shared_tokens(reduced))
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
         return f"{count(len(model.net.places), 'equation')} at most"
 
     def _compute(self, model: Model) -> Result:
-        model, meant = _by_means(model)
-        small = _small(model)
-        found = _Answer(model, small)
-        if meant:
-            found.notes.append(
-                f"of the distributions of {', '.join(meant)} only the means count in the long run"
+        model, replaced = _replace_insensitive(model)
+        reduced = _fold_replicas(model)
+        solution = _Solution(model, reduced)
+        if replaced:
+            solution.notes.append(
+                f"of the distributions of {', '.join(replaced)} only the means count in the long "
+                "run"
             )
-        if model.measures and all(math.isnan(found.plain[m.name]) for m in model.measures):
+        if model.measures and all(math.isnan(solution.plain[m.name]) for m in model.measures):
             raise NotApplicableError(
-                *(_jumping(m.name, m.span, found.why.get(m.name, "")) for m in model.measures)
+                *(
+                    _no_limit_diagnostic(m.name, m.span, solution.failures.get(m.name, ""))
+                    for m in model.measures
+                )
             )
         exact = _exact(model, self.compare)
         measures = {}
         for m in model.measures:
-            note = found.note(
+            note = solution.note(
                 m.name, float(m.unit_factor), None if exact is None else exact[m.name]
             )
             measures[m.name] = Estimate(
-                value=found.best[m.name], unit=m.unit, unit_factor=float(m.unit_factor), note=note
+                value=solution.best[m.name],
+                unit=m.unit,
+                unit_factor=float(m.unit_factor),
+                note=note,
             )
         return Result(
             method=NAME,
-            reason=found.said(),
+            reason=solution.reason(),
             measures=measures,
-            residual=found.residual,
-            converged=found.converged,
-            details=found.details(exact),
-            notes=tuple(found.notes),
+            residual=solution.residual,
+            converged=solution.converged,
+            details=solution.details(exact),
+            notes=tuple(solution.notes),
         )
 
 
-def _by_means(model: Model) -> tuple[Model, tuple[str, ...]]:
-    """The model with exponential distributions in place of others where only their means count, and
-    which these are: delays without limit and transfers that share a link, in closed networks of
-    such and of exponential servers (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22, 248), in
-    the long run.
+def _replace_insensitive(model: Model) -> tuple[Model, tuple[str, ...]]:
+    """Make insensitive distributions exponential. Return the model and their transitions.
+
+    In a closed BCMP network, the steady state depends on infinite-server and processor-sharing
+    stations only through their means (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22, 248).
     """
     general = {
         t.name
@@ -133,10 +138,10 @@ def _by_means(model: Model) -> tuple[Model, tuple[str, ...]]:
         and (t.servers == INFINITE or t.transfer)
         and not t.resets
     }
-    lasting = not any(
+    is_steady = not any(
         isinstance(p, Horizon) for m in model.measures for p in primitives(m.body, model.net)
     )
-    if not general or not lasting or not fluid.is_compartmental(model.net):
+    if not general or not is_steady or not fluid.is_compartmental(model.net):
         return model, ()
 
     def exponential(t: Transition) -> Transition:
@@ -151,20 +156,20 @@ def _by_means(model: Model) -> tuple[Model, tuple[str, ...]]:
     ), tuple(sorted(general))
 
 
-def _once(found: Sequence[Diagnostic]) -> list[Diagnostic]:
-    """Without what is said of the same place again: replicas share their text."""
+def _deduplicate(diagnostics: Sequence[Diagnostic]) -> list[Diagnostic]:
+    """Keep one diagnostic per code and source span, since replicas share their source."""
     seen: dict[object, Diagnostic] = {}
-    for d in found:
+    for d in diagnostics:
         seen.setdefault((d.code, d.span) if d.span is not None else d.message, d)
     return list(seen.values())
 
 
-def _small(model: Model) -> Reduction:
-    """The net with replicas folded to counts, and what the long-run primitives become."""
+def _fold_replicas(model: Model) -> Reduction:
+    """Fold replicas into counts and translate the rewards."""
     expansion = expand(model.net)
-    found = symmetry(model.net, model.measures)
+    symmetries = symmetry(model.net, model.measures)
     parts: list[Primitive] = []
-    for p in _asked(model):
+    for p in _required_rewards(model):
         if isinstance(p, FiringRate):
             parts += [
                 FiringRate(t, p.value)
@@ -173,23 +178,23 @@ def _small(model: Model) -> Reduction:
         else:
             parts.append(p)
     try:
-        return reduction(model.net, expansion, found.groups, parts)
+        return reduction(model.net, expansion, symmetries.groups, parts)
     except TooManyImagesError:
         return reduction(model.net, expansion, (), parts)
 
 
-def _asked(model: Model) -> tuple[Primitive, ...]:
-    """The long-run primitives of the measures, and those behind values at a time."""
-    wanted = dict.fromkeys(
+def _required_rewards(model: Model) -> tuple[Primitive, ...]:
+    """Return the rewards of the steady-state and transient measures."""
+    requested = dict.fromkeys(
         chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
     )
-    found: dict[Primitive, None] = {}
-    for p in wanted:
+    rewards: dict[Primitive, None] = {}
+    for p in requested:
         if isinstance(p, TimeAverage | FiringRate | RunningClocks | LinkRate):
-            found[p] = None
+            rewards[p] = None
         elif isinstance(p, Horizon):
-            found[_inside(p)] = None
-    return tuple(found)
+            rewards[_inside(p)] = None
+    return tuple(rewards)
 
 
 def _inside(q: Horizon) -> Primitive:
@@ -200,26 +205,26 @@ def _inside(q: Horizon) -> Primitive:
             return TimeAverage(v)
 
 
-def _sharing(small: Reduction) -> list[Diagnostic]:
-    """Replicas that take a token which all share: they are switched on and off by it."""
-    made = {name for step in small.steps for name in step.folded.transitions}
-    found = []
-    for t in timed_transitions(small.net):
+def _check_shared_tokens(reduced: Reduction) -> list[Diagnostic]:
+    """Reject replicas that compete for a shared token."""
+    folded = {name for step in reduced.steps for name in step.folded.transitions}
+    diagnostics = []
+    for t in timed_transitions(reduced.net):
         inputs = [a.place for a in t.arcs if a.kind is ArcKind.INPUT]
-        if t.name in made and len(inputs) > 1:
+        if t.name in folded and len(inputs) > 1:
             message = (
                 f"no fluid limit: {t.name} is switched on and off by the tokens of {inputs[1]}, "
                 "which all replicas share"
             )
             help = "let the rate depend on the counts smoothly instead: exp(rate = …)"
-            found.append(Diagnostic(code="E0650", message=message, span=t.span, help=help))
-    return found
+            diagnostics.append(Diagnostic(code="E0650", message=message, span=t.span, help=help))
+    return diagnostics
 
 
-# --- the answer -----------------------------------------------------------------------------------
+# --- solution
 
 
-def _jumping(name: str, span: Span | None, why: str) -> Diagnostic:
+def _no_limit_diagnostic(name: str, span: Span | None, why: str) -> Diagnostic:
     return Diagnostic(
         code="E0651",
         message=f"measure {name} has no fluid limit{': ' + why if why else ''}",
@@ -229,8 +234,8 @@ def _jumping(name: str, span: Span | None, why: str) -> Diagnostic:
 
 
 def _exact(model: Model, states: int) -> Result | None:
-    """The exact result, where it takes at most so many states."""
-    # one by one, so many tokens make more markings
+    """Return the CTMC result if it converges within a state limit, and otherwise None."""
+    # Such a population is likely to exceed the state limit.
     if states == 0 or any(p.initial > states for p in model.net.places):
         return None
     try:
@@ -240,54 +245,54 @@ def _exact(model: Model, states: int) -> Result | None:
     return result if result.converged else None
 
 
-def _windowed(values: Floats) -> Floats:
-    """The mean of values at equal times along a (quasi-)periodic course, by smooth weights that
-    vanish with all derivatives at both ends: whatever phase the ends have matters little (S. Das,
-    Y. Saiki, E. Sander and J. A. Yorke, Nonlinearity 30 (2017) 4111).
+def _weighted_average(values: Floats) -> Floats:
+    """Return the weighted Birkhoff average of equidistant samples of a quasi-periodic orbit.
+
+    Source: S. Das, Y. Saiki, E. Sander and J. A. Yorke, Nonlinearity 30 (2017) 4111.
     """
     t = (np.arange(len(values)) + 0.5) / len(values)
     weights = np.exp(-1.0 / (t * (1.0 - t)))
     return np.asarray(np.tensordot(weights / weights.sum(), values, axes=1))
 
 
-class _Answer:
-    def __init__(self, model: Model, small: Reduction) -> None:
-        self.model, self.small = model, small
-        self.fluid = Fluid(self.small.net)
-        self.notes = list(describe_reduction(self.small))
+class _Solution:
+    def __init__(self, model: Model, reduced: Reduction) -> None:
+        self.model, self.reduced = model, reduced
+        self.fluid = Fluid(self.reduced.net)
+        self.notes = list(describe_reduction(self.reduced))
         self.converged = True
         self.residual: float | None = None
         self.cycle: list[Floats] = []
-        self.refined: Refined | None = None
-        self.why: dict[str, str] = {}
+        self.refined: Correction | None = None
+        self.failures: dict[str, str] = {}
         try:
             self.end = fluid.follow(self.fluid, self.fluid.start)
-            self._look()
-        except NoEnd:
+            self._find_attractor()
+        except IntegrationError:
             message = "the fluid limit cannot be followed: it grows without limit, or too fast"
             raise make_error(
                 AnalysisError, "E0652", message, help="bound the populations, or simulate"
             ) from None
-        except NotSmooth as jump:
-            message = f"no fluid limit: a rate is not smooth along the trajectory: {jump}"
+        except NotSmoothError as error:
+            message = f"no fluid limit: a rate is not smooth along the trajectory: {error}"
             raise make_error(
                 AnalysisError, "E0650", message, help="solve or simulate the net"
             ) from None
         self.plain = self._measures(None)
         self.best = self._measures(self.refined) if self.refined is not None else self.plain
 
-    # --- where it goes
+    # --- attractor
 
-    def _look(self) -> None:
+    def _find_attractor(self) -> None:
         self._warn_of_few()
         if not self.end.settled:
             self._cycle()
             return
-        self.end = replace(self.end, x=fluid.polished(self.fluid, self.end.x))
+        self.end = replace(self.end, x=fluid.polish_fixed_point(self.fluid, self.end.x))
         gross = self.fluid.gross(self.end.x)
         self.residual = float(np.abs(self.fluid.drift(self.end.x)).sum()) / gross if gross else 0.0
-        for other in fluid.other_ends(self.fluid, self.end):
-            where = self._shown(other)
+        for other in fluid.other_fixed_points(self.fluid, self.end):
+            where = self._format_marking(other)
             self.notes.append(
                 f"several fixed points: from elsewhere the trajectory ends in {where}; the one "
                 "from the initial marking is given"
@@ -296,8 +301,8 @@ class _Answer:
 
     def _refine(self) -> None:
         try:
-            by = fluid.refined(self.fluid, self.end.x)
-        except Unstable:
+            correction = fluid.compute_correction(self.fluid, self.end.x)
+        except UnstableError:
             self.notes.append(
                 "the fixed point is not isolated or not attractive: no correction for finite "
                 "populations is given"
@@ -305,7 +310,7 @@ class _Answer:
             return
         if any(
             a.kind is ArcKind.INPUT and float(getattr(a.multiplicity, "value", 1)) > 1
-            for t in timed_transitions(self.small.net)
+            for t in timed_transitions(self.reduced.net)
             for a in t.arcs
         ):
             self.notes.append(
@@ -316,7 +321,7 @@ class _Answer:
         at = self.fluid.point(self.end.x)
         for t in self.fluid.flows:
             self.fluid.rate(t, at)
-        near = fluid.nearest_switch(at.switches, by)
+        near = fluid.nearest_switch(at.switches, correction)
         if near < fluid.NEAR:
             if near < fluid.AT and self._few():
                 raise make_error(
@@ -338,20 +343,18 @@ class _Answer:
                 )
                 return
             self.notes.append(f"{text}: the correction is not to be relied on")
-        self.refined = by
+        self.refined = correction
 
     def _cycle(self) -> None:
-        """The trajectory does not come to rest: averages along it, over longer and longer stretches
-        until their two halves agree.
-        """
+        """Average over growing windows until both halves of a window agree."""
         size = max(1.0, float(np.abs(self.fluid.start).sum()))
-        pace = float(np.linalg.norm(self.fluid.jacobian(self.end.x), 2)) or 1.0
+        rate = float(np.linalg.norm(self.fluid.jacobian(self.end.x), 2)) or 1.0
         for span in STRETCHES:
-            self.cycle = fluid.sampled(
-                self.fluid, self.end.x, np.linspace(0.0, span / pace, SAMPLES)
+            self.cycle = fluid.sample_trajectory(
+                self.fluid, self.end.x, np.linspace(0.0, span / rate, SAMPLES)
             )
             halves = [
-                _windowed(np.array(part))
+                _weighted_average(np.array(part))
                 for part in (self.cycle[: SAMPLES // 2], self.cycle[SAMPLES // 2 :])
             ]
             self.converged = bool(np.abs(halves[0] - halves[1]).max() <= AGREE * size)
@@ -368,67 +371,71 @@ class _Answer:
         )
 
     def _few(self) -> bool:
-        return float(self.fluid.start.max(initial=0.0)) < FEW
+        return float(self.fluid.start.max(initial=0.0)) < MIN_POPULATION
 
     def _warn_of_few(self) -> None:
-        most = float(self.fluid.start.max(initial=0.0))
+        largest = float(self.fluid.start.max(initial=0.0))
         if self._few():
             self.notes.append(
-                f"no place holds more than {most:g} tokens at first: a fluid limit speaks of "
+                f"no place holds more than {largest:g} tokens at first: a fluid limit speaks of "
                 "large populations"
             )
 
     # --- values
 
-    def _measures(self, by: Refined | None) -> dict[str, float]:
-        known: dict[Primitive, float] = {}
+    def _measures(self, correction: Correction | None) -> dict[str, float]:
+        rewards: dict[Primitive, float] = {}
         why: dict[Primitive, str] = {}
-        wanted = dict.fromkeys(
+        requested = dict.fromkeys(
             chain.from_iterable(primitives(m.body, self.model.net) for m in self.model.measures)
         )
-        for p in wanted:
+        for p in requested:
             try:
-                known[p] = self._value(p, by)
-            except NotSmooth as jump:
-                known[p], why[p] = math.nan, str(jump)
-        found = {}
+                rewards[p] = self._value(p, correction)
+            except NotSmoothError as error:
+                rewards[p], why[p] = math.nan, str(error)
+        values = {}
         for m in self.model.measures:
-            found[m.name] = value(m.body, self.model.net, known)
-            told = [why[p] for p in primitives(m.body, self.model.net) if p in why]
-            if told:
-                self.why[m.name] = told[0]
-        return found
+            values[m.name] = value(m.body, self.model.net, rewards)
+            causes = [why[p] for p in primitives(m.body, self.model.net) if p in why]
+            if causes:
+                self.failures[m.name] = causes[0]
+        return values
 
-    def _value(self, p: Primitive, by: Refined | None) -> float:
+    def _value(self, p: Primitive, correction: Correction | None) -> float:
         match p:
             case Horizon(start=None, end=end):
                 return self._at(_inside(p), fluid.state_at(self.fluid, float(end)), None)
             case TimeAverage() | FiringRate() | RunningClocks() | LinkRate():
                 if self.cycle:
-                    return float(_windowed(np.array([self._at(p, x, None) for x in self.cycle])))
-                return self._at(p, self.end.x, by)
-        raise NotSmooth("only long-run values and values at a time follow from the fluid limit")
+                    return float(
+                        _weighted_average(np.array([self._at(p, x, None) for x in self.cycle]))
+                    )
+                return self._at(p, self.end.x, correction)
+        raise NotSmoothError(
+            "only long-run values and values at a time follow from the fluid limit"
+        )
 
-    def _at(self, p: Primitive, x: Floats, by: Refined | None) -> float:
+    def _at(self, p: Primitive, x: Floats, correction: Correction | None) -> float:
         total = 0.0
         for weight, q in self._terms(p):
             at = self.fluid.point(x)
             h = fluid.reward(self.fluid, q, at)
-            total += weight * (h.value if by is None else fluid.expected(h, by))
+            total += weight * (h.value if correction is None else fluid.expected(h, correction))
         return total
 
     def _terms(self, p: Primitive) -> list[tuple[float, Primitive]]:
-        if p in self.small.terms:
-            return list(self.small.terms[p])
+        if p in self.reduced.terms:
+            return list(self.reduced.terms[p])
         assert isinstance(p, FiringRate)
         names = expand(self.model.net).completions[p.transition]
-        return [t for name in names for t in self.small.terms[FiringRate(name, p.value)]]
+        return [t for name in names for t in self.reduced.terms[FiringRate(name, p.value)]]
 
-    # --- words
+    # --- reporting
 
     def note(self, name: str, factor: float, exact: float | None) -> str:
-        if name in self.why:
-            return f"no fluid limit: {self.why[name]}"
+        if name in self.failures:
+            return f"no fluid limit: {self.failures[name]}"
         parts = []
         if self.refined is not None and self.best[name] != self.plain[name]:
             parts.append(f"fluid limit {number(self.plain[name] / factor)}")
@@ -436,7 +443,7 @@ class _Answer:
             parts.append(f"exact {number(exact / factor)}")
         return ", ".join(parts)
 
-    def said(self) -> str:
+    def reason(self) -> str:
         if self.cycle:
             return "average along the fluid trajectory"
         return "fixed point of the fluid limit" + (
@@ -444,21 +451,21 @@ class _Answer:
         )
 
     def details(self, exact: Result | None) -> Mapping[str, object]:
-        shown: dict[str, object] = {
+        details: dict[str, object] = {
             "equations": int(self.fluid.basis.shape[1]),
             "solver": "LSODA and Newton",
         }
         if self.refined is not None and math.isfinite(self.refined.slowest):
-            shown["slowest_rate"] = self.refined.slowest
-        shown["tokens"] = int(self.fluid.start.sum())
+            details["slowest_rate"] = self.refined.slowest
+        details["tokens"] = int(self.fluid.start.sum())
         if exact is not None:
-            shown["exact_states"] = exact.details.get("states", 0)
-        return shown
+            details["exact_states"] = exact.details.get("states", 0)
+        return details
 
-    def _shown(self, x: Floats) -> str:
+    def _format_marking(self, x: Floats) -> str:
         parts = [
             f"{p.name}={number(k, 4)}"
-            for p, k in zip(self.small.net.places, x.tolist(), strict=True)
+            for p, k in zip(self.reduced.net.places, x.tolist(), strict=True)
             if k > 1e-9
         ]
         return ", ".join(parts[:6]) + (", …" if len(parts) > 6 else "")

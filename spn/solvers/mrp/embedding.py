@@ -1,10 +1,8 @@
-"""Linear systems with the embedded chain of a regenerative process, which is applied and never
-formed.
+"""Matrix-free solution of the embedded chain of a Markov regenerative process.
 
-On a set of states, the entries x with x = x P (a closed set), or x = b + x P (a transient one).
-Preconditioner: the process whose clocks are exponential, of the same means. It solves x (I - P') =
-r by one linear system with a generator: the times t with t (-G) = r, and then x = r + what enters
-during t.
+The entry frequencies satisfy x = x P on a closed set, and x = b + x P on a transient one. The
+preconditioner is the process with exponential clocks of equal means and generator G: solve t (-G) =
+r for the sojourn times t, then add the entries during t to r.
 """
 
 from __future__ import annotations
@@ -30,21 +28,21 @@ from spn.statespace.space import Floats, Ints, Rates, compressed
 MAX_VECTORS = 120  # of the Krylov space
 STAGES = 4
 REDUCED = 1e-9  # of the residual in a stage
-MANY = 20_000  # states from which it is found out whether the exponential chain can be factored
-MAX_FACTORS = 1_000_000  # states up to which it may
-# multiplications of the elimination, and entries of the factors, up to which it is
+MANY = 20_000  # above this many states, the cost of factorising is checked first
+MAX_FACTORS = 1_000_000  # largest chain to factorise
+# Limits on the multiplications and the entries of the factorisation.
 MAX_WORK, MAX_FILL = 3e10, 8e7
-UNLIKELY = 1e4  # of the largest flow to that through a pinned state, from which another is pinned
+UNLIKELY = 1e4  # pin another state if its flow is this much larger
 FLOOR = 1e-15
 
 Apply = Callable[[Floats], Floats]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Entered:
-    """``times`` and ``expiries`` (n) that belong to the entries found, and the entries
-    ``following`` them. ``residual`` is relative to the entries, ``error`` the size of the last
-    correction relative to the times.
+class EmbeddedSolution:
+    """Sojourn times, expiries and subsequent entries, each of shape (n,).
+
+    `residual` and `error`, the size of the last correction, are relative.
     """
 
     times: Floats
@@ -55,12 +53,10 @@ class Entered:
     products: int
 
 
-def applied(
+def solve_matrix_free(
     r: Renewal, chain: Rates, states: Ints, entering: Floats | None, tolerance: float
-) -> Entered:
-    """Solve on ``states``: closed under the ``chain`` of exponential clocks where ``entering`` is
-    None, else transient and entered so.
-    """
+) -> EmbeddedSolution:
+    """Solve on `states`, which are closed if `entering` is None and otherwise transient."""
     return _System(r, chain, states, entering).solve(tolerance)
 
 
@@ -83,9 +79,9 @@ class _System:
         self.times_of = self._solver(len(states) if hub else None)
 
     def _solver(self, hub: int | None) -> Apply:
-        """How to solve t (-G) = r for rows r (n): by factors, unless they fill up."""
+        """Return a function that solves t (-G) = r by sparse LU."""
         if self.chain.n > MANY and not self._fits():
-            raise too_large(self.chain.n)
+            raise _size_error(self.chain.n)
         pinned = 0 if hub is None else hub
         lu, flow = self._factors(pinned)
         best = int(np.argmax(flow))
@@ -109,9 +105,7 @@ class _System:
         return bool(self.chain.n <= MAX_FACTORS and p.work <= MAX_WORK and p.start[-1] <= MAX_FILL)
 
     def _factors(self, pinned: int) -> tuple[Any, Floats]:
-        """LU factors of the flow equations with one state pinned, and the flows relative to that
-        through it.
-        """
+        """Return the LU factors with one state pinned, and the flows relative to that state."""
         from scipy.sparse.linalg import splu
 
         with warnings.catch_warnings():
@@ -134,45 +128,45 @@ class _System:
         return times
 
     def entries_during(self, times: Floats) -> Floats:
-        """What enters while the process with exponential clocks spends these times."""
+        """Return the entries that the exponential process generates during `times`."""
         p = self.r.process
-        found = p.events.push(times) + p.completion.push(times * self.rate)
-        found[self.outside] = 0.0
-        return found
+        entries = p.events.push(times) + p.completion.push(times * self.rate)
+        entries[self.outside] = 0.0
+        return entries
 
-    def left(self, x: Floats) -> Floats:
-        """x P - x, plus what enters, inside the set."""
+    def residual_of(self, x: Floats) -> Floats:
+        """Return b + x P - x, restricted to the set."""
         self.products += 1
         times, expiries = self.r.spend(x[None, :])
-        found: Floats = self.r.follow(times, expiries)[0] - x
+        residual: Floats = self.r.follow(times, expiries)[0] - x
         if self.right is not None:
-            found += self.right
-        found[self.outside] = 0.0
-        return found
+            residual += self.right
+        residual[self.outside] = 0.0
+        return residual
 
-    def corrected(self, residual: Floats) -> Floats:
+    def precondition(self, residual: Floats) -> Floats:
         return residual + self.entries_during(self.times_of(residual))
 
-    def solve(self, tolerance: float) -> Entered:
-        x = self._first()
+    def solve(self, tolerance: float) -> EmbeddedSolution:
+        x = self._initial_guess()
         size = float(np.abs(x).sum())
         error, worst = math.inf, math.inf
         for _ in range(STAGES):
-            residual = self.left(x)
+            residual = self.residual_of(x)
             worst = float(np.abs(residual).sum()) / size
-            first = self.corrected(residual)
+            first = self.precondition(residual)
             error = float(np.abs(first).sum()) / size
             if error <= 0.1 * tolerance or worst <= FLOOR:
                 break
             correction = self._gmres(residual, max(REDUCED, 0.02 * tolerance / error))
             x = x + correction
             size = float(np.abs(x).sum())
-        residual = self.left(x)
-        error = float(np.abs(self.corrected(residual)).sum()) / size
+        residual = self.residual_of(x)
+        error = float(np.abs(self.precondition(residual)).sum()) / size
         worst = float(np.abs(residual).sum()) / size
         times, expiries = self.r.spend(x[None, :])
         following = self.r.follow(times, expiries)[0]
-        return Entered(
+        return EmbeddedSolution(
             times=times[0],
             expiries=expiries[0],
             following=following,
@@ -181,25 +175,23 @@ class _System:
             products=self.products,
         )
 
-    def _first(self) -> Floats:
-        """The entries of the process with exponential clocks."""
+    def _initial_guess(self) -> Floats:
+        """Return the entries of the process with exponential clocks."""
         if self.right is not None:
-            return self.corrected(self.right)
+            return self.precondition(self.right)
         times = np.zeros(self.r.n)
         times[self.states] = self.typical
         return self.entries_during(times)
 
     def _gmres(self, residual: Floats, goal: float) -> Floats:
-        """An approximate solution d of d (I - P) = residual, the norm of what is left reduced to
-        ``goal``.
-        """
+        """Solve d (I - P) = `residual` to the relative tolerance `goal`."""
         start = float(np.linalg.norm(residual))
         basis, corrections = np.empty((MAX_VECTORS + 1, len(residual))), []
         basis[0] = residual / start
         h = np.zeros((MAX_VECTORS + 1, MAX_VECTORS))
         y: Floats = np.zeros(0)
         for k in range(MAX_VECTORS):
-            d = self.corrected(basis[k])
+            d = self.precondition(basis[k])
             corrections.append(d)
             w = self._homogeneous(d)
             # einsum: threads of a BLAS that wait for one another take many times as long
@@ -217,21 +209,21 @@ class _System:
             if left <= goal * start or h[k + 1, k] <= FLOOR * start:
                 break
             basis[k + 1] = w / h[k + 1, k]
-        found = np.zeros_like(residual)
+        solution = np.zeros_like(residual)
         for c, d in zip(y.tolist(), corrections, strict=True):
-            found += c * d
-        return found
+            solution += c * d
+        return solution
 
     def _homogeneous(self, d: Floats) -> Floats:
         """d (I - P)."""
         right, self.right = self.right, None
-        found = -self.left(d)
+        product = -self.residual_of(d)
         self.right = right
-        return found
+        return product
 
 
-def too_large(states: int) -> SpnError:
-    """The preconditioner does not fit."""
+def _size_error(states: int) -> SpnError:
+    """Build the error for a preconditioner that is too large."""
     return make_error(
         LimitExceededError,
         "E0664",

@@ -1,6 +1,4 @@
-"""How long a clock lives unless it ends before: its distribution as methods on panels see it, with
-the places where it is not smooth.
-"""
+"""Firing-time distributions, with the singularities that panel methods must resolve."""
 
 from __future__ import annotations
 
@@ -21,12 +19,19 @@ HALVINGS = 50  # of panels towards a place where a density is unbounded, or its 
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Life:
-    """How long a clock lives unless it ends before. ``atoms``: values of positive probability.
-    ``edges``: other places at which its distribution function is not smooth, ``rough`` those of
-    them where it is like no polynomial on either side. ``end``: none lives longer, ``step``: the
-    length of a panel over which the function is resolved; ``bulk``: only the tail of a distribution
-    without end is beyond.
+class FiringTime:
+    """The distribution of the time until a clock expires, unless it is preempted.
+
+    Attributes
+    ----------
+    atoms : tuple
+        (value, probability) pairs.
+    edges, rough : tuple of Fraction
+        Other non-smooth points of the CDF, and those among them with a fractional power.
+    end, bulk : float
+        The effective end of the support, and the start of the tail.
+    step : float
+        A panel length that resolves the CDF.
     """
 
     runner: Runner
@@ -38,7 +43,7 @@ class Life:
     bulk: float
 
     def smooth(self, x: Floats) -> Floats:
-        """P(life <= x) without the atoms."""
+        """Return the continuous part of the CDF."""
         total = np.zeros_like(x)
         for leaf in self.runner.smooth():
             total += leaf.prob * leaf.distribution.cdf(
@@ -47,39 +52,39 @@ class Life:
         return total
 
     def below(self, x: Floats) -> Floats:
-        """P(life <= x)."""
+        """Return the CDF."""
         return self.smooth(x) + sum(p * (x >= float(v)) for v, p in self.atoms)
 
     def breaks(self, low: float, high: float) -> Floats:
-        """Places inside an interval between which the distribution function is resolved by Gauss
-        points.
-        """
-        places = [float(x) for x in (*self.edges, *(v for v, _ in self.atoms))]
+        """Return panel boundaries within an interval, graded towards singularities."""
+        points = [float(x) for x in (*self.edges, *(v for v, _ in self.atoms))]
         for edge in map(float, self.rough):
             away = self.step * 2.0 ** -np.arange(HALVINGS)
-            places += [*(edge + away).tolist(), *(edge - away).tolist()]
-        return np.array(sorted({x for x in places if low < x < high}))
+            points += [*(edge + away).tolist(), *(edge - away).tolist()]
+        return np.array(sorted({x for x in points if low < x < high}))
 
 
-def life_of(distribution: Distribution, factor: Fraction) -> Life:
-    """The life that is ``factor`` times a draw of a distribution with a finite mean."""
+def firing_time(distribution: Distribution, factor: Fraction) -> FiringTime:
+    """Describe `factor` times a distribution with a finite mean."""
     runner = Runner(distribution=distribution, factor=float(factor))
     atoms, edges = _atoms(distribution, factor), _edges(runner)
     step, end, bulk = _extent(runner)
     end = max([end, *(float(x) for x, _ in atoms)])
-    found = Life(runner=runner, atoms=atoms, edges=edges, rough=(), end=end, step=step, bulk=bulk)
-    return replace(found, rough=tuple(x for x in edges if _is_rough(found, float(x))))
+    firing = FiringTime(
+        runner=runner, atoms=atoms, edges=edges, rough=(), end=end, step=step, bulk=bulk
+    )
+    return replace(firing, rough=tuple(x for x in edges if _is_rough(firing, float(x))))
 
 
 def _atoms(distribution: Distribution, factor: Fraction) -> tuple[tuple[Fraction, float], ...]:
-    found: dict[Fraction, float] = {}
+    masses: dict[Fraction, float] = {}
     for leaf in leaves(distribution):
         for v, prob in leaf.distribution.atoms() or ():
             value = factor * (
                 Fraction(exact(leaf.shift)) + Fraction(exact(leaf.scale)) * Fraction(exact(v))
             )
-            found[value] = found.get(value, 0.0) + leaf.prob * prob
-    return tuple((v, prob) for v, prob in sorted(found.items()) if prob > 0)
+            masses[value] = masses.get(value, 0.0) + leaf.prob * prob
+    return tuple((v, prob) for v, prob in sorted(masses.items()) if prob > 0)
 
 
 def _edges(runner: Runner) -> tuple[Fraction, ...]:
@@ -96,9 +101,7 @@ def _edges(runner: Runner) -> tuple[Fraction, ...]:
 
 
 def _extent(runner: Runner) -> tuple[float, float, float]:
-    """The length over which polynomials resolve the distribution function, where it has reached 1,
-    and where 0.99.
-    """
+    """Return the panel length, the effective end of the support and the 0.99 quantile."""
     step, end, bulk = math.inf, 0.0, 0.0
     for leaf in runner.smooth():
         scale, shift = runner.factor * float(leaf.scale), runner.factor * float(leaf.shift)
@@ -111,11 +114,11 @@ def _extent(runner: Runner) -> tuple[float, float, float]:
     return step, end, bulk
 
 
-def _is_rough(life: Life, edge: float) -> bool:
-    """Whether the distribution function leaves an edge like a power that is no integer."""
+def _is_rough(firing: FiringTime, edge: float) -> bool:
+    """Return whether the CDF behaves like a fractional power at `edge`."""
     for side in (1.0, -1.0):
-        near = edge + side * life.step * np.array([1e-3, 2e-3, 4e-3])
-        change = np.abs(life.smooth(near) - life.smooth(np.array([edge])))
+        near = edge + side * firing.step * np.array([1e-3, 2e-3, 4e-3])
+        change = np.abs(firing.smooth(near) - firing.smooth(np.array([edge])))
         if (change > 1e-15).all():
             powers = np.diff(np.log2(change))
             if abs(powers[1] - round(float(powers[1]))) > 0.02 or abs(powers[1] - powers[0]) > 0.02:

@@ -1,6 +1,4 @@
-"""The mean time to the first visit of some states, of a Markov regenerative process that stops
-there.
-"""
+"""Mean first-passage times of a Markov regenerative process."""
 
 from __future__ import annotations
 
@@ -10,54 +8,53 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.solvers.markov.stationary import TOLERANCE
-from spn.solvers.mrp.renewal import Clock, Renewal, joined
-from spn.solvers.mrp.state_space import Moves, Regenerative
-from spn.solvers.mrp.steady_state import Regeneration, regeneration
+from spn.solvers.mrp.renewal import Clock, Renewal, concatenate_moves
+from spn.solvers.mrp.state_space import Regenerative, Triplets
+from spn.solvers.mrp.steady_state import SteadyState, solve_steady_state
 from spn.statespace.space import Bools
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MeanPassage:
-    """``chance`` that the states are ever visited, the ``mean`` time until then (infinite where the
-    chance is below 1); ``solved`` is the last system solved.
-    """
+    """The hitting probability, the mean time (infinite unless certain) and the last solution."""
 
     chance: float
     mean: float
-    solved: Regeneration
+    solved: SteadyState
 
 
 def mean_passage(
     process: Regenerative, clocks: list[Clock], target: Bools, tolerance: float = TOLERANCE
 ) -> MeanPassage:
-    """From the initial distribution to ``target`` (n), states without a firing.
+    """Compute the mean time to reach the absorbing `target` states.
 
-    As a stationary problem: a target starts the process anew at some rate r. If it is there for a
-    fraction p of the time, the mean is (1 - p) / (p r). The rate is first any, then the inverse of
-    the mean found, so that p is about one half.
+    If targets restart the process at rate r and have stationary probability p, the mean is (1 - p)
+    / (p r). A second pass sets r to the inverse of the first estimate, so that p is about one half.
     """
     at_once = float(process.initial[target].sum())
-    ends = regeneration(Renewal(process, clocks), tolerance)
-    chance = min(1.0, math.fsum(c.probability for c in ends.classes if target[c.states].any()))
+    ends = solve_steady_state(Renewal(process, clocks), tolerance)
+    probability = min(1.0, math.fsum(c.probability for c in ends.classes if target[c.states].any()))
     if len(ends.classes) > 1 and any(not target[c.states].any() for c in ends.classes):
-        return MeanPassage(chance=chance, mean=math.inf, solved=ends)
+        return MeanPassage(chance=probability, mean=math.inf, solved=ends)
     if not target[ends.classes[0].states].any():
         return MeanPassage(chance=0.0, mean=math.inf, solved=ends)
     if at_once >= 1:
         return MeanPassage(chance=1.0, mean=0.0, solved=ends)
-    pace, solved, waiting = 1.0, ends, math.inf
+    rate, solution, waiting = 1.0, ends, math.inf
     for _ in range(2):
-        solved = regeneration(Renewal(_restarted(process, target, pace), clocks), tolerance)
-        share = math.fsum(solved.pi[target].tolist())
-        waiting = math.fsum(solved.pi[~target].tolist()) / (share * pace)
-        pace = 1.0 / waiting
-    return MeanPassage(chance=1.0, mean=(1.0 - at_once) * waiting, solved=solved)
+        solution = solve_steady_state(
+            Renewal(_with_restart(process, target, rate), clocks), tolerance
+        )
+        share = math.fsum(solution.pi[target].tolist())
+        waiting = math.fsum(solution.pi[~target].tolist()) / (share * rate)
+        rate = 1.0 / waiting
+    return MeanPassage(chance=1.0, mean=(1.0 - at_once) * waiting, solved=solution)
 
 
-def _restarted(process: Regenerative, target: Bools, pace: float) -> Regenerative:
+def _with_restart(process: Regenerative, target: Bools, rate: float) -> Regenerative:
     initial = np.where(target, 0.0, process.initial)
     initial /= initial.sum()
     starts, ends = np.flatnonzero(initial), np.flatnonzero(target)
     rows, columns = np.repeat(ends, len(starts)), np.tile(starts, len(ends))
-    anew = Moves(rows=rows, columns=columns, values=pace * initial[columns], n=process.n)
-    return replace(process, events=joined(process.events, anew))
+    restarts = Triplets(rows=rows, columns=columns, values=rate * initial[columns], n=process.n)
+    return replace(process, events=concatenate_moves(process.events, restarts))

@@ -1,4 +1,4 @@
-"""How many jumps of a uniformised chain fall into the life of a clock.
+"""The number of jumps of a uniformised chain before a clock expires.
 
 For a Poisson process of rate q and an independent lifetime X of distribution F, N counts the jumps
 in (0, X): P(N = k) is the integral of Poisson(k; q x) dF(x), and P(N > k) / q that of Poisson(k; q
@@ -29,7 +29,7 @@ from spn.statespace.space import Floats
 
 NODES = 16
 TAIL = 1e-15  # probability beyond the last panel
-# relative to the mean: what two rules of a panel may differ by, in its integral and first moment
+# Tolerance of a panel's integral and first moment, relative to the mean.
 RESOLVED = 1e-15
 MAX_PANELS = 20_000
 # jumps after which a distribution is cut off, unless its mean is of that order
@@ -38,10 +38,11 @@ MEANS = 8.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Counts:
-    """``exactly`` (K) are P(N = k), ``beyond`` (K) P(N > k) for k = 0 … K - 1, of a lifetime that
-    ends at a time beyond which lie only ``rest`` of its probability and ``later`` of its mean, in
-    jumps: the sum of all P(N > k), and ``later``, is q E[X].
+class JumpCounts:
+    """A truncated distribution of the jump count N.
+
+    `exactly` holds P(N = k) and `beyond` P(N > k). `rest` is the truncated probability and `later`
+    the truncated mean, so that ``beyond.sum() + later`` is q E[X].
     """
 
     exactly: Floats
@@ -50,13 +51,11 @@ class Counts:
     later: float
 
 
-def counts(distribution: Distribution, q: float, scale: float = 1.0) -> Counts:
-    """The jumps at rate ``q`` within ``scale`` times a draw of ``distribution``, whose mean is
-    finite.
-    """
+def counts(distribution: Distribution, q: float, scale: float = 1.0) -> JumpCounts:
+    """Compute the distribution of Poisson jumps at rate `q` within a scaled firing time."""
     mean = q * scale * distribution.mean()
     if mean == 0:
-        return Counts(exactly=np.ones(1), beyond=np.zeros(1), rest=0.0, later=0.0)
+        return JumpCounts(exactly=np.ones(1), beyond=np.zeros(1), rest=0.0, later=0.0)
     parts = [(leaf.prob, *_beyond(leaf, q * scale)) for leaf in leaves(distribution)]
     beyond = np.zeros(max(len(b) for _, b, _ in parts))
     for prob, b, _ in parts:
@@ -65,23 +64,21 @@ def counts(distribution: Distribution, q: float, scale: float = 1.0) -> Counts:
     exactly = np.maximum(-np.diff(np.concatenate([[1.0], beyond])), 0.0)
     later = mean - math.fsum(beyond.tolist())
     rest = math.fsum(prob * lost for prob, _, lost in parts)
-    return Counts(
+    return JumpCounts(
         exactly=exactly, beyond=beyond, rest=rest, later=later if later > 1e-13 * mean else 0.0
     )
 
 
 def _beyond(leaf: Leaf, q: float) -> tuple[Floats, float]:
-    """P(N > k) for k = 0, 1, … of one leaf of a distribution, and the probability that it is cut
-    off.
-    """
+    """Return P(N > k) for one mixture component, and the truncated probability."""
     atoms = leaf.distribution.atoms()
     if atoms is not None:
         points = [(float(leaf.shift) + float(leaf.scale) * float(v), p) for v, p in atoms]
-        return _mixed([_poisson_beyond(q * x) for x, _ in points], [p for _, p in points]), 0.0
+        return _mix([_poisson_beyond(q * x) for x, _ in points], [p for _, p in points]), 0.0
     return _continuous(leaf, q)
 
 
-def _mixed(parts: list[Floats], weights: list[float]) -> Floats:
+def _mix(parts: list[Floats], weights: list[float]) -> Floats:
     total = np.zeros(max(map(len, parts)))
     for part, w in zip(parts, weights, strict=True):
         total[: len(part)] += w * part
@@ -96,15 +93,15 @@ def _poisson_beyond(mean: float) -> Floats:
 
 
 def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
-    """In units of the mean time between jumps: the integral of Poisson(k; y) S(y) dy."""
+    """Integrate Poisson(k; y) S(y) over y, measured in mean times between jumps."""
     shift, unit = float(leaf.shift) * q, float(leaf.scale) * q
 
     def survival(y: Floats) -> Floats:
         return 1.0 - leaf.distribution.cdf(np.maximum(y - shift, 0.0) / unit)
 
     low = shift + unit * float(leaf.distribution.quantile(0.0))
-    most = max(MAX_COUNTS, MEANS * (shift + unit * leaf.distribution.mean()))
-    high = min(shift + unit * float(leaf.distribution.quantile(1.0 - TAIL)), most)
+    cutoff = max(MAX_COUNTS, MEANS * (shift + unit * leaf.distribution.mean()))
+    high = min(shift + unit * float(leaf.distribution.quantile(1.0 - TAIL)), cutoff)
     inner = (
         [shift + unit * float(leaf.distribution.mode)]
         if isinstance(leaf.distribution, Triangular)
@@ -116,19 +113,18 @@ def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
         return before, 0.0
     points, weights = _rule(survival, edges)
     lost = float(survival(np.array([high]))[0])
-    return _mixed(
+    return _mix(
         [before, _poisson_sums(points, weights)], [1.0, 1.0]
     ), lost if lost > 2 * TAIL else 0.0
 
 
 def _rule(survival: Callable[[Floats], Floats], edges: list[float]) -> tuple[Floats, Floats]:
-    """Nodes y and weights w S(y) on panels over which S and the Poisson probabilities are smooth.
+    """Return nodes y and weights w S(y) by adaptive bisection.
 
-    A Poisson probability as a function of its mean y varies over a width of about the root of y: no
-    panel is wider than a few of these.
+    Poisson probabilities vary on the scale sqrt(y), which limits the width of a panel.
     """
     x, w = np.polynomial.legendre.leggauss(NODES)
-    a, b = _cut(edges)
+    a, b = _panels(edges)
     points: list[Floats] = []
     weights: list[Floats] = []
     panels, total = 0, 0.0
@@ -155,8 +151,8 @@ def _rule(survival: Callable[[Floats], Floats], edges: list[float]) -> tuple[Flo
     return np.concatenate(points), np.concatenate(weights)
 
 
-def _cut(edges: list[float]) -> tuple[Floats, Floats]:
-    """Panels between the edges, none wider than a few roots of its right end."""
+def _panels(edges: list[float]) -> tuple[Floats, Floats]:
+    """Split the range into panels of a few times sqrt(y) in width."""
     cuts = [edges[0]]
     for edge in edges[1:]:
         while cuts[-1] < edge:
@@ -167,7 +163,7 @@ def _cut(edges: list[float]) -> tuple[Floats, Floats]:
 
 
 def _poisson_sums(points: Floats, weights: Floats) -> Floats:
-    """The sums of weight Poisson(k; y) over all nodes, for k = 0, 1, …"""
+    """Return the weighted sum of Poisson(k; y) over the nodes, for each k."""
     order = np.argsort(points)
     points, weights = points[order], weights[order]
     top = float(points[-1])
@@ -185,12 +181,10 @@ def _poisson_sums(points: Floats, weights: Floats) -> Floats:
 
 
 def _poisson_table(means: Floats, low: int, high: int) -> Floats:
-    """Poisson(k; mean) for each mean (> 0) and k = low … high - 1, which hold all but a tail of
-    1e-16: from the mode outwards, and scaled to sum to 1.
-    """
+    """Tabulate Poisson probabilities for low <= k < high, normalised to sum to 1."""
     mode = int(np.clip(means.mean(), low, high - 1))
     up = np.cumprod(means[:, None] / np.arange(mode + 1, high)[None, :], axis=1)
     down = np.cumprod(np.arange(mode, low, -1)[None, :] / means[:, None], axis=1)
     table = np.concatenate([down[:, ::-1], np.ones((len(means), 1)), up], axis=1)
-    found: Floats = table / table.sum(axis=1)[:, None]
-    return found
+    pmf: Floats = table / table.sum(axis=1)[:, None]
+    return pmf

@@ -1,6 +1,4 @@
-"""Quadrature over the distribution of a drawn work, for functions that may grow like e^(rate *
-work).
-"""
+"""Quadrature over a work distribution, for integrands that may grow exponentially."""
 
 from __future__ import annotations
 
@@ -33,7 +31,7 @@ POINTS = (6, 9, 14, 20, 30)  # Gauss points of a panel, of coarser and finer rul
 HALVINGS = 30  # of panels towards the ends of a range, where a distribution may be singular
 FEW_HALVINGS = 6  # where it is smooth
 MAX_HALVINGS = 60
-NEGLIGIBLE = 40.0  # in logarithms, what a density times the growth may have fallen to
+NEGLIGIBLE = 40.0  # drop in log(density times growth) at which the tail is truncated
 MAX_PANELS = 400
 # coefficient of variation below which a density may fall between the nodes of a panel
 NARROW = 0.01
@@ -41,72 +39,69 @@ SMOOTH = Exponential | Gamma | Erlang | HyperExponential | Lognormal | Weibull
 
 
 def nodes(
-    distribution: Distribution, factor: float, growth: float, pace: float, level: int
+    distribution: Distribution, factor: float, growth: float, rate: float, level: int
 ) -> tuple[Floats, Floats]:
-    """Values of ``factor`` times the work, and their weights, for functions that grow by e^(growth
-    * x) and may change within 1 / ``pace`` of 0; rules of ascending ``level`` are ever finer.
+    """Return nodes and weights for `factor` times the work, finer for a higher `level`.
+
+    The integrand may grow like e^(growth x) and vary on the scale 1 / `rate` near 0.
     """
-    changing = growth * factor, pace * factor
-    found = [
+    changing = growth * factor, rate * factor
+    pairs = [
         (factor * x, p * w)
         for leaf in leaves(distribution)
         for w, x, p in _leaf(leaf, *changing, POINTS[min(level, len(POINTS) - 1)])
     ]
-    works, weights = np.array(found).T
+    works, weights = np.array(pairs).T
     return works, weights / weights.sum()
 
 
 def _leaf(
-    leaf: Leaf, growth: float, pace: float, points: int
+    leaf: Leaf, growth: float, rate: float, points: int
 ) -> Iterator[tuple[float, float, float]]:
     scale, shift = float(leaf.scale), float(leaf.shift)
-    for x, w in _rule(leaf.distribution, growth * scale, pace * scale, points):
+    for x, w in _rule(leaf.distribution, growth * scale, rate * scale, points):
         yield w, shift + scale * x, leaf.prob
 
 
 def _rule(
-    distribution: Distribution, growth: float, pace: float, points: int
+    distribution: Distribution, growth: float, rate: float, points: int
 ) -> list[tuple[float, float]]:
     atoms = distribution.atoms()
     if atoms is not None:
         return [(float(v), p) for v, p in atoms]
     node, weight = np.polynomial.legendre.leggauss(points)
     if isinstance(distribution, SMOOTH) and not distribution.cv() < NARROW:
-        return _by_density(distribution, growth, pace, node, weight)
+        return _by_density(distribution, growth, rate, node, weight)
     halvings = _halvings(
-        pace * (float(distribution.quantile(0.5)) - float(distribution.quantile(0.0))),
+        rate * (float(distribution.quantile(0.5)) - float(distribution.quantile(0.0))),
         1 if isinstance(distribution, Uniform) else HALVINGS,
     )
     edges = [0.0, *(0.5 * 2.0**-k for k in range(halvings, -1, -1))]
     bend = (
         float(distribution.cdf(distribution.mode)) if isinstance(distribution, Triangular) else 0.0
     )
-    found = []
+    pairs = []
     for upper in (False, True):
         cuts = sorted({*edges, min(0.5, max(0.0, 1 - bend if upper else bend))})
         for a, b in pairwise(cuts):
             p, w = (a + b) / 2 + node * (b - a) / 2, weight * (b - a) / 2
             # the quantile at 1 may be infinite
             levels = np.minimum(1 - p, np.nextafter(1, 0)) if upper else p
-            found += list(
+            pairs += list(
                 zip(np.asarray(distribution.quantile(levels)).tolist(), w.tolist(), strict=True)
             )
-    return found
+    return pairs
 
 
 def _halvings(steps: float, least: int) -> int:
-    """So many that the first panel is as short as what is to be resolved, of which ``steps`` go
-    into half of the distribution.
-    """
+    """Return the halvings needed to resolve 1 / `steps` of half the distribution."""
     return min(MAX_HALVINGS, max(least, 2 + math.ceil(math.log2(max(steps, 1.0)))))
 
 
 def _by_density(
-    distribution: Distribution, growth: float, pace: float, node: Floats, weight: Floats
+    distribution: Distribution, growth: float, rate: float, node: Floats, weight: Floats
 ) -> list[tuple[float, float]]:
-    """Panels that double from 0 to the median, and then grow slowly, until density times growth is
-    negligible.
-    """
+    """Build a rule on panels that double up to the median and then grow slowly."""
     from spn.traces.fitting.density import log_density  # loads all of fitting
 
     middle = float(distribution.quantile(0.5))
@@ -116,9 +111,9 @@ def _by_density(
         and distribution.shape != int(distribution.shape)
         else FEW_HALVINGS
     )
-    halvings = _halvings(pace * middle, least)
+    halvings = _halvings(rate * middle, least)
     edges = [0.0, *(middle * 2.0**-k for k in range(halvings, -1, -1))]
-    found: list[tuple[float, float]] = []
+    pairs: list[tuple[float, float]] = []
     step, top = middle / 2, -math.inf
     while len(edges) < MAX_PANELS:
         budget.check()
@@ -129,7 +124,7 @@ def _by_density(
             break
         step *= 1.06
     first = float(distribution.cdf(edges[1]))  # where a density may have no bound, by quantiles
-    found += list(
+    pairs += list(
         zip(
             np.asarray(distribution.quantile(first * (1 + node) / 2)).tolist(),
             (first * weight / 2).tolist(),
@@ -139,14 +134,12 @@ def _by_density(
     for a, b in pairwise(edges[1:]):
         x = (a + b) / 2 + node * (b - a) / 2
         w = weight * (b - a) / 2 * np.exp(log_density(distribution, x))
-        found += [(float(xi), float(wi)) for xi, wi in zip(x, w, strict=True) if wi > 0]
-    return found
+        pairs += [(float(xi), float(wi)) for xi, wi in zip(x, w, strict=True) if wi > 0]
+    return pairs
 
 
-def heaviness(distribution: Distribution) -> float:
-    """The largest s for which E e^(s X) is finite below it: infinite for bounded distributions and
-    light tails, 0 for heavy ones.
-    """
+def tail_decay_rate(distribution: Distribution) -> float:
+    """Return the supremum of s with finite E[e^(s X)]. It is 0 for heavy tails."""
     return min(
         _tail(leaf.distribution) / float(leaf.scale) if float(leaf.scale) > 0 else math.inf
         for leaf in leaves(distribution)

@@ -1,5 +1,4 @@
-"""What happens between two regeneration points of a net with one general clock, applied without
-forming a matrix.
+"""The embedded chain of a Markov regenerative process, as a matrix-free operator.
 
 The process regenerates whenever a clock starts, and at every firing while none is alive. A vector
 of *entries* says how often each state is entered so: for a state with a clock alive, how often that
@@ -34,10 +33,10 @@ from spn.core.errors import (
     make_error,
 )
 from spn.solvers.markov.jumps import Int32s
-from spn.solvers.mrp.jump_counts import Counts, counts
-from spn.solvers.mrp.preemptive_repeat import ROUNDING, Repeated
-from spn.solvers.mrp.random_work import Averaged, Rule, averaged
-from spn.solvers.mrp.state_space import NOBODY, Moves, Regenerative
+from spn.solvers.mrp.jump_counts import JumpCounts, counts
+from spn.solvers.mrp.preemptive_repeat import ROUNDING, RepeatingClock
+from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
+from spn.solvers.mrp.state_space import NO_CLOCK, Regenerative, Triplets
 from spn.statespace.components import strong_components
 from spn.statespace.space import Bools, Floats, Ints, Rates, compressed
 from spn.statespace.vanishing import ranges, reduce_loop
@@ -45,21 +44,21 @@ from spn.statespace.vanishing import ranges, reduce_loop
 _Entries = tuple[Ints, Ints, Floats]  # rows, columns, values
 
 DENSE = 200  # states of a subordinated chain up to which its matrix is dense
-SETTLED = 1e-14  # how far the rest of the products can move a distribution when they are given up
-MANY = 20_000.0  # jumps in a life beyond which small chains are not followed jump by jump,
-MAX_STEPS = 1e11  # and multiplications for one state beyond which large ones are refused
+STEADY_TOLERANCE = 1e-14  # stop once the remaining products change the distribution less
+STIFF_JUMPS = 20_000.0  # mean jump count above which small chains use squaring
+MAX_STEPS = 1e11  # multiplications per start state
 MARGIN = 1.01  # of the uniformisation rate over the largest exit rate: no chain of period 2
 BATCH = 64  # frozen states eliminated together
 MAX_FROZEN = 3_000  # states of one dense elimination
-MAX_WAYS = 50_000_000  # entries kept of the ways through frozen states
+MAX_ENTRIES = 50_000_000  # stored entries after eliminating frozen states
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Clock:
-    """The distribution of a general transition's work: ``scale`` times a draw of ``distribution``.
-    ``rule`` gives quadrature rules for that work, ``repeats`` says that a clock that was stopped
-    begins its work again, and then ``lightest`` is the largest s for which the mean of e^(s work)
-    is finite below it.
+    """The work of a general transition: `scale` times a sample of `distribution`.
+
+    `rule` provides quadrature rules. If the clock `repeats` its work after preemption, `lightest`
+    is the supremum of s with finite E[e^(s work)].
     """
 
     distribution: Distribution
@@ -72,26 +71,27 @@ class Clock:
         return self.scale * self.distribution.mean()
 
 
-def lively(m: Regenerative) -> Regenerative:
-    """The same process, in which a clock that can never run again is none: it will not expire, and
-    needs no memory.
-    """
-    frozen = (m.owner != NOBODY) & (m.speed == 0)
-    hopeful = (m.owner != NOBODY) & ~frozen
+def drop_dead_clocks(m: Regenerative) -> Regenerative:
+    """Remove the clocks that can never run again."""
+    frozen = (m.owner != NO_CLOCK) & (m.speed == 0)
+    can_run = (m.owner != NO_CLOCK) & ~frozen
     if np.any(frozen):
         backwards = compressed(m.n, m.kept.columns, m.kept.rows, m.kept.values)
-        hopeful = reachable(backwards, hopeful)
-    owner = np.where(hopeful, m.owner, NOBODY)
+        can_run = reachable(backwards, can_run)
+    owner = np.where(can_run, m.owner, NO_CLOCK)
     if np.array_equal(owner, m.owner):
         return m
-    both = hopeful[m.kept.rows] & hopeful[m.kept.columns]
+    both = can_run[m.kept.rows] & can_run[m.kept.columns]
     return replace(
-        m, owner=owner, kept=m.kept.where(both), events=joined(m.events, m.kept.where(~both))
+        m,
+        owner=owner,
+        kept=m.kept.where(both),
+        events=concatenate_moves(m.events, m.kept.where(~both)),
     )
 
 
 def reachable(chain: Rates, start: Bools) -> Bools:
-    """The states that can be reached from those marked, these included."""
+    """Mark the states reachable from `start`, including those states."""
     seen = start.copy()
     wave = np.flatnonzero(seen)
     while len(wave):
@@ -103,32 +103,32 @@ def reachable(chain: Rates, start: Bools) -> Bools:
     return seen
 
 
-def joined(a: Moves, b: Moves) -> Moves:
-    """The entries of both."""
+def concatenate_moves(a: Triplets, b: Triplets) -> Triplets:
+    """Concatenate two sparse matrices, keeping the entries sorted by row."""
     rows = np.concatenate([a.rows, b.rows])
     order = np.argsort(rows, kind="stable")
     columns, values = np.concatenate([a.columns, b.columns]), np.concatenate([a.values, b.values])
-    return Moves(rows=rows[order], columns=columns[order], values=values[order], n=a.n)
+    return Triplets(rows=rows[order], columns=columns[order], values=values[order], n=a.n)
 
 
 class Renewal:
-    """The embedded chain of a process and its ``clocks`` (in the order of its owners). ``cut`` is
-    the largest probability, or part of the mean, of a distribution's tail that was cut off while
-    its chain was not yet at rest.
+    """The embedded chain of a process, with one entry of `clocks` per general transition.
+
+    `cut` is the largest error from truncating the tail of a distribution.
     """
 
     def __init__(self, m: Regenerative, clocks: list[Clock]) -> None:
-        self.process = m = lively(m)
+        self.process = m = drop_dead_clocks(m)
         self.exits = m.kept.sums() + m.events.sums()
-        self.free = m.owner == NOBODY
+        self.free = m.owner == NO_CLOCK
         self.chains = [
             self._chain(k, clock) for k, clock in enumerate(clocks) if np.any(m.owner == k)
         ]
 
-    def _chain(self, k: int, clock: Clock) -> _Subordinated | Repeated:
+    def _chain(self, k: int, clock: Clock) -> _Subordinated | RepeatingClock:
         if clock.repeats and np.any(self.process.suspended & (self.process.owner == k)):
             assert clock.rule is not None
-            return Repeated(self.process, k, clock.rule, clock.mean(), clock.lightest)
+            return RepeatingClock(self.process, k, clock.rule, clock.mean(), clock.lightest)
         return _Subordinated(self.process, k, clock, self.exits)
 
     @property
@@ -145,15 +145,16 @@ class Renewal:
         return float(sum(c.work for c in self.chains))
 
     def expiry_rates(self) -> Floats:
-        """Of exponential clocks of the same mean work, in each state (n)."""
+        """Return the firing rate in each state if clocks were exponential with equal means."""
         rate = np.zeros(self.n)
         for chain in self.chains:
             rate[chain.running] = chain.speed / chain.mean
         return rate
 
     def spend(self, entries: Floats) -> tuple[Floats, Floats]:
-        """Mean times (m, n) and expiries (m, n) until the next regeneration, for rows of entries
-        (m, n), whose signs are free. States that are absorbing and have no clock count no time.
+        """Return expected times and expiries until the next regeneration, both (m, n).
+
+        `entries` (m, n) may have either sign. Absorbing states without a clock get time 0.
         """
         times, expiries = np.zeros_like(entries), np.zeros_like(entries)
         moving = self.free & (self.exits > 0)
@@ -163,14 +164,12 @@ class Renewal:
         return times, expiries
 
     def follow(self, times: Floats, expiries: Floats) -> Floats:
-        """The entries (m, n) that follow."""
+        """Return the entries (m, n) at the next regeneration."""
         return self.process.events.pushed(times) + self.process.completion.pushed(expiries)
 
 
 class _Subordinated:
-    """The chain on the states in which one clock is alive, in units of its work, until it expires
-    or ends otherwise.
-    """
+    """The chain subordinated to one clock, with time measured in units of work."""
 
     def __init__(self, m: Regenerative, k: int, clock: Clock, exits: Floats) -> None:
         owned = m.owner == k
@@ -180,48 +179,52 @@ class _Subordinated:
             np.flatnonzero(owned & (m.speed == 0)),
         )
         self.speed = m.speed[self.running]
-        kept = m.kept.where(owned[m.kept.rows])
-        self.ways = (
-            _Frozen(kept, self.running, self.frozen, m.events.sums()) if len(self.frozen) else None
+        internal = m.kept.where(owned[m.kept.rows])
+        self.bypass = (
+            _Frozen(internal, self.running, self.frozen, m.events.sums())
+            if len(self.frozen)
+            else None
         )
-        self.moves = self._moves(kept)
-        pace = exits[self.running] / self.speed
-        self.q = MARGIN * float(pace.max(initial=0.0))
-        self.stay = 1.0 - pace / self.q if self.q else np.ones(len(pace))
+        self.moves = self._moves(internal)
+        exit_rates = exits[self.running] / self.speed
+        self.q = MARGIN * float(exit_rates.max(initial=0.0))
+        self.stay = 1.0 - exit_rates / self.q if self.q else np.ones(len(exit_rates))
         self.mean = clock.mean()
         self.cut = 0.0
         self.stiff = (
-            clock.rule is not None and len(self.running) <= DENSE and self.q * self.mean > MANY
+            clock.rule is not None
+            and len(self.running) <= DENSE
+            and self.q * self.mean > STIFF_JUMPS
         )
-        self.ending = self._ending(kept, m.events.sums()) if self.stiff else np.zeros(0)
+        self.ending = self._ending(internal, m.events.sums()) if self.stiff else np.zeros(0)
         if (
             not self.stiff
             and self.q * self.mean * (len(self.moves.rows) + len(self.running)) > MAX_STEPS
         ):
-            raise _too_stiff(self.q * self.mean, len(self.running))
+            raise _stiffness_error(self.q * self.mean, len(self.running))
 
-    def _moves(self, kept: Moves) -> Moves:
-        """Rates per unit of work between running states, those through frozen ones included."""
-        number = np.full(kept.n, -1, dtype=np.int64)
+    def _moves(self, internal: Triplets) -> Triplets:
+        """Return the rates between running states, including paths through frozen ones."""
+        number = np.full(internal.n, -1, dtype=np.int64)
         number[self.running] = np.arange(len(self.running))
-        straight = kept.where((number[kept.rows] >= 0) & (number[kept.columns] >= 0))
+        straight = internal.where((number[internal.rows] >= 0) & (number[internal.columns] >= 0))
         parts = [(number[straight.rows], number[straight.columns], straight.values)]
-        if self.ways is not None:
-            parts.append(self.ways.between())
+        if self.bypass is not None:
+            parts.append(self.bypass.between())
         rows, columns, values = (np.concatenate(x) for x in zip(*parts, strict=True))
-        return Moves(
+        return Triplets(
             rows=rows, columns=columns, values=values / self.speed[rows], n=len(self.running)
         )
 
-    def _ending(self, kept: Moves, events: Floats) -> Floats:
-        """Rates per unit of work at which the clock ends, by way of frozen states too."""
-        found = events[self.running]
-        if self.ways is not None:
-            found = found + self.ways.lost()
-        return np.asarray(found / self.speed)
+    def _ending(self, internal: Triplets, events: Floats) -> Floats:
+        """Return the preemption rates, including paths through frozen states."""
+        rates = events[self.running]
+        if self.bypass is not None:
+            rates = rates + self.bypass.lost()
+        return np.asarray(rates / self.speed)
 
     @cached_property
-    def counts(self) -> Counts:
+    def counts(self) -> JumpCounts:
         return counts(self.clock.distribution, self.q, self.clock.scale)
 
     @property
@@ -231,18 +234,20 @@ class _Subordinated:
         return len(self.counts.exactly) * float(len(self.moves.rows) + len(self.running))
 
     def spend(self, entries: Floats, times: Floats, expiries: Floats) -> None:
-        """Add what belongs to this clock's states."""
+        """Fill in the times and expiries of this clock's states."""
         start = entries[:, self.running]
-        if self.ways is not None:
-            start = start + self.ways.out_of(entries[:, self.frozen])
+        if self.bypass is not None:
+            start = start + self.bypass.out_of(entries[:, self.frozen])
         ends, work = self._advance(start)
         expiries[:, self.running] = ends
         times[:, self.running] = work / self.speed
-        if self.ways is not None:
-            times[:, self.frozen] = self.ways.times(entries[:, self.frozen], times[:, self.running])
+        if self.bypass is not None:
+            times[:, self.frozen] = self.bypass.times(
+                entries[:, self.frozen], times[:, self.running]
+            )
 
     def _advance(self, start: Floats) -> tuple[Floats, Floats]:
-        """Where the clock expires, and the work done in each state until it is gone."""
+        """Return the expiry probabilities and the expected work in each state."""
         if not self.q:
             return start, start * self.clock.mean()
         if self.stiff:
@@ -255,19 +260,19 @@ class _Subordinated:
         return ends, work / self.q
 
     @cached_property
-    def _averaged(self) -> Averaged:
-        """By matrices squared again and again, where there are too many jumps to follow."""
+    def _averaged(self) -> WorkAverage:
+        """The solution of a stiff chain by repeated squaring."""
         assert self.clock.rule is not None
         n = len(self.running)
         moves = np.zeros((n, n))
         np.add.at(moves, (self.moves.rows, self.moves.columns), self.moves.values)
         np.fill_diagonal(moves, 0.0)
-        found = averaged(moves, self.ending, self.clock.rule, self.mean)
-        self.cut = found.error if found.error > ROUNDING else 0.0
-        return found
+        average = average_over_work(moves, self.ending, self.clock.rule, self.mean)
+        self.cut = average.error if average.error > ROUNDING else 0.0
+        return average
 
     def _weights(self) -> tuple[Floats, Floats]:
-        """The weights of the products; the time that is cut off goes to the last."""
+        """Return the uniformisation weights, with the truncated time added to the last."""
         beyond = self.counts.beyond.copy()
         beyond[-1] += self.counts.later
         return self.counts.exactly, beyond
@@ -291,16 +296,17 @@ class _Subordinated:
             left = float(exactly[k + 1 :].sum()) if k % 16 == 15 else math.inf
             if left < math.inf and k < last:
                 later = float(beyond[k + 1 :].sum())
-                if float(np.abs(y - x).sum(axis=1).max(initial=0.0)) * (last - k) <= SETTLED * size:
+                if (
+                    float(np.abs(y - x).sum(axis=1).max(initial=0.0)) * (last - k)
+                    <= STEADY_TOLERANCE * size
+                ):
                     return ends + left * y, (work + later * y) / self.q
             x = y
         self._cut_off()
         return ends, work / self.q
 
     def _cut_off(self) -> None:
-        """The chain was not at rest where the distribution is cut off, so that the tail may count
-        in the wrong state.
-        """
+        """Record the truncation error of a chain that has not reached steady state."""
         self.cut = max(self.counts.rest, self.counts.later / (self.q * self.clock.mean()))
 
     @cached_property
@@ -333,7 +339,7 @@ class _Subordinated:
                 0,
                 exactly,
                 beyond,
-                SETTLED * size,
+                STEADY_TOLERANCE * size,
                 ends,
                 work,
             )
@@ -342,46 +348,50 @@ class _Subordinated:
 
 
 class _Frozen:
-    """The ways through states in which a clock is alive but does not run, by elimination without
-    subtraction.
+    """Subtraction-free elimination of the states in which an active clock does not run.
 
-    ``reach`` (frozen, running) is the probability of where the clock runs again, ``sojourn``
-    (frozen, frozen) the mean time in each state until then; the rest ends the clock.
+    `reach` (frozen, running) holds the probabilities of resuming in each state, and `sojourn`
+    (frozen, frozen) the expected times until then.
     """
 
-    def __init__(self, kept: Moves, running: Ints, frozen: Ints, ending: Floats) -> None:
-        self.into = np.full(kept.n, -1, dtype=np.int64)
+    def __init__(self, internal: Triplets, running: Ints, frozen: Ints, ending: Floats) -> None:
+        self.into = np.full(internal.n, -1, dtype=np.int64)
         self.into[running] = np.arange(len(running))
-        self.number = np.full(kept.n, -1, dtype=np.int64)
+        self.number = np.full(internal.n, -1, dtype=np.int64)
         self.number[frozen] = np.arange(len(frozen))
-        self.running, self.frozen, self.kept, self.ending = running, frozen, kept, ending[frozen]
-        self.exits = self.ending + kept.sums()[frozen]
-        self.reach, self.sojourn = self._eliminated()
+        self.running, self.frozen, self.kept, self.ending = (
+            running,
+            frozen,
+            internal,
+            ending[frozen],
+        )
+        self.exits = self.ending + internal.sums()[frozen]
+        self.reach, self.sojourn = self._eliminate()
 
-    def _eliminated(self) -> tuple[Moves, Moves]:
-        """Batch by batch of groups that do not lead to one another."""
-        kept, number, n = self.kept, self.number, len(self.frozen)
-        inner = kept.where((number[kept.rows] >= 0) & (number[kept.columns] >= 0))
-        outer = kept.where((number[kept.rows] >= 0) & (number[kept.columns] < 0))
+    def _eliminate(self) -> tuple[Triplets, Triplets]:
+        """Eliminate the frozen states in batches of disconnected groups."""
+        internal, number, n = self.kept, self.number, len(self.frozen)
+        inner = internal.where((number[internal.rows] >= 0) & (number[internal.columns] >= 0))
+        outer = internal.where((number[internal.rows] >= 0) & (number[internal.columns] < 0))
         label = _batches(_groups(number[inner.rows], number[inner.columns], n))
         parts = [_by_label(label, label[number[x.rows]], x) for x in (inner, outer)]
         order = np.argsort(label, kind="stable")
         ends = np.searchsorted(label[order], np.arange(int(label.max()) + 2))
         reach: list[_Entries] = []
         sojourn: list[_Entries] = []
-        left = MAX_WAYS
+        left = MAX_ENTRIES
         for g in range(len(ends) - 1):
-            ways, stays = self._group(order[ends[g] : ends[g + 1]], parts[0][g], parts[1][g])
-            left -= len(ways[2]) + len(stays[2])
+            absorption, stays = self._group(order[ends[g] : ends[g + 1]], parts[0][g], parts[1][g])
+            left -= len(absorption[2]) + len(stays[2])
             if left < 0:
-                raise _too_many(n)
-            reach.append(ways)
+                raise _size_error(n)
+            reach.append(absorption)
             sojourn.append(stays)
-        return _assembled(reach, len(self.running)), _assembled(sojourn, n)
+        return _assemble(reach, len(self.running)), _assemble(sojourn, n)
 
-    def _group(self, members: Ints, inner: Moves, outer: Moves) -> tuple[_Entries, _Entries]:
+    def _group(self, members: Ints, inner: Triplets, outer: Triplets) -> tuple[_Entries, _Entries]:
         if len(members) > MAX_FROZEN:
-            raise _too_many(len(self.frozen))
+            raise _size_error(len(self.frozen))
         size, exits = len(members), self.exits[members]
         local = (
             np.searchsorted(members, self.number[inner.rows]),
@@ -394,18 +404,16 @@ class _Frozen:
         row = np.searchsorted(members, self.number[outer.rows])
         np.add.at(leaving, (row, inverse), outer.values / exits[row])
         leaving[:, -1] = self.ending[members] / exits
-        ways, stays = reduce_loop(inside, leaving, np.diag(1.0 / exits))
-        at, spent = np.nonzero(ways[:, :-1]), np.nonzero(stays)
-        return (members[at[0]], column[at[1]], ways[:, :-1][at]), (
+        absorption, stays = reduce_loop(inside, leaving, np.diag(1.0 / exits))
+        at, spent = np.nonzero(absorption[:, :-1]), np.nonzero(stays)
+        return (members[at[0]], column[at[1]], absorption[:, :-1][at]), (
             members[spent[0]],
             members[spent[1]],
             stays[spent],
         )
 
     def lost(self) -> Floats:
-        """Of each running state: the rate of firings that lead into frozen states in which the
-        clock then ends (running).
-        """
+        """Return each running state's rate of freezing and then being preempted."""
         entering = self.kept.where(
             (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
         )
@@ -417,7 +425,7 @@ class _Frozen:
         )
 
     def between(self) -> tuple[Ints, Ints, Floats]:
-        """Rates between running states by way of frozen ones."""
+        """Return the rates between running states through frozen ones."""
         entering = self.kept.where(
             (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
         )
@@ -433,19 +441,17 @@ class _Frozen:
         )
 
     def out_of(self, entries: Floats) -> Floats:
-        """Where the clock begins to run, for clocks drawn in frozen states."""
-        found = [
+        """Map entries into frozen states to the states where the clock starts running."""
+        rows = [
             np.bincount(
                 self.reach.columns, x[self.reach.rows] * self.reach.values, len(self.running)
             )
             for x in entries
         ]
-        return np.array(found, dtype=np.float64).reshape(len(entries), len(self.running))
+        return np.array(rows, dtype=np.float64).reshape(len(entries), len(self.running))
 
     def times(self, entries: Floats, running: Floats) -> Floats:
-        """Mean time in frozen states: of clocks drawn there, and of those that come from
-        ``running`` states, by the times there.
-        """
+        """Return the time in frozen states, given direct entries and times in running states."""
         entering = self.kept.where(
             (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
         )
@@ -460,7 +466,7 @@ class _Frozen:
 
 
 def _groups(rows: Ints, columns: Ints, n: int) -> Ints:
-    """Weakly connected components (labels)."""
+    """Label the weakly connected components."""
     both = compressed(
         n, np.concatenate([rows, columns]), np.concatenate([columns, rows]), np.ones(2 * len(rows))
     )
@@ -468,7 +474,7 @@ def _groups(rows: Ints, columns: Ints, n: int) -> Ints:
 
 
 def _batches(label: Ints) -> Ints:
-    """Groups put together to batches (labels from 0 on) that are worth a dense elimination."""
+    """Merge small groups into batches for dense elimination."""
     size = np.bincount(label)
     batch, filled, at = np.zeros(len(size), dtype=np.int64), 0, 0
     for g, k in enumerate(size.tolist()):
@@ -479,17 +485,17 @@ def _batches(label: Ints) -> Ints:
     return batch[label]
 
 
-def _by_label(label: Ints, of: Ints, moves: Moves) -> list[Moves]:
-    """Moves split by the label of their row."""
+def _by_label(label: Ints, of: Ints, moves: Triplets) -> list[Triplets]:
+    """Split a sparse matrix by the labels of its rows."""
     order = np.argsort(of, kind="stable")
     ends = np.searchsorted(of[order], np.arange(int(label.max()) + 2))
     return [moves.where(order[a:b]) for a, b in pairwise(ends.tolist())]
 
 
-def _assembled(parts: list[tuple[Ints, Ints, Floats]], n: int) -> Moves:
+def _assemble(parts: list[tuple[Ints, Ints, Floats]], n: int) -> Triplets:
     rows, columns, values = (np.concatenate(x) for x in zip(*parts, strict=True))
     order = np.argsort(rows, kind="stable")
-    return Moves(
+    return Triplets(
         rows=rows[order].astype(np.int64),
         columns=columns[order].astype(np.int64),
         values=values[order],
@@ -497,7 +503,7 @@ def _assembled(parts: list[tuple[Ints, Ints, Floats]], n: int) -> Moves:
     )
 
 
-def _too_stiff(jumps: float, states: int) -> SpnError:
+def _stiffness_error(jumps: float, states: int) -> SpnError:
     return make_error(
         LimitExceededError,
         "E0664",
@@ -508,7 +514,7 @@ def _too_stiff(jumps: float, states: int) -> SpnError:
     )
 
 
-def _too_many(count: int) -> AnalysisError:
+def _size_error(count: int) -> AnalysisError:
     error = make_error(
         LimitExceededError,
         "E0663",

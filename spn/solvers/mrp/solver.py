@@ -1,8 +1,7 @@
-"""Exact answers for nets with one clock at a time that is neither exponential nor phase-type: DSPNs
-and Markov regenerative nets.
+"""The MRP method, for DSPNs and Markov regenerative stochastic Petri nets.
 
-That at most one is alive at a time shows only while the state space is built. Phase-type
-distributions beside it are expanded exactly.
+At most one general clock may be active at a time, which is checked during exploration. Phase-type
+distributions are expanded exactly and do not count as general.
 """
 
 from __future__ import annotations
@@ -52,12 +51,12 @@ from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov.transient import StiffnessError
 from spn.solvers.mrp import variable_speed
 from spn.solvers.mrp.first_passage import mean_passage
-from spn.solvers.mrp.preemptive_repeat import Endless
-from spn.solvers.mrp.quadrature import heaviness, nodes
+from spn.solvers.mrp.preemptive_repeat import InfiniteMeanError
+from spn.solvers.mrp.quadrature import nodes, tail_decay_rate
 from spn.solvers.mrp.renewal import Clock, Renewal
-from spn.solvers.mrp.state_space import Regenerative, regenerative
-from spn.solvers.mrp.steady_state import Regeneration, RegenerativeClass, regeneration
-from spn.solvers.mrp.transient import Moment, Moments, moments
+from spn.solvers.mrp.state_space import Regenerative, build_process
+from spn.solvers.mrp.steady_state import RegenerativeClass, SteadyState, solve_steady_state
+from spn.solvers.mrp.transient import Snapshot, Snapshots, solve_transient
 from spn.statespace.graph import explore_graph
 from spn.statespace.space import Floats, Limits
 from spn.structural.token_delay import is_mean
@@ -78,43 +77,48 @@ class MRPSolver(ctmc.ChainSolver):
     title = "one clock at a time that is neither exponential nor phase-type, or repeats its work"
 
     def _check(self, model: Model) -> list[Diagnostic]:
-        own = (d for t in timed_transitions(model.net) for d in refusals_of(t) if d.code != "E0611")
-        return [*own, *queries.check_queries(model), *_unanswered(model)]
+        own = (
+            d
+            for t in timed_transitions(model.net)
+            for d in check_transition(t)
+            if d.code != "E0611"
+        )
+        return [*own, *queries.check_queries(model), *_check_queries(model)]
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
-        _, process = _explored(model.net, (), limits)
+        _, process = _explore(model.net, (), limits)
         return count(process.n, "marking")
 
     def _compute(self, model: Model) -> Result:
         try:
-            found = _Answer(model, self)
-        except Endless as why_not:
-            raise _endless(general_transitions(model.net)[why_not.owner], why_not.rate) from None
-        classes = found.classes()
+            solution = _Solution(model, self)
+        except InfiniteMeanError as error:
+            raise _infinite_mean_error(
+                general_transitions(model.net)[error.owner], error.rate
+            ) from None
+        classes = solution.classes()
         return Result(
             method=NAME,
-            reason=why(model),
+            reason=_reason(model),
             measures={
                 m.name: Estimate(
-                    value=found.value(m.body),
-                    half_width=found.off(m),
+                    value=solution.value(m.body),
+                    half_width=solution.error(m),
                     unit=m.unit,
                     unit_factor=float(m.unit_factor),
                 )
                 for m in model.measures
             },
-            residual=found.others.residual,
-            converged=found.others.converged,
+            residual=solution.others.residual,
+            converged=solution.others.converged,
             classes=classes,
-            details=found.details(),
-            notes=tuple(found.notes(classes)),
+            details=solution.details(),
+            notes=tuple(solution.notes(classes)),
         )
 
 
-def refusals_of(t: Timed) -> Iterator[Diagnostic]:
-    """Why the clock of a transition has no distribution of work that is drawn alike in all
-    markings.
-    """
+def check_transition(t: Timed) -> Iterator[Diagnostic]:
+    """Yield the reasons why a transition's work is not a fixed, finite-mean distribution."""
     yield from (d for d in ctmc.check_transition(t) if d.code != "E0610")
     if t.distribution.phase_type() is None and not 0 < t.distribution.mean() < math.inf:
         size = "infinite" if t.distribution.mean() else "0"
@@ -129,8 +133,8 @@ def refusals_of(t: Timed) -> Iterator[Diagnostic]:
         )
 
 
-def _unanswered(model: Model) -> Iterator[Diagnostic]:
-    """How times are distributed, and quantiles of first passages."""
+def _check_queries(model: Model) -> Iterator[Diagnostic]:
+    """Reject token-delay distributions and first-passage quantiles."""
     for q in queries.special_queries(model):
         if isinstance(q, Delay) and not is_mean(q):
             yield Diagnostic(
@@ -151,7 +155,7 @@ def _unanswered(model: Model) -> Iterator[Diagnostic]:
             )
 
 
-def _endless(t: Timed, rate: float) -> SpnError:
+def _infinite_mean_error(t: Timed, rate: float) -> SpnError:
     return make_error(
         AnalysisError,
         "E0678",
@@ -163,46 +167,47 @@ def _endless(t: Timed, rate: float) -> SpnError:
     )
 
 
-def why(model: Model) -> str:
-    """Why this method, in one line."""
+def _reason(model: Model) -> str:
+    """Explain in one line why the method applies."""
     names = [t.name for t in general_transitions(model.net)]
     if not names:
         return "all distributions are exponential or phase-type"
-    shown = ", ".join(names[:4]) + (f" and {len(names) - 4} more" if len(names) > 4 else "")
+    listing = ", ".join(names[:4]) + (f" and {len(names) - 4} more" if len(names) > 4 else "")
     clocks = "one general clock" if len(names) == 1 else "at most one of the general clocks"
-    return f"{clocks} at a time ({shown}): the chain embedded where it starts"
+    return f"{clocks} at a time ({listing}): the chain embedded where it starts"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Course:
-    """A net explored and its long run."""
+class _Analysis:
+    """An explored process and its steady state, if computed."""
 
     clocked: GeneralClockNet
     process: Regenerative
-    solved: Regeneration | None
+    solved: SteadyState | None
 
 
-def _explored(
-    net: Net, wanted: Sequence[Primitive], limits: Limits
+def _explore(
+    net: Net, requested: Sequence[Primitive], limits: Limits
 ) -> tuple[GeneralClockNet, Regenerative]:
     c = extract_general_clocks(net)
     if c.expansion.phases:
         explore_graph(skeleton(net), limits)  # so that errors speak of the net as it was written
-    return c, regenerative(net, c, wanted, limits)
+    return c, build_process(net, c, requested, limits)
 
 
 def _mean(process: Regenerative, p: Primitive, pi: Floats, expiries: Floats) -> float:
-    found = ctmc.average(process.flowing[p], pi)
-    return (
-        found + ctmc.average(process.completing[p], expiries) if p in process.completing else found
-    )
+    mean = ctmc.average(process.flowing[p], pi)
+    return mean + ctmc.average(process.completing[p], expiries) if p in process.completing else mean
 
 
-def _quantile(process: Regenerative, solved: Regeneration, q: Quantile) -> float:
-    weights = solved.pi
+def _quantile(process: Regenerative, steady_state: SteadyState, q: Quantile) -> float:
+    weights = steady_state.pi
     if q.given is not None:
         firing = FiringRate(q.given)
-        weights = solved.pi * process.flowing[firing] + solved.expiries * process.completing[firing]
+        weights = (
+            steady_state.pi * process.flowing[firing]
+            + steady_state.expiries * process.completing[firing]
+        )
     return queries.quantile_of(process.flowing[TimeAverage(q.value)], weights, float(q.level))
 
 
@@ -211,107 +216,105 @@ def _horizon(
     p: Primitive,
     q: Horizon,
     times: Sequence[Fraction],
-    found: Sequence[Moment],
+    solution: Sequence[Snapshot],
 ) -> float:
-    """A value at a time (infinite where firings of positive probability fall on it), or its
-    integral or average over times.
-    """
-    end = found[times.index(Fraction(exact(q.end)))]
+    """Evaluate a transient query. A throughput is infinite at an atom of the firing time."""
+    end = solution[times.index(Fraction(exact(q.end)))]
     if q.start is None:
         jump = ctmc.average(process.completing[p], end.jump) if p in process.completing else 0.0
         return math.copysign(math.inf, jump) if jump else _mean(process, p, end.at, end.expiries)
-    start = found[times.index(Fraction(exact(q.start)))]
+    start = solution[times.index(Fraction(exact(q.start)))]
     total = _mean(process, p, end.spent - start.spent, end.counted - start.counted)
     return total if q.total else total / (float(q.end) - float(q.start))
 
 
-def apart(a: float, b: float) -> float:
-    """By how much two figures differ, which may be infinite or undefined both."""
+def absolute_difference(a: float, b: float) -> float:
+    """Return |a - b|, which is 0 for equal infinities and for two NaNs."""
     return 0.0 if a == b or (math.isnan(a) and math.isnan(b)) else abs(a - b)
 
 
 def clock_of(t: Timed) -> Clock:
-    """The distribution of a transition's work, its constant scale included."""
+    """Describe the work of a transition, including its constant scale."""
     scale = float(constant(t.scale) or 1)
     return Clock(
         distribution=t.distribution,
         scale=scale,
         rule=lambda growth, pace, level: nodes(t.distribution, scale, growth, pace, level),
         repeats=repeats(t),
-        lightest=heaviness(t.distribution) / scale if repeats(t) else math.inf,
+        lightest=tail_decay_rate(t.distribution) / scale if repeats(t) else math.inf,
     )
 
 
-class _Answer:
-    """The values of all primitives: of the long run from one course of the net, mean first passages
-    from nets that stop.
-    """
+class _Solution:
+    """The values of all rewards and queries. First passages use absorbing copies of the net."""
 
     def __init__(self, model: Model, options: ctmc.ChainSolver) -> None:
         self.model, self.options = model, options
-        wanted = tuple(
+        requested = tuple(
             dict.fromkeys(
                 chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
             )
         )
         special = queries.special_queries(model)
-        lasting = [q for q in special if isinstance(q, Quantile)]
-        plain = tuple(p for p in wanted if not isinstance(p, Special))
+        steady = [q for q in special if isinstance(q, Quantile)]
+        plain = tuple(p for p in requested if not isinstance(p, Special))
         self.others = queries.QueryResults()
-        self.course: _Course | None = None
-        self.known: dict[Primitive, float] = {}
+        self.analysis: _Analysis | None = None
+        self.values: dict[Primitive, float] = {}
         self.errors: dict[Primitive, float] = {}
-        timely = [q for q in special if isinstance(q, Horizon)]
-        if plain or lasting or timely or not special:
+        transient = [q for q in special if isinstance(q, Horizon)]
+        if plain or steady or transient or not special:
             needed = tuple(dict.fromkeys((*plain, *queries.required_rewards(special, model.net))))
-            c, process = _explored(model.net, needed, options.limits())
-            self._at_times(timely, c, process)
-            self.course = _Course(
+            c, process = _explore(model.net, needed, options.limits())
+            self._solve_transient(transient, c, process)
+            self.analysis = _Analysis(
                 clocked=c,
                 process=process,
-                solved=self._lasting(c, process, plain, lasting, not timely),
+                solved=self._solve_steady_state(c, process, plain, steady, not transient),
             )
-        for condition, asked in queries.group_by_condition(special).items():
-            self._passages(condition, asked)
-        self.known.update(self.others.values)
+        for condition, group in queries.group_by_condition(special).items():
+            self._passages(condition, group)
+        self.values.update(self.others.values)
 
-    def _lasting(
+    def _solve_steady_state(
         self,
         c: GeneralClockNet,
         process: Regenerative,
         plain: Sequence[Primitive],
-        lasting: Sequence[Quantile],
+        steady: Sequence[Quantile],
         always: bool,
-    ) -> Regeneration | None:
-        """Long-run averages and quantiles; None where none is asked for."""
-        if not (plain or lasting or always):
+    ) -> SteadyState | None:
+        """Compute long-run averages and quantiles, or return None if none is needed."""
+        if not (plain or steady or always):
             return None
         clocks = [clock_of(t) for t in c.general]
-        solved = regeneration(
+        steady_state = solve_steady_state(
             Renewal(process, clocks), self.options.tolerance, solver=self.options.solver
         )
-        self.known.update((p, _mean(process, p, solved.pi, solved.expiries)) for p in plain)
-        self.known.update((q, _quantile(process, solved, q)) for q in lasting)
-        self.others.residual = max(self.others.residual, solved.residual)
-        self.others.converged = solved.converged
-        self.others.methods.append(solved.method)
-        return solved
+        self.values.update(
+            (p, _mean(process, p, steady_state.pi, steady_state.expiries)) for p in plain
+        )
+        self.values.update((q, _quantile(process, steady_state, q)) for q in steady)
+        self.others.residual = max(self.others.residual, steady_state.residual)
+        self.others.converged = steady_state.converged
+        self.others.methods.append(steady_state.method)
+        return steady_state
 
-    def _at_times(
-        self, asked: Sequence[Horizon], c: GeneralClockNet, process: Regenerative
+    def _solve_transient(
+        self, group: Sequence[Horizon], c: GeneralClockNet, process: Regenerative
     ) -> None:
-        """Values at times and over times, all along one course."""
-        if not asked:
+        """Evaluate instantaneous and interval queries from one transient solution."""
+        if not group:
             return
         times = sorted(
-            {Fraction(exact(t)) for q in asked for t in (q.start, q.end) if t is not None}
+            {Fraction(exact(t)) for q in group for t in (q.start, q.end) if t is not None}
         )
-        found = self._moments(asked[0], c, process, times)
-        for q in asked:
+        solution = self._moments(group[0], c, process, times)
+        for q in group:
             (reward,) = ratio(q.measure, self.model.net).numerators
-            self.others.values[q] = _horizon(process, reward, q, times, found.fine)
-            self.errors[q] = apart(
-                self.others.values[q], _horizon(process, reward, q, times, found.coarse)
+            self.others.values[q] = _horizon(process, reward, q, times, solution.fine)
+            self.errors[q] = absolute_difference(
+                self.others.values[q], _horizon(process, reward, q, times, solution.coarse)
             )
 
     def _moments(
@@ -320,130 +323,138 @@ class _Answer:
         c: GeneralClockNet,
         process: Regenerative,
         times: Sequence[Fraction],
-    ) -> Moments:
+    ) -> Snapshots:
         try:
             clocks = [clock_of(t) for t in c.general]
-            by_work = variable_speed.needed(process, clocks)
-            found = (variable_speed.moments if by_work else moments)(process, clocks, times)
+            by_work = variable_speed.has_variable_speed(process, clocks)
+            solution = (variable_speed.solve_transient if by_work else solve_transient)(
+                process, clocks, times
+            )
         except StiffnessError as stiff:
             raise queries.stiffness_error(q, stiff) from None
         except AnalysisError as error:
             raise type(error)(
                 *(replace(d, span=d.span or q.span) for d in error.diagnostics)
             ) from None
-        self.others.residual = max(self.others.residual, found.error)
-        self.others.converged = self.others.converged and found.error <= ACCURACY
+        self.others.residual = max(self.others.residual, solution.error)
+        self.others.converged = self.others.converged and solution.error <= ACCURACY
         self.others.methods.append("steps of work" if by_work else "collocation")
-        return found
+        return solution
 
-    def _passages(self, condition: Node, asked: Sequence[Passage]) -> None:
+    def _passages(self, condition: Node, group: Sequence[Passage]) -> None:
         met, net = TimeAverage(condition), make_absorbing(self.model.net, condition)
-        c, process = _explored(net, (met,), self.options.limits())
-        target, answers = process.flowing[met] != 0, self.others
-        within = [q for q in asked if q.within is not None]
+        c, process = _explore(net, (met,), self.options.limits())
+        target, results = process.flowing[met] != 0, self.others
+        within = [q for q in group if q.within is not None]
         times = sorted({Fraction(exact(q.within)) for q in within if q.within is not None})
         if within:
-            found = self._moments(within[0], c, process, times)
+            solution = self._moments(within[0], c, process, times)
             for q in within:
                 assert q.within is not None
                 k = times.index(Fraction(exact(q.within)))
-                answers.values[q], rough = (
-                    float(x[k].at[target].sum()) for x in (found.fine, found.coarse)
+                results.values[q], coarse = (
+                    float(x[k].at[target].sum()) for x in (solution.fine, solution.coarse)
                 )
-                self.errors[q] = abs(answers.values[q] - rough)
-        solved = None
-        if len(within) < len(asked):
+                self.errors[q] = abs(results.values[q] - coarse)
+        steady_state = None
+        if len(within) < len(group):
             mean = mean_passage(
                 process, [clock_of(t) for t in c.general], target, self.options.tolerance
             )
-            answers.values.update((q, mean.mean) for q in asked if q.within is None)
-            answers.residual = max(answers.residual, mean.solved.residual)
-            answers.converged = answers.converged and mean.solved.converged
-            answers.methods.append("first passage")
-            solved = mean.solved
+            results.values.update((q, mean.mean) for q in group if q.within is None)
+            results.residual = max(results.residual, mean.solved.residual)
+            results.converged = results.converged and mean.solved.converged
+            results.methods.append("first passage")
+            steady_state = mean.solved
             if mean.chance < 1:
-                answers.notes.append(queries.unreachable_note(asked[0], mean.chance))
-        if self.course is None:
-            self.course = _Course(clocked=c, process=process, solved=solved)
+                results.notes.append(queries.unreachable_note(group[0], mean.chance))
+        if self.analysis is None:
+            self.analysis = _Analysis(clocked=c, process=process, solved=steady_state)
 
     def value(self, body: Node) -> float:
-        return value(body, self.model.net, self.known)
+        return value(body, self.model.net, self.values)
 
-    def off(self, m: Measure) -> float | None:
-        """The estimated error of a measure of values at times, None for others."""
-        return queries.propagate_error(m, self.model.net, self.known, self.errors)
+    def error(self, m: Measure) -> float | None:
+        """Return the estimated error of a transient measure, or None for other measures."""
+        return queries.propagate_error(m, self.model.net, self.values, self.errors)
 
     def classes(self) -> tuple[RecurrentClass, ...]:
         if (
-            self.course is None
-            or self.course.solved is None
-            or not self.known.keys() - self.others.values.keys()
+            self.analysis is None
+            or self.analysis.solved is None
+            or not self.values.keys() - self.others.values.keys()
         ):
             return ()
-        process, solved = self.course.process, self.course.solved
+        process, steady_state = self.analysis.process, self.analysis.solved
         kinds = {
             **dict.fromkeys(process.dead.tolist(), "dead"),
             **dict.fromkeys(process.stuck.tolist(), "stuck"),
         }
-        if len(solved.classes) == 1 and not kinds:
+        if len(steady_state.classes) == 1 and not kinds:
             return ()
-        every = [
-            self._class(self.course, kinds.get(int(c.states[0]), "recurrent"), c)
-            for c in solved.classes
+        classes = [
+            self._class(self.analysis, kinds.get(int(c.states[0]), "recurrent"), c)
+            for c in steady_state.classes
         ]
         return recurrent_classes.merge_equivalent(
-            every,
-            lambda k: recurrent_classes.marking_set(process.markings[solved.classes[k].states]),
+            classes,
+            lambda k: recurrent_classes.marking_set(
+                process.markings[steady_state.classes[k].states]
+            ),
         )
 
-    def _class(self, course: _Course, kind: str, c: RegenerativeClass) -> RecurrentClass:
-        lasting = [
+    def _class(self, course: _Analysis, kind: str, c: RegenerativeClass) -> RecurrentClass:
+        steady = [
             m
             for m in self.model.measures
             if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))
         ]
-        wanted = dict.fromkeys(
-            chain.from_iterable(primitives(m.body, self.model.net) for m in lasting)
+        requested = dict.fromkeys(
+            chain.from_iterable(primitives(m.body, self.model.net) for m in steady)
         )
-        known = {p: _mean(course.process, p, c.pi, c.expiries) for p in wanted}
+        means = {p: _mean(course.process, p, c.pi, c.expiries) for p in requested}
         return RecurrentClass(
             probability=c.probability,
             size=len(c.states),
             kind=kind,
-            marking=self._shown(course.process, int(c.states[0])),
-            measures={m.name: value(m.body, self.model.net, known) for m in lasting},
+            marking=self._marking(course.process, int(c.states[0])),
+            measures={m.name: value(m.body, self.model.net, means) for m in steady},
         )
 
-    def _shown(self, process: Regenerative, state: int) -> dict[str, int]:
+    def _marking(self, process: Regenerative, state: int) -> dict[str, int]:
         row = process.markings[state].tolist()
         return {p.name: k for p, k in zip(self.model.net.places, row, strict=True) if k}
 
     def details(self) -> dict[str, object]:
-        assert self.course is not None
-        process, solved = self.course.process, self.course.solved
+        assert self.analysis is not None
+        process, steady_state = self.analysis.process, self.analysis.solved
         details: dict[str, object] = {
             "states": process.n,
             "arcs": process.arcs,
             "vanishing": process.vanishing,
             "solver": ", ".join(dict.fromkeys(self.others.methods)),
         }
-        if solved is not None:
-            details.update(embedded=solved.embedded, estimated_error=solved.error)
-        if solved is not None and solved.cut:
-            details["tail_left_out"] = solved.cut
-        if self.course.clocked.expansion.phases:
-            details["phases"] = dict(self.course.clocked.expansion.phases)
+        if steady_state is not None:
+            details.update(embedded=steady_state.embedded, estimated_error=steady_state.error)
+        if steady_state is not None and steady_state.cut:
+            details["tail_left_out"] = steady_state.cut
+        if self.analysis.clocked.expansion.phases:
+            details["phases"] = dict(self.analysis.clocked.expansion.phases)
         return details
 
     def notes(self, classes: Sequence[RecurrentClass]) -> list[str]:
-        assert self.course is not None
-        solved = self.course.solved
+        assert self.analysis is not None
+        steady_state = self.analysis.solved
         notes = [
             *ctmc.undefined_notes({m.name: self.value(m.body) for m in self.model.measures}),
             *recurrent_classes.notes(classes),
         ]
         if not self.others.converged:
-            also = f" or the estimated error {solved.error:.1e}" if solved is not None else ""
+            also = (
+                f" or the estimated error {steady_state.error:.1e}"
+                if steady_state is not None
+                else ""
+            )
             notes.append(
                 f"not converged: the residual {self.others.residual:.1e}{also} misses the "
                 "tolerance; the figures are not to be trusted"

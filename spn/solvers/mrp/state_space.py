@@ -1,9 +1,7 @@
-"""The tangible markings of a net with one clock that is neither exponential nor phase-type: how
-they follow one another while that clock runs, and where it starts, expires and ends.
+"""The state space of a net with at most one active general clock.
 
-A clock is *alive* from its draw until it expires or is dropped: it runs at the speed of the
-marking, which may be 0 (frozen, or suspended under `resume`). At most one may be alive in a
-marking; else the net is refused (E0660).
+A clock is active from its sampling until it expires or is discarded. Its speed may be 0, if it is
+frozen or suspended. Two active clocks in one marking are error E0660.
 """
 
 from __future__ import annotations
@@ -27,14 +25,12 @@ from spn.statespace.graph import explore_graph
 from spn.statespace.space import Bools, Floats, Graph, Ints, Limits
 from spn.statespace.vanishing import Passages, passages
 
-NOBODY = -1
+NO_CLOCK = -1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Moves:
-    """Weights of the steps from ``rows`` to ``columns``, sorted by row; a pair may occur more than
-    once, also on the diagonal.
-    """
+class Triplets:
+    """A sparse matrix in coordinate form, sorted by row. Duplicate entries add up."""
 
     rows: Ints
     columns: Ints
@@ -42,43 +38,54 @@ class Moves:
     n: int
 
     def push(self, x: Floats) -> Floats:
-        """x (n) times the matrix."""
+        """Multiply a row vector by the matrix."""
         return np.bincount(self.columns, x[self.rows] * self.values, self.n).astype(np.float64)
 
     def pushed(self, block: Floats) -> Floats:
-        """The same for every row of a block (m, n)."""
+        """Multiply each row of `block` by the matrix."""
         return np.array([self.push(x) for x in block]).reshape(len(block), self.n)
 
     def sums(self) -> Floats:
-        """The sum of each row (n)."""
+        """Return the row sums."""
         return np.bincount(self.rows, self.values, self.n).astype(np.float64)
 
-    def where(self, kept: Bools | Ints) -> Moves:
-        """Some of the entries: those marked, or those numbered."""
-        return Moves(
-            rows=self.rows[kept], columns=self.columns[kept], values=self.values[kept], n=self.n
+    def where(self, selected: Bools | Ints) -> Triplets:
+        """Select entries by mask or index."""
+        return Triplets(
+            rows=self.rows[selected],
+            columns=self.columns[selected],
+            values=self.values[selected],
+            n=self.n,
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Regenerative:
-    """``owner`` (n): which of the general transitions has its clock alive in a state, -1 for none;
-    ``speed`` (n) of that clock, 0 where frozen or ``suspended`` (n). ``kept``: rates of the
-    exponential firings that leave the clock alone; ``events``: of all others, which start a clock
-    if their target has one alive; ``completion``: where the expiry of the clock leads, each row of
-    a state in which it runs summing to 1. ``flowing`` and ``completing`` map a primitive to its
-    mean per second in each state, and to what an expiry there adds to it. ``markings`` (n, places
-    of the model). ``dead``, ``stuck``: absorbing states, as those of a
-    :class:`spn.statespace.space.StateSpace`.
+    """A Markov regenerative process with n states.
+
+    Attributes
+    ----------
+    owner, speed, suspended : ndarray, shape (n,)
+        The general transition with the active clock (-1 for none), and the state of that clock.
+    kept, events : Triplets
+        Rates of the exponential firings that preserve the clock, and of all others.
+    completion : Triplets
+        Probabilities of the state after an expiry.
+    flowing, completing : dict
+        Each reward per second and per expiry, by state.
+    markings : ndarray, shape (n, places)
+        Markings of the original net.
+    dead, stuck : ndarray
+        Absorbing states, as in :class:`spn.statespace.space.StateSpace`.
     """
 
     owner: Ints
     speed: Floats
     suspended: Bools
     initial: Floats
-    kept: Moves
-    events: Moves
-    completion: Moves
+    kept: Triplets
+    events: Triplets
+    completion: Triplets
     flowing: dict[Primitive, Floats]
     completing: dict[Primitive, Floats]
     markings: Ints
@@ -92,29 +99,25 @@ class Regenerative:
         return len(self.owner)
 
 
-def regenerative(
-    model: Net, c: GeneralClockNet, wanted: Sequence[Primitive], limits: Limits
+def build_process(
+    model: Net, c: GeneralClockNet, requested: Sequence[Primitive], limits: Limits
 ) -> Regenerative:
-    """Explore a net. AnalysisError E0660 where two clocks are alive at once; else the errors of
-    :func:`spn.statespace.explore.explore`.
-    """
-    _first_markings(model, c)
-    return _Explored(model, c, explore_graph(c.net, limits), limits).result(wanted)
+    """Explore a net. Raise NotApplicableError E0660 if two general clocks are active."""
+    _check_first_markings(model, c)
+    return _ProcessBuilder(model, c, explore_graph(c.net, limits), limits).result(requested)
 
 
 # --- one clock at a time --------------------------------------------------------------------------
 
 
-def _first_markings(net: Net, c: GeneralClockNet) -> None:
-    """Refuse early: most nets with several clocks show it within a few firings, be it near the
-    start, or on one way from there, beyond the many orders in which immediates may fire.
-    """
+def _check_first_markings(net: Net, c: GeneralClockNet) -> None:
+    """Look for concurrent clocks near the initial marking, to fail before a full search."""
     r = semantics.rules(net)
     chosen = [transition_index(net)[t.name] for t in c.general]
     for m, vanishing, _ in early(net):
         running = {} if vanishing else {t: semantics.running_clocks(r, t, m) for t in chosen}
         if sum(running.values()) > 1:
-            raise two_clocks(
+            raise concurrent_clocks_error(
                 net,
                 c,
                 {net.transitions[t].name: k for t, k in running.items() if k},
@@ -122,13 +125,15 @@ def _first_markings(net: Net, c: GeneralClockNet) -> None:
             )
 
 
-def two_clocks(net: Net, c: GeneralClockNet, alive: dict[str, int], marking: str) -> AnalysisError:
-    first = next(t for t in c.general if t.name in alive)
-    names = list(alive) if len(alive) <= 4 else [*list(alive)[:2], f"{len(alive) - 2} more"]
+def concurrent_clocks_error(
+    net: Net, c: GeneralClockNet, active: dict[str, int], marking: str
+) -> AnalysisError:
+    first = next(t for t in c.general if t.name in active)
+    names = list(active) if len(active) <= 4 else [*list(active)[:2], f"{len(active) - 2} more"]
     marking = textwrap.shorten(marking, 120, placeholder=" …")
     several = (
-        f"{max(alive.values())} clocks of {first.name} are"
-        if len(alive) == 1
+        f"{max(active.values())} clocks of {first.name} are"
+        if len(active) == 1
         else f"the clocks of {' and '.join(names)} are"
     )
     error = make_error(
@@ -145,21 +150,19 @@ def two_clocks(net: Net, c: GeneralClockNet, alive: dict[str, int], marking: str
 
 
 class _Steps(TypedDict):
-    """The fields of a :class:`Regenerative` that say what follows what."""
+    """The fields of :class:`Regenerative` that define its dynamics."""
 
     owner: Ints
     speed: Floats
     suspended: Bools
     initial: Floats
-    kept: Moves
-    events: Moves
-    completion: Moves
+    kept: Triplets
+    events: Triplets
+    completion: Triplets
 
 
-class _Explored:
-    """The reachability graph, its tangible states numbered anew; states that differ only in the
-    freshness of a clock are one.
-    """
+class _ProcessBuilder:
+    """The tangible graph, merging states that differ only in whether a clock is new."""
 
     def __init__(self, model: Net, c: GeneralClockNet, graph: Graph, limits: Limits) -> None:
         self.model, self.clocked, self.graph, self.limits = model, c, graph, limits
@@ -168,49 +171,47 @@ class _Explored:
         self.rows: Ints = graph.markings[self.tangible]
         self.position = np.cumsum(~graph.vanishing) - 1
         self.running = self._running()
-        self.alive = self._alive()
+        self.active = self._active()
         self.owner = self._owners()
-        self.first, self.state = self._merged()
+        self.first, self.state = self._merge()
 
     def _running(self) -> Ints:
-        """How many clocks of each general transition run in each tangible marking (transitions,
-        markings).
-        """
+        """Count the running clocks, with shape (general transitions, tangible markings)."""
         b, index = many.batch(semantics.rules(self.model)), transition_index(self.model)
         own = self.rows[:, : len(self.model.places)]
-        found = [many.running(b, index[t.name], own) for t in self.clocked.general]
-        return np.array(found, dtype=np.int64).reshape(len(found), len(own))
+        counts = [many.running(b, index[t.name], own) for t in self.clocked.general]
+        return np.array(counts, dtype=np.int64).reshape(len(counts), len(own))
 
-    def _alive(self) -> Ints:
+    def _active(self) -> Ints:
         places = place_index(self.clocked.net)
-        alive = self.running.copy()
+        active = self.running.copy()
         for k, t in enumerate(self.clocked.general):
             if t.name in self.clocked.place:
                 held = self.rows[:, places[self.clocked.place[t.name]]] > 0
-                alive[k] = np.maximum(alive[k], held)
-        return alive
+                active[k] = np.maximum(active[k], held)
+        return active
 
     def _owners(self) -> Ints:
-        """Which clock is alive; an error where there are several."""
-        if not len(self.alive):
-            return np.full(len(self.rows), NOBODY, dtype=np.int64)
-        total = self.alive.sum(axis=0)
-        crowded = np.flatnonzero(total > 1)
-        if len(crowded):
-            at = int(crowded[0])
+        """Return the active clock of each marking, or raise if there are several."""
+        if not len(self.active):
+            return np.full(len(self.rows), NO_CLOCK, dtype=np.int64)
+        total = self.active.sum(axis=0)
+        conflicts = np.flatnonzero(total > 1)
+        if len(conflicts):
+            at = int(conflicts[0])
             names = {
                 t.name: int(k)
-                for t, k in zip(self.clocked.general, self.alive[:, at], strict=True)
+                for t, k in zip(self.clocked.general, self.active[:, at], strict=True)
                 if k
             }
             marking = semantics.marking_text(
                 self.model, tuple(self.rows[at, : len(self.model.places)].tolist())
             )
-            raise two_clocks(self.model, self.clocked, names, marking)
-        return np.where(total > 0, self.alive.argmax(axis=0), NOBODY)
+            raise concurrent_clocks_error(self.model, self.clocked, names, marking)
+        return np.where(total > 0, self.active.argmax(axis=0), NO_CLOCK)
 
-    def _merged(self) -> tuple[Ints, Ints]:
-        """One tangible marking for each state, and the state of each tangible marking."""
+    def _merge(self) -> tuple[Ints, Ints]:
+        """Return a representative marking of each state, and the state of each marking."""
         places = place_index(self.clocked.net)
         columns = [places[p] for p in self.clocked.place.values()]
         if not columns:
@@ -225,39 +226,41 @@ class _Explored:
         return first[order], number[inverse.ravel()]
 
     def _fresh(self) -> Bools:
-        """The tangible markings in which a clock has just been drawn, as far as places tell."""
+        """Mark the markings whose auxiliary places show a newly sampled clock."""
         places = place_index(self.clocked.net)
         fresh = np.zeros(len(self.rows), dtype=bool)
         for p in self.clocked.place.values():
             fresh |= self.rows[:, places[p]] > 1
         return fresh
 
-    # --- what follows what
+    # --- transitions
 
-    def result(self, wanted: Sequence[Primitive]) -> Regenerative:
+    def result(self, requested: Sequence[Primitive]) -> Regenerative:
         graph, firing, others = (
             self.graph,
-            [p for p in wanted if isinstance(p, FiringRate)],
-            [p for p in wanted if not isinstance(p, FiringRate)],
+            [p for p in requested if isinstance(p, FiringRate)],
+            [p for p in requested if not isinstance(p, FiringRate)],
         )
         parts = {
             p: [FiringRate(t, p.value) for t in self._completions(p.transition)] for p in firing
         }
-        below = list(dict.fromkeys(q for found in parts.values() for q in found))
+        below = list(dict.fromkeys(q for terms in parts.values() for q in terms))
         values = firing_values(self.rules, graph, below)
         passing = passages(self.rules, graph, values, self.limits.memory)
-        kept = np.zeros(len(self.rows), dtype=bool)
-        kept[self.first] = True
+        selected = np.zeros(len(self.rows), dtype=bool)
+        selected[self.first] = True
         timed = np.flatnonzero(~graph.vanishing[graph.source])
-        timed = timed[kept[self.position[graph.source[timed]]]]
+        timed = timed[selected[self.position[graph.source[timed]]]]
         general = self._is_general()[graph.transition[timed]]
-        flows = self._collected(timed[~general], values, passing, graph.weight[timed[~general]])
-        ends = self._collected(timed[general], values, passing, np.ones(int(general.sum())))
+        flows = self._impulse_rewards(
+            timed[~general], values, passing, graph.weight[timed[~general]]
+        )
+        ends = self._impulse_rewards(timed[general], values, passing, np.ones(int(general.sum())))
         own = self.rows[self.first][:, : len(self.model.places)]
         flowing: dict[Primitive, Floats] = dict(state_rewards(self.model, own, others))
         completing: dict[Primitive, Floats] = {}
-        for p, found in parts.items():
-            at = [below.index(q) for q in found]
+        for p, terms in parts.items():
+            at = [below.index(q) for q in terms]
             flowing[p], completing[p] = flows[:, at].sum(axis=1), ends[:, at].sum(axis=1)
         dead, stuck = self._absorbing(timed)
         return Regenerative(
@@ -278,14 +281,14 @@ class _Explored:
         names = {t.name for t in self.clocked.general}
         return np.array([t.name in names for t in self.clocked.net.transitions], dtype=bool)
 
-    def _collected(self, arcs: Ints, values: Floats, passing: Passages, weight: Floats) -> Floats:
-        """What the firings of some arcs collect, those of the immediates that follow with them: by
-        state (states, rewards).
-        """
+    def _impulse_rewards(
+        self, arcs: Ints, values: Floats, passing: Passages, weight: Floats
+    ) -> Floats:
+        """Sum the rewards of `arcs` and subsequent immediate firings, as (states, rewards)."""
         per_firing = values[arcs] + passing.rewards[self.graph.target[arcs]]
         source, n = self.state[self.position[self.graph.source[arcs]]], len(self.first)
-        found = [np.bincount(source, weight * per_firing[:, k], n) for k in range(values.shape[1])]
-        return np.array(found, dtype=np.float64).reshape(values.shape[1], n).T
+        totals = [np.bincount(source, weight * per_firing[:, k], n) for k in range(values.shape[1])]
+        return np.array(totals, dtype=np.float64).reshape(values.shape[1], n).T
 
     def _absorbing(self, timed: Ints) -> tuple[Ints, Ints]:
         fired = np.bincount(
@@ -294,9 +297,9 @@ class _Explored:
         return absorbing(self.rules, self.graph.markings.rows(self.tangible[self.first]), fired)
 
     def _steps(self, timed: Ints, general: Bools, passing: Passages) -> _Steps:
-        """What follows what, and how."""
+        """Classify the transitions by their effect on the clock."""
         graph, n = self.graph, len(self.first)
-        source, target, arc, chance = self._spread(timed, passing)
+        source, target, arc, probability = self._spread(timed, passing)
         owner = self.owner[self.first]
         speed = np.zeros(n)
         speed[self.state[self.position[graph.source[timed[general]]]]] = graph.weight[
@@ -304,29 +307,27 @@ class _Explored:
         ]
         expires = general[arc]
         same = (
-            (self.owner[source] != NOBODY)
+            (self.owner[source] != NO_CLOCK)
             & (self.owner[source] == self.owner[target])
             & ~self._fresh()[target]
         )
-        rate = np.where(expires, 1.0, graph.weight[timed][arc]) * chance
-        moves = Moves(rows=self.state[source], columns=self.state[target], values=rate, n=n)
+        rate = np.where(expires, 1.0, graph.weight[timed][arc]) * probability
+        moves = Triplets(rows=self.state[source], columns=self.state[target], values=rate, n=n)
         moving = moves.rows != moves.columns
         return _Steps(
             owner=owner,
             speed=speed,
-            suspended=(owner != NOBODY) & ~np.any(self.running[:, self.first] > 0, axis=0),
+            suspended=(owner != NO_CLOCK) & ~np.any(self.running[:, self.first] > 0, axis=0),
             initial=np.bincount(
                 self.state, initial_distribution(graph, passing, self.position, len(self.rows)), n
             ).astype(np.float64),
             kept=moves.where(~expires & same & moving),
-            events=moves.where(~expires & ~same & (moving | (owner[moves.rows] != NOBODY))),
+            events=moves.where(~expires & ~same & (moving | (owner[moves.rows] != NO_CLOCK))),
             completion=moves.where(expires),
         )
 
     def _spread(self, timed: Ints, passing: Passages) -> tuple[Ints, Ints, Ints, Floats]:
-        """Firings from tangible to tangible markings: source, target, which of ``timed``, and the
-        probability of ending there.
-        """
+        """Return source, tangible target, index into `timed` and probability of each outcome."""
         graph = self.graph
         source, target = graph.source[timed], graph.target[timed]
         into = np.flatnonzero(graph.vanishing[target])
@@ -334,7 +335,7 @@ class _Explored:
         via, at = passing.spread(target[into])
         arc = np.concatenate([straight, into[via]])
         ends = np.concatenate([target[straight], passing.targets[at]])
-        chance = np.concatenate([np.ones(len(straight)), passing.probabilities[at]])
+        probability = np.concatenate([np.ones(len(straight)), passing.probabilities[at]])
         order = np.argsort(source[arc], kind="stable")
-        arc, ends, chance = arc[order], ends[order], chance[order]
-        return self.position[source[arc]], self.position[ends], arc, chance
+        arc, ends, probability = arc[order], ends[order], probability[order]
+        return self.position[source[arc]], self.position[ends], arc, probability

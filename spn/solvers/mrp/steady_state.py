@@ -1,15 +1,11 @@
-"""Long-run behaviour of a Markov regenerative process with one general clock at a time.
+"""Steady state of a Markov regenerative process.
 
-Where the clock starts in few states of each part of the state space, the embedded chain is written
-down row by row: a start in one state of every part at once gives a row of each. Together with the
-states without a clock it is a Markov chain as any other (:mod:`spn.solvers.markov.longrun`): in a
-start state for the mean time until the next regeneration, then in one of those that follow.
+If clocks start in few states, the embedded chain is formed explicitly, one row of every
+subordinated component per pass. It is then solved as a CTMC with the same mean holding times.
 
-Else the embedded chain is only applied. Its stationary entries x = x P start from those of the
-process with exponential clocks of the same means, and are corrected by generalised minimal
-residuals, preconditioned by that same exponential chain (Y. Saad and M. H. Schultz, SIAM J. Sci.
-Stat. Comput. 7 (1986) 856, doi:10.1137/0907058; flexible: Y. Saad, SIAM J. Sci. Comput. 14 (1993)
-461, doi:10.1137/0914028).
+Otherwise it is solved matrix-free by flexible GMRES, preconditioned by the process with exponential
+clocks (Y. Saad and M. H. Schultz, SIAM J. Sci. Stat. Comput. 7 (1986) 856, doi:10.1137/0907058; Y.
+Saad, SIAM J. Sci. Comput. 14 (1993) 461, doi:10.1137/0914028).
 """
 
 from __future__ import annotations
@@ -22,21 +18,21 @@ import numpy as np
 from spn.core import budget
 from spn.solvers.markov.longrun import LongRun, long_run
 from spn.solvers.markov.stationary import TOLERANCE
-from spn.solvers.mrp.embedding import Entered, applied
+from spn.solvers.mrp.embedding import EmbeddedSolution, solve_matrix_free
 from spn.solvers.mrp.renewal import Renewal, reachable
-from spn.solvers.mrp.state_space import NOBODY
+from spn.solvers.mrp.state_space import NO_CLOCK
 from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import Floats, Ints, Rates, compressed
 
-MAX_WORK = 3e8  # multiplications of all the rows up to which the embedded chain is written down
+MAX_WORK = 3e8  # multiplications allowed for forming the embedded chain
 MAX_ENTRIES = 2e7  # and its entries
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegenerativeClass:
-    """A recurrent class: its ``states`` ascending, the ``probability`` of ending there, the
-    fraction of time ``pi`` in each of the states (n, of all) and the ``expiries`` of the clock per
-    second in each (n), both in the long run inside the class.
+    """A recurrent class with its absorption probability.
+
+    `pi` and `expiries` (per second) are conditional on the class and indexed by all n states.
     """
 
     states: Ints
@@ -46,12 +42,11 @@ class RegenerativeClass:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Regeneration:
-    """``pi`` (n) and ``expiries`` (n): long-run fraction of time in each state, and expiries of its
-    clock per second, mixed over the ``classes``. ``residual``: the worst relative imbalance of flow
-    into and out of the states, recomputed from these; ``error`` the estimated sum of the errors of
-    ``pi``; ``cut`` the tail of a distribution left out. ``embedded`` counts the states of the
-    embedded chain.
+class SteadyState:
+    """Long-run probabilities and expiry rates of all states, mixed over the classes.
+
+    `residual` is the worst flow imbalance, `error` the estimated L1 error of `pi`, `cut` the
+    truncation error, and `embedded` the size of the embedded chain.
     """
 
     pi: Floats
@@ -65,11 +60,12 @@ class Regeneration:
     embedded: int
 
 
-def regeneration(
+def solve_steady_state(
     r: Renewal, tolerance: float = TOLERANCE, *, solver: str = "auto", written: bool | None = None
-) -> Regeneration:
-    """The long run from the initial distribution of the process. ``written`` decides whether the
-    embedded chain is written down, None by its size; ``solver`` is that of its stationary vector.
+) -> SteadyState:
+    """Compute the long-run distribution.
+
+    `written` selects the explicit or the matrix-free algorithm. By default the size decides.
     """
     label = _parts(r)
     starts = _starts(r)
@@ -77,57 +73,59 @@ def regeneration(
     if written is None:
         written = rows * r.work <= MAX_WORK and rows * float(r.n) <= MAX_ENTRIES
     return (
-        _written(r, label, starts, rows, tolerance, solver) if written else _applied(r, tolerance)
+        _solve_explicit(r, label, starts, rows, tolerance, solver)
+        if written
+        else _solve_implicit(r, tolerance)
     )
 
 
 def _parts(r: Renewal) -> Ints:
-    """Labels of the sets of states between which no clock lives on."""
-    kept = r.process.kept
+    """Label the connected components under firings that preserve the clock."""
+    internal = r.process.kept
     both = compressed(
         r.n,
-        np.concatenate([kept.rows, kept.columns]),
-        np.concatenate([kept.columns, kept.rows]),
-        np.ones(2 * len(kept.rows)),
+        np.concatenate([internal.rows, internal.columns]),
+        np.concatenate([internal.columns, internal.rows]),
+        np.ones(2 * len(internal.rows)),
     )
     return strong_components(both.indptr, both.columns)[1]
 
 
 def _starts(r: Renewal) -> Ints:
-    """States in which a clock may start."""
+    """Return the states in which a clock can start."""
     p = r.process
-    found = p.initial > 0
-    found[p.events.columns] = True
-    found[p.completion.columns] = True
-    return np.flatnonzero(found & (p.owner != NOBODY))
+    is_start = p.initial > 0
+    is_start[p.events.columns] = True
+    is_start[p.completion.columns] = True
+    return np.flatnonzero(is_start & (p.owner != NO_CLOCK))
 
 
-# --- written down ---------------------------------------------------------------------------------
+# --- explicit embedded chain
 
 
-def _written(
+def _solve_explicit(
     r: Renewal, label: Ints, starts: Ints, rows: int, tolerance: float, solver: str
-) -> Regeneration:
+) -> SteadyState:
     cycle, steps = _rows(r, label, starts, rows)
     states = np.flatnonzero(r.free | (cycle > 0))
     number = np.full(r.n, -1, dtype=np.int64)
     number[states] = np.arange(len(states))
     chain = compressed(len(states), number[steps[0]], number[steps[1]], steps[2])
     reached = np.flatnonzero(reachable(chain, r.process.initial[states] > 0))
-    solved = long_run(
-        _restricted(chain, reached), r.process.initial[states][reached], tolerance, solver=solver
+    solution = long_run(
+        _restrict(chain, reached), r.process.initial[states][reached], tolerance, solver=solver
     )
     at = states[reached]
-    found = [_class(r, at[c.states], c.solution.pi, c.probability, cycle) for c in solved.classes]
-    return _gathered(r, found, solved, tolerance, len(at))
+    classes = [
+        _class(r, at[c.states], c.solution.pi, c.probability, cycle) for c in solution.classes
+    ]
+    return _combine(r, classes, solution, tolerance, len(at))
 
 
 def _rows(
     r: Renewal, label: Ints, starts: Ints, rows: int
 ) -> tuple[Floats, tuple[Ints, Ints, Floats]]:
-    """The mean time to the next regeneration from each start state (n, 0 elsewhere), and the rates
-    of the embedded chain as triplets.
-    """
+    """Return the mean regeneration time of each start state and the embedded rates."""
     p = r.process
     free = p.events.where(r.free[p.events.rows])
     clocked = p.events.where(~r.free[p.events.rows])
@@ -160,7 +158,7 @@ def _rows(
     return cycle, (from_, to, values)
 
 
-def _restricted(chain: Rates, states: Ints) -> Rates:
+def _restrict(chain: Rates, states: Ints) -> Rates:
     number = np.full(chain.n, -1, dtype=np.int64)
     number[states] = np.arange(len(states))
     inside = number[chain.sources()] >= 0
@@ -175,19 +173,17 @@ def _restricted(chain: Rates, states: Ints) -> Rates:
 def _class(
     r: Renewal, states: Ints, share: Floats, probability: float, cycle: Floats
 ) -> RegenerativeClass:
-    """From the share of time in each embedded state, cycles being counted where they begin, to that
-    in each state.
-    """
+    """Convert probabilities of embedded states to time fractions of all states."""
     entries, pi = np.zeros(r.n), np.zeros(r.n)
     clocked = ~r.free[states]
     entries[states[clocked]] = share[clocked] / cycle[states[clocked]]
     times, expiries = (x[0] for x in r.spend(entries[None, :]))
     pi[:] = times
     pi[states[~clocked]] = share[~clocked]
-    return _normalised(pi, expiries, probability)
+    return _normalise(pi, expiries, probability)
 
 
-def _normalised(pi: Floats, expiries: Floats, probability: float) -> RegenerativeClass:
+def _normalise(pi: Floats, expiries: Floats, probability: float) -> RegenerativeClass:
     total = float(pi.sum())
     return RegenerativeClass(
         states=np.flatnonzero(pi > 0),
@@ -197,24 +193,24 @@ def _normalised(pi: Floats, expiries: Floats, probability: float) -> Regenerativ
     )
 
 
-def _gathered(
-    r: Renewal, found: list[RegenerativeClass], solved: LongRun, tolerance: float, embedded: int
-) -> Regeneration:
-    residual = max([imbalance(r, c.pi, c.expiries) for c in found] + [solved.residual])
-    return Regeneration(
-        pi=_mixed([c.pi for c in found], found),
-        expiries=_mixed([c.expiries for c in found], found),
-        classes=tuple(found),
+def _combine(
+    r: Renewal, classes: list[RegenerativeClass], solution: LongRun, tolerance: float, embedded: int
+) -> SteadyState:
+    residual = max([imbalance(r, c.pi, c.expiries) for c in classes] + [solution.residual])
+    return SteadyState(
+        pi=_mix([c.pi for c in classes], classes),
+        expiries=_mix([c.expiries for c in classes], classes),
+        classes=tuple(classes),
         residual=residual,
-        error=solved.error + r.cut,
+        error=solution.error + r.cut,
         cut=r.cut,
-        converged=solved.converged and residual <= tolerance and r.cut <= tolerance,
-        method=f"embedded chain, {solved.method}",
+        converged=solution.converged and residual <= tolerance and r.cut <= tolerance,
+        method=f"embedded chain, {solution.method}",
         embedded=embedded,
     )
 
 
-def _mixed(parts: list[Floats], classes: list[RegenerativeClass]) -> Floats:
+def _mix(parts: list[Floats], classes: list[RegenerativeClass]) -> Floats:
     total = np.zeros_like(parts[0])
     for part, c in zip(parts, classes, strict=True):
         total += c.probability * part
@@ -222,9 +218,7 @@ def _mixed(parts: list[Floats], classes: list[RegenerativeClass]) -> Floats:
 
 
 def imbalance(r: Renewal, pi: Floats, expiries: Floats) -> float:
-    """Sum over states of |flow in - flow out|, relative to all flow: of exponential firings and of
-    expiries.
-    """
+    """Return the sum of |inflow - outflow| over the states, relative to the total flow."""
     p = r.process
     out = pi * r.exits + expiries
     into = p.kept.push(pi) + p.events.push(pi) + p.completion.push(expiries)
@@ -232,49 +226,51 @@ def imbalance(r: Renewal, pi: Floats, expiries: Floats) -> float:
     return float(np.abs(into - out).sum()) / total if total > 0 else 0.0
 
 
-# --- only applied ---------------------------------------------------------------------------------
+# --- matrix-free embedded chain
 
 
-def _applied(r: Renewal, tolerance: float) -> Regeneration:
-    chain = exponential(r)
+def _solve_implicit(r: Renewal, tolerance: float) -> SteadyState:
+    chain = exponential_chain(r)
     count, label = strong_components(chain.indptr, chain.columns)
     groups = members(count, label)
     final = [
         g
-        for g, shut in zip(
+        for g, is_closed in zip(
             groups, closed(count, label, chain.sources(), chain.columns), strict=True
         )
-        if shut
+        if is_closed
     ]
     final.sort(key=lambda g: int(g[0]))
     inside = np.concatenate(final)
     transient = np.setdiff1d(np.arange(r.n), inside)
-    chances, parts = np.ones(1), []
+    probabilities, parts = np.ones(1), []
     if len(final) > 1:
-        ways = applied(r, chain, transient, r.process.initial, tolerance)
-        parts.append(ways)
-        reached = r.process.initial + ways.following
-        chances = np.array([reached[g].sum() for g in final])
-        chances /= chances.sum()
-    found = []
-    for g, chance in zip(final, chances.tolist(), strict=True):
+        absorption = solve_matrix_free(r, chain, transient, r.process.initial, tolerance)
+        parts.append(absorption)
+        reached = r.process.initial + absorption.following
+        probabilities = np.array([reached[g].sum() for g in final])
+        probabilities /= probabilities.sum()
+    classes = []
+    for g, probability in zip(final, probabilities.tolist(), strict=True):
         if len(g) == 1 and r.free[g[0]]:
             pi = np.zeros(r.n)
             pi[g] = 1.0
-            found.append(_normalised(pi, np.zeros(r.n), chance))
+            classes.append(_normalise(pi, np.zeros(r.n), probability))
             continue
-        solved: Entered = applied(r, chain, g, None, tolerance)
-        parts.append(solved)
-        found.append(
-            _normalised(np.maximum(solved.times, 0.0), np.maximum(solved.expiries, 0.0), chance)
+        solution: EmbeddedSolution = solve_matrix_free(r, chain, g, None, tolerance)
+        parts.append(solution)
+        classes.append(
+            _normalise(
+                np.maximum(solution.times, 0.0), np.maximum(solution.expiries, 0.0), probability
+            )
         )
-    residual = max([imbalance(r, c.pi, c.expiries) for c in found] + [p.residual for p in parts])
+    residual = max([imbalance(r, c.pi, c.expiries) for c in classes] + [p.residual for p in parts])
     error = math.fsum(p.error for p in parts)
     products = sum(p.products for p in parts)
-    return Regeneration(
-        pi=_mixed([c.pi for c in found], found),
-        expiries=_mixed([c.expiries for c in found], found),
-        classes=tuple(found),
+    return SteadyState(
+        pi=_mix([c.pi for c in classes], classes),
+        expiries=_mix([c.expiries for c in classes], classes),
+        classes=tuple(classes),
         residual=residual,
         error=error + r.cut,
         cut=r.cut,
@@ -285,8 +281,8 @@ def _applied(r: Renewal, tolerance: float) -> Regeneration:
     )
 
 
-def exponential(r: Renewal) -> Rates:
-    """The chain in which every clock is exponential, of the same mean work."""
+def exponential_chain(r: Renewal) -> Rates:
+    """Build the CTMC in which every clock is exponential with the same mean."""
     p = r.process
     rate = r.expiry_rates()
     rows = np.concatenate([p.kept.rows, p.events.rows, p.completion.rows])

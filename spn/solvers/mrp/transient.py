@@ -1,22 +1,20 @@
-"""The course over time of a process with one clock at a time, whatever the distribution of its
-life.
+"""Transient analysis of Markov regenerative processes by collocation.
 
-A clock that starts at time s and lives for x expires at s + x unless it ends before, so the
-expiries follow from the starts before them: with y the distribution over the states, s the flow of
-starts, c that of expiries, T the rates that leave the clock alone, F the distribution of a life,
+With the state distribution y, the flow of clock starts s and the flow of expiries c::
 
-    y' = y Q + c (D - I),   c(t) = integral over x of s(t - x) exp(T x) dF(x),   s = the part of y B
-    + c D that starts clocks,
+    y' = y Q + c (D - I)
+    c(t) = integral of s(t - x) exp(T x) dF(x)
+    s = the part of y B + c D that starts clocks
 
-Q being all exponential firings, B those of them that start a clock, D where an expiry leads: the
-Markov renewal equations (E. Cinlar, Introduction to Stochastic Processes, 1975, ch. 10) in the form
-of supplementary variables (R. German and J. Mitzlaff, LNCS 977 (1995) 209). They are solved panel
-by panel by collocation at Gauss points. Starts are polynomials within a panel, and integrals of
-these against dF are taken by parts, from the distribution function alone, between its jumps and
-kinks. What begins all at once, as at time 0, is followed apart: it expires with the density of the
-distribution, and all at once where the distribution has a value of positive probability. These
-jumps, and kinks that follow at sums of such places, are ends of panels. (Constant lives alone: the
-method of steps, R. Bellman and K. L. Cooke, Differential-Difference Equations, 1963, ch. 3.)
+Q holds all exponential rates, T those that preserve the clock and B those that start one. D gives
+the state after an expiry, and F is the firing-time CDF. These are the Markov renewal equations (E.
+Cinlar, Introduction to Stochastic Processes, 1975, ch. 10) in supplementary-variable form (R.
+German and J. Mitzlaff, LNCS 977 (1995) 209).
+
+They are solved panel by panel at Gauss points. Integration by parts avoids densities. Point masses
+of starts are tracked separately, and panels end at the resulting jumps and kinks. For constant
+delays this is the method of steps (R. Bellman and K. L. Cooke, Differential-Difference Equations,
+1963, ch. 3).
 """
 
 from __future__ import annotations
@@ -38,31 +36,32 @@ from spn.core.errors import (
 from spn.core.expr.nodes import exact
 from spn.solvers.markov.collocation import Rule, rule
 from spn.solvers.markov.transient import StiffnessError, poisson
-from spn.solvers.mrp.firing_time import HALVINGS, Life, life_of
+from spn.solvers.mrp.firing_time import HALVINGS, FiringTime, firing_time
 from spn.solvers.mrp.renewal import Clock
-from spn.solvers.mrp.state_space import NOBODY, Moves, Regenerative
+from spn.solvers.mrp.state_space import NO_CLOCK, Regenerative, Triplets
 from spn.statespace.space import Bools, Floats
 
 # Gauss points of a panel, and of the same panels solved again for an estimate of the error
 FINE, COARSE = 12, 8
 PICARD = 200  # iterations of a panel at most
-LARGEST = 600  # states: the matrices are dense
+MAX_STATES = 600  # states: the matrices are dense
 MAX_WORK = 3e11  # multiplications of all panels
 ITERATIONS = 30.0  # of a panel, about
 STEP = 1.0  # largest rate times the length of a panel
 SETTLED = 1e-16
 GOAL = 1e-10
-REFINED = 3  # times the panels are halved at most,
+MAX_REFINEMENTS = 3  # times the panels are halved at most,
 MAX_PANELS = 1_000  # and panels up to which they are
 SMOOTHINGS = 3  # integrations after which a kink is taken for smooth
-MAX_PLACES = 600  # ends of panels that jumps and kinks ask for
+MAX_BREAKPOINTS = 600  # ends of panels that jumps and kinks ask for
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Moment:
-    """At a time: the distribution ``at`` (n), the flow of ``expiries`` there (n, per second),
-    whether some ``jump`` there (n: their probability); and from 0 on: the time ``spent`` (n) in
-    each state, the number of expiries ``counted`` (n).
+class Snapshot:
+    """The solution at one time. All arrays have shape (n,).
+
+    `at` is the distribution, `expiries` the expiry rate and `jump` the probability of an expiry at
+    exactly that time. `spent` and `counted` are the time and the expiries accumulated since 0.
     """
 
     at: Floats
@@ -73,31 +72,29 @@ class Moment:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Moments:
-    """The moments, those of the same panels with fewer Gauss points ``coarse``, and the largest
-    ``error`` that their difference shows: of a probability, or of a mean number of expiries as a
-    part of all.
-    """
+class Snapshots:
+    """A fine and a coarse solution, and their largest difference as the error."""
 
-    fine: list[Moment]
-    coarse: list[Moment]
+    fine: list[Snapshot]
+    coarse: list[Snapshot]
     error: float
 
 
-def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction]) -> Moments:
-    """The process at ascending times. Panels are halved until the estimated error is small, as long
-    as that is cheap.
+def solve_transient(
+    p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction]
+) -> Snapshots:
+    """Solve at ascending times, halving the panels while that is needed and affordable.
 
-    AnalysisError E0662 where a clock changes its speed, or may be frozen or suspended; TooStiff
-    where the panels are too many.
+    Raises NotApplicableError E0662 if a clock changes speed or pauses, and StiffnessError if too
+    many panels are needed.
     """
-    lives = [_life(p, k, clock) for k, clock in enumerate(clocks)]
-    if p.n > LARGEST:
-        raise unanswered(f"the net has {p.n:,} markings, more than {LARGEST}")
-    best: Moments | None = None
-    for halved in range(REFINED + 1):
+    firing_times = [_firing_time(p, k, clock) for k, clock in enumerate(clocks)]
+    if p.n > MAX_STATES:
+        raise unsupported_transient(f"the net has {p.n:,} markings, more than {MAX_STATES}")
+    best: Snapshots | None = None
+    for halved in range(MAX_REFINEMENTS + 1):
         try:
-            grid = _grid(p, lives, times, 2.0**-halved)
+            grid = _grid(p, firing_times, times, 2.0**-halved)
         except StiffnessError:
             if best is None:
                 raise
@@ -105,108 +102,115 @@ def moments(p: Regenerative, clocks: Sequence[Clock], times: Sequence[Fraction])
         if best is not None and len(grid) > MAX_PANELS:
             break
         fine, coarse = (
-            _Course(p, lives, grid, rule(points)).run(times) for points in (FINE, COARSE)
+            _Integrator(p, firing_times, grid, rule(points)).run(times) for points in (FINE, COARSE)
         )
-        found = Moments(
+        solution = Snapshots(
             fine=fine,
             coarse=coarse,
-            error=max(_off(a, b) for a, b in zip(fine, coarse, strict=True)),
+            error=max(_difference(a, b) for a, b in zip(fine, coarse, strict=True)),
         )
-        best = found if best is None or found.error < best.error else best
+        best = solution if best is None or solution.error < best.error else best
         if best.error <= GOAL:
             break
     assert best is not None
     return best
 
 
-def _off(a: Moment, b: Moment) -> float:
+def _difference(a: Snapshot, b: Snapshot) -> float:
     counted = float(np.abs(a.counted - b.counted).max(initial=0.0)) / max(
         1.0, float(a.counted.sum())
     )
     return max(float(np.abs(a.at - b.at).max()) + abs(1 - float(a.at.sum())), counted)
 
 
-def unanswered(why: str) -> SpnError:
+def unsupported_transient(reason: str) -> SpnError:
     return make_error(
         NotApplicableError,
         "E0662",
-        f"values at a time are not answered: {why}",
+        f"values at a time are not answered: {reason}",
         help="ask for the long run or for the mean of a first passage, or simulate",
     )
 
 
-def _life(p: Regenerative, k: int, clock: Clock) -> Life | None:
-    """None for a clock that is never alive."""
+def _firing_time(p: Regenerative, k: int, clock: Clock) -> FiringTime | None:
+    """Return the firing time of clock `k`, or None if it is never active."""
     speeds = np.unique(p.speed[p.owner == k])
     if not len(speeds):
         return None
     if clock.repeats and np.any(p.suspended[p.owner == k]):
-        raise unanswered("a clock is stopped and repeats its work")
+        raise unsupported_transient("a clock is stopped and repeats its work")
     if len(speeds) > 1 or speeds[0] <= 0:
-        raise unanswered("a clock changes its speed, or is stopped and keeps its age")
-    found = life_of(
+        raise unsupported_transient("a clock changes its speed, or is stopped and keeps its age")
+    firing = firing_time(
         clock.distribution, Fraction(exact(clock.scale)) / Fraction(exact(float(speeds[0])))
     )
-    if any(x <= 0 for x, _ in found.atoms):
-        raise unanswered("a clock may expire at once")
-    return found
+    if any(x <= 0 for x, _ in firing.atoms):
+        raise unsupported_transient("a clock may expire at once")
+    return firing
 
 
 # --- panels ---------------------------------------------------------------------------------------
 
 
 def _grid(
-    p: Regenerative, lives: Sequence[Life | None], times: Sequence[Fraction], part: float
+    p: Regenerative,
+    firing_times: Sequence[FiringTime | None],
+    times: Sequence[Fraction],
+    part: float,
 ) -> Floats:
-    """Ends of panels, ascending from 0, beyond the last time by one panel: all times, jumps and
-    kinks are among them.
-    """
-    alive = [life for life in lives if life is not None]
+    """Return panel ends that include all times and singularities, plus one extra panel."""
+    active = [firing for firing in firing_times if firing is not None]
     q = float((p.kept.sums() + p.events.sums()).max(initial=0.0))
     longest = part * min(
-        [STEP / q if q else math.inf, *(life.step for life in alive), max(float(times[-1]), 1e-9)]
+        [
+            STEP / q if q else math.inf,
+            *(firing.step for firing in active),
+            max(float(times[-1]), 1e-9),
+        ]
     )
     panels = float(times[-1]) / longest
-    memory = min(panels, max((life.end for life in alive), default=0.0) / longest)
+    memory = min(panels, max((firing.end for firing in active), default=0.0) / longest)
     if panels * FINE * (ITERATIONS * p.n**2 * 4 + memory * (p.n**2 + FINE * p.n)) > MAX_WORK:
         raise StiffnessError(panels)
-    places = _places(alive, times)
-    rough = any(life.rough for life in alive)
-    found = [0.0]
-    for i, (a, b) in enumerate(pairwise(places)):
+    breakpoints = _breakpoints(active, times)
+    rough = any(firing.rough for firing in active)
+    ends = [0.0]
+    for i, (a, b) in enumerate(pairwise(breakpoints)):
         cuts = np.linspace(a, b, 1 + max(1, math.ceil((b - a) / longest - 1e-9)))[1:]
-        found += [
+        ends += [
             *(_towards(a, float(cuts[0]), HALVINGS if i == 0 else HALVINGS // 2) if rough else []),
             *cuts.tolist(),
         ]
-    return np.array([*found, found[-1] + min(longest, 1.0 if math.isinf(longest) else longest)])
+    return np.array([*ends, ends[-1] + min(longest, 1.0 if math.isinf(longest) else longest)])
 
 
 def _towards(a: float, b: float, halvings: int) -> list[float]:
     return [a + (b - a) * 2.0**-k for k in range(halvings, 0, -1) if a + (b - a) * 2.0**-k > a]
 
 
-def _places(lives: Sequence[Life], times: Sequence[Fraction]) -> list[float]:
-    """0, all times, and sums of jumps and kinks of lives up to the last time: kinks are smoothed at
-    each integration, jumps are not.
-    """
+def _breakpoints(firing_times: Sequence[FiringTime], times: Sequence[Fraction]) -> list[float]:
+    """Return 0, the query times, and the sums of jumps and kinks up to the last time."""
     for smoothings in range(SMOOTHINGS, -1, -1):
-        found = _sums(lives, times[-1], smoothings)
-        if found is not None:
+        sums = _sums(firing_times, times[-1], smoothings)
+        if sums is not None:
             break
     else:
-        raise unanswered("values of positive probability have too many sums up to this time")
+        raise unsupported_transient(
+            "values of positive probability have too many sums up to this time"
+        )
     merged: list[float] = []
-    for x in sorted({*map(float, found), *map(float, times), 0.0}):
+    for x in sorted({*map(float, sums), *map(float, times), 0.0}):
         if not merged or x - merged[-1] > 1e-12 * max(1.0, x):
             merged.append(x)
     return merged if len(merged) > 1 else [0.0, float(times[-1]) or 1e-9]
 
 
-def _sums(lives: Sequence[Life], last: Fraction, smoothings: int) -> set[Fraction] | None:
-    """None where they are too many."""
-    jumps = {v for life in lives for v, _ in life.atoms}
-    kinks = {x for life in lives for x in life.edges} if smoothings else set()
+def _sums(
+    firing_times: Sequence[FiringTime], last: Fraction, smoothings: int
+) -> set[Fraction] | None:
+    """Return sums of any jumps and at most `smoothings` kinks, or None if too many."""
+    jumps = {v for firing in firing_times for v, _ in firing.atoms}
+    kinks = {x for firing in firing_times for x in firing.edges} if smoothings else set()
     level = {Fraction(0): 0}
     queue = [Fraction(0)]
     while queue:
@@ -221,17 +225,17 @@ def _sums(lives: Sequence[Life], last: Fraction, smoothings: int) -> set[Fractio
             ):
                 level[then] = smoothed
                 queue.append(then)
-                if len(level) > MAX_PLACES:
+                if len(level) > MAX_BREAKPOINTS:
                     return None
     return set(level)
 
 
-# --- the course -----------------------------------------------------------------------------------
+# --- time stepping
 
 
 @dataclass(slots=True)
-class _Now:
-    """Where the march is: the distribution, and what was counted."""
+class _State:
+    """The current distribution and accumulated totals."""
 
     y: Floats
     spent: Floats
@@ -243,35 +247,35 @@ class _Now:
     jumps: dict[int, Floats] = field(default_factory=dict)
 
 
-class _Course:
-    """One march over a grid; rows of blocks are the Gauss points of a panel."""
+class _Integrator:
+    """Time stepping on one grid. Blocks have one row per Gauss point."""
 
     def __init__(
-        self, p: Regenerative, lives: Sequence[Life | None], grid: Floats, rule: Rule
+        self, p: Regenerative, firing_times: Sequence[FiringTime | None], grid: Floats, rule: Rule
     ) -> None:
         self.p, self.grid, self.rule = p, grid, rule
-        self.clocks: list[tuple[Bools, Life]] = [
-            (p.owner == k, life) for k, life in enumerate(lives) if life is not None
+        self.clocks: list[tuple[Bools, FiringTime]] = [
+            (p.owner == k, firing) for k, firing in enumerate(firing_times) if firing is not None
         ]
-        self.memory = max((life.end for _, life in self.clocks), default=0.0)
-        alive = p.owner != NOBODY
-        kept, events = dense(p.kept), dense(p.events)
+        self.memory = max((firing.end for _, firing in self.clocks), default=0.0)
+        active = p.owner != NO_CLOCK
+        internal, events = dense(p.kept), dense(p.events)
         exits = np.diag(p.kept.sums() + p.events.sums())
-        self.generator, self.killed = kept + events - exits, kept - exits
+        self.generator, self.killed = internal + events - exits, internal - exits
         self.expired = dense(p.completion)
-        self.events_into, self.expired_into = events * alive, self.expired * alive
-        self.alive = alive
+        self.events_into, self.expired_into = events * active, self.expired * active
+        self.active = active
         self._weights: dict[tuple[int, float, float, float], Floats] = {}
         self._moved: dict[float, tuple[Floats, Floats, Floats]] = {}
         self._survive: dict[tuple[int, Fraction], Floats] = {}
 
-    def run(self, times: Sequence[Fraction]) -> list[Moment]:
+    def run(self, times: Sequence[Fraction]) -> list[Snapshot]:
         n, nodes = self.p.n, len(self.rule.points)
-        now = _Now(y=self.p.initial.copy(), spent=np.zeros(n), counted=np.zeros(n))
+        now = _State(y=self.p.initial.copy(), spent=np.zeros(n), counted=np.zeros(n))
         past, begins = np.zeros((0, nodes, n)), np.zeros((0, 2))
-        self._begin(now, 0, np.where(self.alive, now.y, 0.0))
-        wanted = [float(t) for t in times]
-        found: list[Moment] = []
+        self._begin(now, 0, np.where(self.active, now.y, 0.0))
+        requested = [float(t) for t in times]
+        snapshots: list[Snapshot] = []
         for k, (t, h) in enumerate(
             zip(self.grid[:-1].tolist(), np.diff(self.grid).tolist(), strict=True)
         ):
@@ -279,8 +283,10 @@ class _Course:
             jump = self._jump(now, k)
             _, outside, over = self._moves(h)
             slope, expiries, starts, at = self._panel(now, past, begins, t, h)
-            while len(found) < len(wanted) and abs(wanted[len(found)] - t) <= 1e-12 * max(1.0, t):
-                found.append(self._moment(now, expiries, jump))
+            while len(snapshots) < len(requested) and abs(
+                requested[len(snapshots)] - t
+            ) <= 1e-12 * max(1.0, t):
+                snapshots.append(self._moment(now, expiries, jump))
             now.counted = now.counted + h * self.rule.weights @ expiries
             now.spent = now.spent + h * self.rule.weights @ at
             now.y = now.y + h * self.rule.weights @ slope
@@ -293,19 +299,19 @@ class _Course:
             now.started = [
                 (when, u @ over) for when, u in now.started if t + h - when <= self.memory
             ]
-        return found
+        return snapshots
 
-    def _moment(self, now: _Now, expiries: Floats, jump: Floats) -> Moment:
+    def _moment(self, now: _State, expiries: Floats, jump: Floats) -> Snapshot:
         first = self.rule.values(np.zeros(1))[0] @ expiries
-        return Moment(at=now.y, expiries=first, jump=jump, spent=now.spent, counted=now.counted)
+        return Snapshot(at=now.y, expiries=first, jump=jump, spent=now.spent, counted=now.counted)
 
-    def _begin(self, now: _Now, k: int, started: Floats) -> None:
-        """Clocks start all at once at the beginning of panel ``k``."""
+    def _begin(self, now: _State, k: int, started: Floats) -> None:
+        """Start a point mass of clocks at the beginning of panel `k`."""
         if not started.any():
             return
         now.started.append((float(self.grid[k]), started))
-        for c, (own, life) in enumerate(self.clocks):
-            for value, prob in life.atoms:
+        for c, (own, firing) in enumerate(self.clocks):
+            for value, prob in firing.atoms:
                 due = float(self.grid[k]) + float(value)
                 at = int(np.argmin(np.abs(self.grid - due)))
                 if abs(float(self.grid[at]) - due) <= 1e-10 * max(1.0, due):
@@ -318,7 +324,7 @@ class _Course:
             self._survive[c, value] = exponential(self.killed[np.ix_(own, own)], float(value))
         return self._survive[c, value]
 
-    def _jump(self, now: _Now, k: int) -> Floats:
+    def _jump(self, now: _State, k: int) -> Floats:
         jump = now.jumps.pop(k, np.zeros(self.p.n))
         if jump.any():
             now.y = now.y + jump @ self.expired - jump
@@ -327,10 +333,8 @@ class _Course:
         return jump
 
     def _moves(self, h: float) -> tuple[Floats, Floats, Floats]:
-        """exp(T θ h) for the Gauss points θ, the same for 1 - θ … as seen from the beginning
-        (exp(-T θ h)), and exp(T h).
-        """
-        key = _rounded(h)
+        """Return exp(T θ h) and exp(-T θ h) at the Gauss points θ, and exp(T h)."""
+        key = _round_length(h)
         if key not in self._moved:
             points = self.rule.points.tolist()
             inside = np.array([exponential(self.killed, theta * h) for theta in points])
@@ -339,21 +343,19 @@ class _Course:
         return self._moved[key]
 
     def _panel(
-        self, now: _Now, past: Floats, begins: Floats, t: float, h: float
+        self, now: _State, past: Floats, begins: Floats, t: float, h: float
     ) -> tuple[Floats, Floats, Floats, Floats]:
-        """y', expiries, starts and y at the Gauss points, by iteration; panels are short enough for
-        that.
-        """
+        """Compute y', expiries, starts and y at the Gauss points by Picard iteration."""
         inside, outside, _ = self._moves(h)
-        given = self._given(now, past, begins, t, h)
+        history = self._history(now, past, begins, t, h)
         own = [(mask, self._weight(c, 0.0, h, h)) for c, (mask, _) in enumerate(self.clocks)]
-        at = np.repeat(now.y[None, :], len(given), axis=0)
-        expiries = np.matmul(given[:, None, :], inside)[:, 0, :]
+        at = np.repeat(now.y[None, :], len(history), axis=0)
+        expiries = np.matmul(history[:, None, :], inside)[:, 0, :]
         slope = np.zeros_like(at)
         for _ in range(PICARD):
             starts = at @ self.events_into + expiries @ self.expired_into
             early = np.matmul(starts[:, None, :], outside)[:, 0, :]
-            due = given.copy()
+            due = history.copy()
             for mask, weight in own:
                 due[:, mask] += weight @ early[:, mask]
             before, flow = slope, expiries
@@ -367,19 +369,17 @@ class _Course:
                 break
         return slope, expiries, at @ self.events_into + expiries @ self.expired_into, at
 
-    def _given(self, now: _Now, past: Floats, begins: Floats, t: float, h: float) -> Floats:
-        """What earlier starts let expire at the Gauss points, in terms of the states at the
-        beginning of the panel.
-        """
-        found = np.zeros((len(self.rule.points), self.p.n))
-        for c, (mask, life) in enumerate(self.clocks):
+    def _history(self, now: _State, past: Floats, begins: Floats, t: float, h: float) -> Floats:
+        """Return the expiries due to earlier starts, by state at the start of the panel."""
+        expiries = np.zeros((len(self.rule.points), self.p.n))
+        for c, (mask, firing) in enumerate(self.clocks):
             for when, u in now.started:
-                if u[mask].any() and t - when <= life.end:
-                    found[:, mask] += (
-                        self.rule.density(life.smooth(t - when + h * self.rule.ends), h)[:, None]
+                if u[mask].any() and t - when <= firing.end:
+                    expiries[:, mask] += (
+                        self.rule.density(firing.smooth(t - when + h * self.rule.ends), h)[:, None]
                         * u[mask]
                     )
-            near = np.flatnonzero(t - begins.sum(axis=1) <= life.end)
+            near = np.flatnonzero(t - begins.sum(axis=1) <= firing.end)
             if len(near):
                 weights = np.array(
                     [
@@ -387,56 +387,59 @@ class _Course:
                         for j in near.tolist()
                     ]
                 )
-                found[:, mask] += np.tensordot(
+                expiries[:, mask] += np.tensordot(
                     weights, past[near][:, :, mask], axes=([0, 2], [0, 1])
                 )
-        return found
+        return expiries
 
-    def _weight(self, c: int, apart: float, h: float, before: float) -> Floats:
-        """For starts in a panel of length ``before`` that begins ``apart`` before another of length
-        ``h``: the expiries at the points of that one, by the values of the starts at their points.
-        ``apart`` 0: the same panel, up to the point in question.
+    def _weight(self, c: int, offset: float, h: float, before: float) -> Floats:
+        """Return the matrix that maps starts in one panel to expiries in another.
+
+        The panels have lengths `before` and `h` and begin `offset` apart. An offset of 0 is the
+        same panel.
         """
-        key = c, _rounded(apart), _rounded(h), _rounded(before)
+        key = c, _round_length(offset), _round_length(h), _round_length(before)
         if key not in self._weights:
-            self._weights[key] = _weighted(self.clocks[c][1], apart, h, before, self.rule)
+            self._weights[key] = _convolution_weights(
+                self.clocks[c][1], offset, h, before, self.rule
+            )
         return self._weights[key]
 
 
-def _rounded(x: float) -> float:
-    """Lengths that differ by rounding alone are one."""
+def _round_length(x: float) -> float:
+    """Round a length for use as a cache key."""
     return float(f"{x:.11e}")
 
 
-def _weighted(life: Life, apart: float, h: float, before: float, rule: Rule) -> Floats:
+def _convolution_weights(
+    firing: FiringTime, offset: float, h: float, before: float, rule: Rule
+) -> Floats:
     """∫ l(σ) dF(age at σ), by parts, for all Lagrange polynomials l: (points, polynomials)."""
-    later = apart + rule.points * h
-    end = rule.points if apart == 0 else np.ones(len(later))
-    places = life.breaks(float((later - end * before).min()), float(later.max()))
-    cuts = np.clip((later[:, None] - places[None, :]) / before, 0.0, end[:, None])
+    later = offset + rule.points * h
+    end = rule.points if offset == 0 else np.ones(len(later))
+    breakpoints = firing.breaks(float((later - end * before).min()), float(later.max()))
+    cuts = np.clip((later[:, None] - breakpoints[None, :]) / before, 0.0, end[:, None])
     cuts = np.sort(np.concatenate([np.zeros((len(later), 1)), cuts, end[:, None]], axis=1), axis=1)
     low, length = cuts[:, :-1, None], np.diff(cuts, axis=1)[:, :, None]
     sigma = low + length * rule.fine_points
     ages = later[:, None, None] - sigma * before
-    passed = life.below(ages.ravel()).reshape(ages.shape) * length * rule.fine_weights
+    passed = firing.below(ages.ravel()).reshape(ages.shape) * length * rule.fine_weights
     slopes = rule.slopes(sigma.ravel()).reshape(*sigma.shape, -1)
     total = np.einsum("ipg,ipgl->il", passed, slopes)
-    total += rule.values(np.zeros(1)) * life.below(later)[:, None]
-    total -= rule.values(end) * life.below(np.maximum(later - end * before, 0.0))[:, None]
+    total += rule.values(np.zeros(1)) * firing.below(later)[:, None]
+    total -= rule.values(end) * firing.below(np.maximum(later - end * before, 0.0))[:, None]
     return np.asarray(total)
 
 
-def dense(moves: Moves) -> Floats:
-    """The steps as a matrix (n, n)."""
+def dense(moves: Triplets) -> Floats:
+    """Convert triplets to a dense matrix."""
     matrix = np.zeros((moves.n, moves.n))
     np.add.at(matrix, (moves.rows, moves.columns), moves.values)
     return matrix
 
 
 def exponential(killed: Floats, time: float) -> Floats:
-    """exp(T time) of a killed generator, by uniformisation of a short step and squaring: no
-    subtraction.
-    """
+    """Compute exp(T time) for a subgenerator T by uniformisation and squaring."""
     q = float(-killed.diagonal().min(initial=0.0))
     n = len(killed)
     if q == 0:
@@ -444,17 +447,17 @@ def exponential(killed: Floats, time: float) -> Floats:
     doublings = max(0, math.ceil(math.log2(q * time)))
     first, weights = poisson(q * math.ldexp(time, -doublings))
     move = np.maximum(np.eye(n) + killed / q, 0.0)
-    power, found = np.linalg.matrix_power(move, first), np.zeros((n, n))
+    power, total = np.linalg.matrix_power(move, first), np.zeros((n, n))
     for w in weights.tolist():
-        found += w * power
+        total += w * power
         power = power @ move
     for _ in range(doublings):
-        found = found @ found
-    return found
+        total = total @ total
+    return total
 
 
 def _series(matrix: Floats) -> Floats:
-    """exp of a matrix of norm 2 or so, by its series."""
+    """Compute the exponential of a matrix of small norm by its Taylor series."""
     term = total = np.eye(len(matrix))
     for k in range(1, 40):
         term = term @ matrix / k

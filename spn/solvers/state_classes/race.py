@@ -1,8 +1,8 @@
-"""Independent times that start together: which is over first, when, and with what probability.
+"""Races between independent clocks that start together.
 
-With S the chance that none of the others is over, P(i first, by t) = E[S(X_i); X_i <= t]: an
-integral over the probability of X_i, by Gauss rules between the places where a distribution has a
-jump or a kink, or a sum over its atoms. Exponential clocks count together, as one rate.
+If S is the joint survival function of the others, clock i wins by time t with probability E[S(X_i);
+X_i <= t]. This is a sum over atoms plus Gauss quadrature between singularities. Exponential clocks
+are merged into one rate.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints, doublings, integrate, mean_of
 
-# of means of the exponential, where its course is looked at
+# Breakpoints of the exponential survival function, in multiples of its mean.
 RATES = np.array([0.01, 0.1, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 38.0])
 NODES = 12
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Runner:
-    """A time ``factor`` times a draw of ``distribution``."""
+    """A competitor whose time is `factor` times a sample of `distribution`."""
 
     distribution: Distribution
     factor: float = 1.0
@@ -33,44 +33,42 @@ class Runner:
         return np.asarray(self.distribution.survival(t / self.factor))
 
     def atoms(self) -> list[tuple[float, float]]:
-        """The times of positive probability, with it, of all leaves."""
-        found: list[tuple[float, float]] = []
+        """Return the (time, probability) pairs of all discrete components."""
+        atoms: list[tuple[float, float]] = []
         for leaf in leaves(self.distribution):
             for v, p in leaf.distribution.atoms() or ():
-                found.append(
+                atoms.append(
                     (
                         self.factor * (float(leaf.shift) + float(leaf.scale) * float(v)),
                         leaf.prob * p,
                     )
                 )
-        return found
+        return atoms
 
     def kinks(self) -> list[float]:
-        """Where the support of a leaf without atoms begins and ends."""
-        found = [
+        """Return the finite endpoints of the continuous components."""
+        endpoints = [
             (leaf, float(x))
             for leaf in self.smooth()
             for x in leaf.distribution.quantile(np.array([0.0, 1.0]))
             if np.isfinite(x)
         ]
-        return [self.factor * (float(leaf.shift) + float(leaf.scale) * x) for leaf, x in found]
+        return [self.factor * (float(leaf.shift) + float(leaf.scale) * x) for leaf, x in endpoints]
 
     def smooth(self) -> list[Leaf]:
-        """The leaves without atoms."""
+        """Return the continuous components."""
         return [leaf for leaf in leaves(self.distribution) if leaf.distribution.atoms() is None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Race:
-    """``runners`` and, beside them, exponential clocks of ``rate`` in all, 0 for none. No two
-    runners may have an atom in common.
-    """
+    """General clocks without common atoms, and exponential clocks of total `rate`."""
 
     runners: tuple[Runner, ...]
     rate: float = 0.0
 
     def ties(self) -> bool:
-        """Whether two runners may arrive at the same time with positive probability."""
+        """Return whether two clocks share an atom."""
         seen: set[float] = set()
         for r in self.runners:
             own = {round(t, 15 - math.ceil(math.log10(t))) if t else 0.0 for t, p in r.atoms() if p}
@@ -80,19 +78,17 @@ class Race:
         return False
 
     def survival(self, t: Floats, but: int | None = None) -> Floats:
-        """P(none is over at t), one of them left out."""
-        found = np.exp(-self.rate * t)
+        """Return the probability that no clock other than `but` has expired by `t`."""
+        probability = np.exp(-self.rate * t)
         for k, r in enumerate(self.runners):
             if k != but:
-                found = found * r.survival(t)
-        return np.asarray(found)
+                probability = probability * r.survival(t)
+        return np.asarray(probability)
 
     def corners(self) -> Floats:
-        """Places between which the survival is smooth, ascending from 0, as far as it is not
-        negligible.
-        """
-        found = self._places()
-        return np.append(found, doublings(self.survival, float(found[-1]), self._scale()))
+        """Return ascending breakpoints of the survival function, up to a negligible tail."""
+        points = self._places()
+        return np.append(points, doublings(self.survival, float(points[-1]), self._scale()))
 
     def _places(self) -> Floats:
         own = [r.factor * breakpoints([r.distribution]) for r in self.runners]
@@ -101,7 +97,7 @@ class Race:
         )
 
     def _scale(self) -> float:
-        """The least median, or the mean of the exponential clocks where that is less."""
+        """Return the smallest median, or the exponential mean if that is smaller."""
         return (
             min(
                 [
@@ -113,7 +109,7 @@ class Race:
         )
 
     def mean(self) -> tuple[float, float]:
-        """The mean time until the first is over, and the estimated error."""
+        """Return the mean duration of the race and its estimated error."""
         if len(self.runners) == 1 and not self.rate:
             return self.runners[0].factor * self.runners[0].distribution.mean(), 0.0
         if not self.runners:
@@ -121,13 +117,11 @@ class Race:
         return mean_of(self.survival, self._places(), self._scale())
 
     def first(self) -> tuple[Floats, float]:
-        """For each runner the probability that it is over first, and the largest estimated
-        error.
-        """
+        """Return the winning probability of each general clock, and the largest error."""
         if len(self.runners) == 1 and not self.rate:
             return np.ones(1), 0.0
-        found = [self._first(k) for k in range(len(self.runners))]
-        return np.array([p for p, _ in found]), max((e for _, e in found), default=0.0)
+        wins = [self._first(k) for k in range(len(self.runners))]
+        return np.array([p for p, _ in wins]), max((e for _, e in wins), default=0.0)
 
     def _first(self, k: int) -> tuple[float, float]:
         runner = self.runners[k]
@@ -136,21 +130,25 @@ class Race:
         total = float(np.array([p for _, p in atoms]) @ self.survival(times, k)) if atoms else 0.0
         error = 0.0
         for leaf in runner.smooth():
-            chances = np.unique(
+            levels = np.unique(
                 np.clip(leaf.distribution.cdf(_inside(self.corners(), runner, leaf)), 0.0, 1.0)
             )
-            points = np.unique(np.concatenate([[0.0], chances, [1.0]]))
-            part, off = integrate(
+            points = np.unique(np.concatenate([[0.0], levels, [1.0]]))
+            part, part_error = integrate(
                 lambda u, leaf=leaf: self.survival(_time(u, runner, leaf), k)[None, :],  # type: ignore[misc]
                 points,
             )
-            total, error = total + leaf.prob * float(part[0]), error + leaf.prob * float(off[0])
+            total, error = (
+                total + leaf.prob * float(part[0]),
+                error + leaf.prob * float(part_error[0]),
+            )
         return total, error
 
     def steps(self, grid: Floats) -> tuple[Floats, Floats]:
-        """For each runner, and last for the exponential clocks, the probability to be over first
-        within each cell (runners + 1, cells) of an ascending grid, without its atoms; and that of
-        its atoms at each point (runners + 1, points), which are to be on the grid.
+        """Return continuous winning probabilities per cell and discrete ones per grid point.
+
+        There is one row per general clock and a last row for the exponential ones. Atoms must lie
+        on the grid.
         """
         low, high = grid[:-1], grid[1:]
         smooth, jumps = (
@@ -188,12 +186,12 @@ def _time(u: Floats, runner: Runner, leaf: Leaf) -> Floats:
 
 
 def _cells(f: Callable[[Floats], Floats], low: Floats, high: Floats) -> Floats:
-    """Integrals over cells by one Gauss rule each; empty ones are 0."""
-    found = np.zeros(len(low))
-    some = high > low
-    if some.any():
+    """Integrate over each cell with one Gauss rule."""
+    integrals = np.zeros(len(low))
+    nonempty = high > low
+    if nonempty.any():
         x, w = np.polynomial.legendre.leggauss(NODES)
-        half = (high[some] - low[some]) / 2
-        at = (low[some] + half)[:, None] + half[:, None] * x
-        found[some] = (np.asarray(f(at.ravel())).reshape(at.shape) @ w) * half
-    return found
+        half = (high[nonempty] - low[nonempty]) / 2
+        at = (low[nonempty] + half)[:, None] + half[:, None] * x
+        integrals[nonempty] = (np.asarray(f(at.ravel())).reshape(at.shape) @ w) * half
+    return integrals

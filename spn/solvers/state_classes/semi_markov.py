@@ -1,6 +1,4 @@
-"""Exact answers for nets in which every firing starts all clocks anew: semi-Markov processes, with
-any number of general clocks racing.
-"""
+"""The semi-Markov algorithm of the state-class method."""
 
 from __future__ import annotations
 
@@ -40,10 +38,10 @@ from spn.solvers.mrp import solver as mrp
 from spn.solvers.state_classes.semi_markov_space import (
     CODE,
     SemiMarkov,
-    general,
-    semi_markov,
+    build_process,
+    non_exponential,
 )
-from spn.solvers.state_classes.semi_markov_transient import Moment, moments
+from spn.solvers.state_classes.semi_markov_transient import Snapshot, solve_transient
 from spn.statespace.space import Floats
 
 NAME = "state-classes"
@@ -52,20 +50,22 @@ ACCURACY = 1e-9
 
 def check(model: Model) -> list[Diagnostic]:
     """Return the structural reasons why the model cannot be solved as semi-Markov."""
-    aging = {t.name for t in general(model.net)}
+    aging = {t.name for t in non_exponential(model.net)}
     reset = {name for t in model.net.transitions for name in t.resets}
-    own = chain.from_iterable(_refusals_of(t, aging, reset) for t in timed_transitions(model.net))
-    return [*own, *queries.check_queries(model), *_unanswered(model)]
+    own = chain.from_iterable(
+        _check_transition(t, aging, reset) for t in timed_transitions(model.net)
+    )
+    return [*own, *queries.check_queries(model), *_check_queries(model)]
 
 
-def _refusals_of(t: Timed, aging: set[str], reset: set[str]) -> Iterator[Diagnostic]:
-    yield from (d for d in mrp.refusals_of(t))
+def _check_transition(t: Timed, aging: set[str], reset: set[str]) -> Iterator[Diagnostic]:
+    yield from (d for d in mrp.check_transition(t))
     memory = t.name in aging and t.memory is not Memory.RESTART
     if memory or t.name in reset:
-        why = f"has memory {t.memory.value}" if memory else "is reset by other firings"
+        reason = f"has memory {t.memory.value}" if memory else "is reset by other firings"
         yield Diagnostic(
             code=CODE,
-            message=f"the clock of {t.name} {why}: the net is not taken for semi-Markov",
+            message=f"the clock of {t.name} {reason}: the net is not taken for semi-Markov",
             span=t.span,
             help=HELP,
         )
@@ -74,7 +74,7 @@ def _refusals_of(t: Timed, aging: set[str], reset: set[str]) -> Iterator[Diagnos
 HELP = "use another method, or simulate"
 
 
-def _unanswered(model: Model) -> Iterator[Diagnostic]:
+def _check_queries(model: Model) -> Iterator[Diagnostic]:
     for q in queries.special_queries(model):
         match q:
             case Delay():
@@ -99,171 +99,169 @@ def _unanswered(model: Model) -> Iterator[Diagnostic]:
 
 def compute(model: Model, options: ctmc.ChainSolver) -> Result:
     """Compute the measures. Transient values come with an error estimate."""
-    found = _Answer(model, options)
-    classes = found.classes()
+    solution = _Solution(model, options)
+    classes = solution.classes()
     return Result(
         method=NAME,
         reason="every firing starts all clocks anew, but for exponential ones: a semi-Markov "
         "process",
         measures={
             m.name: Estimate(
-                value=value(m.body, model.net, found.known),
-                half_width=found.off(m),
+                value=value(m.body, model.net, solution.values),
+                half_width=solution.error_of(m),
                 unit=m.unit,
                 unit_factor=float(m.unit_factor),
             )
             for m in model.measures
         },
-        residual=max(found.answers.residual, found.error),
-        converged=found.answers.converged and found.error < ACCURACY,
+        residual=max(solution.results.residual, solution.error),
+        converged=solution.results.converged and solution.error < ACCURACY,
         classes=classes,
-        details=found.details(),
-        notes=tuple(found.notes(classes)),
+        details=solution.details(),
+        notes=tuple(solution.notes(classes)),
     )
 
 
-class _Answer:
+class _Solution:
     def __init__(self, model: Model, options: ctmc.ChainSolver) -> None:
         self.model, self.options = model, options
-        self.answers = queries.QueryResults()
-        self.known: dict[Primitive, float] = {}
+        self.results = queries.QueryResults()
+        self.values: dict[Primitive, float] = {}
         self.error = 0.0
         self.errors: dict[Primitive, float] = {}
         self.process: SemiMarkov | None = None
-        self.solved: LongRun | None = None
-        wanted = tuple(
+        self.steady_state: LongRun | None = None
+        requested = tuple(
             dict.fromkeys(
                 chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
             )
         )
         special = queries.special_queries(model)
-        plain = [p for p in wanted if not isinstance(p, Special)]
-        lasting = [q for q in special if isinstance(q, Quantile)]
-        if plain or lasting or not special:
-            self._lasting(plain, lasting)
-        self._at_times([q for q in special if isinstance(q, Horizon)])
-        for condition, asked in queries.group_by_condition(special).items():
-            self._passages(condition, asked)
-        self.known.update(self.answers.values)
+        plain = [p for p in requested if not isinstance(p, Special)]
+        steady = [q for q in special if isinstance(q, Quantile)]
+        if plain or steady or not special:
+            self._solve_steady_state(plain, steady)
+        self._solve_transient([q for q in special if isinstance(q, Horizon)])
+        for condition, group in queries.group_by_condition(special).items():
+            self._passages(condition, group)
+        self.values.update(self.results.values)
 
-    def _explored(self, net: Net, wanted: Sequence[Primitive]) -> SemiMarkov:
-        found = semi_markov(net, wanted, self.options.limits())
-        self.error = max(self.error, found.error)
-        self.process = self.process or found
-        return found
+    def _explore(self, net: Net, requested: Sequence[Primitive]) -> SemiMarkov:
+        process = build_process(net, requested, self.options.limits())
+        self.error = max(self.error, process.error)
+        self.process = self.process or process
+        return process
 
-    def _lasting(self, plain: Sequence[Primitive], lasting: Sequence[Quantile]) -> None:
-        space = self._explored(
-            self.model.net, [*plain, *queries.required_rewards(lasting, self.model.net)]
+    def _solve_steady_state(self, plain: Sequence[Primitive], steady: Sequence[Quantile]) -> None:
+        space = self._explore(
+            self.model.net, [*plain, *queries.required_rewards(steady, self.model.net)]
         ).space
-        self.solved = long_run(
+        self.steady_state = long_run(
             space.rates, space.initial, self.options.tolerance, solver=self.options.solver
         )
-        self.known.update({p: ctmc.average(space.rewards[p], self.solved.pi) for p in plain})
-        queries.quantiles(lasting, space.rewards, self.solved.pi, self.answers)
-        self.answers.methods.append(self.solved.method)
-        self.answers.residual = max(self.answers.residual, self.solved.residual)
-        self.answers.converged = self.answers.converged and self.solved.converged
+        self.values.update({p: ctmc.average(space.rewards[p], self.steady_state.pi) for p in plain})
+        queries.quantiles(steady, space.rewards, self.steady_state.pi, self.results)
+        self.results.methods.append(self.steady_state.method)
+        self.results.residual = max(self.results.residual, self.steady_state.residual)
+        self.results.converged = self.results.converged and self.steady_state.converged
 
-    def _at_times(self, asked: Sequence[Horizon]) -> None:
-        """Values at times and over times, all along one course."""
-        if not asked:
+    def _solve_transient(self, group: Sequence[Horizon]) -> None:
+        """Evaluate instantaneous and interval queries from one transient solution."""
+        if not group:
             return
-        process = self._explored(self.model.net, queries.required_rewards(asked, self.model.net))
+        process = self._explore(self.model.net, queries.required_rewards(group, self.model.net))
         times = sorted(
-            {Fraction(exact(t)) for q in asked for t in (q.start, q.end) if t is not None}
+            {Fraction(exact(t)) for q in group for t in (q.start, q.end) if t is not None}
         )
-        found = dict(zip(times, self._moments(asked[0], process, times), strict=True))
-        for q in asked:
+        solution = dict(zip(times, self._snapshots(group[0], process, times), strict=True))
+        for q in group:
             (reward,) = (
                 process.space.rewards[p] for p in ratio(q.measure, self.model.net).numerators
             )
-            end = found[Fraction(exact(q.end))]
+            end = solution[Fraction(exact(q.end))]
             if q.start is None:
-                self._answer(q, reward, end.at, end.at_error)
+                self._record(q, reward, end.at, end.at_error)
                 continue
             start, length = (
-                found[Fraction(exact(q.start))],
+                solution[Fraction(exact(q.start))],
                 1.0 if q.total else float(q.end) - float(q.start),
             )
-            self._answer(
+            self._record(
                 q, reward / length, end.spent - start.spent, end.spent_error + start.spent_error
             )
 
-    def _answer(self, q: Primitive, reward: Floats, weights: Floats, off: Floats) -> None:
-        seen = weights > off  # what is undefined where there is no weight does not matter
-        self.answers.values[q] = math.fsum((reward[seen] * weights[seen]).tolist())
-        self.errors[q] = math.fsum((np.abs(reward[seen]) * off[seen]).tolist())
+    def _record(self, q: Primitive, reward: Floats, weights: Floats, errors: Floats) -> None:
+        support = weights > errors  # what is undefined where there is no weight does not matter
+        self.results.values[q] = math.fsum((reward[support] * weights[support]).tolist())
+        self.errors[q] = math.fsum((np.abs(reward[support]) * errors[support]).tolist())
 
-    def _moments(
+    def _snapshots(
         self, q: Horizon | Passage, process: SemiMarkov, times: Sequence[Fraction]
-    ) -> list[Moment]:
+    ) -> list[Snapshot]:
         try:
-            found = moments(process, times)
+            solution = solve_transient(process, times)
         except AnalysisError as error:
             raise type(error)(
                 *(replace(d, span=d.span or q.span) for d in error.diagnostics)
             ) from None
-        self.answers.methods.append("Markov renewal equations")
-        return found
+        self.results.methods.append("Markov renewal equations")
+        return solution
 
-    def _passages(self, condition: Node, asked: Sequence[Passage]) -> None:
+    def _passages(self, condition: Node, group: Sequence[Passage]) -> None:
         met = TimeAverage(condition)
-        process = self._explored(make_absorbing(self.model.net, condition), (met,))
+        process = self._explore(make_absorbing(self.model.net, condition), (met,))
         target = process.space.rewards[met] != 0
-        within = [q for q in asked if q.within is not None]
-        means = [q for q in asked if q.within is None]
+        within = [q for q in group if q.within is not None]
+        means = [q for q in group if q.within is None]
         if within:
             times = sorted({Fraction(exact(q.within)) for q in within if q.within is not None})
-            found = dict(zip(times, self._moments(within[0], process, times), strict=True))
+            solution = dict(zip(times, self._snapshots(within[0], process, times), strict=True))
             for q in within:
                 assert q.within is not None
-                then = found[Fraction(exact(q.within))]
-                self._answer(q, target.astype(np.float64), then.at, then.at_error)
+                then = solution[Fraction(exact(q.within))]
+                self._record(q, target.astype(np.float64), then.at, then.at_error)
         if means:
-            queries.passages(means, process.space, target, self.answers, self.options.tolerance)
+            queries.passages(means, process.space, target, self.results, self.options.tolerance)
 
-    def off(self, m: Measure) -> float | None:
-        """The estimated error of a measure of values at a time, to first order; None where its
-        figures are exact but for rounding.
-        """
-        return queries.propagate_error(m, self.model.net, self.known, self.errors)
+    def error_of(self, m: Measure) -> float | None:
+        """Return the estimated error of a transient measure, or None for other measures."""
+        return queries.propagate_error(m, self.model.net, self.values, self.errors)
 
     def classes(self) -> tuple[RecurrentClass, ...]:
-        if self.solved is None or self.process is None:
+        if self.steady_state is None or self.process is None:
             return ()
         space = self.process.space
         kinds = {
             **dict.fromkeys(space.dead.tolist(), "dead"),
             **dict.fromkeys(space.stuck.tolist(), "stuck"),
         }
-        if len(self.solved.classes) == 1 and not kinds:
+        if len(self.steady_state.classes) == 1 and not kinds:
             return ()
-        lasting = [
+        steady = [
             m
             for m in self.model.measures
             if not any(isinstance(p, Special) for p in primitives(m.body, self.model.net))
         ]
-        found = []
-        for c in self.solved.classes:
-            known = {
+        classes = []
+        for c in self.steady_state.classes:
+            means = {
                 p: ctmc.average(space.rewards[p][c.states], c.solution.pi)
-                for m in lasting
+                for m in steady
                 for p in primitives(m.body, self.model.net)
             }
-            found.append(
+            classes.append(
                 RecurrentClass(
                     probability=c.probability,
                     size=len(c.states),
                     kind=kinds.get(int(c.states[0]), "recurrent"),
-                    marking=self._shown(int(c.states[0])),
-                    measures={m.name: value(m.body, self.model.net, known) for m in lasting},
+                    marking=self._marking(int(c.states[0])),
+                    measures={m.name: value(m.body, self.model.net, means) for m in steady},
                 )
             )
         # a marking is all that a state is
-        return recurrent_classes.merge_equivalent(found, lambda k: k)
+        return recurrent_classes.merge_equivalent(classes, lambda k: k)
 
-    def _shown(self, state: int) -> dict[str, int]:
+    def _marking(self, state: int) -> dict[str, int]:
         assert self.process is not None
         row = self.process.space.markings[state].tolist()
         return {p.name: int(k) for p, k in zip(self.model.net.places, row, strict=True) if k}
@@ -276,19 +274,19 @@ class _Answer:
             "arcs": space.arcs,
             "vanishing": space.vanishing,
             "races": len({r for r in self.process.races if len(r.runners) + (r.rate > 0) > 1}),
-            "solver": ", ".join(dict.fromkeys(self.answers.methods)),
+            "solver": ", ".join(dict.fromkeys(self.results.methods)),
             "quadrature_error": self.error,
         }
 
     def notes(self, classes: Sequence[RecurrentClass]) -> Iterator[str]:
         assert self.process is not None
         yield from ctmc.undefined_notes(
-            {m.name: value(m.body, self.model.net, self.known) for m in self.model.measures}
+            {m.name: value(m.body, self.model.net, self.values) for m in self.model.measures}
         )
         yield from recurrent_classes.notes(classes)
-        if not self.answers.converged or self.error >= ACCURACY:
+        if not self.results.converged or self.error >= ACCURACY:
             yield (
                 f"not converged: the quadrature's error is {self.error:.1e}; the figures are not "
                 "to be trusted"
             )
-        yield from self.answers.notes
+        yield from self.results.notes

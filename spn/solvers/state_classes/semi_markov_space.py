@@ -1,9 +1,7 @@
-"""The tangible markings of a net in which every firing starts all clocks anew, but for exponential
-ones: a semi-Markov process.
+"""The semi-Markov process of a net in which every firing resamples all general clocks.
 
-In each marking the clocks race from the start (:mod:`spn.solvers.state_classes.race`). Long-run
-fractions of time, and means of first passages, depend on the chances of the race and on the mean of
-its length alone: they are those of the Markov chain with rates chance / mean (E. Cinlar,
+Each marking is a race (:mod:`spn.solvers.state_classes.race`). Steady state and mean passage times
+equal those of the CTMC whose rates are winning probability over mean duration (E. Cinlar,
 Introduction to Stochastic Processes, 1975, ch. 10).
 """
 
@@ -32,10 +30,8 @@ CODE = "E0683"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Way:
-    """A competitor of the race in a state: its number among the runners, -1 for exponential clocks;
-    where its firing leads, with the chance (given that it is first).
-    """
+class Branch:
+    """A competitor (-1 for exponential clocks) and the distribution of states if it wins."""
 
     runner: int
     targets: Ints
@@ -44,26 +40,21 @@ class Way:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SemiMarkov:
-    """``space`` is the Markov chain of the same long run; ``races`` and ``ways`` those of each
-    tangible state. ``error``: the largest estimated error of a chance, or of a mean length as a
-    part of it.
-    """
+    """The equivalent CTMC, the race and branches of each state, and the quadrature error."""
 
     space: StateSpace
     races: tuple[Race, ...]
-    ways: tuple[tuple[Way, ...], ...]
+    ways: tuple[tuple[Branch, ...], ...]
     error: float
 
 
-def general(net: Net) -> tuple[Timed, ...]:
-    """The timed transitions whose distribution has a memory."""
+def non_exponential(net: Net) -> tuple[Timed, ...]:
+    """Return the timed transitions that are not exponential."""
     return tuple(t for t in timed_transitions(net) if not isinstance(t.distribution, Exponential))
 
 
 def exponentials(net: Net, general: Sequence[Timed]) -> Net:
-    """The net with exponential clocks of rate 1 in the place of some: the weight of a firing is the
-    speed of its clocks together.
-    """
+    """Give `general` unit-rate exponential clocks, so that arc weights are total speeds."""
     names = {t.name for t in general}
     plain = tuple(
         replace(t, distribution=Exponential(rate=1.0), scale=as_node(1))
@@ -74,35 +65,35 @@ def exponentials(net: Net, general: Sequence[Timed]) -> Net:
     return replace(net, transitions=plain)
 
 
-def semi_markov(net: Net, wanted: Sequence[Primitive], limits: Limits) -> SemiMarkov:
-    """Explore a net. AnalysisError E0683 where a clock that is not exponential outlives a firing,
-    several of one transition run at once, or two may expire together with positive probability.
+def build_process(net: Net, requested: Sequence[Primitive], limits: Limits) -> SemiMarkov:
+    """Explore a net.
+
+    Raises NotApplicableError E0683 if a general clock outlives a firing, a transition has several,
+    or two can tie.
     """
-    return _Explored(net, limits).result(wanted)
+    return _ProcessBuilder(net, limits).result(requested)
 
 
-def drawn_anew(net: Net, limits: Limits) -> int:
-    """The number of tangible markings of a net in which every firing draws all clocks anew, but for
-    exponential ones. AnalysisError E0683 where one does not.
-    """
-    found = _Explored(net, limits)
-    found.followed()
-    return int(found.number[-1]) + 1
+def count_markings(net: Net, limits: Limits) -> int:
+    """Count the tangible markings. Raise E0683 if a general clock outlives a firing."""
+    builder = _ProcessBuilder(net, limits)
+    builder.successors()
+    return int(builder.number[-1]) + 1
 
 
-class _Explored:
+class _ProcessBuilder:
     def __init__(self, net: Net, limits: Limits) -> None:
         self.net, self.limits = net, limits
-        self.general = general(net)
+        self.general = non_exponential(net)
         self.plain = exponentials(net, self.general)
         self.index = transition_index(net)
-        self._early()
+        self._check_first_markings()
         self.graph = explore_graph(self.plain, limits)
         self.number = np.cumsum(~self.graph.vanishing) - 1
         self.timed = np.flatnonzero(~self.graph.vanishing[self.graph.source])
 
-    def _early(self) -> None:
-        """What is wrong in the markings met first, before all are built: as :meth:`_fresh`."""
+    def _check_first_markings(self) -> None:
+        """Check the markings near the initial one, to fail before a full search."""
         r = semantics.rules(self.net)
         for m, vanishing, firings in early(self.net):
             for t in () if vanishing else self.general:
@@ -118,13 +109,11 @@ class _Explored:
                     ):
                         raise self._outlives(t, fired, np.array(m))
 
-    def result(self, wanted: Sequence[Primitive]) -> SemiMarkov:
-        return self._raced(wanted, *self.followed())
+    def result(self, requested: Sequence[Primitive]) -> SemiMarkov:
+        return self._build(requested, *self.successors())
 
-    def followed(self) -> tuple[Ints, list[tuple[Ints, Floats]]]:
-        """The state in which each timed firing happens, and where it leads; an error where a clock
-        outlives one.
-        """
+    def successors(self) -> tuple[Ints, list[tuple[Ints, Floats]]]:
+        """Return the source and the target distribution of each timed firing."""
         graph = self.graph
         passing = passages(
             semantics.rules(self.plain), graph, np.zeros((len(graph.source), 0)), self.limits.memory
@@ -142,7 +131,7 @@ class _Explored:
         return source, ends
 
     def _fresh(self, source: Ints, ends: Sequence[tuple[Ints, Floats]]) -> None:
-        """All clocks but exponential ones are drawn at each firing."""
+        """Raise unless every firing resamples all general clocks."""
         tangible = np.flatnonzero(~self.graph.vanishing)
         rows = np.asarray(self.graph.markings[tangible])
         b = many.batch(semantics.rules(self.net))
@@ -162,16 +151,16 @@ class _Explored:
                     raise self._outlives(t, int(self.graph.transition[arc]), rows[i])
 
     def _several(self, t: Timed, marking: Ints) -> AnalysisError:
-        return self._lasting(t, f"several clocks of {t.name} run", marking)
+        return self._error(t, f"several clocks of {t.name} run", marking)
 
     def _outlives(self, t: Timed, fired: int, marking: Ints) -> AnalysisError:
-        return self._lasting(
+        return self._error(
             t,
             f"the clock of {t.name} goes on when {self.net.transitions[fired].name} fires",
             marking,
         )
 
-    def _lasting(self, t: Timed, what: str, marking: Ints) -> AnalysisError:
+    def _error(self, t: Timed, what: str, marking: Ints) -> AnalysisError:
         error = make_error(
             NotApplicableError,
             CODE,
@@ -184,34 +173,36 @@ class _Explored:
         assert isinstance(error, AnalysisError)
         return error
 
-    def _raced(
-        self, wanted: Sequence[Primitive], source: Ints, ends: Sequence[tuple[Ints, Floats]]
+    def _build(
+        self, requested: Sequence[Primitive], source: Ints, ends: Sequence[tuple[Ints, Floats]]
     ) -> SemiMarkov:
         graph = self.graph
         weight, error = graph.weight.copy(), 0.0
-        races, ways = [], []
+        races, branches = [], []
         of = {self.index[t.name]: t for t in self.general}
-        known: dict[Race, tuple[float, Floats, float]] = {}
+        cache: dict[Race, tuple[float, Floats, float]] = {}
         for i in range(int(self.number[-1]) + 1 if len(self.number) else 0):
             own = np.flatnonzero(source == i)
             arcs = self.timed[own]
             fired = [of.get(int(graph.transition[a])) for a in arcs.tolist()]
             race = self._race(fired, graph.weight[arcs])
-            if race not in known:
-                known[race] = self._solved(race, fired)
-            mean, first, off = known[race]
-            error = max(error, off)
+            if race not in cache:
+                cache[race] = self._solve_race(race, fired)
+            mean, first, mean_error = cache[race]
+            error = max(error, mean_error)
             place = [k for k, t in enumerate(fired) if t is not None]
             weight[arcs[place]] = first / mean if place else 0.0
             races.append(race)
-            ways.append(
-                tuple(_ways([ends[k] for k in own.tolist()], fired, graph.weight[arcs], race.rate))
+            branches.append(
+                tuple(
+                    _branches([ends[k] for k in own.tolist()], fired, graph.weight[arcs], race.rate)
+                )
             )
         changed = replace(graph, weight=weight)
         return SemiMarkov(
-            space=state_space_of(self.plain, changed, wanted, self.limits),
+            space=state_space_of(self.plain, changed, requested, self.limits),
             races=tuple(races),
-            ways=tuple(ways),
+            ways=tuple(branches),
             error=error,
         )
 
@@ -224,7 +215,7 @@ class _Explored:
         rate = float(sum(w for t, w in zip(fired, weight.tolist(), strict=True) if t is None))
         return Race(runners=tuple(runners), rate=rate)
 
-    def _solved(self, race: Race, fired: Sequence[Timed | None]) -> tuple[float, Floats, float]:
+    def _solve_race(self, race: Race, fired: Sequence[Timed | None]) -> tuple[float, Floats, float]:
         if race.ties():
             t = next(t for t in fired if t is not None)
             error = make_error(
@@ -236,22 +227,22 @@ class _Explored:
                 help="use distributions without a value in common, or another method",
             )
             raise error
-        (mean, off), (first, wrong) = race.mean(), race.first()
+        (mean, mean_error), (first, win_error) = race.mean(), race.first()
         if not race.runners:
             return mean, first, 0.0
-        # the chances of all, by quadratures apart
+        # The probabilities come from separate quadratures and must sum to 1.
         missing = abs(1.0 - float(first.sum()) - race.rate * mean)
-        return mean, first, max(off / mean, wrong, missing)
+        return mean, first, max(mean_error / mean, win_error, missing)
 
 
-def _ways(
+def _branches(
     ends: Sequence[tuple[Ints, Floats]], fired: Sequence[Timed | None], weight: Floats, rate: float
-) -> list[Way]:
-    found, runner = [], 0
-    for (targets, chances), t, w in zip(ends, fired, weight.tolist(), strict=True):
+) -> list[Branch]:
+    branches, runner = [], 0
+    for (targets, probabilities), t, w in zip(ends, fired, weight.tolist(), strict=True):
         if t is None:
-            found.append(Way(runner=-1, targets=targets, chances=chances * (w / rate)))
+            branches.append(Branch(runner=-1, targets=targets, chances=probabilities * (w / rate)))
         else:
-            found.append(Way(runner=runner, targets=targets, chances=chances))
+            branches.append(Branch(runner=runner, targets=targets, chances=probabilities))
             runner += 1
-    return found
+    return branches

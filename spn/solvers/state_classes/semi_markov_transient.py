@@ -1,16 +1,12 @@
-"""The course over time of a semi-Markov process, by its Markov renewal equations.
+"""Transient analysis of a semi-Markov process by its Markov renewal equations.
 
-M_j(t) is the mean number of entries into state j up to t, K the kernel (the chance that a race is
-over by t, and leads to k):
+With the kernel K, the expected number of entries into state k satisfies::
 
     M_k(t) = a_k + sum over j of the integral of M_j(t - u) dK_jk(u) over [0, t]
 
-(E. Cinlar, Introduction to Stochastic Processes, 1975, ch. 10). On a grid of step h, K is taken
-exactly in every cell and M as the mean of its ends; atoms of K and the jumps of M that come of them
-lie on the grid and are exact. What is left is an error in powers of h^2 where all is smooth between
-the points of the grid, so that halved steps are extrapolated (Romberg); where the differences of
-successive steps do not show it, the last values are taken as they are, and the error stated is
-twice their last change.
+See E. Cinlar, Introduction to Stochastic Processes, 1975, ch. 10. In each cell of width h, K is
+exact and M is the mean of its end values. Atoms lie on the grid. Values are extrapolated where the
+error behaves like h^2; elsewhere the reported error is twice the last change.
 """
 
 from __future__ import annotations
@@ -27,20 +23,18 @@ from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.solvers.state_classes.semi_markov_space import CODE, SemiMarkov
 from spn.statespace.space import Floats
 
-FEWEST = 64  # cells of the first grid
+MIN_CELLS = 64  # cells of the first grid
 MAX_WORK = 4e9  # multiplications of the last
 MAX_CELLS = 40_000
 LEVELS = 7
 GOAL = 1e-9
-LARGEST = 300  # states: the equations of a step are dense
+MAX_STATES = 300  # states: the equations of a step are dense
 SQUARES = (3.6, 4.4)  # successive differences that shrink so show an error in h^2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Moment:
-    """At a time: the probability ``at`` (n) of each state, the mean time ``spent`` (n) there from 0
-    on; errors estimated for both.
-    """
+class Snapshot:
+    """The distribution `at` a time and the time `spent` in each state, with their errors."""
 
     at: Floats
     spent: Floats
@@ -48,17 +42,13 @@ class Moment:
     spent_error: Floats
 
 
-def moments(p: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
-    """The process at ascending times.
-
-    AnalysisError E0683 where constants and times have no common measure that is large enough, or
-    the net has too many markings.
-    """
-    if p.space.n > LARGEST:
-        raise _unanswered(f"the net has {p.space.n:,} markings, more than {LARGEST}")
+def solve_transient(p: SemiMarkov, times: Sequence[Fraction]) -> list[Snapshot]:
+    """Solve at ascending times. Raise NotApplicableError E0683 if the grid is too large."""
+    if p.space.n > MAX_STATES:
+        raise _unsupported(f"the net has {p.space.n:,} markings, more than {MAX_STATES}")
     if not times[-1]:
         none = np.zeros(p.space.n)
-        return [Moment(at=p.space.initial, spent=none, at_error=none, spent_error=none)]
+        return [Snapshot(at=p.space.initial, spent=none, at_error=none, spent_error=none)]
     cells, end = _grid(p, times), float(times[-1])
     rows = sum(len(r.runners) + 1 for r in p.races)
     tables: list[Floats] = []
@@ -69,22 +59,22 @@ def moments(p: SemiMarkov, times: Sequence[Fraction]) -> list[Moment]:
     ):
         budget.check()
         at = [round(float(t / times[-1] * cells)) for t in times]
-        tables.append(_solved(p, end, cells, at))
-        found, error = extrapolated(tables)
+        tables.append(_solve_on_grid(p, end, cells, at))
+        table, error = extrapolate(tables)
         if len(tables) > 2 and float(error.max()) < GOAL:
             break
         cells *= 2
     return [
-        Moment(at=found[0, k], spent=found[1, k], at_error=error[0, k], spent_error=error[1, k])
+        Snapshot(at=table[0, k], spent=table[1, k], at_error=error[0, k], spent_error=error[1, k])
         for k in range(len(times))
     ]
 
 
-def _unanswered(why: str) -> AnalysisError:
+def _unsupported(reason: str) -> AnalysisError:
     error = make_error(
         NotApplicableError,
         CODE,
-        f"values at a time are not answered: {why}",
+        f"values at a time are not answered: {reason}",
         help="ask for the long run, or simulate",
     )
     assert isinstance(error, AnalysisError)
@@ -92,9 +82,7 @@ def _unanswered(why: str) -> AnalysisError:
 
 
 def _grid(p: SemiMarkov, times: Sequence[Fraction]) -> int:
-    """Cells up to the last time such that times and atoms are on the grid, and kinks too if that
-    makes not too many.
-    """
+    """Choose a number of cells that aligns times, atoms and, if cheap, kinks."""
     atoms = {
         near_fraction(t)
         for r in p.races
@@ -103,7 +91,7 @@ def _grid(p: SemiMarkov, times: Sequence[Fraction]) -> int:
         if c and t <= float(times[-1])
     }
     if Fraction(0) in atoms:
-        raise _unanswered("a clock may take no time")
+        raise _unsupported("a clock may take no time")
     needed = [*(t for t in times if t), *atoms]
     kinks = [
         near_fraction(t)
@@ -114,25 +102,25 @@ def _grid(p: SemiMarkov, times: Sequence[Fraction]) -> int:
     ]
     step = Fraction(1)
     for points in ([*needed, *kinks], needed):
-        step = common_measure(points) or step
+        step = rational_gcd(points) or step
         count = times[-1] / step
         if count <= MAX_CELLS / 8:
-            return int(count) * max(1, math.ceil(FEWEST / count))
-    raise _unanswered(
+            return int(count) * max(1, math.ceil(MIN_CELLS / count))
+    raise _unsupported(
         f"constants and times are whole multiples of {float(step):g} only: too many steps"
     )
 
 
-def common_measure(values: Sequence[Fraction]) -> Fraction | None:
-    """The greatest number of which all values are multiples."""
-    found: Fraction | None = None
+def rational_gcd(values: Sequence[Fraction]) -> Fraction | None:
+    """Return the greatest common divisor of fractions, or None if there are none."""
+    divisor: Fraction | None = None
     for v in values:
-        if found is None:
-            found = v
+        if divisor is None:
+            divisor = v
         else:
-            both = math.gcd(found.numerator * v.denominator, v.numerator * found.denominator)
-            found = Fraction(both, found.denominator * v.denominator)
-    return found
+            both = math.gcd(divisor.numerator * v.denominator, v.numerator * divisor.denominator)
+            divisor = Fraction(both, divisor.denominator * v.denominator)
+    return divisor
 
 
 def near_fraction(t: float) -> Fraction:
@@ -140,43 +128,45 @@ def near_fraction(t: float) -> Fraction:
     return near if math.isclose(float(near), t, rel_tol=1e-12) else Fraction(t)
 
 
-def _solved(p: SemiMarkov, end: float, cells: int, at: Sequence[int]) -> Floats:
-    """Probabilities and times spent (2, times, n) on one grid."""
+def _solve_on_grid(p: SemiMarkov, end: float, cells: int, at: Sequence[int]) -> Floats:
+    """Return probabilities and accumulated times on one grid, with shape (2, times, n)."""
     n, h = p.space.n, end / cells
     grid = np.linspace(0.0, end, cells + 1)
     parts = {r: r.steps(grid) for r in dict.fromkeys(p.races)}
     owner, smooth, jumps, routes = [], [], [], []
-    for j, (race, ways) in enumerate(zip(p.races, p.ways, strict=True)):
-        for way in ways:
+    for j, (race, branches) in enumerate(zip(p.races, p.ways, strict=True)):
+        for branch in branches:
             owner.append(j)
-            smooth.append(parts[race][0][way.runner])
-            jumps.append(parts[race][1][way.runner])
+            smooth.append(parts[race][0][branch.runner])
+            jumps.append(parts[race][1][branch.runner])
             route = np.zeros(n)
-            np.add.at(route, way.targets, way.chances)
-            if way.runner < 0 and race.rate:
-                share = float(way.chances.sum())
+            np.add.at(route, branch.targets, branch.chances)
+            if branch.runner < 0 and race.rate:
+                share = float(branch.chances.sum())
                 smooth[-1] = smooth[-1] * share
                 route = route / share
             routes.append(route)
-    entered = _Entered(
+    entered = _RenewalEquations(
         n,
         np.array(owner, dtype=np.int64),
         _rows(smooth, cells),
         _rows(jumps, cells + 1),
         _rows(routes, n),
     )
-    left, right = entered.course(p.space.initial, cells)
+    left, right = entered.solve(p.space.initial, cells)
     spent = np.vstack([np.zeros(n), np.cumsum((right[:-1] + left[1:]) * (h / 2), axis=0)])
     return np.array([right[list(at)], spent[list(at)]])
 
 
-def _rows(found: list[Floats], width: int) -> Floats:
-    return np.array(found, dtype=np.float64).reshape(len(found), width)
+def _rows(rows: list[Floats], width: int) -> Floats:
+    return np.array(rows, dtype=np.float64).reshape(len(rows), width)
 
 
-class _Entered:
-    """``owner`` (r): the state of each way out; ``smooth`` (r, cells), ``jumps`` (r, points): its
-    kernel; ``routes`` (r, n): where to.
+class _RenewalEquations:
+    """The discretised equations for r branches.
+
+    A branch has a source `owner`, a kernel (`smooth` per cell, `jumps` per point) and a row of
+    target probabilities in `routes`.
     """
 
     def __init__(
@@ -189,15 +179,15 @@ class _Entered:
     ) -> None:
         self.n, self.owner, self.smooth, self.routes = n, owner, smooth, routes
         self.atom, self.late = np.nonzero(jumps)  # way out, points later
-        self.chance, self.start = jumps[self.atom, self.late], owner[self.atom]
+        self.probability, self.start = jumps[self.atom, self.late], owner[self.atom]
         own = np.zeros((len(owner), n))
         own[np.arange(len(owner)), owner] = 1.0
         self.own = own
         first = smooth[:, :1] / 2 if smooth.shape[1] else np.zeros((len(owner), 1))
         self.inverse = np.linalg.inv(np.eye(n) - (own * first).T @ routes)  # rows times it
 
-    def course(self, initial: Floats, cells: int) -> tuple[Floats, Floats]:
-        """Probabilities of the states before and after each point of the grid (points, n)."""
+    def solve(self, initial: Floats, cells: int) -> tuple[Floats, Floats]:
+        """Return the left and right limits of the distribution at each grid point."""
         before, after = np.zeros((cells + 1, self.n)), np.zeros((cells + 1, self.n))
         left, right = np.zeros((cells + 1, self.n)), np.zeros((cells + 1, self.n))
         after[0] = right[0] = left[0] = initial
@@ -221,16 +211,14 @@ class _Entered:
         return left, right
 
     def _delayed(self, entered: Floats, k: int) -> Floats:
-        """Firings after one of the times of positive probability, by way out (r)."""
+        """Return the firings of each branch that are due to atoms."""
         due = self.late <= k
-        then = self.chance[due] * entered[k - self.late[due], self.start[due]]
+        then = self.probability[due] * entered[k - self.late[due], self.start[due]]
         return np.bincount(self.atom[due], then, len(self.owner)).astype(np.float64)
 
 
-def extrapolated(tables: Sequence[Floats]) -> tuple[Floats, Floats]:
-    """Romberg's values where errors are in powers of h^2, and estimated errors; elsewhere the last
-    ones.
-    """
+def extrapolate(tables: Sequence[Floats]) -> tuple[Floats, Floats]:
+    """Return values and errors, extrapolating the entries that converge quadratically."""
     last = tables[-1]
     if len(tables) < 3:
         return last, np.full_like(last, np.inf)

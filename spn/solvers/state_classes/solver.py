@@ -1,7 +1,7 @@
-"""Exact answers for nets with general clocks at once, as long as at most one of their ages is not
-known: stochastic state classes of one dimension (:mod:`spn.solvers.state_classes.state_space`,
-:mod:`spn.solvers.state_classes.steady_state`), solved twice, with fewer and more points, for a
-stated error.
+"""The state-class method, for concurrent general clocks.
+
+If every firing resamples all general clocks, the net is solved as a semi-Markov process. Otherwise
+one unknown clock age is tracked (:mod:`spn.solvers.state_classes.state_space`).
 """
 
 from __future__ import annotations
@@ -39,11 +39,17 @@ from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov.collocation import rule
 from spn.solvers.mrp import solver as mrp
-from spn.solvers.mrp.firing_time import Life, life_of
+from spn.solvers.mrp.firing_time import FiringTime, firing_time
 from spn.solvers.state_classes import semi_markov
-from spn.solvers.state_classes.semi_markov_space import drawn_anew, general
+from spn.solvers.state_classes.semi_markov_space import count_markings, non_exponential
 from spn.solvers.state_classes.state_space import CODE, HELP, AgeClasses, age_classes
-from spn.solvers.state_classes.steady_state import MAX_POINTS, AgedClass, AgedRun, aged_run, no_ties
+from spn.solvers.state_classes.steady_state import (
+    MAX_POINTS,
+    ClassSolution,
+    SteadyState,
+    check_ties,
+    solve_steady_state,
+)
 from spn.statespace.space import Floats, Limits
 
 NAME = semi_markov.NAME
@@ -96,15 +102,15 @@ class StateClassSolver(ctmc.ChainSolver):
     def estimate_cost(self, model: Model, limits: Limits) -> str:
         if self._tries_semi_markov(model):
             try:
-                return count(drawn_anew(model.net, limits), "marking")
+                return count(count_markings(model.net, limits), "marking")
             except NotApplicableError:
                 if not self._tries_clock_ages(model):
                     raise
-        found = age_classes(model.net, (), limits)
-        no_ties(found, _lives(found))
+        classes = age_classes(model.net, (), limits)
+        check_ties(classes, _firing_times(classes))
         return (
-            f"{count(len(found.markings), 'marking')}, "
-            f"{count(len(found.classes), 'class', 'classes')} of clock ages"
+            f"{count(len(classes.markings), 'marking')}, "
+            f"{count(len(classes.classes), 'class', 'classes')} of clock ages"
         )
 
     def _compute(self, model: Model) -> Result:
@@ -119,11 +125,11 @@ class StateClassSolver(ctmc.ChainSolver):
 
 def _check_clock_ages(model: Model) -> list[Diagnostic]:
     """Return the structural reasons why clock ages cannot be tracked."""
-    own = chain.from_iterable(mrp.refusals_of(t) for t in timed_transitions(model.net))
-    return [*own, *_resets(model), *queries.check_queries(model), *_unanswered(model)]
+    own = chain.from_iterable(mrp.check_transition(t) for t in timed_transitions(model.net))
+    return [*own, *_check_resets(model), *queries.check_queries(model), *_check_queries(model)]
 
 
-def _resets(model: Model) -> Iterator[Diagnostic]:
+def _check_resets(model: Model) -> Iterator[Diagnostic]:
     for t in model.net.transitions:
         if isinstance(t, Immediate) and t.resets:
             message = (
@@ -133,7 +139,7 @@ def _resets(model: Model) -> Iterator[Diagnostic]:
             yield Diagnostic(code=CODE, message=message, span=t.span, help=HELP)
 
 
-def _unanswered(model: Model) -> Iterator[Diagnostic]:
+def _check_queries(model: Model) -> Iterator[Diagnostic]:
     for q in queries.special_queries(model):
         match q:
             case Quantile():
@@ -154,20 +160,21 @@ def _unanswered(model: Model) -> Iterator[Diagnostic]:
 
 def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
     """Compute the steady state on two grids, whose difference estimates the error."""
-    wanted = dict.fromkeys(
+    requested = dict.fromkeys(
         chain.from_iterable(primitives(m.body, model.net) for m in model.measures)
     )
-    lasting = [q for q in queries.special_queries(model) if isinstance(q, Quantile)]
-    plain = [p for p in wanted if not isinstance(p, Special)]
+    steady = [q for q in queries.special_queries(model) if isinstance(q, Quantile)]
+    plain = [p for p in requested if not isinstance(p, Special)]
     classes = age_classes(
-        model.net, [*plain, *queries.required_rewards(lasting, model.net)], options.limits()
+        model.net, [*plain, *queries.required_rewards(steady, model.net)], options.limits()
     )
-    lives = _lives(classes)
+    firing_times = _firing_times(classes)
     fine, coarse = (
-        aged_run(classes, lives, rule(points), options.max_points) for points in (FINE, COARSE)
+        solve_steady_state(classes, firing_times, rule(points), options.max_points)
+        for points in (FINE, COARSE)
     )
-    rough, known = (_known(classes, run, plain, lasting) for run in (coarse, fine))
-    measures = {m.name: _value(m, model, known, rough) for m in model.measures}
+    coarse_values, values = (_reward_values(classes, run, plain, steady) for run in (coarse, fine))
+    measures = {m.name: _value(m, model, values, coarse_values) for m in model.measures}
     worst = max(
         (
             v.half_width / max(abs(v.value), 1e-3)
@@ -176,7 +183,7 @@ def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
         ),
         default=0.0,
     )
-    listed = _classes(model, classes, fine)
+    recurrent = _classes(model, classes, fine)
     unused = [
         f"the option {name} has no effect on the chosen method, {NAME}"
         for name in ("solver", "lump")
@@ -184,11 +191,11 @@ def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
     ]
     return Result(
         method=NAME,
-        reason=why(model),
+        reason=_reason(model),
         measures=measures,
         residual=fine.residual,
         converged=worst <= ACCURACY,
-        classes=listed,
+        classes=recurrent,
         details={
             "states": len(classes.markings),
             "vanishing": classes.vanishing,
@@ -196,19 +203,19 @@ def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
             "points": fine.points,
             "solver": "Nyström, dense LU",
         },
-        notes=(*_notes(listed, {m: v.value for m, v in measures.items()}, worst), *unused),
+        notes=(*_notes(recurrent, {m: v.value for m, v in measures.items()}, worst), *unused),
     )
 
 
-def why(model: Model) -> str:
-    """Why this method, in one line."""
-    names = [t.name for t in general(model.net)]
-    shown = ", ".join(names[:4]) + (f" and {len(names) - 4} more" if len(names) > 4 else "")
-    return f"general clocks at once ({shown}), one unknown age at a time: state classes"
+def _reason(model: Model) -> str:
+    """Explain in one line why the method applies."""
+    names = [t.name for t in non_exponential(model.net)]
+    listing = ", ".join(names[:4]) + (f" and {len(names) - 4} more" if len(names) > 4 else "")
+    return f"general clocks at once ({listing}), one unknown age at a time: state classes"
 
 
-def _lives(a: AgeClasses) -> list[Life | None]:
-    """The lives of the clocks, None where they never run."""
+def _firing_times(a: AgeClasses) -> list[FiringTime | None]:
+    """Return the firing time of each general transition, or None if it never runs."""
     for t, speed in zip(a.general, a.speed, strict=True):
         if float(t.distribution.quantile(0.99)) * float(mrp.clock_of(t).scale) < RESOLUTION * speed:
             message = (
@@ -217,7 +224,9 @@ def _lives(a: AgeClasses) -> list[Life | None]:
             )
             raise NotApplicableError(Diagnostic(code=CODE, message=message, span=t.span, help=HELP))
     return [
-        life_of(t.distribution, Fraction(exact(mrp.clock_of(t).scale)) / Fraction(exact(float(v))))
+        firing_time(
+            t.distribution, Fraction(exact(mrp.clock_of(t).scale)) / Fraction(exact(float(v)))
+        )
         if v > 0
         else None
         for t, v in zip(a.general, a.speed, strict=True)
@@ -225,55 +234,58 @@ def _lives(a: AgeClasses) -> list[Life | None]:
 
 
 def _mean(a: AgeClasses, p: Primitive, pi: Floats, expiries: Floats) -> float:
-    found = ctmc.average(a.flowing[p], pi)
+    mean = ctmc.average(a.flowing[p], pi)
     if p in a.completing:
-        found += sum(
+        mean += sum(
             ctmc.average(own, ends) for own, ends in zip(a.completing[p], expiries, strict=True)
         )
-    return found
+    return mean
 
 
-def _known(
-    a: AgeClasses, run: AgedRun, plain: Sequence[Primitive], lasting: Sequence[Quantile]
+def _reward_values(
+    a: AgeClasses, run: SteadyState, plain: Sequence[Primitive], steady: Sequence[Quantile]
 ) -> dict[Primitive, float]:
     pi, expiries = run.pi(), run.expiries()
-    known = {p: _mean(a, p, pi, expiries) for p in plain}
-    for q in lasting:
+    values = {p: _mean(a, p, pi, expiries) for p in plain}
+    for q in steady:
         weights = pi
         if q.given is not None:
             firing = FiringRate(q.given)
             weights = pi * a.flowing[firing] + (expiries * a.completing[firing]).sum(axis=0)
-        known[q] = queries.quantile_of(a.flowing[TimeAverage(q.value)], weights, float(q.level))
-    return known
+        values[q] = queries.quantile_of(a.flowing[TimeAverage(q.value)], weights, float(q.level))
+    return values
 
 
 def _value(
-    m: Measure, model: Model, known: dict[Primitive, float], rough: dict[Primitive, float]
+    m: Measure, model: Model, values: dict[Primitive, float], coarse_values: dict[Primitive, float]
 ) -> Estimate:
-    best, other = value(m.body, model.net, known), value(m.body, model.net, rough)
+    best, other = value(m.body, model.net, values), value(m.body, model.net, coarse_values)
     return Estimate(
-        value=best, half_width=mrp.apart(best, other), unit=m.unit, unit_factor=float(m.unit_factor)
+        value=best,
+        half_width=mrp.absolute_difference(best, other),
+        unit=m.unit,
+        unit_factor=float(m.unit_factor),
     )
 
 
-def _classes(model: Model, a: AgeClasses, run: AgedRun) -> tuple[RecurrentClass, ...]:
-    """The recurrent classes, where there are several or one of them is absorbing."""
-    found = tuple(_class(model, a, c) for c in run.classes)
+def _classes(model: Model, a: AgeClasses, run: SteadyState) -> tuple[RecurrentClass, ...]:
+    """Return the distinct recurrent classes, or () for a single non-absorbing one."""
+    classes = tuple(_class(model, a, c) for c in run.classes)
     return ends.merge_equivalent(
-        found, lambda k: ends.marking_set(a.markings[run.classes[k].pi > 0])
+        classes, lambda k: ends.marking_set(a.markings[run.classes[k].pi > 0])
     )
 
 
-def _class(model: Model, a: AgeClasses, c: AgedClass) -> RecurrentClass:
+def _class(model: Model, a: AgeClasses, c: ClassSolution) -> RecurrentClass:
     visited = [int(i) for i in (c.pi > 0).nonzero()[0]]
-    lasting = [
+    steady = [
         m
         for m in model.measures
         if not any(isinstance(p, Special) for p in primitives(m.body, model.net))
     ]
-    known = {
+    values = {
         p: _mean(a, p, c.pi, c.expiries)
-        for p in dict.fromkeys(chain.from_iterable(primitives(m.body, model.net) for m in lasting))
+        for p in dict.fromkeys(chain.from_iterable(primitives(m.body, model.net) for m in steady))
     }
     row = a.markings[visited[0]].tolist()
     return RecurrentClass(
@@ -281,14 +293,14 @@ def _class(model: Model, a: AgeClasses, c: AgedClass) -> RecurrentClass:
         size=len(visited),
         kind="dead" if visited[0] in a.dead else "stuck" if visited[0] in a.stuck else "recurrent",
         marking={p.name: int(k) for p, k in zip(model.net.places, row, strict=True) if k},
-        measures={m.name: value(m.body, model.net, known) for m in lasting},
+        measures={m.name: value(m.body, model.net, values) for m in steady},
     )
 
 
 def _notes(
-    classes: Sequence[RecurrentClass], found: dict[str, float], worst: float
+    classes: Sequence[RecurrentClass], values: dict[str, float], worst: float
 ) -> Iterator[str]:
-    yield from ctmc.undefined_notes(found)
+    yield from ctmc.undefined_notes(values)
     yield from ends.notes(classes)
     if worst > ACCURACY:
         yield f"not converged: figures by {COARSE} and {FINE} points a panel differ by {worst:.1e}"

@@ -1,14 +1,9 @@
-"""Long-run behaviour of nets with general clocks at once, one unknown age at a time
-(:mod:`spn.solvers.state_classes.state_space`).
+"""Steady state of one-dimensional stochastic state classes.
 
-From the beginning of an epoch, in a marking with older clocks of age b, the clocks race while
-exponential firings move the marking. What follows an epoch, and the mean time in each marking until
-then, are integrals over its length. As functions of b they are smooth between places that the
-distributions tell: values of positive probability and ends of supports, their differences, and the
-differences of these once more. So functions of the age are polynomials on panels through Gauss
-points (Nyström's method: W. Hackbusch, Integral Equations, 1995, ch. 4), and the embedded chain
-becomes a finite one: of a marking, the clocks, and one of the points. It is the transpose of an
-operator on such functions, so that long-run values are as exact as the functions are resolved.
+The outcome and sojourn times of an epoch are integrals over its length. They are piecewise smooth
+in the age of the older clocks, with kinks at atoms, endpoints and their differences. Representing
+them at Gauss points turns the embedded chain into a finite one over markings, clocks and points
+(Nyström's method: W. Hackbusch, Integral Equations, 1995, ch. 4).
 """
 
 from __future__ import annotations
@@ -23,7 +18,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.solvers.markov.collocation import Rule
-from spn.solvers.mrp.firing_time import Life
+from spn.solvers.mrp.firing_time import FiringTime
 from spn.solvers.state_classes.state_space import (
     CODE,
     FRESH,
@@ -31,27 +26,24 @@ from spn.solvers.state_classes.state_space import (
     HELP,
     NOTHING,
     SAME,
+    AgeClass,
     AgeClasses,
-    Class,
 )
 from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import Bools, Floats, Ints, Whole, compressed
 
 MAX_POINTS = 6_000  # states of the finite chain
-MAX_PLACES = 80  # where functions of the age may have a kink, in one class
+MAX_KINKS = 80  # where functions of the age may have a kink, in one class
 SMOOTHINGS = 3  # integrations after which a kink is taken for smooth
-NEGLIGIBLE = 1e-13  # chances that are no way from one point to another
+NEGLIGIBLE = 1e-13  # smaller transition probabilities are not edges
 BEYOND = 1e-10  # probability of ages beyond the last panel, where a distribution has no end
 TERMS = 25  # of the series of exp(T x) for q x <= 1
-SAME_PLACE = 1e-11
+AGE_TOLERANCE = 1e-11
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AgedClass:
-    """A recurrent class: the ``probability`` of ending there, and in the long run inside the
-    fraction of time ``pi`` (n) in each marking, and the ``expiries`` (transitions, n) per second
-    there.
-    """
+class ClassSolution:
+    """A recurrent class: its probability, distribution and expiry rates (transitions, n)."""
 
     probability: float
     pi: Floats
@@ -59,33 +51,34 @@ class AgedClass:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AgedRun:
+class SteadyState:
     """The recurrent ``classes``; the number of ``points`` of the finite chain; its ``residual``."""
 
-    classes: tuple[AgedClass, ...]
+    classes: tuple[ClassSolution, ...]
     points: int
     residual: float
 
     def pi(self) -> Floats:
-        """Mixed over the classes."""
+        """Return the distribution, mixed over the classes."""
         return np.asarray(sum(c.probability * c.pi for c in self.classes), dtype=np.float64)
 
     def expiries(self) -> Floats:
-        """Mixed over the classes."""
+        """Return the expiry rates, mixed over the classes."""
         return np.asarray(sum(c.probability * c.expiries for c in self.classes), dtype=np.float64)
 
 
-def aged_run(
-    a: AgeClasses, lives: Sequence[Life | None], rule: Rule, most: int = MAX_POINTS
-) -> AgedRun:
-    """The long run, by at most so many points. AnalysisError E0694 where these are not enough, or
-    two clocks may expire at the same time with positive probability.
-    """
-    no_ties(a, lives)
-    return _Chain(a, lives, rule, most).solved()
+def solve_steady_state(
+    a: AgeClasses,
+    firing_times: Sequence[FiringTime | None],
+    rule: Rule,
+    max_points: int = MAX_POINTS,
+) -> SteadyState:
+    """Compute the steady state. Raise E0694 if clocks can tie or `max_points` is too low."""
+    check_ties(a, firing_times)
+    return _Chain(a, firing_times, rule, max_points).solve()
 
 
-def _refused(what: str, a: AgeClasses, owners: Sequence[int] = ()) -> AnalysisError:
+def _unsupported(what: str, a: AgeClasses, owners: Sequence[int] = ()) -> AnalysisError:
     span = next(
         (t.distribution_span or t.span for k, t in enumerate(a.general) if k in owners), None
     )
@@ -97,10 +90,8 @@ def _refused(what: str, a: AgeClasses, owners: Sequence[int] = ()) -> AnalysisEr
 # --- clocks that expire together ------------------------------------------------------------------
 
 
-def no_ties(a: AgeClasses, lives: Sequence[Life | None]) -> None:
-    """AnalysisError E0694 where two clocks may expire together: ages of positive probability are
-    followed from class to class.
-    """
+def check_ties(a: AgeClasses, firing_times: Sequence[FiringTime | None]) -> None:
+    """Raise E0694 if two clocks can tie, by propagating atoms of the age through classes."""
     seen: set[tuple[int, float]] = set()
     queue = [(c, 0.0) for c, own in enumerate(a.classes) if not own.aged]
     while queue:
@@ -110,13 +101,13 @@ def no_ties(a: AgeClasses, lives: Sequence[Life | None]) -> None:
             continue
         seen.add((c, round(age, 10)))
         if len(seen) > MAX_POINTS:
-            raise _refused("ages of positive probability are too many", a)
-        due = _due(a.classes[c], age, lives)
+            raise _unsupported("ages of positive probability are too many", a)
+        due = _due(a.classes[c], age, firing_times)
         for (x, at), (y, other) in pairwise(due):
-            if abs(x - y) <= SAME_PLACE * max(1.0, x):
+            if abs(x - y) <= AGE_TOLERANCE * max(1.0, x):
                 owners = [a.classes[c].clocks[i].owner for i in (at, other)]
                 names = " and ".join(dict.fromkeys(a.general[k].name for k in owners))
-                raise _refused(
+                raise _unsupported(
                     f"clocks of {names} may expire at the very same time, with positive "
                     "probability",
                     a,
@@ -133,54 +124,54 @@ def no_ties(a: AgeClasses, lives: Sequence[Life | None]) -> None:
             )
 
 
-def _due(own: Class, age: float, lives: Sequence[Life | None]) -> list[tuple[float, int]]:
-    """When clocks of an epoch may expire with positive probability, ascending, a clock for each
-    that advances.
-    """
-    race, found = _Race(own, age, lives), []
-    for at, (life, reached, _) in race.clocks.items():
+def _due(
+    own: AgeClass, age: float, firing_times: Sequence[FiringTime | None]
+) -> list[tuple[float, int]]:
+    """Return the sorted (time, clock) atoms of the expiries in an epoch."""
+    race, atoms = _Race(own, age, firing_times), []
+    for at, (firing, reached, _) in race.clocks.items():
         c = own.clocks[at]
-        for v, _ in life.atoms:
+        for v, _ in firing.atoms:
             x = float(v) - reached
-            if SAME_PLACE < x <= race.end * (1 + SAME_PLACE):
-                found += [(x, at)] * min(2, c.count)
-    return sorted(found)
+            if AGE_TOLERANCE < x <= race.end * (1 + AGE_TOLERANCE):
+                atoms += [(x, at)] * min(2, c.count)
+    return sorted(atoms)
 
 
 # --- panels of ages -------------------------------------------------------------------------------
 
 
-def _limit(life: Life) -> float:
-    """The largest age of a clock that matters."""
-    ends = [*map(float, life.edges), *(float(v) for v, _ in life.atoms)]
-    if ends and float(life.below(np.array([max(ends)]))[0]) > 1 - 1e-12:
+def _limit(firing: FiringTime) -> float:
+    """Return the largest age of non-negligible probability."""
+    ends = [*map(float, firing.edges), *(float(v) for v, _ in firing.atoms)]
+    if ends and float(firing.below(np.array([max(ends)]))[0]) > 1 - 1e-12:
         return max(ends)
-    low, high = 0.0, life.end
+    low, high = 0.0, firing.end
     for _ in range(60):
         middle = (low + high) / 2
         low, high = (
             (middle, high)
-            if float(life.below(np.array([middle]))[0]) < 1 - BEYOND
+            if float(firing.below(np.array([middle]))[0]) < 1 - BEYOND
             else (low, middle)
         )
     return high
 
 
-def _places(life: Life) -> list[tuple[float, int]]:
-    """Where the distribution function is not smooth, and how many integrations that has seen: none
-    for jumps.
-    """
-    return [*((float(v), 0) for v, _ in life.atoms), *((float(x), 1) for x in life.edges)]
+def _singularities(firing: FiringTime) -> list[tuple[float, int]]:
+    """Return the non-smooth points of the CDF, with order 0 for jumps and 1 for kinks."""
+    return [*((float(v), 0) for v, _ in firing.atoms), *((float(x), 1) for x in firing.edges)]
 
 
-def _kinks(a: AgeClasses, lives: Sequence[Life | None]) -> list[list[float]]:
-    """For each class the ages at which its functions may have a kink, ascending from 0 to the
-    largest age.
-    """
-    found: list[dict[float, int]] = [{} for _ in a.classes]
+def _kinks(a: AgeClasses, firing_times: Sequence[FiringTime | None]) -> list[list[float]]:
+    """Return the possible kinks of each class, from 0 to its largest age."""
+    kinks: list[dict[float, int]] = [{} for _ in a.classes]
     ends = [
         min(
-            [_limit(life) for c in own.clocks if c.older and (life := lives[c.owner]) is not None],
+            [
+                _limit(firing)
+                for c in own.clocks
+                if c.older and (firing := firing_times[c.owner]) is not None
+            ],
             default=0.0,
         )
         for own in a.classes
@@ -193,56 +184,64 @@ def _kinks(a: AgeClasses, lives: Sequence[Life | None]) -> list[list[float]]:
     while changed:
         c = changed.pop()
         fresh = False
-        for place, level in _of_class(a, c, lives, found):
-            if SAME_PLACE < place < ends[c] - SAME_PLACE and _added(found[c], place, level):
+        for place, level in _of_class(a, c, firing_times, kinks):
+            if AGE_TOLERANCE < place < ends[c] - AGE_TOLERANCE and _add_kink(
+                kinks[c], place, level
+            ):
                 fresh = True
         if fresh:
             changed.extend(s for s in sources[c] if a.classes[s].aged and s not in changed)
-    return [[0.0, *sorted(f), end] if end else [0.0] for f, end in zip(found, ends, strict=True)]
+    return [[0.0, *sorted(f), end] if end else [0.0] for f, end in zip(kinks, ends, strict=True)]
 
 
-def _added(known: dict[float, int], place: float, level: int) -> bool:
-    near = next((p for p in known if abs(p - place) <= SAME_PLACE * max(1.0, place)), None)
+def _add_kink(levels: dict[float, int], place: float, level: int) -> bool:
+    near = next((p for p in levels if abs(p - place) <= AGE_TOLERANCE * max(1.0, place)), None)
     if near is not None:
-        lower = known[near] > level
-        known[near] = min(known[near], level)
+        lower = levels[near] > level
+        levels[near] = min(levels[near], level)
         return lower
-    if len(known) >= MAX_PLACES:
+    if len(levels) >= MAX_KINKS:
         return False
-    known[place] = level
+    levels[place] = level
     return True
 
 
 def _of_class(
-    a: AgeClasses, c: int, lives: Sequence[Life | None], found: Sequence[dict[float, int]]
+    a: AgeClasses,
+    c: int,
+    firing_times: Sequence[FiringTime | None],
+    kinks: Sequence[dict[float, int]],
 ) -> Iterator[tuple[float, int]]:
     own = a.classes[c]
     moving = [own.clocks[i] for i in own.moving()]
     older = [
         p
         for k in own.clocks
-        if k.older and (life := lives[k.owner]) is not None
-        for p in _places(life)
+        if k.older and (firing := firing_times[k.owner]) is not None
+        for p in _singularities(firing)
     ]
     newer = [
         p
         for k in moving
-        if not k.older and (life := lives[k.owner]) is not None
-        for p in _places(life)
+        if not k.older and (firing := firing_times[k.owner]) is not None
+        for p in _singularities(firing)
     ]
     ends = [
-        p for k in moving if k.older and (life := lives[k.owner]) is not None for p in _places(life)
+        p
+        for k in moving
+        if k.older and (firing := firing_times[k.owner]) is not None
+        for p in _singularities(firing)
     ]
     yield from older
     yield from ((x - y, max(i, j)) for x, i in ends for y, j in newer)
     for (cause, becomes, target), _ in own.ways.items():
-        then = list(found[target].items())
+        then = list(kinks[target].items())
         if becomes == SAME:
             yield from then
             continue
         causes = (
-            _places(lives[own.clocks[cause].owner])  # type: ignore[arg-type]  # seen not to be None
-            if cause is not None and lives[own.clocks[cause].owner]
+            _singularities(firing_times[own.clocks[cause].owner])  # type: ignore[arg-type]  # seen not to be None
+            if cause is not None and firing_times[own.clocks[cause].owner]
             else []
         )
         for p, level in then:
@@ -258,82 +257,80 @@ def _of_class(
 
 
 def _cut(places: Sequence[float], step: float, bulk: float) -> Floats:
-    """Ends of panels of at most a length, or half of their distance from the place beyond which the
-    distributions have but tails.
-    """
-    found = [places[0]]
+    """Split intervals into panels of length `step`, growing geometrically beyond `bulk`."""
+    ends = [places[0]]
     for end in places[1:]:
-        while end - found[-1] > SAME_PLACE * max(1.0, end):
-            longest = max(step, 0.5 * (found[-1] - bulk))
-            left = end - found[-1]
-            found.append(
-                end
-                if left <= longest * (1 + 1e-9)
-                else found[-1] + left / math.ceil(left / longest)
+        while end - ends[-1] > AGE_TOLERANCE * max(1.0, end):
+            longest = max(step, 0.5 * (ends[-1] - bulk))
+            left = end - ends[-1]
+            ends.append(
+                end if left <= longest * (1 + 1e-9) else ends[-1] + left / math.ceil(left / longest)
             )
-    return np.array(found)
+    return np.array(ends)
 
 
 # --- the finite chain -----------------------------------------------------------------------------
 
 
 class _Chain:
-    def __init__(self, a: AgeClasses, lives: Sequence[Life | None], rule: Rule, most: int) -> None:
-        self.a, self.lives, self.rule = a, lives, rule
-        self.pace = [max(own.exits, default=0.0) for own in a.classes]
+    def __init__(
+        self, a: AgeClasses, firing_times: Sequence[FiringTime | None], rule: Rule, max_points: int
+    ) -> None:
+        self.a, self.lives, self.rule = a, firing_times, rule
+        self.max_rates = [max(own.exits, default=0.0) for own in a.classes]
         self.steps = [self._step(c) for c in range(len(a.classes))]
         self.panels = [
             _cut(self._spread(c, k), self.steps[c], self._bulk(c))
-            for c, k in enumerate(_kinks(a, lives))
+            for c, k in enumerate(_kinks(a, firing_times))
         ]
         self.points = [max(1, (len(p) - 1) * len(rule.points)) for p in self.panels]
         sizes = [len(own.markings) * k for own, k in zip(a.classes, self.points, strict=True)]
         self.first = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int64)
         self.n = int(self.first[-1])
-        if self.n > most:
-            raise _refused(
+        if self.n > max_points:
+            raise _unsupported(
                 f"{len(a.classes)} classes of clock ages ask for {self.n:,} points, more than "
-                f"{most:,}",
+                f"{max_points:,}",
                 a,
             )
-        self.chances = np.zeros((self.n, self.n))
+        self.probabilities = np.zeros((self.n, self.n))
         self.times = np.zeros((self.n, len(a.markings)))
         self.expiries = np.zeros((self.n, len(a.general), len(a.markings)))
         for c, own in enumerate(a.classes):
             for k, age in enumerate(self._ages(c).tolist()):
                 rows = self.first[c] + np.arange(len(own.markings)) * self.points[c] + k
-                (self._raced if own.moving() else self._jumped)(c, age, rows)
+                (self._add_race if own.moving() else self._add_jumps)(c, age, rows)
 
     def _step(self, c: int) -> float:
-        """The length of a panel over which everything in a class is resolved."""
+        """Return a panel length that resolves all distributions and rates of a class."""
         own = self.a.classes[c]
-        steps = [life.step for k in own.clocks if (life := self.lives[k.owner]) is not None]
-        return min([*steps, 3.0 / self.pace[c] if self.pace[c] else math.inf])
+        steps = [firing.step for k in own.clocks if (firing := self.lives[k.owner]) is not None]
+        return min([*steps, 3.0 / self.max_rates[c] if self.max_rates[c] else math.inf])
 
     def _bulk(self, c: int) -> float:
         return max(
             [
-                life.bulk
+                firing.bulk
                 for k in self.a.classes[c].clocks
-                if (life := self.lives[k.owner]) is not None
+                if (firing := self.lives[k.owner]) is not None
             ],
             default=0.0,
         )
 
     def _spread(self, c: int, kinks: Sequence[float]) -> list[float]:
-        """Kinks, and places ever closer to those where a distribution is like no polynomial."""
+        """Add graded points around the fractional-power singularities to `kinks`."""
         if len(kinks) < 2:
             return list(kinks)
-        found = set(kinks)
+        points = set(kinks)
         for clocks in self.a.classes[c].clocks:
-            life = self.lives[clocks.owner]
-            if life is None or not clocks.older:
+            firing = self.lives[clocks.owner]
+            if firing is None or not clocks.older:
                 continue
-            for edge in map(float, life.rough):
-                away = life.step * 4.0 ** -np.arange(10)
-                found.update([*(edge + away).tolist(), *(edge - away).tolist()])
-        inside = sorted(x for x in found if 0 <= x <= kinks[-1])
-        return [x for k, x in enumerate(inside) if k == 0 or x - inside[k - 1] > SAME_PLACE]
+            for edge in map(float, firing.rough):
+                away = firing.step * 4.0 ** -np.arange(10)
+                points.update([*(edge + away).tolist(), *(edge - away).tolist()])
+        inside = sorted(x for x in points if 0 <= x <= kinks[-1])
+        return [x for k, x in enumerate(inside) if k == 0 or x - inside[k - 1] > AGE_TOLERANCE]
 
     def _ages(self, c: int) -> Floats:
         panels = self.panels[c]
@@ -341,10 +338,8 @@ class _Chain:
             return np.zeros(1)
         return np.asarray(panels[:-1, None] + np.diff(panels)[:, None] * self.rule.points).ravel()
 
-    def _through(self, target: int, ages: Floats) -> tuple[Ints, Floats]:
-        """Panels (i) of rows of ages (i, m), each row inside one, and the values there of the
-        polynomials of it (i, m, points).
-        """
+    def _interpolate(self, target: int, ages: Floats) -> tuple[Ints, Floats]:
+        """Return the panel of each row of `ages` (i, m) and the basis values (i, m, points)."""
         panels = self.panels[target]
         if len(panels) < 2:
             return np.zeros(len(ages), dtype=np.int64), np.ones((*ages.shape, 1))
@@ -355,21 +350,21 @@ class _Chain:
 
     # --- epochs
 
-    def _jumped(self, c: int, age: float, rows: Ints) -> None:
-        """No clock advances: each firing ends an epoch."""
+    def _add_jumps(self, c: int, age: float, rows: Ints) -> None:
+        """Fill the rows of a class in which no clock advances."""
         own = self.a.classes[c]
         for i, marking in enumerate(own.markings):
             self.times[rows[i], marking] = 1 / own.exits[i] if own.exits[i] else 1.0
             if not own.exits[i]:
-                self.chances[rows[i], rows[i]] = 1.0
+                self.probabilities[rows[i], rows[i]] = 1.0
         for (_, becomes, target), entries in own.ways.items():
-            at, values = self._through(target, np.array([[age if becomes == SAME else 0.0]]))
+            at, values = self._interpolate(target, np.array([[age if becomes == SAME else 0.0]]))
             columns = self._columns(target, int(at[0]))
             for i, j, rate in entries:
-                self.chances[rows[i], columns[j]] += rate / own.exits[i] * values[0, 0]
+                self.probabilities[rows[i], columns[j]] += rate / own.exits[i] * values[0, 0]
 
     def _columns(self, target: int, panel: int) -> Ints:
-        """The states of each marking (markings, points) on a panel of a class."""
+        """Return the state indices of one panel, with shape (markings, points)."""
         m = 1 if len(self.panels[target]) < 2 else len(self.rule.points)
         markings = np.arange(len(self.a.classes[target].markings))
         return np.asarray(
@@ -378,7 +373,7 @@ class _Chain:
             + np.arange(m)
         )
 
-    def _raced(self, c: int, age: float, rows: Ints) -> None:
+    def _add_race(self, c: int, age: float, rows: Ints) -> None:
         own = self.a.classes[c]
         race = _Race(own, age, self.lives)
         grid = _cut([0.0, *self._ends(c, age, race), race.end], self.steps[c], self._bulk(c))
@@ -396,25 +391,27 @@ class _Chain:
                 * length
                 * self.rule.weights
             )
-            self._expired(c, age, rows, at, x, moves * density[:, :, None, None])
+            self._add_expiries(c, age, rows, at, x, moves * density[:, :, None, None])
             jumps = race.jumps(at)
             if jumps:
                 times = np.array([[t] for t, _ in jumps])
                 weight = np.array([[p] for _, p in jumps]) * race.survival(times, but=at)
-                self._expired(
+                self._add_expiries(
                     c, age, rows, at, times, self._moves(c, times) * weight[:, :, None, None]
                 )
 
     def _ends(self, c: int, age: float, race: _Race) -> list[float]:
-        """Lengths of an epoch at which something is not smooth."""
-        found = race.breaks()
+        """Return the epoch lengths at which the integrand is not smooth."""
+        points = race.breaks()
         for _, becomes, target in self.a.classes[c].ways:
             if becomes in (FRESH, GROWN):
-                found.extend((self.panels[target] - (age if becomes == GROWN else 0.0)).tolist())
-        inside = sorted(x for x in found if SAME_PLACE < x < race.end - SAME_PLACE)
-        return [x for k, x in enumerate(inside) if k == 0 or x - inside[k - 1] > SAME_PLACE]
+                points.extend((self.panels[target] - (age if becomes == GROWN else 0.0)).tolist())
+        inside = sorted(x for x in points if AGE_TOLERANCE < x < race.end - AGE_TOLERANCE)
+        return [x for k, x in enumerate(inside) if k == 0 or x - inside[k - 1] > AGE_TOLERANCE]
 
-    def _expired(self, c: int, age: float, rows: Ints, at: int, x: Floats, weights: Floats) -> None:
+    def _add_expiries(
+        self, c: int, age: float, rows: Ints, at: int, x: Floats, weights: Floats
+    ) -> None:
         own = self.a.classes[c]
         self.expiries[np.ix_(rows, np.array([own.clocks[at].owner]), np.array(own.markings))] += (
             weights.sum(axis=(0, 1))[:, None, :]
@@ -424,9 +421,7 @@ class _Chain:
     def _add(
         self, c: int, age: float, rows: Ints, cause: int | None, x: Floats, weights: Floats
     ) -> None:
-        """What follows: ``weights`` (i, m, n, n) of the markings in which an epoch of a length
-        ``x`` (i, m) ends.
-        """
+        """Add the transitions of epochs with lengths `x` (i, m) and `weights` (i, m, n, n)."""
         own = self.a.classes[c]
         for (by, becomes, target), entries in own.ways.items():
             if by != cause:
@@ -440,18 +435,18 @@ class _Chain:
                 FRESH: x,
                 GROWN: age + x,
             }[becomes]
-            panel, values = self._through(target, ages)
+            panel, values = self._interpolate(target, ages)
             after = np.moveaxis(weights @ route, 1, -1)  # (i, n, markings, m)
             ends = after @ values[:, None]
             for k in np.unique(panel).tolist():
                 columns = self._columns(target, k)
-                self.chances[rows[:, None, None], columns[None, :, :]] += ends[panel == k].sum(
-                    axis=0
-                )
+                self.probabilities[rows[:, None, None], columns[None, :, :]] += ends[
+                    panel == k
+                ].sum(axis=0)
 
     def _moves(self, c: int, x: Floats) -> Floats:
         """exp(T x) for lengths x (i, m): (i, m, n, n), by a positive series and squaring."""
-        own, q = self.a.classes[c], self.pace[c]
+        own, q = self.a.classes[c], self.max_rates[c]
         n = len(own.markings)
         stay = np.eye(n)
         if not own.kept:
@@ -473,69 +468,72 @@ class _Chain:
             ),
             axis=1,
         )
-        found = np.tensordot(weights, np.array(powers), axes=1)
+        matrices = np.tensordot(weights, np.array(powers), axes=1)
         for k in range(int(squarings.max(initial=0))):
             budget.check()
             more = squarings > k
-            found[more] = found[more] @ found[more]
-        return np.asarray(found.reshape(*x.shape, n, n))
+            matrices[more] = matrices[more] @ matrices[more]
+        return np.asarray(matrices.reshape(*x.shape, n, n))
 
     # --- the long run
 
-    def solved(self) -> AgedRun:
+    def solve(self) -> SteadyState:
         start = np.zeros(self.n)
-        for c, i, chance in self.a.initial:
-            start[self.first[c] + i * self.points[c]] += chance
-        linked = np.argwhere(np.abs(self.chances) > NEGLIGIBLE)
+        for c, i, probability in self.a.initial:
+            start[self.first[c] + i * self.points[c]] += probability
+        linked = np.argwhere(np.abs(self.probabilities) > NEGLIGIBLE)
         chain = compressed(self.n, linked[:, 0], linked[:, 1], np.ones(len(linked)))
-        reached = _reached(chain.indptr, chain.columns, start > 0)
+        reached = _reachable(chain.indptr, chain.columns, start > 0)
         count, label = strong_components(chain.indptr, chain.columns)
-        shut = closed(count, label, chain.sources(), chain.columns)
+        is_closed = closed(count, label, chain.sources(), chain.columns)
         final = [
-            g for g, over in zip(members(count, label), shut, strict=True) if over and reached[g[0]]
+            g
+            for g, over in zip(members(count, label), is_closed, strict=True)
+            if over and reached[g[0]]
         ]
-        ways = self._ways(
+        absorption = self._absorption(
             start,
             final,
             np.flatnonzero(reached & ~np.isin(np.arange(self.n), np.concatenate(final))),
         )
-        found, residual = [], 0.0
-        for g, chance in zip(final, ways, strict=True):
-            part, off = self._class(g, chance)
-            found.append(part)
-            residual = max(residual, off)
-        return AgedRun(classes=tuple(found), points=self.n, residual=residual)
+        classes, residual = [], 0.0
+        for g, probability in zip(final, absorption, strict=True):
+            part, error = self._class(g, probability)
+            classes.append(part)
+            residual = max(residual, error)
+        return SteadyState(classes=tuple(classes), points=self.n, residual=residual)
 
-    def _ways(self, start: Floats, final: Sequence[Ints], transient: Ints) -> list[float]:
-        """The probability of ending in each class."""
+    def _absorption(self, start: Floats, final: Sequence[Ints], transient: Ints) -> list[float]:
+        """Return the absorption probability of each class."""
         if len(final) == 1:
             return [1.0]
         visits = np.linalg.solve(
-            np.eye(len(transient)) - self.chances[np.ix_(transient, transient)].T, start[transient]
+            np.eye(len(transient)) - self.probabilities[np.ix_(transient, transient)].T,
+            start[transient],
         )
-        found = [
-            float(start[g].sum() + visits @ self.chances[np.ix_(transient, g)].sum(axis=1))
+        masses = [
+            float(start[g].sum() + visits @ self.probabilities[np.ix_(transient, g)].sum(axis=1))
             for g in final
         ]
-        return [p / math.fsum(found) for p in found]
+        return [p / math.fsum(masses) for p in masses]
 
-    def _class(self, states: Ints, chance: float) -> tuple[AgedClass, float]:
-        inner = self.chances[np.ix_(states, states)]
+    def _class(self, states: Ints, probability: float) -> tuple[ClassSolution, float]:
+        inner = self.probabilities[np.ix_(states, states)]
         matrix = (np.eye(len(states)) - inner).T
         matrix[-1] = 1.0
         right = np.zeros(len(states))
         right[-1] = 1.0
         entries = np.linalg.solve(matrix, right)
-        off = float(np.abs(entries @ inner - entries).sum() / np.abs(entries).sum())
-        # chances that were lost on the way
-        off = max(off, abs(1.0 - float((entries @ inner).sum())))
+        error = float(np.abs(entries @ inner - entries).sum() / np.abs(entries).sum())
+        # Include the probability lost by discretisation.
+        error = max(error, abs(1.0 - float((entries @ inner).sum())))
         time = entries @ self.times[states]
         total = float(time.sum())
         expiries = np.tensordot(entries, self.expiries[states], axes=1) / total
-        return AgedClass(probability=chance, pi=time / total, expiries=expiries), off
+        return ClassSolution(probability=probability, pi=time / total, expiries=expiries), error
 
 
-def _reached(indptr: Whole, columns: Whole, start: Bools) -> Bools:
+def _reachable(indptr: Whole, columns: Whole, start: Bools) -> Bools:
     seen = start.copy()
     queue = np.flatnonzero(start).tolist()
     while queue:
@@ -551,50 +549,52 @@ def _reached(indptr: Whole, columns: Whole, start: Bools) -> Bools:
 class _Race:
     """The clocks of an epoch that advance, older ones having reached an age."""
 
-    def __init__(self, own: Class, age: float, lives: Sequence[Life | None]) -> None:
-        self.clocks: dict[int, tuple[Life, float, int]] = {}
+    def __init__(
+        self, own: AgeClass, age: float, firing_times: Sequence[FiringTime | None]
+    ) -> None:
+        self.clocks: dict[int, tuple[FiringTime, float, int]] = {}
         for at in own.moving():
-            c, life = own.clocks[at], lives[own.clocks[at].owner]
-            assert life is not None
-            self.clocks[at] = life, age if c.older else 0.0, c.count
-        self.end = min((life.end - age for life, age, _ in self.clocks.values()), default=0.0)
+            c, firing = own.clocks[at], firing_times[own.clocks[at].owner]
+            assert firing is not None
+            self.clocks[at] = firing, age if c.older else 0.0, c.count
+        self.end = min((firing.end - age for firing, age, _ in self.clocks.values()), default=0.0)
 
     def _left(self, at: int, x: Floats) -> Floats:
-        """P(a clock lives for x more)."""
-        life, age, _ = self.clocks[at]
-        beyond = 1.0 - life.below(np.append(age, age + x.ravel()))
+        """Return the survival function of a clock's remaining time."""
+        firing, age, _ = self.clocks[at]
+        beyond = 1.0 - firing.below(np.append(age, age + x.ravel()))
         return np.asarray(np.maximum(beyond[1:], 0.0).reshape(x.shape) / beyond[0])
 
     def survival(self, x: Floats, but: int | None = None) -> Floats:
-        """P(none has expired after x), one of them left out."""
-        found = np.ones_like(x)
+        """Return the probability that no clock expires within `x`, except one of group `but`."""
+        probability = np.ones_like(x)
         for at, (_, _, count) in self.clocks.items():
             k = count - (at == but)
             if k:
-                found = found * self._left(at, x) ** k
-        return found
+                probability = probability * self._left(at, x) ** k
+        return probability
 
     def density(self, at: int, grid: Floats, rule: Rule) -> Floats:
-        """Of the time at which the first of these clocks would expire, at the points of each panel,
-        without jumps; with the factor that counts them.
-        """
-        life, age, count = self.clocks[at]
+        """Return the remaining-time density at the Gauss points, times the size of the group."""
+        firing, age, count = self.clocks[at]
         length = np.diff(grid)[:, None]
         ends = age + grid[:-1, None] + length * rule.ends
-        passed = life.smooth(ends.ravel()).reshape(ends.shape)
-        here = 1.0 - float(life.below(np.array([age]))[0])
+        passed = firing.smooth(ends.ravel()).reshape(ends.shape)
+        here = 1.0 - float(firing.below(np.array([age]))[0])
         return np.asarray(count * ((passed - passed[:, :1]) @ rule.differences.T) / length / here)
 
     def jumps(self, at: int) -> list[tuple[float, float]]:
-        life, age, count = self.clocks[at]
-        here = 1.0 - float(life.below(np.array([age]))[0])
+        firing, age, count = self.clocks[at]
+        here = 1.0 - float(firing.below(np.array([age]))[0])
         return [
-            (float(v) - age, count * p / here) for v, p in life.atoms if float(v) - age > SAME_PLACE
+            (float(v) - age, count * p / here)
+            for v, p in firing.atoms
+            if float(v) - age > AGE_TOLERANCE
         ]
 
     def breaks(self) -> list[float]:
         return [
             x - age
-            for life, age, _ in self.clocks.values()
-            for x in life.breaks(age, age + self.end).tolist()
+            for firing, age, _ in self.clocks.values()
+            for x in firing.breaks(age, age + self.end).tolist()
         ]

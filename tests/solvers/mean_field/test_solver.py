@@ -14,7 +14,7 @@ from spn.core.errors import AnalysisError
 from spn.core.expr.nodes import Function, call, conditional, tokens
 from spn.io.loading import load, parse
 from spn.solvers import solve
-from spn.solvers.mean_field.autodiff import NotSmooth, Point
+from spn.solvers.mean_field.autodiff import NotSmoothError, Point
 
 ENGSET = """units none
 param n : count = 100
@@ -331,7 +331,7 @@ def test_derivatives_by_differences(node):
     ],
 )
 def test_no_derivatives(node):
-    with pytest.raises(NotSmooth):
+    with pytest.raises(NotSmoothError):
         Point({"a": 0}, np.array([1.0])).jet(node)
 
 

@@ -41,8 +41,8 @@ from spn.io.loading import parse
 from spn.solvers import MRPSolver, solve
 from spn.solvers.mrp import solver as mrp
 from spn.solvers.mrp.renewal import Renewal
-from spn.solvers.mrp.state_space import regenerative
-from spn.solvers.mrp.steady_state import regeneration
+from spn.solvers.mrp.state_space import build_process
+from spn.solvers.mrp.steady_state import solve_steady_state
 from spn.statespace.space import Limits
 from tests.oracles.queues import arrivals, dm1k, mg1k
 from tests.solvers.nets import E, P, X, model
@@ -402,8 +402,8 @@ def test_random_nets_have_the_values_of_their_phase_type_twins(seed: int) -> Non
 def test_the_embedded_chain_is_the_same_written_down_and_applied(seed: int) -> None:
     net = random_net(seed, Lognormal(mu=0.0, sigma=0.5)).build()
     c = extract_general_clocks(net)
-    r = Renewal(regenerative(net, c, (), Limits()), [mrp.clock_of(t) for t in c.general])
-    one, other = regeneration(r, written=True), regeneration(r, written=False)
+    r = Renewal(build_process(net, c, (), Limits()), [mrp.clock_of(t) for t in c.general])
+    one, other = solve_steady_state(r, written=True), solve_steady_state(r, written=False)
     assert one.converged and other.converged
     assert np.abs(one.pi - other.pi).sum() < 1e-9
     assert [k.probability for k in one.classes] == pytest.approx(
