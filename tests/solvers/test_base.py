@@ -18,9 +18,9 @@ measure x = throughput(t)
 
 def test_keywords_override_the_options_of_an_instance():
     result = solve(
-        load("models/basics/mm1k.spn"), CTMCSolver(solver="lu", max_states=1), max_states=9
+        load("models/basics/mm1k.spn"), CTMCSolver(solver="lu", max_states=1), max_states=99
     )
-    expected = {"method": "ctmc", "solver": "lu", "max_states": 9}
+    expected = {"method": "ctmc", "solver": "lu", "max_states": 99}
     assert expected.items() <= result.provenance.options.items()
 
 
