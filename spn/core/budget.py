@@ -27,9 +27,10 @@ class TimeLimitError(AnalysisError):
     """The time limit was reached before there was a result."""
 
 
-class _Expired(Exception):
-    """Unwinds to the enclosing limit. Solvers would mistake an SpnError for a fact about the
-    net.
+class _DeadlineError(Exception):
+    """Signal that unwinds to the enclosing limit.
+
+    This is not an SpnError, which solvers would interpret as a problem with the net.
     """
 
 
@@ -64,7 +65,7 @@ def remaining() -> float:
 def check() -> None:
     """Abandon the enclosing :func:`limit` block if its deadline has passed."""
     if clock.now() >= _deadline.get():
-        raise _Expired
+        raise _DeadlineError
 
 
 def limit(seconds: float | None) -> AbstractContextManager[None]:
@@ -129,7 +130,7 @@ def _until(deadline: float) -> Iterator[None]:
     token = _deadline.set(deadline)
     try:
         yield
-    except _Expired:
+    except _DeadlineError:
         raise time_limit_error() from None
     finally:
         _deadline.reset(token)

@@ -1,7 +1,6 @@
-"""How models and results show themselves in notebooks.
+"""Notebook display hook for models and results.
 
-What draws them lies above what they are, so it is loaded by name, and only when a notebook asks: a
-model or a result alone loads nothing that draws.
+The renderer belongs to a higher layer and is loaded only when a notebook requests HTML.
 """
 
 from __future__ import annotations
@@ -10,9 +9,7 @@ from importlib import import_module
 
 
 class NotebookDisplay:
-    """Shows itself as HTML where a notebook asks for that (:mod:`spn.viz.notebook.displays`), else
-    by its ``repr``.
-    """
+    """Mixin that renders an object as HTML with :mod:`spn.viz.notebook.displays`."""
 
     __slots__ = ()
 

@@ -1,7 +1,7 @@
-"""Diagnostics with a caret, and the tree of errors that the package raises.
+"""Diagnostics and the exception hierarchy.
 
-Every error a user can cause is a :class:`SpnError` that carries one or more :class:`Diagnostic`;
-the command line prints them and picks the exit code. Anything else that escapes is a bug of ours.
+Every error caused by user input is a :class:`SpnError` with one or more diagnostics. The command
+line prints these and selects the exit code. Any other exception is a bug.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from enum import StrEnum
 
 from spn.core.source import Span, line_at, position
 
-LONGEST_LINE = 400  # characters of a source line that a message shows
+MAX_LINE_LENGTH = 400  # characters of a source line that a message shows
 
 
 class Severity(StrEnum):
@@ -23,10 +23,10 @@ class Severity(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diagnostic:
-    """One finding: what is wrong, where, and what to do.
+    """An error or warning with its source location and a suggested fix.
 
-    ``code`` is stable and documented (``E0101``, ``W0203``); ``message`` is one line; ``label`` is
-    written under the caret; ``help`` proposes a fix.
+    ``code`` is stable and documented (``E0101``, ``W0203``). ``message`` is a single line,
+    ``label`` appears next to the caret, and ``help`` suggests a fix.
     """
 
     code: str
@@ -39,41 +39,52 @@ class Diagnostic:
 
 
 class SpnError(Exception):
-    """Base of all errors that this package raises for bad input or an impossible request."""
+    """Base class of errors caused by invalid input or an unsupported request.
+
+    Attributes
+    ----------
+    diagnostics : tuple of Diagnostic
+        The problems, each with a stable code and a message.
+
+    Examples
+    --------
+    >>> try:
+    ...     spn.distribution("exp", rate=-1)
+    ... except spn.SpnError as error:
+    ...     print(error.diagnostics[0].code)
+    E0401
+    """
 
     def __init__(self, *diagnostics: Diagnostic) -> None:
         self.diagnostics = diagnostics
         super().__init__("\n".join(render(d) for d in diagnostics))
 
     def _render_traceback_(self) -> list[str]:
-        """What IPython and Jupyter show: the diagnostics, for the way through this package tells a
-        user nothing.
-        """
+        """Show the diagnostics instead of a traceback in IPython and Jupyter."""
         return [str(self)]
 
     def __reduce__(self) -> tuple[type[SpnError], tuple[Diagnostic, ...]]:
-        """Pickled by its diagnostics, which it is made from."""
+        """Pickle the diagnostics rather than the formatted message."""
         return type(self), self.diagnostics
 
 
 class ModelError(SpnError):
-    """The model text or the net is wrong: syntax, names, dimensions, values."""
+    """The model has invalid syntax, names, dimensions or values."""
 
 
 class SemanticsError(SpnError):
-    """The net is well formed, but in some marking it means nothing: a negative rate, weights that
-    sum to 0, a timeless trap.
+    """The behaviour of the net is undefined in a reachable marking.
+
+    Examples are a negative rate, weights that sum to 0, and a timeless trap.
     """
 
 
 class AnalysisError(SpnError):
-    """A method refuses or fails: unbounded net, distribution it cannot take, limit reached, no
-    convergence.
-    """
+    """A method does not support the model, exceeds a limit or fails to converge."""
 
 
 class DataError(SpnError):
-    """A trace or data file is missing, broken, or does not hold what was asked for."""
+    """A trace or data file is missing, malformed or lacks the requested data."""
 
 
 def make_error(
@@ -86,7 +97,7 @@ def make_error(
     help: str = "",
     notes: Sequence[str] = (),
 ) -> SpnError:
-    """An error with a single diagnostic, to be raised by the caller."""
+    """Build an exception with a single diagnostic."""
     return kind(
         Diagnostic(
             code=code, message=message, span=span, label=label, help=help, notes=tuple(notes)
@@ -94,57 +105,57 @@ def make_error(
     )
 
 
-def closest_match(name: str, known: Iterable[str]) -> str | None:
-    """The declared name most like ``name``, or None where none is near."""
-    candidates = list(known)
+def closest_match(name: str, names: Iterable[str]) -> str | None:
+    """Return the name most similar to ``name``, or None if none is close."""
+    candidates = list(names)
     folded = [k for k in candidates if k.casefold() == name.casefold()]
     if folded:
         return folded[0]
-    found = difflib.get_close_matches(name, candidates, n=1, cutoff=0.6)
-    return found[0] if found else None
+    matches = difflib.get_close_matches(name, candidates, n=1, cutoff=0.6)
+    return matches[0] if matches else None
 
 
 def render(diagnostic: Diagnostic) -> str:
-    """The diagnostic as plain text: ``file:line:column``, the line, a caret under the span, help
-    and notes.
-    """
+    """Format a diagnostic with its location, source line, caret, help and notes."""
     head = f"{diagnostic.severity}[{diagnostic.code}]: {diagnostic.message}"
-    lines = [head] if diagnostic.span is None else _located(head, diagnostic.span, diagnostic.label)
+    lines = (
+        [head]
+        if diagnostic.span is None
+        else _format_location(head, diagnostic.span, diagnostic.label)
+    )
     if diagnostic.help:
         lines.append(f"  help: {diagnostic.help}")
     lines.extend(f"  note: {note}" for note in diagnostic.notes)
     return "\n".join(lines)
 
 
-def _located(head: str, span: Span, label: str) -> list[str]:
+def _format_location(head: str, span: Span, label: str) -> list[str]:
     at = position(span.source, span.start)
     text = line_at(span.source, span.start)
-    shown = text.replace("\t", " ")
+    excerpt = text.replace("\t", " ")
     first_line_end = span.start - (at.column - 1) + len(text)
     width = max(1, min(span.end, first_line_end) - span.start)
     number = str(at.line)
     gutter = " " * len(number)
-    shown, column, width = _window(shown, at.column - 1, width)
+    excerpt, column, width = _window(excerpt, at.column - 1, width)
     caret = " " * column + "^" * width
     return [
         f"{span.source.name}:{at.line}:{at.column}: {head}",
         f" {gutter} |",
-        f" {number} | {shown}",
+        f" {number} | {excerpt}",
         f" {gutter} | {caret}{' ' + label if label else ''}",
     ]
 
 
 def _window(line: str, column: int, width: int) -> tuple[str, int, int]:
-    """A line and the place of its caret; of a line that is very long (a file without line breaks),
-    the part around the caret.
-    """
-    if len(line) <= LONGEST_LINE:
+    """Crop a long line around the caret; return the text, caret column and width."""
+    if len(line) <= MAX_LINE_LENGTH:
         return line, column, width
     start = max(0, column - 20)
-    part = line[start : start + LONGEST_LINE]
-    left, right = "…" * (start > 0), "…" * (start + LONGEST_LINE < len(line))
+    part = line[start : start + MAX_LINE_LENGTH]
+    left, right = "…" * (start > 0), "…" * (start + MAX_LINE_LENGTH < len(line))
     return (
         left + part + right,
         column - start + len(left),
-        min(width, start + LONGEST_LINE - column),
+        min(width, start + MAX_LINE_LENGTH - column),
     )

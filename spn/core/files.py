@@ -9,9 +9,7 @@ from spn.core.errors import DataError, make_error
 
 
 def writable(path: str | os.PathLike[str]) -> None:
-    """A DataError where a file can never be written there: better before long work than after it.
-    Nothing is created.
-    """
+    """Raise DataError if a path cannot be written, without creating anything."""
     target = Path(path)
     reason = ""
     if target.is_dir():
@@ -30,7 +28,7 @@ def writable(path: str | os.PathLike[str]) -> None:
 
 
 def write(content: bytes, path: str | os.PathLike[str]) -> None:
-    """Write a file; a DataError that names it where that fails."""
+    """Write a file, raising DataError with its name on failure."""
     try:
         Path(path).write_bytes(content)
     except OSError as error:

@@ -1,8 +1,8 @@
-"""Numbers and quantities as people read them: the one place that decides digits and units.
+"""Formatting of numbers and physical quantities.
 
-Values come in base units (seconds, bytes). Exact quantities, which are somebody's inputs, get the
-unit in which they are shortest (``97.5 MiB``, not ``102.23616 MB``); results get a number of
-significant digits, and an estimate only as many as its interval supports.
+Values are passed in base units (seconds, bytes). Inputs are shown in the unit that gives the
+shortest text (``97.5 MiB`` rather than ``102.23616 MB``). Results are rounded to significant
+digits, and estimates to the precision of their interval.
 """
 
 from __future__ import annotations
@@ -63,8 +63,9 @@ _SCALES: Final = {TIME: _TIME, DATA: _DATA, RATE: _PER_TIME, BANDWIDTH: _BANDWID
 
 
 def number(value: float, digits: int = DIGITS) -> str:
-    """A value to ``digits`` significant digits, without trailing noughts; plain notation from 1e-4
-    to 1e9, ``inf`` and ``nan`` by name.
+    """Format to ``digits`` significant digits, without trailing zeros.
+
+    Magnitudes outside 1e-4 to 1e9 use scientific notation.
     """
     if not math.isfinite(value):
         return str(value)
@@ -74,23 +75,23 @@ def number(value: float, digits: int = DIGITS) -> str:
     if not -5 < exponent < 9:
         return _scientific(value, digits)
     text = f"{value:.{max(0, digits - 1 - exponent)}f}"
-    return _trimmed(text)
+    return _strip_zeros(text)
 
 
 def _scientific(value: float, digits: int) -> str:
     mantissa, exponent = f"{value:.{digits - 1}e}".split("e")
-    return f"{_trimmed(mantissa)}e{int(exponent)}"
+    return f"{_strip_zeros(mantissa)}e{int(exponent)}"
 
 
-def _trimmed(text: str) -> str:
+def _strip_zeros(text: str) -> str:
     return text.rstrip("0").rstrip(".") if "." in text else text
 
 
 def estimate(value: float, half_width: float | None, digits: int = DIGITS) -> tuple[str, str]:
-    """The texts of a value and of its half-width; the half-width has two significant digits and the
-    value as many decimals.
+    """Format a half-width to two significant digits and its value to the same decimals.
 
-    Without a half-width the value has ``digits`` significant digits and the second text is empty.
+    Returns (value, half-width). Without a half-width, the value has ``digits`` significant digits
+    and the second string is empty.
     """
     if half_width is None:
         return number(value, digits), ""
@@ -106,17 +107,17 @@ def estimate(value: float, half_width: float | None, digits: int = DIGITS) -> tu
 
 
 def percent(share: float, digits: int = 3) -> str:
-    """A share as a percentage: ``98.7 %``."""
+    """Format a fraction as a percentage, such as ``98.7 %``."""
     return f"{number(100 * share, digits)} %"
 
 
 def count(n: int, noun: str, plural: str = "") -> str:
-    """``1 place``, ``1,771 markings``."""
+    """Format a count with its noun, such as ``1 place`` or ``1,771 markings``."""
     return f"{n:,} {noun if n == 1 else plural or noun + 's'}"
 
 
 def duration(seconds: float) -> str:
-    """How long something took: ``3 ms``, ``4.2 s``, ``2 min 5 s``."""
+    """Format an elapsed time, such as ``3 ms``, ``4.2 s`` or ``2 min 5 s``."""
     if seconds < 0.9995:
         return f"{seconds * 1e3:.0f} ms" if seconds >= 0.0095 else f"{seconds * 1e3:.1f} ms"
     if seconds < 59.95:
@@ -126,11 +127,10 @@ def duration(seconds: float) -> str:
 
 
 def quantity(value: Exact, dimension: Dimension, digits: int = DIGITS) -> str:
-    """An input with the unit that makes it shortest: ``180 ms``, ``97.5 MiB``, ``10 Gbit/s``,
-    ``4/s``; a plain number without a unit.
+    """Format a quantity in a convenient unit, such as ``180 ms`` or ``10 Gbit/s``.
 
-    Rounded to ``digits`` significant digits; exact text wins over rounded, then shorter over
-    longer, then the more common unit.
+    The value is rounded to ``digits`` significant digits. Units are ranked by exactness, then
+    length of the text, then familiarity.
     """
     scales = _SCALES.get(dimension)
     if scales is None:
@@ -140,14 +140,12 @@ def quantity(value: Exact, dimension: Dimension, digits: int = DIGITS) -> str:
             else f"{number(float(value), digits)} {dimension}"
         )
     if value == 0 or (isinstance(value, float) and not math.isfinite(value)):
-        return _joined(number(float(value)), scales[0].unit)
+        return _append_unit(number(float(value)), scales[0].unit)
     return _best(Fraction(value), dimension, digits)[-1]
 
 
 def common_unit(values: Iterable[float], dimension: Dimension) -> tuple[str, float]:
-    """A unit in which all of the values read well, and its size in the base unit: that of the
-    largest; no unit for pure numbers.
-    """
+    """Return the name and size in base units of the best unit for the largest value."""
     scales = _SCALES.get(dimension)
     if scales is None:
         return ("" if dimension == NUMBER else str(dimension)), 1.0
@@ -162,9 +160,7 @@ def common_unit(values: Iterable[float], dimension: Dimension) -> tuple[str, flo
 
 
 def is_short(value: Exact, dimension: Dimension, digits: int = DIGITS) -> bool:
-    """Whether :func:`quantity` states the value without rounding (to within what a double
-    holds).
-    """
+    """Return whether :func:`quantity` formats the value without visible rounding."""
     scales = _SCALES.get(dimension)
     if scales is None or value == 0 or (isinstance(value, float) and not math.isfinite(value)):
         return True
@@ -173,7 +169,7 @@ def is_short(value: Exact, dimension: Dimension, digits: int = DIGITS) -> bool:
 
 @lru_cache(maxsize=4096)  # replicas have the same values
 def _best(value: Fraction, dimension: Dimension, digits: int) -> tuple[bool, bool, int, int, str]:
-    """The candidate in the unit that suits best."""
+    """Return the best-ranked candidate among all units."""
     return min(
         _candidate(value, scale, order, digits) for order, scale in enumerate(_SCALES[dimension])
     )
@@ -182,8 +178,9 @@ def _best(value: Fraction, dimension: Dimension, digits: int) -> tuple[bool, boo
 def _candidate(
     value: Fraction, scale: _Scale, order: int, digits: int
 ) -> tuple[bool, bool, int, int, str]:
-    """How badly a unit suits (unhandy, rounded, length with a bonus for the base unit and for whole
-    minutes, hours and days, rank) and the text in it.
+    """Return the sort key of a unit: (out of range, rounded, length, order, text).
+
+    The length favours the base unit and integer minutes, hours and days.
     """
     scaled = value / scale.size
     text = number(float(scaled), digits)
@@ -194,25 +191,23 @@ def _candidate(
         rounded,
         len(text) + 2 * (order > 0 and not natural),
         order,
-        _joined(text, scale.unit),
+        _append_unit(text, scale.unit),
     )
 
 
-def _joined(text: str, unit: str) -> str:
+def _append_unit(text: str, unit: str) -> str:
     return text + unit if unit.startswith("/") else f"{text} {unit}"
 
 
 def with_unit(text: str, unit: str) -> str:
-    """A number's text and a unit's name: ``4/s``, ``12 ms``, and the bare number where there is no
-    unit.
-    """
+    """Append a unit, if any, to a formatted number, as in ``4/s`` or ``12 ms``."""
     if unit.startswith("1/"):
         return text + unit[1:]
-    return _joined(text, unit) if unit else text
+    return _append_unit(text, unit) if unit else text
 
 
 def constant(value: Exact, digits: int = DIGITS) -> str:
-    """A pure number among labels: exact when short, rounded otherwise."""
+    """Format a dimensionless constant exactly if that is short, otherwise rounded."""
     if isinstance(value, float):
         return number(value, digits)
     exact = decimal(value)

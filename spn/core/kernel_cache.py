@@ -1,8 +1,7 @@
-"""Where compiled kernels are kept between runs, and whether they are there. Importing this costs
-nothing: no numba.
+"""Location of the on-disk cache of compiled kernels. Does not import numba.
 
-numba's cache notices a change of the file that holds a function, but not of the files whose
-functions it calls; so the folder is named after a digest of all sources that are compiled in.
+numba detects changes to a function's own file, but not to the files of its callees. The cache
+folder is therefore named after a digest of all kernel sources.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ def folder() -> Path | None:
 
 
 def exploration_is_compiled() -> bool:
-    """Whether the kernel of state spaces only has to be loaded."""
+    """Return whether the state-space kernel is in the cache."""
     return _is_cached(EXPLORATION)
 
 

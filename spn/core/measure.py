@@ -1,8 +1,8 @@
-"""Measures: arithmetic over long-run averages, and the primitives that engines compute.
+"""Performance measures and the rewards from which they are computed.
 
-A measure is an expression tree (:mod:`spn.core.expr.nodes`) whose leaves are the atoms below. Every
-atom is a ratio of *primitives*; an engine computes the primitives asked for and :func:`value` does
-the arithmetic on the final values.
+A measure is an expression tree (:mod:`spn.core.expr.nodes`) whose leaves are the atoms defined
+here. Each atom is a ratio of rewards (``Primitive``). Solvers compute the rewards, and
+:func:`value` combines them.
 """
 
 from __future__ import annotations
@@ -21,9 +21,19 @@ from spn.core.source import Span
 
 @dataclass(frozen=True, slots=True)
 class Average(Atom):
-    """``E(value)``: time average of a marking expression; ``given`` names a transition for
-    ``E(value | t)``, the average over its firings in the marking just before. ``P(condition)`` is
-    the average of the condition.
+    """Long-run average of a marking expression, written ``E(value)`` in a model.
+
+    Parameters
+    ----------
+    value : expression
+        The quantity to average. For a condition, the average is its probability.
+    given : str, optional
+        A transition. If set, average over the markings just before its firings, not over time.
+
+    Examples
+    --------
+    >>> length = spn.Average(spn.tokens("queue"))
+    >>> must_wait = spn.Average(spn.tokens("queue") > 0, given="arrive")
     """
 
     value: Node
@@ -33,7 +43,17 @@ class Average(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Throughput(Atom):
-    """Mean firings of a transition per second; immediates too."""
+    """Long-run number of firings per second.
+
+    Parameters
+    ----------
+    transition : str
+        Name of a timed or immediate transition.
+
+    Examples
+    --------
+    >>> cycle_time = 1 / spn.Throughput("serve")
+    """
 
     transition: str
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
@@ -41,8 +61,16 @@ class Throughput(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Utilisation(Atom):
-    """Of a transition: mean running clocks over servers. Of a link: mean rate used over capacity.
-    Transitions first, then links.
+    """Mean fraction of a transition's servers, or of a link's capacity, in use.
+
+    Parameters
+    ----------
+    target : str
+        A timed transition with finitely many servers, or a link. Transitions are looked up first.
+
+    Examples
+    --------
+    >>> idle = 1 - spn.Utilisation("serve")
     """
 
     target: str
@@ -51,8 +79,18 @@ class Utilisation(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Sojourn(Atom):
-    """Mean time a token stays in a place, by Little's law: E(#place) over the flow of tokens into
-    it.
+    """Mean time in seconds that a token spends in a place.
+
+    By Little's law, this is the mean token count divided by the rate of token arrivals.
+
+    Parameters
+    ----------
+    place : str
+        Name of the place.
+
+    Examples
+    --------
+    >>> response_time = spn.Sojourn("queue") + spn.Sojourn("busy")
     """
 
     place: str
@@ -61,9 +99,11 @@ class Sojourn(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Horizon(Atom):
-    """A value at a time instead of in the long run: ``measure at end`` (``start`` None:
-    right-continuous, what happens at ``end`` has happened), the average ``over start..end``, or
-    with ``total`` the integral (of a throughput: the mean number of firings) over it.
+    """A transient measure at a time point or over an interval.
+
+    If ``start`` is None, this is the value at ``end``, including events at that instant. Otherwise
+    it is the average over the interval, or the integral if ``total`` is set. The integral of a
+    throughput is the expected number of firings.
     """
 
     measure: Average | Throughput
@@ -75,9 +115,11 @@ class Horizon(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Passage(Atom):
-    """The first time at which ``condition`` holds in a tangible marking, 0 if at once: its mean
-    (infinite where it may never hold), with ``within`` the probability that it is at most that,
-    with ``quantile`` that quantile.
+    """First-passage time to a tangible marking that satisfies ``condition``.
+
+    The time is 0 if the condition holds initially. The default statistic is the mean, which is
+    infinite if the condition may never hold. ``within`` selects P(time <= within), and ``quantile``
+    selects a quantile.
     """
 
     condition: Node
@@ -88,11 +130,11 @@ class Passage(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Delay(Atom):
-    """``E(time from first to second)``: the mean time of a token from the firing of one transition
-    that brought it to the firing of another that takes it away, over all tokens in the long run;
-    with ``within`` the share of tokens that take at most that, with ``quantile`` that quantile.
-    Which places are between, and whether tokens keep their order, says
-    :mod:`spn.structural.token_path`.
+    """Long-run delay of a token between firings of ``first`` and ``second``.
+
+    The default statistic is the mean. ``within`` selects P(delay <= within), and ``quantile``
+    selects a quantile. :mod:`spn.structural.token_path` finds the intermediate places and
+    determines whether tokens can overtake.
     """
 
     first: str
@@ -104,9 +146,7 @@ class Delay(Atom):
 
 @dataclass(frozen=True, slots=True)
 class Quantile(Atom):
-    """The smallest x such that a marking expression is at most x for a fraction ``level`` of the
-    time, or of the firings of ``given``.
-    """
+    """Quantile of a marking expression over time, or over the firings of ``given``."""
 
     level: Exact
     value: Node
@@ -114,12 +154,12 @@ class Quantile(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
-# no ratio of long-run averages: engines answer each as a whole
+# Atoms that solvers compute directly, since they are not ratios of long-run averages.
 Special = Horizon | Passage | Delay | Quantile
 
 
 def expressions_in(atom: Node) -> tuple[Node, ...]:
-    """The marking expressions that an atom reads."""
+    """Return the marking expressions that an atom reads."""
     match atom:
         case Average(value=v) | Quantile(value=v):
             return (v,)
@@ -132,8 +172,26 @@ def expressions_in(atom: Node) -> tuple[Node, ...]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measure:
-    """A named question. ``dimension`` is that of the value; ``unit`` and ``unit_factor`` how to
-    show it (value / unit_factor unit), unit "" for the base unit of the dimension.
+    """A named performance measure.
+
+    Parameters
+    ----------
+    name : str
+        Key of the measure in results.
+    body : expression
+        Arithmetic over atoms such as :class:`Average` and :class:`Throughput`.
+    dimension : Dimension, optional
+        Physical dimension of the value. Dimensionless by default.
+    unit : str, optional
+        Display unit. Defaults to the base unit of the dimension.
+    unit_factor : number, default 1
+        Size of the display unit in base units.
+    doc : str, optional
+        Description.
+
+    Examples
+    --------
+    >>> wait = spn.Measure(name="wait", body=spn.Sojourn("queue"), unit="ms", unit_factor=1e-3)
     """
 
     name: str
@@ -147,13 +205,11 @@ class Measure:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expectation:
-    """``expect left == right within tolerance``: an equation or inequality of measures that `spn
-    test` checks.
+    """An assertion ``expect left == right within tolerance``, checked by ``spn test``.
 
-    ``op`` is one of == < <= > >=; ``tolerance`` applies to ==, relative to ``right`` unless
-    ``absolute``. ``where`` are the values of parameters for which it is meant, in base units: the
-    model made with them is the one to ask. ``unit`` and ``unit_factor`` say how to show the sides:
-    as the measure that ``left`` names, if it names one.
+    ``op`` is one of ``== < <= > >=``. The tolerance applies to ``==`` and is relative to ``right``
+    unless ``absolute`` is set. ``where`` holds parameter overrides in base units. The display unit
+    is that of the measure named by ``left``, if any.
     """
 
     left: Node
@@ -179,9 +235,7 @@ class TimeAverage:
 
 @dataclass(frozen=True, slots=True)
 class FiringRate:
-    """Mean of the sum of ``value`` (read in the marking just before) over the firings of
-    ``transition``, per second.
-    """
+    """Impulse reward per second; each firing earns ``value`` in the preceding marking."""
 
     transition: str
     value: Node = ONE
@@ -189,9 +243,7 @@ class FiringRate:
 
 @dataclass(frozen=True, slots=True)
 class RunningClocks:
-    """Time average of the number of running clocks of a timed transition, min(servers, enabling
-    degree).
-    """
+    """Time average of min(servers, enabling degree) for a timed transition."""
 
     transition: str
 
@@ -210,9 +262,10 @@ Primitive = (
 
 @dataclass(frozen=True, slots=True)
 class Ratio:
-    """An atom in terms of primitives: factor * sum(numerators) / sum(denominators);
-    ``denominators`` None means it is no ratio, while an empty sum is 0 (the sojourn in a place that
-    nothing flows into).
+    """An atom expressed in rewards as ``factor * sum(numerators) / sum(denominators)``.
+
+    If ``denominators`` is None, there is no division. An empty tuple sums to 0, as for the sojourn
+    time of a place without inflow.
     """
 
     numerators: tuple[Primitive, ...]
@@ -221,8 +274,9 @@ class Ratio:
 
 
 def ratio(atom: Atom, net: Net) -> Ratio:
-    """The primitives behind an atom. Names are assumed checked; utilisation of an infinite-server
-    transition is a ValueError.
+    """Express an atom with validated names as a ratio of rewards.
+
+    Raises ValueError for the utilisation of an infinite-server transition.
     """
     match atom:
         case Average(value=v, given=None):
@@ -260,31 +314,29 @@ def _inflow(place: str, net: Net) -> tuple[Primitive, ...]:
 
 
 def atoms(body: Node) -> tuple[Atom, ...]:
-    """The distinct atoms of a measure, in order of appearance."""
+    """Return the distinct atoms of a measure, in order of appearance."""
     return tuple(dict.fromkeys(n for n in walk(body) if isinstance(n, Atom)))
 
 
 def primitives(body: Node, net: Net) -> tuple[Primitive, ...]:
-    """The distinct primitives a measure needs, in order."""
-    found: dict[Primitive, None] = {}
+    """Return the distinct rewards that a measure needs, in order of appearance."""
+    rewards: dict[Primitive, None] = {}
     for atom in atoms(body):
         r = ratio(atom, net)
-        found.update(dict.fromkeys(r.numerators + (r.denominators or ())))
-    return tuple(found)
+        rewards.update(dict.fromkeys(r.numerators + (r.denominators or ())))
+    return tuple(rewards)
 
 
-def value(body: Node, net: Net, known: Mapping[Primitive, float]) -> float:
-    """The measure's value from the values of its primitives; nan where it is undefined: a ratio is
-    0/0, or the arithmetic divides by 0 or leaves the range of its functions.
-    """
+def value(body: Node, net: Net, rewards: Mapping[Primitive, float]) -> float:
+    """Evaluate a measure from its reward values; return NaN if it is undefined."""
 
     def leaf(atom: Node) -> float:
         assert isinstance(atom, Atom)
         r = ratio(atom, net)
         return quotient(
             r.factor,
-            [known[p] for p in r.numerators],
-            None if r.denominators is None else [known[p] for p in r.denominators],
+            [rewards[p] for p in r.numerators],
+            None if r.denominators is None else [rewards[p] for p in r.denominators],
         )
 
     return evaluate_measure(body, leaf)
@@ -293,18 +345,18 @@ def value(body: Node, net: Net, known: Mapping[Primitive, float]) -> float:
 def quotient(
     factor: float, numerators: Iterable[float], denominators: Iterable[float] | None
 ) -> float:
-    """The value of a :class:`Ratio`; nan for 0/0."""
-    top = factor * sum(numerators)
+    """Evaluate a :class:`Ratio`; return NaN for 0/0."""
+    numerator = factor * sum(numerators)
     if denominators is None:
-        return top
-    bottom = sum(denominators)
-    if bottom:
-        return top / bottom
-    return math.copysign(math.inf, top) if top else math.nan
+        return numerator
+    denominator = sum(denominators)
+    if denominator:
+        return numerator / denominator
+    return math.copysign(math.inf, numerator) if numerator else math.nan
 
 
 def evaluate_measure(body: Node, leaf: Callable[[Node], float]) -> float:
-    """A measure's value from those of its atoms; nan where it is undefined."""
+    """Evaluate a measure from its atoms; return NaN if it is undefined."""
     try:
         return float(arithmetic(body, leaf))
     except (UndefinedError, OverflowError):
@@ -312,27 +364,31 @@ def evaluate_measure(body: Node, leaf: Callable[[Node], float]) -> float:
 
 
 def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:
-    """What is wrong with questions asked of a net: names that it does not have, two measures of one
-    name, and markings where a measure is due or the other way round. The language finds all this in
-    the text; this is for measures made in Python.
+    """Report unknown names, duplicate measures and misplaced subexpressions.
+
+    This is for measures built in Python. Model files are checked by :mod:`spn.lang`.
     """
     places, links = [p.name for p in net.places], [link.name for link in net.links]
     transitions = [t.name for t in net.transitions]
-    known = {"place": places, "transition": transitions, "transition or link": transitions + links}
-    found: list[Diagnostic] = []
+    declared = {
+        "place": places,
+        "transition": transitions,
+        "transition or link": transitions + links,
+    }
+    problems: list[Diagnostic] = []
     for m in measures:
         uses = [use for n in walk(m.body) for use in _uses(n)]
         for kind, name in dict.fromkeys(uses):
             if kind == "":
-                found.append(
+                problems.append(
                     Diagnostic(code="E0209", message=f"measure {m.name}: {name}", span=m.span)
                 )
-            elif name not in known[kind]:
-                near = closest_match(name, known[kind])
+            elif name not in declared[kind]:
+                near = closest_match(name, declared[kind])
                 message = (
                     f"measure {m.name} asks for the {kind} {name}, which the net does not have"
                 )
-                found.append(
+                problems.append(
                     Diagnostic(
                         code="E0201",
                         message=message,
@@ -341,19 +397,17 @@ def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:
                     )
                 )
     names = [m.name for m in measures]
-    twice = sorted({n for n in names if names.count(n) > 1})
-    return found + [
+    duplicates = sorted({n for n in names if names.count(n) > 1})
+    return problems + [
         Diagnostic(
             code="E0202", message=f"there are two measures {n}", help="give one another name"
         )
-        for n in twice
+        for n in duplicates
     ]
 
 
 def _uses(n: Node) -> Iterator[tuple[str, str]]:
-    """The names that a node of a measure uses, with their kinds; kind "" and a complaint where it
-    is no measure.
-    """
+    """Yield (kind, name) for each reference in a node, or ("", message) for an error."""
     match n:
         case Tokens(place=p):
             yield "", f"#{p} stands outside of E(...) or P(...)"

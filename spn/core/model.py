@@ -1,4 +1,4 @@
-"""A model: a net, the questions asked of it, and the parameter values that made it."""
+"""Models: a net together with its measures, properties and parameter values."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files stat
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parameter:
-    """A parameter's value in base units; ``kind`` as declared (count, time, …); ``low``..``high``
-    the declared range, if any; ``given`` is true where the user overrode the default.
+    """A model parameter with its value in base units.
+
+    ``kind`` is the declared type (count, time, ...), and ``low`` and ``high`` are the declared
+    bounds. ``given`` is true if the user overrode the default.
     """
 
     name: str
@@ -37,9 +39,10 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Property:
-    """A claim about all reachable markings. ``claim`` is always, invariant, live, bounded,
-    deadlock_free, reversible, home or leads; ``conditions`` what it speaks of: none, one, or two
-    for leads; of an invariant its two sides.
+    """A qualitative property of the reachable markings.
+
+    ``claim`` is always, invariant, live, bounded, deadlock_free, reversible, home or leads.
+    ``conditions`` holds its operands: two for leads and invariant, otherwise at most one.
     """
 
     name: str
@@ -52,9 +55,7 @@ class Property:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sweep:
-    """Values of parameters to go through: every one of ``points`` has a value in base units for
-    each of ``names``.
-    """
+    """A parameter sweep; each point has one value per name, in base units."""
 
     names: tuple[str, ...]
     points: tuple[tuple[Exact, ...], ...]
@@ -64,12 +65,40 @@ class Sweep:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Model(NotebookDisplay):
-    """What a file means once parameters have values. ``unitless`` marks a ``units none`` file:
-    results carry no units. ``warnings`` are the findings of the checks that do not make the model
-    wrong; ``fits`` describes every fitted distribution used. ``extrapolation`` is the one among
-    them, if any, that also qualifies results (W0403). ``variant`` makes the same model with other
-    values of parameters, in base units; ``reader`` reads the text of a question about it, such as
-    ``E(#q)``; a net built by hand has neither.
+    """A net with its measures, for fixed parameter values.
+
+    Obtain one from :func:`spn.load` or :func:`spn.parse`, or construct it from a net.
+
+    Attributes
+    ----------
+    name : str
+        Name shown in results.
+    net : Net
+        The stochastic Petri net.
+    parameters, measures, expectations, properties, sweeps : tuple
+        The declarations of each kind.
+    unitless : bool
+        Whether the file declares ``units none``, so that results have no units.
+    fits : tuple of str
+        A description of each fitted distribution in use.
+    warnings : tuple of Diagnostic
+        Problems that do not invalidate the model.
+    extrapolation : Diagnostic or None
+        Warning W0403, if present. It is repeated in results.
+    variant : callable or None
+        Rebuilds the model with other parameter values, in base units. None if built by hand.
+    reader : callable or None
+        Parses a measure such as ``E(#q)`` in the scope of the model. None if built by hand.
+
+    Examples
+    --------
+    >>> builder = spn.NetBuilder()
+    >>> builder.place("idle", 1)
+    >>> builder.timed("work", "idle", "idle", rate=2)
+    >>> jobs = spn.Measure(name="jobs", body=spn.Throughput("work"))
+    >>> spn.Model(name="loop", net=builder.build(), measures=(jobs,))
+    model loop: 1 place, 1 transition
+    measures: jobs
     """
 
     name: str
@@ -91,7 +120,7 @@ class Model(NotebookDisplay):
     reader: Callable[[str], Node] | None = field(default=None, compare=False, repr=False)
 
     def __repr__(self) -> str:
-        """Its size, its parameters and its measures, in a few lines; the fields hold the rest."""
+        """Summarise the size, parameters, measures and warnings."""
         sizes = (
             (len(self.net.places), "place"),
             (len(self.net.transitions), "transition"),
@@ -103,7 +132,8 @@ class Model(NotebookDisplay):
         ]
         if self.parameters:
             lines.append(
-                f"parameters: {', '.join(f'{p.name} = {_shown(p)}' for p in self.parameters)}"
+                "parameters: "
+                f"{', '.join(f'{p.name} = {_format_parameter(p)}' for p in self.parameters)}"
             )
         if self.measures:
             lines.append(f"measures: {', '.join(m.name for m in self.measures)}")
@@ -111,9 +141,7 @@ class Model(NotebookDisplay):
 
 
 def validate_model(model: object) -> Model:
-    """The model, once it is certain to be one whose measures can be asked of its net: a TypeError
-    for anything else, a ModelError with all that is wrong with the measures.
-    """
+    """Return ``model``; raise TypeError for a non-model or ModelError for bad measures."""
     if not isinstance(model, Model):
         raise TypeError(
             "a Model is due, as spn.load and spn.parse make them, or spn.Model(name=…, net=…); "
@@ -125,8 +153,8 @@ def validate_model(model: object) -> Model:
     return model
 
 
-def _shown(p: Parameter) -> str:
-    """A parameter as it was written, or its value in base units where that was computed."""
+def _format_parameter(p: Parameter) -> str:
+    """Format a literal parameter as written, and a computed one in base units."""
     if re.fullmatch(r"[\d.]+ ?[A-Za-z/%]*|true|false", p.text):
         return p.text
     return f"{float(p.value):.6g} {base_unit(p.dimension)}".rstrip()

@@ -1,9 +1,7 @@
-"""What made a result: the version, a stable digest of the net and its questions, parameter values,
-options and library versions.
+"""Provenance of results: model digest, parameters, options and software versions.
 
-The digest covers what takes part in the model's meaning (the compared fields of net, measures and
-unit mode), not documentation or positions in the text, so reformatting a file or moving it leaves
-the digest alone.
+The digest covers the net, measures and unit mode. It excludes documentation and source locations,
+so reformatting or moving a file does not change it.
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ LIBRARIES = ("numpy", "scipy", "numba")
 
 
 def provenance(model: Model, options: Mapping[str, Any], seed: int | None = None) -> Provenance:
-    """The provenance of an analysis of ``model`` under ``options``; ``seed`` of a simulation."""
+    """Record the provenance of an analysis, including the seed of a simulation."""
     return Provenance(
         version=str(getattr(sys.modules["spn"], "__version__", "unknown")),
         model=model.name or model.net.name,
@@ -42,23 +40,21 @@ def provenance(model: Model, options: Mapping[str, Any], seed: int | None = None
 
 
 def digest(model: Model) -> str:
-    """The SHA-256 (hexadecimal) of :func:`canonical` text of net, measures and unit mode."""
+    """Return the hexadecimal SHA-256 of the net, measures and unit mode."""
     text = canonical((model.net, model.measures, model.unitless))
     return hashlib.sha256(text.encode()).hexdigest()
 
 
 def canonical(value: object) -> str:
-    """One text for one meaning: equal values have equal texts, on every platform and in every
-    run.
-    """
+    """Serialise a value to text that is the same on every platform and in every run."""
     pieces: list[str] = []
     _write(value, pieces)
     return "".join(pieces)
 
 
 def _write(value: object, pieces: list[str]) -> None:
-    """Append the text of a value, piece by piece: large nets have a million of them."""
-    names = _compared(type(value))
+    """Append the text of a value to ``pieces``, avoiding repeated concatenation."""
+    names = _equality_fields(type(value))
     if names is not None:
         pieces.append(type(value).__name__)
         pieces.append("(")
@@ -86,8 +82,8 @@ def _write(value: object, pieces: list[str]) -> None:
 _COMPARED: dict[type, tuple[str, ...] | None] = {}
 
 
-def _compared(kind: type) -> tuple[str, ...] | None:
-    """The fields of a dataclass that count for equality; None for other types."""
+def _equality_fields(kind: type) -> tuple[str, ...] | None:
+    """Return the dataclass fields used for equality, or None for other types."""
     if kind not in _COMPARED:
         plain = is_dataclass(kind) and not issubclass(kind, Enum)
         _COMPARED[kind] = tuple(f.name for f in fields(kind) if f.compare) if plain else None
@@ -103,7 +99,7 @@ def _group(opening: str, parts: Iterable[object], closing: str, pieces: list[str
 
 
 def _number(value: object) -> str:
-    """Floats by their shortest exact text; arrays as tuples of them."""
+    """Serialise a float exactly, or an array as a tuple."""
     listed = getattr(value, "tolist", None)
     if listed is not None and not isinstance(value, float):
         return canonical(tuple(listed()) if isinstance(listed(), list) else listed())

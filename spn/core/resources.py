@@ -1,5 +1,6 @@
-"""Where things lie: the grammar and the shipped models (at the top of a checkout or an editable
-install, beside the package in a wheel), and what is kept between runs.
+"""Locations of bundled data and of the user's cache.
+
+The grammar and models are at the top level of a checkout, or inside the package in a wheel.
 """
 
 from __future__ import annotations
@@ -102,5 +103,5 @@ def _check_entry(path: Path, *, ancestor: bool) -> None:
 
 
 def grammar() -> str:
-    """The text of the one grammar."""
+    """Return the text of the model language's grammar."""
     return (folder("grammar") / "spn.lark").read_text(encoding="utf-8")

@@ -1,6 +1,4 @@
-"""What every analysis returns: values with intervals or residuals, the method and why, and where it
-all came from.
-"""
+"""Results of analyses and their conversion to JSON."""
 
 from __future__ import annotations
 
@@ -15,9 +13,10 @@ from spn.core.display import NotebookDisplay
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimate:
-    """One measure's result in base units. ``half_width`` is that of the confidence interval at
-    ``confidence``, None for a numeric method. ``unit``/``unit_factor`` say how to show it: ``value
-    / unit_factor`` in ``unit``.
+    """The value of one measure, in base units.
+
+    ``half_width`` is that of the confidence interval at level ``confidence``, or a numerical error
+    estimate, or None. The value is displayed as ``value / unit_factor`` in ``unit``.
     """
 
     value: float
@@ -31,9 +30,7 @@ class Estimate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecurrentClass:
-    """A recurrent class of the chain (or an absorbing marking): the probability of ending there and
-    the measures inside it.
-    """
+    """A recurrent class with its absorption probability and conditional measures."""
 
     probability: float
     size: int
@@ -61,7 +58,7 @@ class PropertyResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Provenance:
-    """What made a result, enough to repeat it."""
+    """The information needed to reproduce a result."""
 
     version: str
     model: str
@@ -74,14 +71,42 @@ class Provenance:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Result(NotebookDisplay):
-    """The answer of :func:`spn.solve` or :func:`spn.simulate`.
+    """The result of :func:`spn.solve` or :func:`spn.simulate`.
 
-    ``measures`` maps each name to its :class:`Estimate`. ``method`` and ``reason`` say how and why
-    so. ``residual`` is that of the numeric solution (None for an estimate); ``converged`` False
-    means the figures are not to be trusted, and printing says so. ``classes`` lists the recurrent
-    classes where there is more than one or an absorbing marking. ``details`` holds figures of the
-    method (states, arcs, firings, replications, warm-up …). ``properties`` maps the name of each
-    claim of the model to what was found.
+    ``result[name]`` is the value of a measure in base units.
+
+    Attributes
+    ----------
+    method, reason : str
+        The solution method and why it was selected.
+    measures : mapping of str to Estimate
+        Value, uncertainty and display unit of each measure.
+    residual : float or None
+        Residual of a numerical solution. None for simulation.
+    converged : bool
+        False if the requested accuracy was not reached.
+    classes : tuple of RecurrentClass
+        The recurrent classes, if there are several or a marking is absorbing.
+    properties : mapping of str to PropertyResult
+        The verdict on each declared property.
+    details : mapping
+        Statistics of the method, such as numbers of states or firings.
+    notes : tuple of str
+        Caveats on the values.
+    seconds : float
+        Duration of the analysis.
+    provenance : Provenance or None
+        The information needed to reproduce the result.
+
+    Examples
+    --------
+    >>> builder = spn.NetBuilder()
+    >>> builder.place("idle", 1)
+    >>> builder.timed("work", "idle", "idle", rate=2)
+    >>> jobs = spn.Measure(name="jobs", body=spn.Throughput("work"))
+    >>> result = spn.solve(spn.Model(name="loop", net=builder.build(), measures=(jobs,)))
+    >>> round(result["jobs"], 6)
+    2.0
     """
 
     method: str
@@ -102,9 +127,7 @@ class Result(NotebookDisplay):
         return result_text(self)
 
     def __getitem__(self, name: str) -> float:
-        """The value of a measure in base units: ``result["steps"]``; a KeyError that names the
-        measures where there is no such one.
-        """
+        """Return the value of a measure in base units, or raise KeyError."""
         if name not in self.measures:
             raise KeyError(
                 f"there is no measure {name!r}; there are {', '.join(self.measures) or 'none'}"
@@ -112,21 +135,22 @@ class Result(NotebookDisplay):
         return self.measures[name].value
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data for JSON: every measure's ``value`` and ``half_width`` in its ``unit``; nan
-        and infinities as the strings ``"nan"``, ``"inf"``, ``"-inf"``.
+        """Convert to JSON-compatible data, with each measure in its display unit.
+
+        Non-finite numbers become the strings ``"nan"``, ``"inf"`` and ``"-inf"``.
         """
         data = record_to_json(self)
         data["measures"] = {name: estimate_to_json(v) for name, v in self.measures.items()}
-        for given, shown in zip(self.classes, data["classes"], strict=True):
-            shown["measures"] = {
+        for recurrent, record in zip(self.classes, data["classes"], strict=True):
+            record["measures"] = {
                 n: value_to_json(v / self.measures[n].unit_factor)
-                for n, v in given.measures.items()
+                for n, v in recurrent.measures.items()
             }
         return data
 
 
 def estimate_to_json(v: Estimate) -> dict[str, Any]:
-    """A value as plain data, it and its half-width in its unit."""
+    """Convert an estimate to JSON-compatible data in its display unit."""
     data = record_to_json(v)
     factor = data.pop("unit_factor")
     data["value"] = value_to_json(v.value / factor)
@@ -135,16 +159,14 @@ def estimate_to_json(v: Estimate) -> dict[str, Any]:
 
 
 def record_to_json(record: Any) -> dict[str, Any]:
-    """A frozen record as dicts, lists, numbers and strings, fit for JSON; nan and infinities as
-    strings.
-    """
+    """Convert a dataclass to JSON-compatible data; non-finite numbers become strings."""
     data = value_to_json(asdict(record))
     assert isinstance(data, dict)
     return data
 
 
 def value_to_json(data: object) -> Any:
-    """The same for any value."""
+    """Convert a value to JSON-compatible data; non-finite numbers become strings."""
     match data:
         case Mapping():
             return {str(k): value_to_json(v) for k, v in data.items()}

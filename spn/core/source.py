@@ -1,4 +1,4 @@
-"""Source texts and spans: where in which text something was written."""
+"""Source texts and locations within them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A named text, for instance a model file: ``name`` is what messages show."""
+    """A source text and the name that identifies it in messages."""
 
     name: str
     text: str
@@ -15,7 +15,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A place in a text, as people count: line and column start at 1."""
+    """A one-based line and column."""
 
     line: int
     column: int
@@ -30,7 +30,7 @@ class Span:
     end: int
 
     def to(self, other: Span) -> Span:
-        """The span from the start of this one to the end of the other."""
+        """Return the span from the start of this one to the end of ``other``."""
         return Span(self.source, self.start, max(self.end, other.end))
 
     @property
@@ -39,13 +39,13 @@ class Span:
 
 
 def position(source: Source, offset: int) -> Position:
-    """Line and column of a character offset; an offset past the end means the end."""
+    """Convert a character offset, clamped to the end of the text, to line and column."""
     before = source.text[:offset]
     return Position(before.count("\n") + 1, len(before) - (before.rfind("\n") + 1) + 1)
 
 
 def line_at(source: Source, offset: int) -> str:
-    """The whole line that holds an offset, without its line break."""
+    """Return the line that contains an offset, without its line break."""
     start = source.text.rfind("\n", 0, offset) + 1
     end = source.text.find("\n", offset)
     return source.text[start : end if end >= 0 else len(source.text)].rstrip("\r")

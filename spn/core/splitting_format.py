@@ -1,4 +1,4 @@
-"""The thresholds of a run with splitting as a table."""
+"""Tabulation of importance splitting thresholds."""
 
 from __future__ import annotations
 
@@ -10,9 +10,7 @@ from spn.core.table import Align, Column, Table
 
 
 def levels_grid(levels: Sequence[Mapping[str, Any]]) -> Table:
-    """A row a threshold: its importance, into how many paths it splits, how often it was crossed,
-    and from how many independent roots.
-    """
+    """Tabulate each threshold's importance, splitting factor, crossings and root paths."""
     columns = [
         Column("for"),
         *(Column(name, Align.RIGHT) for name in ("importance", "split into", "came up", "roots")),

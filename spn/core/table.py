@@ -1,6 +1,4 @@
-"""Tables as data, and their rendering as text of fixed columns. No cell is wrapped or cut: figures
-must stay whole.
-"""
+"""Tables and their fixed-width text rendering. Cells are never wrapped or truncated."""
 
 from __future__ import annotations
 
@@ -18,7 +16,7 @@ class Align(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """``gap``: blanks before the column; less than two ties it to the one on its left."""
+    """A column's heading, alignment and number of preceding spaces."""
 
     name: str
     align: Align = Align.LEFT
@@ -27,9 +25,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A table: columns and rows of texts, with an optional title. Columns that are empty throughout
-    are left out when shown.
-    """
+    """Rows of text with an optional title. Empty columns are omitted when rendered."""
 
     columns: tuple[Column, ...]
     rows: tuple[tuple[str, ...], ...]
@@ -37,9 +33,7 @@ class Table:
 
 
 def cells_wide(text: str) -> int:
-    """How many terminal cells a text takes: two for a wide East Asian character, none for a
-    combining mark.
-    """
+    """Return the terminal width of text, allowing for wide and combining characters."""
     return sum(
         0 if unicodedata.combining(c) else 2 if unicodedata.east_asian_width(c) in "WF" else 1
         for c in text
@@ -47,34 +41,32 @@ def cells_wide(text: str) -> int:
 
 
 def format_table(grid: Table, heading: Callable[[str], str] = str) -> str:
-    """The table as lines of text: a head, a rule, the rows. No line ends in blanks. ``heading`` may
-    colour title and head.
-    """
-    shown = drop_empty_columns(grid)
-    columns = [_column(c, [row[i] for row in shown.rows]) for i, c in enumerate(shown.columns)]
-    gaps = [" " * c.gap if i else "" for i, c in enumerate(shown.columns)]
+    """Render a table as text; ``heading`` can style the title and header row."""
+    visible = drop_empty_columns(grid)
+    columns = [_column(c, [row[i] for row in visible.rows]) for i, c in enumerate(visible.columns)]
+    gaps = [" " * c.gap if i else "" for i, c in enumerate(visible.columns)]
     lines = [
         "".join(gap + cell for gap, cell in zip(gaps, cells, strict=True)).rstrip()
         for cells in zip(*columns, strict=True)
     ]
     return "\n".join(
-        [*([heading(shown.title)] if shown.title else []), heading(lines[0]), *lines[1:]]
+        [*([heading(visible.title)] if visible.title else []), heading(lines[0]), *lines[1:]]
     )
 
 
 def width(grid: Table) -> int:
-    """How many terminal cells the widest line takes."""
+    """Return the terminal width of the rendered table."""
     return max(cells_wide(line) for line in format_table(grid).splitlines())
 
 
 def drop_empty_columns(grid: Table) -> Table:
-    """The table without the columns that say nothing."""
-    kept = [
+    """Return the table without the columns whose cells are all empty."""
+    nonempty = [
         i for i in range(len(grid.columns)) if not grid.rows or any(row[i] for row in grid.rows)
     ]
     return Table(
-        tuple(grid.columns[i] for i in kept),
-        tuple(tuple(row[i] for i in kept) for row in grid.rows),
+        tuple(grid.columns[i] for i in nonempty),
+        tuple(tuple(row[i] for i in nonempty) for row in grid.rows),
         grid.title,
     )
 
@@ -84,24 +76,24 @@ def _column(column: Column, texts: Sequence[str]) -> list[str]:
     width = max(cells_wide(t) for t in (*aligned, column.name))
     left = column.align is Align.LEFT
     return [
-        _padded(column.name, width, left),
+        _pad(column.name, width, left),
         "-" * width,
-        *(_padded(t, width, left) for t in aligned),
+        *(_pad(t, width, left) for t in aligned),
     ]
 
 
-def _padded(text: str, width: int, left: bool) -> str:
+def _pad(text: str, width: int, left: bool) -> str:
     blanks = " " * (width - cells_wide(text))
     return text + blanks if left else blanks + text
 
 
 def align_decimals(texts: Sequence[str]) -> list[str]:
-    """The texts filled on the right so that, set flush right, their decimal points meet."""
-    tails = [_tail(t) for t in texts]
+    """Pad numbers on the right so that their decimal points line up when right-aligned."""
+    tails = [_fraction_width(t) for t in texts]
     longest = max(tails, default=0)
     return [t + " " * (longest - tail) if t else "" for t, tail in zip(texts, tails, strict=True)]
 
 
-def _tail(text: str) -> int:
+def _fraction_width(text: str) -> int:
     point = text.find(".")
     return len(text) - point if point >= 0 else 0

@@ -1,6 +1,4 @@
-"""The net as flat arrays, and the kernel helpers that mean by them what
-:mod:`spn.core.net.semantics` says.
-"""
+"""Flat-array representation of nets, and kernels that implement their semantics."""
 
 from spn.core.compiled.net import CompiledNet, compile_net
 

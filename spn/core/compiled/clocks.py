@@ -1,6 +1,4 @@
-"""Distributions as tables, the exact tick of discrete delays, and the groups of transitions whose
-clocks always run at one speed.
-"""
+"""Sampling tables, the common tick of discrete delays, and speed groups."""
 
 from __future__ import annotations
 
@@ -26,9 +24,10 @@ MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of w
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
-    """Timed transitions whose running clocks always work at one and the same rate: the
-    marking-dependent speed, and for transfers the share, cap and links, are equal expressions.
-    ``members`` are transition indices.
+    """Timed transitions whose running clocks always advance at the same rate.
+
+    Members have equal speed expressions and, for transfers, equal shares, caps and links.
+    ``members`` holds transition indices.
     """
 
     speed: Node
@@ -39,20 +38,21 @@ class Group:
 
 
 def groups(net: Net) -> tuple[Group, ...]:
-    """The groups, in order of their first member. A transition at a constant speed and without
-    links is in none.
+    """Return the speed groups, ordered by their first member.
+
+    A transition with constant speed and no links belongs to no group.
     """
-    found: dict[Group, list[int]] = {}
+    by_key: dict[Group, list[int]] = {}
     for i, t in enumerate(net.transitions):
-        if isinstance(t, Timed) and (key := _key(t)) is not None:
-            found.setdefault(key, []).append(i)
+        if isinstance(t, Timed) and (key := _group_key(t)) is not None:
+            by_key.setdefault(key, []).append(i)
     return tuple(
         Group(speed=g.speed, share=g.share, cap=g.cap, links=g.links, members=tuple(members))
-        for g, members in found.items()
+        for g, members in by_key.items()
     )
 
 
-def _key(t: Timed) -> Group | None:
+def _group_key(t: Timed) -> Group | None:
     speed = fold(t.speed)
     if t.transfer is not None:
         links = tuple(sorted(set(t.transfer.links)))
@@ -64,32 +64,32 @@ def is_positive(value: Exact | None) -> bool:
     return value is not None and 0 < value < math.inf
 
 
-def components(found: Sequence[Group]) -> tuple[tuple[int, ...], ...]:
-    """For each group, the groups that share links with it directly or through others (itself
-    included), ascending.
-    """
+def components(speed_groups: Sequence[Group]) -> tuple[tuple[int, ...], ...]:
+    """Return each group's connected component under link sharing, as sorted indices."""
     component: dict[int, tuple[int, ...]] = {}
-    for i in range(len(found)):
+    for i in range(len(speed_groups)):
         if i not in component:
-            members = tuple(sorted(_reach(i, found)))
+            members = tuple(sorted(_connected_groups(i, speed_groups)))
             component.update(dict.fromkeys(members, members))
-    return tuple(component[i] for i in range(len(found)))
+    return tuple(component[i] for i in range(len(speed_groups)))
 
 
-def _reach(start: int, found: Sequence[Group]) -> set[int]:
-    seen, links = {start}, set(found[start].links)
+def _connected_groups(start: int, speed_groups: Sequence[Group]) -> set[int]:
+    seen, links = {start}, set(speed_groups[start].links)
     while True:
-        near = {j for j, g in enumerate(found) if j not in seen and links & set(g.links)}
+        near = {j for j, g in enumerate(speed_groups) if j not in seen and links & set(g.links)}
         if not near:
             return seen
         seen |= near
-        links |= set().union(*(found[j].links for j in near))
+        links |= set().union(*(speed_groups[j].links for j in near))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeafRow:
-    """One alternative of a distribution: chosen where a uniform draw is below ``upto``;
-    ``discrete`` values are whole ticks.
+    """One mixture component in a sampling table.
+
+    It is selected if a uniform variate is below the cumulative probability ``upto``. If
+    ``discrete``, its values are integer multiples of the tick.
     """
 
     upto: float
@@ -99,8 +99,10 @@ class LeafRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JointRow:
-    """Where the state of a row that joint distributions draw (:mod:`spn.core.net.joint`) is kept:
-    the ``offset`` of its record among those of all rows, and the place in it of each column's mark.
+    """Memory layout of the sampling state of a joint distribution.
+
+    ``offset`` locates the record, and ``marks`` gives the position of each column's used marker
+    within it. See :mod:`spn.core.net.joint`.
     """
 
     offset: int
@@ -113,10 +115,18 @@ class JointRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Clockwork:
-    """The drawing tables of a net: per timed transition its leaves and the constant ``factor``
-    (scale over speed) on every draw; ``ticks`` per second; ``inexact`` names transitions whose
-    discrete delays have no place in the common tick; ``joint``: the rows that joint distributions
-    draw, by name.
+    """The sampling tables of a net.
+
+    Attributes
+    ----------
+    ticks : int
+        Ticks per second.
+    rows, factors : dict
+        Mixture components and constant factor (scale / speed), by timed transition index.
+    inexact : tuple of str
+        Transitions whose discrete delays are not multiples of the tick.
+    joint : mapping
+        Layout of each joint distribution, by row name.
     """
 
     ticks: int
@@ -127,13 +137,11 @@ class Clockwork:
 
 
 def clockwork(net: Net) -> Clockwork:
-    """Draw tables and the common tick 1 / (least common multiple of the denominators of all
-    discrete delays, in seconds).
-    """
+    """Build the sampling tables and choose a tick that divides the discrete delays."""
     timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
     factors = {i: _factor(t) for i, t in timed.items()}
-    known: dict[tuple[int, Exact, Exact, Exact], int | None] = {}
-    needs = {i: _denominator(t, factors[i], known) for i, t in timed.items()}
+    cache: dict[tuple[int, Exact, Exact, Exact], int | None] = {}
+    needs = {i: _denominator(t, factors[i], cache) for i, t in timed.items()}
     ticks, exact_ones = common_tick(needs)
     ticks = _refine_tick(net, ticks)
     rows = {
@@ -148,46 +156,48 @@ def clockwork(net: Net) -> Clockwork:
         rows=rows,
         factors={i: float(f) for i, f in factors.items()},
         inexact=left_out,
-        joint=_joint(net),
+        joint=_joint_layout(net),
     )
 
 
 def _refine_tick(net: Net, ticks: int) -> int:
-    """Subdivide the tick so that constant work on links or at varying speeds can tie with other
-    delays.
-    """
+    """Subdivide the tick so that constant work at variable speed can tie with delays."""
     capacities = {link.name: link.capacity for link in net.links}
     members = [
         t
         for t in net.transitions
         if isinstance(t, Timed)
-        and _key(t) is not None
+        and _group_key(t) is not None
         and isinstance(t.distribution, Deterministic)
     ]
     for t in members:
         if t.transfer is not None and isinstance(t.distribution, Deterministic):
             rate = min(t.transfer.cap or math.inf, *(capacities[name] for name in t.transfer.links))
-            refined = math.lcm(ticks, _common([t.distribution.value * _factor(t) / rate]) or 1)
+            refined = math.lcm(
+                ticks, _common_denominator([t.distribution.value * _factor(t) / rate]) or 1
+            )
             ticks = refined if refined <= MAX_REFINED_TICKS else ticks
     for prime in (2, 3, 2, 5, 7, 2, 3) if members else ():  # speeds and shares from 2 to 10
         ticks *= prime if ticks * prime <= MAX_REFINED_TICKS else 1
     return ticks
 
 
-def _joint(net: Net) -> dict[str, JointRow]:
-    found: dict[str, JointRow] = {}
+def _joint_layout(net: Net) -> dict[str, JointRow]:
+    records: dict[str, JointRow] = {}
     end = 0
     for row in rows_of(net):
         record = JointRow(
             offset=end, marks={c.column: J_SIZE + i for i, c in enumerate(row.columns)}
         )
-        found[row.name], end = record, record.end
-    return found
+        records[row.name], end = record, record.end
+    return records
 
 
 def common_tick(needs: dict[int, int | None]) -> tuple[int, frozenset[int]]:
-    """The least common multiple of the denominators as far as it stays below ``MAX_TICKS``, coarse
-    ones first, and whose it serves.
+    """Return the ticks per second and the transitions that they represent exactly.
+
+    Denominators join the least common multiple in ascending order, unless that would exceed
+    ``MAX_TICKS``.
     """
     ticks, served = 1, set()
     for i, n in sorted(
@@ -200,58 +210,56 @@ def common_tick(needs: dict[int, int | None]) -> tuple[int, frozenset[int]]:
 
 
 def _factor(t: Timed) -> Exact:
-    """Constant scale over constant speed, 1 for what depends on the marking (a transfer keeps its
-    speed apart).
-    """
+    """Return scale / speed, taking marking-dependent terms and transfer speeds as 1."""
     scale, speed = constant(fold(t.scale)), constant(fold(t.speed))
-    top = scale if scale is not None and 0 <= scale < math.inf else Fraction(1)
-    bottom = (
+    numerator = scale if scale is not None and 0 <= scale < math.inf else Fraction(1)
+    denominator = (
         speed if t.transfer is None and speed is not None and is_positive(speed) else Fraction(1)
     )
-    return top / bottom
+    return numerator / denominator
 
 
 def _denominator(
-    t: Timed, factor: Exact, known: dict[tuple[int, Exact, Exact, Exact], int | None]
+    t: Timed, factor: Exact, cache: dict[tuple[int, Exact, Exact, Exact], int | None]
 ) -> int | None:
-    """The denominator, in seconds, of all discrete delays of a transition; None where it has none.
-    ``known``: of the columns of joint distributions, which many transitions may share, and which
-    are long.
+    """Return the common denominator of a transition's discrete delays, or None.
+
+    ``cache`` holds the results for joint columns, which are long and often shared.
     """
     if t.transfer is not None:
-        return _common([exact(t.transfer.latency)])
-    found = [
-        _leaf_denominator(leaf, factor, known)
+        return _common_denominator([exact(t.transfer.latency)])
+    denominators = [
+        _leaf_denominator(leaf, factor, cache)
         for leaf in leaves(t.distribution)
         if leaf.distribution.atoms() is not None
     ]
-    whole = [n for n in found if n is not None]
-    return math.lcm(*whole) if found and len(whole) == len(found) else None
+    rational = [n for n in denominators if n is not None]
+    return math.lcm(*rational) if denominators and len(rational) == len(denominators) else None
 
 
 def _leaf_denominator(
-    leaf: Leaf, factor: Exact, known: dict[tuple[int, Exact, Exact, Exact], int | None]
+    leaf: Leaf, factor: Exact, cache: dict[tuple[int, Exact, Exact, Exact], int | None]
 ) -> int | None:
     key = (
         (id(leaf.distribution.values), leaf.scale, leaf.shift, factor)
         if isinstance(leaf.distribution, Column)
         else None
     )
-    if key in known:
-        return known[key]
-    found = _common(
+    if key in cache:
+        return cache[key]
+    denominator = _common_denominator(
         [
             _rational(leaf.shift + leaf.scale * value) * _rational(factor)
             for value, _ in leaf.distribution.atoms() or ()
         ]
     )
     if key is not None:
-        known[key] = found
-    return found
+        cache[key] = denominator
+    return denominator
 
 
-def _common(delays: Sequence[Exact]) -> int | None:
-    """The common denominator, None where a delay has none."""
+def _common_denominator(delays: Sequence[Exact]) -> int | None:
+    """Return the common denominator, or None unless all delays are rational."""
     fractions = [d.denominator for d in delays if isinstance(d, Fraction)]
     return math.lcm(*fractions) if fractions and len(fractions) == len(delays) else None
 

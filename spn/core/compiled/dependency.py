@@ -1,6 +1,4 @@
-"""Which transition's firing can change what: derived from the arcs and expressions, never
-supplied.
-"""
+"""Dependency graph between firings and enabling conditions, derived from the net."""
 
 from __future__ import annotations
 
@@ -12,15 +10,16 @@ from spn.core.expr.nodes import Exact, Node, Number, constant, places_of
 from spn.core.net.model import ArcKind, Net, Place, Timed, Transition
 
 MOVES = frozenset({ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.FLUSH})
-# readers of a place from which on those that another place disables are left out when it changes
+# Places with more dependent transitions than this get a DependentSet.
 CROWD = 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Crowd:
-    """The many timed, or the many immediate, transitions (``members``, ascending) that are enabled
-    or not by one place (among others), by constants alone. When the place changes, only those
-    members need a look that no other place disables.
+class DependentSet:
+    """A large set of transitions whose enabling depends on one place.
+
+    The ``members`` (sorted indices) are all timed or all immediate, and have constant enabling
+    conditions. When the place changes, members disabled by another place need not be checked.
     """
 
     place: str
@@ -29,12 +28,20 @@ class Crowd:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dependencies:
-    """By index of the fired transition, in ascending order: the timed transitions whose number of
-    clocks may change (itself and those it resets included), the immediates whose enabling may
-    change, and the extra readers whose value may change.
+    """Sorted indices of the items affected by a firing, for each transition.
 
-    ``near_timed`` and ``near_immediates`` are the same without those that are concerned as members
-    of ``crowds`` only; ``crowds_met`` are the crowds whose place a firing changes.
+    Attributes
+    ----------
+    timed
+        Transitions whose clock count may change, including itself and those it resets.
+    immediates
+        Immediate transitions whose enabling may change.
+    readers
+        Additional expressions whose value may change.
+    near_timed, near_immediates
+        As above, without transitions affected only as members of a dependent set.
+    crowds, crowds_met
+        All dependent sets of the net, and those whose place the firing changes.
     """
 
     timed: tuple[tuple[int, ...], ...]
@@ -42,17 +49,17 @@ class Dependencies:
     readers: tuple[tuple[int, ...], ...]
     near_timed: tuple[tuple[int, ...], ...]
     near_immediates: tuple[tuple[int, ...], ...]
-    crowds: tuple[Crowd, ...]
+    crowds: tuple[DependentSet, ...]
     crowds_met: tuple[tuple[int, ...], ...]
 
 
 def changed_places(t: Transition) -> frozenset[str]:
-    """Places whose marking a firing may change; a constant self-loop changes nothing."""
+    """Return the places that a firing may change, excluding constant self-loops."""
     touched = {a.place for a in t.arcs if a.kind in MOVES}
-    return frozenset(p for p in touched if not _balanced(t, p))
+    return frozenset(p for p in touched if not _is_self_loop(t, p))
 
 
-def _balanced(t: Transition, place: str) -> bool:
+def _is_self_loop(t: Transition, place: str) -> bool:
     total = 0
     for arc in t.arcs:
         if arc.place != place or arc.kind not in MOVES:
@@ -65,7 +72,7 @@ def _balanced(t: Transition, place: str) -> bool:
 
 
 def enabling_reads(t: Transition, capped: frozenset[str]) -> frozenset[str]:
-    """Places that the enabling degree of a transition reads."""
+    """Return the places on which the enabling degree of a transition depends."""
     bounded = any(a.kind is ArcKind.OUTPUT and a.place in capped for a in t.arcs)
     read: set[str] = set() if t.guard is None else set(places_of(t.guard))
     for arc in t.arcs:
@@ -77,8 +84,9 @@ def enabling_reads(t: Transition, capped: frozenset[str]) -> frozenset[str]:
 
 
 def dependencies(net: Net, readers: Iterable[frozenset[str]]) -> Dependencies:
-    """The dependency graph; ``readers`` are sets of places read by something else (expressions,
-    speeds).
+    """Build the dependency graph.
+
+    ``readers`` holds the places read by each additional expression, such as a speed.
     """
     capped = frozenset(p.name for p in net.places if _is_capped(p))
     index = {t.name: i for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
@@ -91,11 +99,17 @@ def dependencies(net: Net, readers: Iterable[frozenset[str]]) -> Dependencies:
     for i, places in enumerate(readers):
         for p in places:
             extra[p].add(i)
-    watching = frozenset(i for i, t in enumerate(net.transitions) if by_constants(t, capped))
-    crowds = tuple(c for by_place in (timed, immediate) for c in _crowds(by_place, watching))
+    watching = frozenset(
+        i for i, t in enumerate(net.transitions) if has_constant_conditions(t, capped)
+    )
+    crowds = tuple(
+        c for by_place in (timed, immediate) for c in _dependent_sets(by_place, watching)
+    )
     changed = [changed_places(t) for t in net.transitions]
-    always = [_always(i, t, index) for i, t in enumerate(net.transitions)]
-    near_timed, near_immediate = (_without(by_place, crowds) for by_place in (timed, immediate))
+    always = [_always_affected(i, t, index) for i, t in enumerate(net.transitions)]
+    near_timed, near_immediate = (
+        _remove_members(by_place, crowds) for by_place in (timed, immediate)
+    )
     return Dependencies(
         timed=tuple(
             tuple(sorted(_readers(c, timed) | a)) for c, a in zip(changed, always, strict=True)
@@ -113,9 +127,10 @@ def dependencies(net: Net, readers: Iterable[frozenset[str]]) -> Dependencies:
     )
 
 
-def by_constants(t: Transition, capped: frozenset[str]) -> bool:
-    """Whether the enabling of a transition is a matter of constant bounds on the tokens of places
-    (a capacity is one where the firing changes the marking by constants).
+def has_constant_conditions(t: Transition, capped: frozenset[str]) -> bool:
+    """Return whether enabling depends only on constant bounds on token counts.
+
+    A capacity is such a bound if the firing changes the marking by a constant.
     """
     flushes = any(a.kind is ArcKind.FLUSH for a in t.arcs)
     bounded = any(a.kind is ArcKind.OUTPUT and a.place in capped for a in t.arcs)
@@ -126,23 +141,27 @@ def by_constants(t: Transition, capped: frozenset[str]) -> bool:
     ]
     return (
         t.guard is None
-        and all(_is_whole(constant(a.multiplicity)) for a in read)
+        and all(_is_count(constant(a.multiplicity)) for a in read)
         and not (bounded and flushes)
     )
 
 
-def _is_whole(k: Exact | None) -> bool:
+def _is_count(k: Exact | None) -> bool:
     return k is not None and math.isfinite(k) and 0 <= k < 2**53 and k == int(k)
 
 
-def _crowds(readers: Mapping[str, set[int]], watching: frozenset[int]) -> Iterable[Crowd]:
-    for place, found in readers.items():
-        members = found & watching
+def _dependent_sets(
+    readers: Mapping[str, set[int]], watching: frozenset[int]
+) -> Iterable[DependentSet]:
+    for place, dependents in readers.items():
+        members = dependents & watching
         if len(members) > CROWD:
-            yield Crowd(place=place, members=tuple(sorted(members)))
+            yield DependentSet(place=place, members=tuple(sorted(members)))
 
 
-def _without(readers: Mapping[str, set[int]], crowds: Iterable[Crowd]) -> dict[str, set[int]]:
+def _remove_members(
+    readers: Mapping[str, set[int]], crowds: Iterable[DependentSet]
+) -> dict[str, set[int]]:
     left = dict(readers)
     for crowd in crowds:
         left[crowd.place] = left[crowd.place] - set(crowd.members)
@@ -153,7 +172,7 @@ def _is_capped(place: Place) -> bool:
     return place.capacity is not None
 
 
-def _always(i: int, t: Transition, index: Mapping[str, int]) -> set[int]:
+def _always_affected(i: int, t: Transition, index: Mapping[str, int]) -> set[int]:
     return {index[name] for name in t.resets if name in index} | (
         {i} if isinstance(t, Timed) else set()
     )
@@ -164,5 +183,5 @@ def _readers(places: Iterable[str], by_place: Mapping[str, set[int]]) -> set[int
 
 
 def reads(*nodes: Node) -> frozenset[str]:
-    """The places that any of the expressions reads."""
+    """Return the places read by any of the expressions."""
     return frozenset().union(*(places_of(n) for n in nodes if not isinstance(n, Number)))

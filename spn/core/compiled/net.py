@@ -1,4 +1,4 @@
-"""A net as flat arrays: what every kernel, of the simulator and of the state space, is given."""
+"""Compilation of a net to the flat arrays used by simulation and exploration kernels."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from spn.core.compiled.clocks import (
     groups,
     is_positive,
 )
-from spn.core.compiled.dependency import Dependencies, by_constants, dependencies, reads
+from spn.core.compiled.dependency import Dependencies, dependencies, has_constant_conditions, reads
 from spn.core.compiled.program import Code, depth, program
 from spn.core.distributions import kinds
 from spn.core.distributions.joint import Column
@@ -55,14 +55,27 @@ MEMORIES = {Memory.RESTART: at.RESTART, Memory.RESUME: at.RESUME, Memory.REPEAT:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class CompiledNet:
-    """A net for kernels. ``image`` holds all of it in one block of 64-bit words
-    (:mod:`spn.core.compiled.layout`), so that kernels pass one address. ``expressions`` are the
-    offsets of the programs asked for beside the net.
+    """A net in the form that kernels read.
 
-    ``initial`` (places): the initial marking. ``scratch``: words of scratch space that helpers
-    need. ``ticks``: exact ticks per second of the discrete delays; ``inexact``: transitions whose
-    discrete delays are finer than that and count as plain doubles. ``groups``: transitions that
-    share one speed; ``dependencies``: what a firing can change.
+    Attributes
+    ----------
+    image : ndarray of int64
+        The entire net in one block, so that kernels pass a single address. See
+        :mod:`spn.core.compiled.layout`.
+    initial : ndarray of int64, shape (places,)
+        Initial marking.
+    scratch : int
+        Words of scratch space that the kernels need.
+    ticks : int
+        Ticks per second for exact discrete delays.
+    inexact : tuple of str
+        Transitions whose discrete delays are finer than a tick and are treated as floats.
+    groups : tuple of Group
+        Transitions that share a speed.
+    dependencies : Dependencies
+        The items affected by each firing.
+    expressions : tuple of int
+        Offsets of the programs for the additional expressions.
     """
 
     net: Net
@@ -78,8 +91,8 @@ class CompiledNet:
 
 
 def compile_net(net: Net, expressions: Sequence[Node] = ()) -> CompiledNet:
-    """Compile a checked net, and further marking expressions (of measures) beside it."""
-    return _Compiler(net, tuple(fold(e) for e in expressions)).compiled()
+    """Compile a validated net and additional marking expressions, such as rewards."""
+    return _Compiler(net, tuple(fold(e) for e in expressions)).build()
 
 
 class _Image:
@@ -87,7 +100,7 @@ class _Image:
 
     def __init__(self) -> None:
         self.words: list[int] = []
-        self._known: dict[tuple[int, ...], int] = {}
+        self._offsets: dict[tuple[int, ...], int] = {}
         self._pool = self._pool_end = 0
 
     def __len__(self) -> int:
@@ -98,15 +111,13 @@ class _Image:
         self.words.extend([0] * count)
         return offset
 
-    def listed(self, items: Sequence[int]) -> int:
+    def append_list(self, items: Sequence[int]) -> int:
         offset = self.reserve(1 + len(items))
         self.words[offset : offset + 1 + len(items)] = [len(items), *items]
         return offset
 
-    def hot(self, words: Sequence[int]) -> int:
-        """Append words that each firing reads: in the present record's pool, as long as there is
-        room.
-        """
+    def store_hot(self, words: Sequence[int]) -> int:
+        """Store frequently read words in the current record's pool, or append if it is full."""
         if self._pool + len(words) > self._pool_end:
             offset = self.reserve(len(words))
         else:
@@ -117,17 +128,17 @@ class _Image:
     def use_pool(self, begin: int, end: int) -> None:
         self._pool, self._pool_end = begin, end
 
-    def shared(self, items: Sequence[int]) -> int:
-        """A list of which there is one only, however many use it."""
+    def intern_list(self, items: Sequence[int]) -> int:
+        """Store a list unless an equal one exists, and return its offset."""
         key = tuple(items)
-        if key not in self._known:
-            self._known[key] = self.listed(key)
-        return self._known[key]
+        if key not in self._offsets:
+            self._offsets[key] = self.append_list(key)
+        return self._offsets[key]
 
     def conditions(
         self, inputs: Sequence[tuple[int, int]], bounds: Sequence[tuple[int, int, int]]
     ) -> int:
-        return self.hot(
+        return self.store_hot(
             [
                 len(inputs),
                 *(w for pair in inputs for w in pair),
@@ -144,21 +155,21 @@ class _Image:
 
 
 def aligned(words: Sequence[int] | Integers) -> Integers:
-    """The words in an array that begins with a line of the processor's caches."""
-    room = np.empty(len(words) + LINE, dtype=np.int64)
-    skip = -(room.ctypes.data // 8) % LINE
-    found = room[skip : skip + len(words)]
-    found[:] = words
-    return found
+    """Copy words to an array that starts on a cache line boundary."""
+    buffer = np.empty(len(words) + LINE, dtype=np.int64)
+    skip = -(buffer.ctypes.data // 8) % LINE
+    view = buffer[skip : skip + len(words)]
+    view[:] = words
+    return view
 
 
 def word(value: float) -> int:
-    """The 64-bit word of a double."""
+    """Return the bit pattern of a double as an integer."""
     return int(np.float64(value).view(np.int64))
 
 
 class _Compiler:
-    """Builds the image of one net; used once."""
+    """Single-use builder of the image of one net."""
 
     def __init__(self, net: Net, expressions: tuple[Node, ...]) -> None:
         self.net = net
@@ -172,22 +183,22 @@ class _Compiler:
         readers = [reads(g.speed, g.share) for g in self.groups] + [reads(e) for e in expressions]
         self.dependencies = dependencies(net, readers)
         self.capped = frozenset(p.name for p in net.places if p.capacity is not None)
-        # by transition: in crowds, numbered over all crowds
+        # Transition index -> its memberships, numbered across all dependent sets.
         self.memberships: dict[int, list[int]] = {}
-        self.crowd_of: list[int] = []  # by membership
-        # by transition and crowded place: fewest and most tokens
-        self.needed: dict[tuple[int, int], tuple[int, int]] = {}
+        self.set_of: list[int] = []  # by membership
+        # (transition, place of a dependent set) -> minimum and maximum token count.
+        self.token_ranges: dict[tuple[int, int], tuple[int, int]] = {}
         self.image = _Image()
         self.programs: dict[Code, int] = {}
-        self.tables: dict[int, int] = {}  # by the identity of a column's values: where they are
+        self.tables: dict[int, int] = {}  # id of a column's values -> offset
         self.depth = 1
         self.widest = 0
 
-    def compiled(self) -> CompiledNet:
+    def build(self) -> CompiledNet:
         header = self.image.reserve(at.H_SIZE)
         assert header == 0
         self._places_and_links()
-        self._crowds()
+        self._dependent_sets()
         self.image.reserve(-len(self.image) % LINE)
         records = self.image.reserve(at.F_SIZE * len(self.net.transitions))
         self.image.set(at.H_RECORDS, records)
@@ -197,7 +208,7 @@ class _Compiler:
         self._orders()
         self._groups()
         programs = [self._program(e) for e in self.expressions]
-        self.image.set(at.H_EXPRESSIONS, self.image.listed(programs))
+        self.image.set(at.H_EXPRESSIONS, self.image.append_list(programs))
         scratch = self.depth + self.widest + len(self.net.transitions) + 1
         self.image.set(at.H_DEPTH, self.depth)
         self.image.set(at.H_SCRATCH, scratch)
@@ -239,20 +250,22 @@ class _Compiler:
         now = [i for i, t in enumerate(transitions) if isinstance(t, Immediate)]
         by_priority = sorted(now, key=lambda i: -transitions[i].priority)
         timed = [i for i, t in enumerate(transitions) if isinstance(t, Timed)]
-        self.image.set(at.H_IMMEDIATES, self.image.listed(by_priority))
+        self.image.set(at.H_IMMEDIATES, self.image.append_list(by_priority))
         even = all(
             constant(t.weight) == 1 and t.priority == transitions[now[0]].priority
             for t in (transitions[i] for i in now)
         )
         self.image.set(
-            at.H_CERTAIN, int(all(by_constants(transitions[i], self.capped) for i in timed))
+            at.H_CERTAIN,
+            int(all(has_constant_conditions(transitions[i], self.capped) for i in timed)),
         )
         self.image.set(
-            at.H_EVEN, int(even and all(by_constants(transitions[i], self.capped) for i in now))
+            at.H_EVEN,
+            int(even and all(has_constant_conditions(transitions[i], self.capped) for i in now)),
         )
         for place, i in enumerate(by_priority):
             self.image.set(self.image.words[at.H_RECORDS] + i * at.F_SIZE + at.F_ORDER, place)
-        self.image.set(at.H_TIMED, self.image.listed(timed))
+        self.image.set(at.H_TIMED, self.image.append_list(timed))
 
     def _program(self, node: Node) -> int:
         code = program(node, self.places)
@@ -268,8 +281,9 @@ class _Compiler:
         return self.programs[code]
 
     def _quantity(self, offset: int, node: Node) -> None:
-        """A constant that is finite and not negative, or else a program (which reports a wrong
-        constant when it is read).
+        """Store a finite, non-negative constant directly and anything else as a program.
+
+        An invalid constant is then reported when the program is evaluated.
         """
         value = constant(fold(node))
         if value is not None and 0 <= value < math.inf:
@@ -281,27 +295,31 @@ class _Compiler:
         image = self.image
         image.use_pool(record + at.F_POOL, record + at.F_COLD)
         reach = self.dependencies
-        image.set(record + at.F_TIMED, image.hot([len(reach.near_timed[i]), *reach.near_timed[i]]))
+        image.set(
+            record + at.F_TIMED, image.store_hot([len(reach.near_timed[i]), *reach.near_timed[i]])
+        )
         image.set(record + at.F_PRIORITY, t.priority)
         image.set(record + at.F_GUARD, at.NONE if t.guard is None else self._program(t.guard))
         self._arcs(t, record)
         resets = sorted({self.timed[name] for name in t.resets if name in self.timed})
-        image.set(record + at.F_RESETS, image.shared(resets))
+        image.set(record + at.F_RESETS, image.intern_list(resets))
         self._quantity(record + at.F_WEIGHT, t.weight)
         readers = self.dependencies.readers[i]
         count = len(self.groups)
-        image.set(record + at.F_AFFECTED_IMMEDIATES, image.shared(reach.immediates[i]))
-        image.set(record + at.F_NEAR_IMMEDIATES, image.shared(reach.near_immediates[i]))
+        image.set(record + at.F_AFFECTED_IMMEDIATES, image.intern_list(reach.immediates[i]))
+        image.set(record + at.F_NEAR_IMMEDIATES, image.intern_list(reach.near_immediates[i]))
         crowds = [
             [k for k in reach.crowds_met[i] if self._is_timed(k) is timed]
             for timed in (True, False)
         ]
-        image.set(record + at.F_CROWDS_TIMED, image.shared(crowds[0]))
-        image.set(record + at.F_CROWDS_IMMEDIATE, image.shared(crowds[1]))
-        image.set(record + at.F_AFFECTED_GROUPS, image.shared([r for r in readers if r < count]))
+        image.set(record + at.F_CROWDS_TIMED, image.intern_list(crowds[0]))
+        image.set(record + at.F_CROWDS_IMMEDIATE, image.intern_list(crowds[1]))
+        image.set(
+            record + at.F_AFFECTED_GROUPS, image.intern_list([r for r in readers if r < count])
+        )
         image.set(
             record + at.F_AFFECTED_EXPRESSIONS,
-            image.shared([r - count for r in readers if r >= count]),
+            image.intern_list([r - count for r in readers if r >= count]),
         )
         quiet = (
             not resets
@@ -311,7 +329,8 @@ class _Compiler:
         )
         image.set(record + at.F_QUIET, int(quiet))
         certain = not crowds[0] and all(
-            by_constants(self.net.transitions[k], self.capped) for k in reach.near_timed[i]
+            has_constant_conditions(self.net.transitions[k], self.capped)
+            for k in reach.near_timed[i]
         )
         image.set(record + at.F_CERTAIN, int(certain))
         image.set(record + at.F_GROUP, -1)
@@ -333,9 +352,9 @@ class _Compiler:
         image.set(record + at.F_PLAIN, int(plain))
         image.set_float(record + at.F_LATENCY, latency(t, self.clockwork))
         rows = self.clockwork.rows[i]
-        coded = [(row, *self._coded(row)) for row in rows]
+        coded = [(row, *self._encode_leaf(row)) for row in rows]
         words = at.L_SIZE * len(rows) + len(coded[0][2])
-        begin = image.hot([0] * words)
+        begin = image.store_hot([0] * words)
         image.set(record + at.F_DISTRIBUTION, begin)
         first = begin + at.L_SIZE * len(rows)  # the first leaf's parameters follow the leaves
         for k, (row, kind, numbers) in enumerate(coded):
@@ -351,8 +370,8 @@ class _Compiler:
                 int(row.discrete),
             ]
 
-    def _coded(self, row: LeafRow) -> tuple[int, list[int]]:
-        """Kind and parameter words of a leaf."""
+    def _encode_leaf(self, row: LeafRow) -> tuple[int, list[int]]:
+        """Return the kind code and parameter words of a mixture component."""
         distribution = row.leaf.distribution
         if not isinstance(distribution, Column):
             kind, parameters = encode(row.leaf)
@@ -374,7 +393,7 @@ class _Compiler:
         grouped: dict[tuple[int, int], list[Arc]] = {}
         for arc in t.arcs:
             grouped.setdefault((KINDS[arc.kind], self.places[arc.place]), []).append(arc)
-        constants = {key: _combined(key[0], arcs) for key, arcs in grouped.items()}
+        constants = {key: _constant_multiplicity(key[0], arcs) for key, arcs in grouped.items()}
         change = _change(constants)
         rows = [
             (kind, place, constants[kind, place], arcs) for (kind, place), arcs in grouped.items()
@@ -393,21 +412,19 @@ class _Compiler:
         self._enabling(t, record, [(kind, p, k) for kind, p, k, _ in rows if kind < at.FLUSH])
         self.image.set(record + at.F_BOUNDED, int(change is None and bool(capped)))
         self.image.set(
-            record + at.F_DELTA, at.NONE if change is None else self._listed_change(change)
+            record + at.F_DELTA, at.NONE if change is None else self._store_change(change)
         )
 
     def _enabling(
         self, t: Transition, record: int, read: Sequence[tuple[int, int, int | None]]
     ) -> None:
-        """What decides on the enabling degree: one input, several constant conditions, or all of it
-        has to be read.
-        """
+        """Encode enabling as a single input, constant conditions or the general case."""
         image = self.image
         inputs = [(p, k) for kind, p, k in read if kind == at.INPUT and k]
         bounds = [
             b for kind, p, k in read if k is not None and (b := _bound(kind, p, k)) is not None
         ]
-        if not by_constants(t, self.capped):
+        if not has_constant_conditions(t, self.capped):
             image.set(record + at.F_ENABLING, at.GENERAL)
         elif len(inputs) == 1 and not bounds:
             image.set(record + at.F_ENABLING, at.ONE_INPUT)
@@ -418,9 +435,9 @@ class _Compiler:
             image.set(record + at.F_NEEDS, image.conditions(inputs, bounds))
         i = (record - self.image.words[at.H_RECORDS]) // at.F_SIZE
         if i in self.memberships:
-            image.set(record + at.F_MEMBER, image.listed(self.memberships[i]))
+            image.set(record + at.F_MEMBER, image.append_list(self.memberships[i]))
             met = {
-                self.places[self.dependencies.crowds[self.crowd_of[j]].place]
+                self.places[self.dependencies.crowds[self.set_of[j]].place]
                 for j in self.memberships[i]
             }
             image.set(
@@ -429,12 +446,12 @@ class _Compiler:
                     [x for x in inputs if x[0] not in met], [x for x in bounds if x[0] not in met]
                 ),
             )
-            self.needed.update(((i, p), _interval(p, inputs, bounds)) for p in met)
+            self.token_ranges.update(((i, p), _interval(p, inputs, bounds)) for p in met)
 
     def _is_timed(self, crowd: int) -> bool:
         return isinstance(self.net.transitions[self.dependencies.crowds[crowd].members[0]], Timed)
 
-    def _crowds(self) -> None:
+    def _dependent_sets(self) -> None:
         image, crowds = self.image, self.dependencies.crowds
         image.set(at.H_CROWDS, len(crowds))
         pairs = [(t, k) for k, c in enumerate(crowds) for t in c.members]
@@ -442,20 +459,20 @@ class _Compiler:
         image.set(at.H_CROWD, self._block([0] * (at.W_SIZE * len(crowds))))
         for j, (t, k) in enumerate(pairs):
             self.memberships.setdefault(t, []).append(j)
-            self.crowd_of.append(k)
+            self.set_of.append(k)
 
     def _gates(self) -> None:
-        """Crowds of immediates that their place enables or disables all alike."""
+        """Mark the dependent sets of immediates that share one condition on their place."""
         image = self.image
         for k, crowd in enumerate(self.dependencies.crowds):
             record, place = image.words[at.H_CROWD] + k * at.W_SIZE, self.places[crowd.place]
-            found = {self.needed[t, place] for t in crowd.members}
+            intervals = {self.token_ranges[t, place] for t in crowd.members}
             gated = (
-                len(found) == 1
+                len(intervals) == 1
                 and not self._is_timed(k)
                 and all(len(self.memberships[t]) == 1 for t in crowd.members)
             )
-            image.words[record : record + at.W_SIZE] = [place, int(gated), *min(found)]
+            image.words[record : record + at.W_SIZE] = [place, int(gated), *min(intervals)]
             for t in crowd.members if gated else ():
                 image.set(image.words[at.H_RECORDS] + t * at.F_SIZE + at.F_GATE, k + 1)
 
@@ -464,7 +481,9 @@ class _Compiler:
     ) -> None:
         image = self.image
         programs = [
-            image.listed([self._program(a.multiplicity) for a in arcs]) if k is None else at.NONE
+            image.append_list([self._program(a.multiplicity) for a in arcs])
+            if k is None
+            else at.NONE
             for _, _, k, arcs in rows
         ]
         begin = image.reserve(at.A_SIZE * len(rows))
@@ -479,9 +498,9 @@ class _Compiler:
         image.set(record + at.F_GROUPS_END, begin + at.A_SIZE * len(rows))
         self.widest = max(self.widest, len(rows))
 
-    def _listed_change(self, change: Mapping[int, int]) -> int:
+    def _store_change(self, change: Mapping[int, int]) -> int:
         words = [w for place, by in change.items() if by for w in (place, by)]
-        return self.image.hot([len(words), *words])
+        return self.image.store_hot([len(words), *words])
 
     def _groups(self) -> None:
         image = self.image
@@ -495,10 +514,10 @@ class _Compiler:
             self._quantity(record + at.G_SHARE, g.share)
             image.set_float(record + at.G_CAP, math.inf if g.cap is None else float(g.cap))
             image.set(
-                record + at.G_LINKS, image.listed([self.link_index[name] for name in g.links])
+                record + at.G_LINKS, image.append_list([self.link_index[name] for name in g.links])
             )
-            image.set(record + at.G_MEMBERS, image.listed(g.members))
-            image.set(record + at.G_COMPONENT, image.listed(linked[k]))
+            image.set(record + at.G_MEMBERS, image.append_list(g.members))
+            image.set(record + at.G_COMPONENT, image.append_list(linked[k]))
 
 
 def latency(t: Timed, work: Clockwork) -> float:
@@ -507,14 +526,12 @@ def latency(t: Timed, work: Clockwork) -> float:
 
 
 def _argument(op: at.Op, argument: float) -> int:
-    """Places as they are; jumps in words."""
+    """Encode an operand: a place index, or a jump distance converted to words."""
     return int(argument) if op is at.Op.PLACE else 2 * int(argument)
 
 
 def _change(constants: Mapping[tuple[int, int], int | None]) -> dict[int, int] | None:
-    """What a firing adds to each place it moves tokens of; None where it has to read the
-    marking.
-    """
+    """Return the token change per place, or None if it depends on the marking."""
     change: dict[int, int] = {}
     for (kind, place), k in constants.items():
         if kind == at.FLUSH or (kind in (at.INPUT, at.OUTPUT) and k is None):
@@ -524,9 +541,9 @@ def _change(constants: Mapping[tuple[int, int], int | None]) -> dict[int, int] |
     return change
 
 
-def _combined(kind: int, arcs: Sequence[Arc]) -> int | None:
-    """The combined constant multiplicity, None where it has to be read in each marking."""
-    values = [_whole(constant(a.multiplicity)) for a in arcs]
+def _constant_multiplicity(kind: int, arcs: Sequence[Arc]) -> int | None:
+    """Return the multiplicity of parallel arcs, or None if it is not a valid constant."""
+    values = [_as_count(constant(a.multiplicity)) for a in arcs]
     present = [v for v in values if v]
     if None in values:
         return None
@@ -536,9 +553,7 @@ def _combined(kind: int, arcs: Sequence[Arc]) -> int | None:
 
 
 def _bound(kind: int, place: int, k: int) -> tuple[int, int, int] | None:
-    """A test, an inhibitor or a capacity as the fewest and most tokens that a place may hold; None
-    where it is no condition.
-    """
+    """Convert a test, inhibitor or capacity to (place, minimum, maximum), or None."""
     if kind == at.TEST and k > 0:
         return place, k, at.UNBOUNDED
     if kind == at.LIMIT or (kind == at.INHIBITOR and k > 0):
@@ -549,7 +564,7 @@ def _bound(kind: int, place: int, k: int) -> tuple[int, int, int] | None:
 def _interval(
     place: int, inputs: Sequence[tuple[int, int]], bounds: Sequence[tuple[int, int, int]]
 ) -> tuple[int, int]:
-    """The fewest and the most tokens of a place that meet the conditions on it."""
+    """Return the range of token counts that satisfies all conditions on a place."""
     fewest = max(
         [k for p, k in inputs if p == place] + [low for p, low, _ in bounds if p == place],
         default=0,
@@ -557,5 +572,5 @@ def _interval(
     return fewest, min((high for p, _, high in bounds if p == place), default=at.UNBOUNDED)
 
 
-def _whole(value: Exact | None) -> int | None:
+def _as_count(value: Exact | None) -> int | None:
     return int(value) if value is not None and 0 <= value < 2**53 and value == int(value) else None

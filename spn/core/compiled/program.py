@@ -29,7 +29,7 @@ from spn.core.expr.nodes import (
     UnaryOp,
 )
 
-EXACT = 2**53  # integers up to here are exact in a double
+MAX_EXACT_INTEGER = 2**53  # integers up to here are exact in a double
 
 
 Instruction = tuple[Op, float]
@@ -59,23 +59,22 @@ _POPS = frozenset(range(Op.ADD, Op.MAX + 1)) | {Op.JUMP_IF_ZERO}
 
 @dataclass(frozen=True, slots=True)
 class Scaled:
-    """Code whose result, divided by the constant ``over``, is the value."""
+    """Code that computes the numerator of a value with a constant denominator."""
 
     code: Code
-    over: int = 1
+    denominator: int = 1
 
 
 def program(node: Node, places: Mapping[str, int]) -> Code:
-    """The postfix code of an expression; ``places`` gives the index of each place. Its result is
-    the value in double precision, nan where the expression is undefined.
+    """Compile an expression to postfix code, given the index of each place.
+
+    The code computes a double, which is NaN if the expression is undefined.
     """
-    return _valued(_scaled(fold(node), places))
+    return _unscale(_compile_node(fold(node), places))
 
 
 def depth(code: Code) -> int:
-    """The words of stack that a program needs (an upper bound: both branches of a condition are
-    counted).
-    """
+    """Return an upper bound on the stack words needed, counting both sides of a branch."""
     height = highest = 0
     for op, _ in code:
         height += 1 if op in _PUSHES else -1 if op in _POPS else 0
@@ -87,18 +86,18 @@ def _push(value: float) -> Code:
     return ((Op.CONSTANT, float(value)),)
 
 
-def _valued(s: Scaled) -> Code:
-    """Code of the value itself."""
-    if s.over == 1:
+def _unscale(s: Scaled) -> Code:
+    """Return code that divides out the denominator."""
+    if s.denominator == 1:
         return s.code
     if len(s.code) == 1 and s.code[0][0] is Op.CONSTANT:
-        return _push(s.code[0][1] / s.over)
-    return (*s.code, (Op.CONSTANT, float(s.over)), (Op.DIV, 0.0))
+        return _push(s.code[0][1] / s.denominator)
+    return (*s.code, (Op.CONSTANT, float(s.denominator)), (Op.DIV, 0.0))
 
 
-def _times(s: Scaled, over: int) -> Code:
-    """Code of the value times ``over``, a multiple of the denominator."""
-    factor = over // s.over
+def _rescale(s: Scaled, denominator: int) -> Code:
+    """Return code for the numerator over a multiple of the current denominator."""
+    factor = denominator // s.denominator
     if factor == 1:
         return s.code
     if len(s.code) == 1 and s.code[0][0] is Op.CONSTANT:
@@ -106,37 +105,43 @@ def _times(s: Scaled, over: int) -> Code:
     return (*s.code, (Op.CONSTANT, float(factor)), (Op.MUL, 0.0))
 
 
-def _aligned(parts: Sequence[Scaled]) -> tuple[list[Code], int]:
-    """The codes of several parts over one common denominator."""
-    over = math.lcm(*(s.over for s in parts))
-    if over > EXACT:
-        return [_valued(s) for s in parts], 1
-    return [_times(s, over) for s in parts], over
+def _align(parts: Sequence[Scaled]) -> tuple[list[Code], int]:
+    """Bring several operands to a common denominator."""
+    denominator = math.lcm(*(s.denominator for s in parts))
+    if denominator > MAX_EXACT_INTEGER:
+        return [_unscale(s) for s in parts], 1
+    return [_rescale(s, denominator) for s in parts], denominator
 
 
-def _scaled(node: Node, places: Mapping[str, int]) -> Scaled:
+def _compile_node(node: Node, places: Mapping[str, int]) -> Scaled:
     match node:
         case Number(value=v):
             return _number(v)
         case Tokens(place=p):
             return Scaled(((Op.PLACE, float(places[p])),))
         case Unary(op=UnaryOp.NEGATE, operand=x):
-            s = _scaled(x, places)
-            return Scaled((*s.code, (Op.NEGATE, 0.0)), s.over)
+            s = _compile_node(x, places)
+            return Scaled((*s.code, (Op.NEGATE, 0.0)), s.denominator)
         case Unary(operand=x):
-            return Scaled((*_scaled(x, places).code, (Op.NOT, 0.0)))
+            return Scaled((*_compile_node(x, places).code, (Op.NOT, 0.0)))
         case Binary(op=op, left=a, right=b):
-            return _binary(op, _scaled(a, places), _scaled(b, places))
+            return _binary(op, _compile_node(a, places), _compile_node(b, places))
         case Conditional(test=c, then=a, otherwise=b):
-            (then, otherwise), over = _aligned([_scaled(a, places), _scaled(b, places)])
-            return Scaled(_branch(_scaled(c, places).code, then, otherwise), over)
+            (then, otherwise), denominator = _align(
+                [_compile_node(a, places), _compile_node(b, places)]
+            )
+            return Scaled(_branch(_compile_node(c, places).code, then, otherwise), denominator)
         case Call(function=f, arguments=args):
-            return _call(f, [_scaled(a, places) for a in args])
+            return _call(f, [_compile_node(a, places) for a in args])
     raise TypeError(f"not a marking expression: {node!r}")
 
 
 def _number(v: Fraction | float) -> Scaled:
-    if isinstance(v, Fraction) and abs(v.numerator) <= EXACT and v.denominator <= EXACT:
+    if (
+        isinstance(v, Fraction)
+        and abs(v.numerator) <= MAX_EXACT_INTEGER
+        and v.denominator <= MAX_EXACT_INTEGER
+    ):
         return Scaled(_push(v.numerator), v.denominator)
     return Scaled(_push(float(v)))
 
@@ -163,21 +168,21 @@ def _binary(op: BinaryOp, a: Scaled, b: Scaled) -> Scaled:
             return _quotient(a, b)
         case BinaryOp.POW:
             return _power(a, b)
-    (left, right), over = _aligned([a, b])
+    (left, right), denominator = _align([a, b])
     match op:
         case BinaryOp.IDIV:
             return Scaled((*left, *right, (Op.IDIV, 0.0)))
         case BinaryOp.MOD:
-            return Scaled((*left, *right, (Op.MOD, 0.0)), over)
+            return Scaled((*left, *right, (Op.MOD, 0.0)), denominator)
         case BinaryOp.ADD | BinaryOp.SUB:
-            return Scaled((*left, *right, (_BINARY[op], 0.0)), over)
+            return Scaled((*left, *right, (_BINARY[op], 0.0)), denominator)
     return Scaled((*left, *right, (_BINARY[op], 0.0)))
 
 
 def _product(a: Scaled, b: Scaled) -> Scaled:
-    if a.over * b.over > EXACT:
-        return Scaled((*_valued(a), *_valued(b), (Op.MUL, 0.0)))
-    return Scaled((*a.code, *b.code, (Op.MUL, 0.0)), a.over * b.over)
+    if a.denominator * b.denominator > MAX_EXACT_INTEGER:
+        return Scaled((*_unscale(a), *_unscale(b), (Op.MUL, 0.0)))
+    return Scaled((*a.code, *b.code, (Op.MUL, 0.0)), a.denominator * b.denominator)
 
 
 def _quotient(a: Scaled, b: Scaled) -> Scaled:
@@ -185,31 +190,37 @@ def _quotient(a: Scaled, b: Scaled) -> Scaled:
     if (
         divisor
         and divisor == int(divisor)
-        and a.over * abs(int(divisor)) <= EXACT
-        and b.over <= EXACT
+        and a.denominator * abs(int(divisor)) <= MAX_EXACT_INTEGER
+        and b.denominator <= MAX_EXACT_INTEGER
     ):
-        code = (*a.code, *_push(math.copysign(b.over, divisor)), (Op.MUL, 0.0))
-        return Scaled(code, a.over * abs(int(divisor)))
-    (left, right), _ = _aligned([a, b])
+        code = (*a.code, *_push(math.copysign(b.denominator, divisor)), (Op.MUL, 0.0))
+        return Scaled(code, a.denominator * abs(int(divisor)))
+    (left, right), _ = _align([a, b])
     return Scaled((*left, *right, (Op.DIV, 0.0)))
 
 
 def _power(a: Scaled, b: Scaled) -> Scaled:
     exponent = (
-        b.code[0][1] if len(b.code) == 1 and b.over == 1 and b.code[0][0] is Op.CONSTANT else -1.0
+        b.code[0][1]
+        if len(b.code) == 1 and b.denominator == 1 and b.code[0][0] is Op.CONSTANT
+        else -1.0
     )
-    if 0 <= exponent <= 64 and exponent == int(exponent) and a.over ** int(exponent) <= EXACT:
-        return Scaled((*a.code, *b.code, (Op.POW, 0.0)), a.over ** int(exponent))
-    return Scaled((*_valued(a), *_valued(b), (Op.POW, 0.0)))
+    if (
+        0 <= exponent <= 64
+        and exponent == int(exponent)
+        and a.denominator ** int(exponent) <= MAX_EXACT_INTEGER
+    ):
+        return Scaled((*a.code, *b.code, (Op.POW, 0.0)), a.denominator ** int(exponent))
+    return Scaled((*_unscale(a), *_unscale(b), (Op.POW, 0.0)))
 
 
 def _call(f: Function, args: Sequence[Scaled]) -> Scaled:
     if f in (Function.MIN, Function.MAX):
-        codes, over = _aligned(args)
+        codes, denominator = _align(args)
         code = codes[0]
         for c in codes[1:]:
             code = (*code, *c, (Op.MIN if f is Function.MIN else Op.MAX, 0.0))
-        return Scaled(code, over)
+        return Scaled(code, denominator)
     if f is Function.ABS:
-        return Scaled((*args[0].code, (Op.ABS, 0.0)), args[0].over)
-    return Scaled((*_valued(args[0]), (_UNARY[f], 0.0)))
+        return Scaled((*args[0].code, (Op.ABS, 0.0)), args[0].denominator)
+    return Scaled((*_unscale(args[0]), (_UNARY[f], 0.0)))

@@ -1,1 +1,1 @@
-
+"""Probability distributions of firing times and transfer sizes."""

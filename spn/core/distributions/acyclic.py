@@ -1,9 +1,9 @@
-"""Acyclic phase-type distributions in canonical form: a chain of phases, entered anywhere, left at
-its end.
+"""Acyclic phase-type distributions in canonical form.
 
-Every acyclic phase-type distribution has this form with ascending rates (A. Cumani, Microelectron.
-Reliab. 22 (1982) 583, doi:10.1016/0026-2714(82)90033-6). It is no family of the language:
-approximations of other distributions are made of it.
+The form is a chain of phases that can be entered anywhere and is left at the end. Every acyclic
+phase-type distribution has such a representation with ascending rates (A. Cumani, Microelectron.
+Reliab. 22 (1982) 583, doi:10.1016/0026-2714(82)90033-6). It is used for approximations and is not
+available in the model language.
 """
 
 from __future__ import annotations
@@ -15,15 +15,13 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
-from spn.core.distributions.family import Role, assign, positive, probabilities, spell
+from spn.core.distributions.family import Role, assign, format_call, positive, probabilities
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Acyclic(Distribution):
-    """Phase i is the first with probability ``alpha[i]``, is left at ``rates[i]`` for phase i + 1,
-    and the last ends the distribution.
-    """
+    """A chain whose phase i has initial probability ``alpha[i]`` and rate ``rates[i]``."""
 
     alpha: tuple[float, ...]
     rates: tuple[float, ...]
@@ -42,7 +40,7 @@ class Acyclic(Distribution):
             )
 
     def _moments(self) -> tuple[float, float]:
-        """Of the time left from each phase, mixed: the mean and the second moment."""
+        """Return the first two raw moments."""
         steps = 1 / np.array(self.rates)
         left = np.cumsum(steps[::-1])[::-1]
         squares = np.cumsum((steps**2)[::-1])[::-1]
@@ -57,41 +55,38 @@ class Acyclic(Distribution):
         return max(0.0, second - first * first)
 
     def cdf(self, x: Floats | float) -> Floats:
-        """By uniformisation: the phases at the steps of a Poisson process of the fastest rate."""
+        """Compute P(X <= x) by uniformisation at the largest rate."""
         from scipy.special import pdtrc
 
-        # so many events have happened by then
-        return self._summed(x, lambda k, m: np.asarray(pdtrc(k, m)))
+        return self._poisson_sum(x, lambda k, m: np.asarray(pdtrc(k, m)))
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import pdtr
 
         flat = np.asarray(x, dtype=float)
-        return np.where(flat <= 0, 1.0, self._summed(x, lambda k, m: np.asarray(pdtr(k, m))))
+        return np.where(flat <= 0, 1.0, self._poisson_sum(x, lambda k, m: np.asarray(pdtr(k, m))))
 
-    def _summed(self, x: Floats | float, weight: Callable[[float, Floats], Floats]) -> Floats:
-        """The sum over k of P(the k-th event ends the distribution) times ``weight(k - 1, mean
-        number of events)``.
-        """
+    def _poisson_sum(self, x: Floats | float, weight: Callable[[float, Floats], Floats]) -> Floats:
+        """Sum P(absorption at jump k) * ``weight(k - 1, mean number of jumps)`` over k."""
         flat = np.maximum(np.ravel(np.asarray(x, dtype=float)), 0.0)
         fastest = max(self.rates)
         stay = 1 - np.array(self.rates) / fastest
-        p, found, left = np.array(self.alpha), np.zeros(len(flat)), 1.0
-        steps, most = 0, _steps(fastest * float(flat.max(initial=0.0)))
-        while steps < most and left > 1e-15:
+        p, total, left = np.array(self.alpha), np.zeros(len(flat)), 1.0
+        steps, max_steps = 0, _steps(fastest * float(flat.max(initial=0.0)))
+        while steps < max_steps and left > 1e-15:
             out = p * (1 - stay)
             p = p * stay
             p[1:] += out[:-1]
             steps += 1
             if out[-1]:
-                found += out[-1] * weight(steps - 1, fastest * flat)
+                total += out[-1] * weight(steps - 1, fastest * flat)
                 left -= out[-1]
-        return np.clip(found, 0.0, 1.0).reshape(np.shape(x))
+        return np.clip(total, 0.0, 1.0).reshape(np.shape(x))
 
     def quantile(self, p: Floats | float) -> Floats:
-        from spn.core.distributions.inversion import unbounded
+        from spn.core.distributions.inversion import invert_unbounded
 
-        return unbounded(self.cdf, p)
+        return invert_unbounded(self.cdf, p)
 
     def draw(self, rng: Source) -> float:
         u, i = rng.random(), 0
@@ -109,11 +104,11 @@ class Acyclic(Distribution):
         return PhaseType(alpha=self.alpha, generator=tuple(rows))
 
     def spelling(self, style: Style) -> str:
-        return spell(
+        return format_call(
             "acyclic", style, ("alpha", self.alpha, Role.NUMBER), ("rates", self.rates, Role.RATE)
         )
 
 
 def _steps(mean: float) -> int:
-    """Of a Poisson process: more than this many events have a chance below 1e-16."""
+    """Return a count that a Poisson variable exceeds with probability below 1e-16."""
     return int(mean + 10 * mean**0.5 + 50)

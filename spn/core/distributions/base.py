@@ -1,9 +1,8 @@
-"""What every distribution of durations (or sizes) can do.
+"""The interface of all distributions.
 
-A distribution is a frozen record of numbers in base units: seconds for durations, bytes for sizes
-that travel over a link. It holds numbers only: where time depends on the marking, the transition's
-``speed`` and ``scale`` say so. One family is one file; :mod:`spn.core.distributions.families` is
-the one table of them.
+A distribution is an immutable record of numbers in base units: seconds for durations and bytes for
+transfer sizes. Marking dependence is expressed by the transition's ``speed`` and ``scale``. Each
+family has its own module and is registered in :mod:`spn.core.distributions.families`.
 """
 
 from __future__ import annotations
@@ -46,9 +45,7 @@ FULL = 17
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Style:
-    """How to write a distribution: ``unit`` of its work ("" writes bare numbers) and significant
-    digits (``FULL``: all of them).
-    """
+    """Formatting options: the unit ("" for none) and the number of significant digits."""
 
     unit: str = ""
     digits: int = 6
@@ -69,17 +66,17 @@ def largest_supported_group(n: int) -> int:
 class Distribution(ABC):
     """A distribution on [0, inf). Subclasses are frozen, slotted, keyword-only dataclasses."""
 
-    # of a fit; otherwise 0
+    # Number of observations if the distribution was fitted, otherwise 0.
     sample_size: int = field(default=0, init=False, compare=False, repr=False)
     family: ClassVar[str]
 
     @abstractmethod
     def mean(self) -> float:
-        """The mean; ``inf`` where it does not exist."""
+        """Return the mean, which may be infinite."""
 
     @abstractmethod
     def variance(self) -> float:
-        """The variance; ``inf`` where it does not exist."""
+        """Return the variance, which may be infinite."""
 
     @abstractmethod
     def cdf(self, x: Floats | float) -> Floats:
@@ -87,63 +84,52 @@ class Distribution(ABC):
 
     @abstractmethod
     def survival(self, x: Floats | float) -> Floats:
-        """P(X > x), elementwise, with the digits of the far tail, which 1 - cdf loses."""
+        """Return P(X > x) elementwise, more accurately in the tail than ``1 - cdf(x)``."""
 
     @abstractmethod
     def quantile(self, p: Floats | float) -> Floats:
-        """The smallest x with cdf(x) >= p, elementwise, for 0 <= p <= 1."""
+        """Return the smallest x with cdf(x) >= p, elementwise, for 0 <= p <= 1."""
 
     @abstractmethod
     def draw(self, rng: Source) -> float:
-        """One value, by the very same use of the generator and the same arithmetic as the kernel
-        (:mod:`spn.core.distributions.kernels`).
-        """
+        """Sample one value, with the same random numbers and arithmetic as the kernel."""
 
     def phase_type(self) -> PhaseType | None:
-        """The exact phase-type representation, or None where the family has none."""
+        """Return the exact phase-type representation, or None if there is none."""
         return None
 
     def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
-        """``(value, probability)`` pairs of a discrete distribution, values exact as written, or
-        None for a continuous one.
-        """
+        """Return exact ``(value, probability)`` pairs, or None if not discrete."""
         return None
 
     def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...] | None:
-        """For a distribution made of others: ``(probability, scale, shift, distribution)``, meaning
-        shift + scale * X with that probability. None for a family of its own (a *leaf*, see
-        :mod:`spn.core.distributions.leaves`).
+        """Return the components of a composite distribution, or None for a leaf.
+
+        A component ``(probability, scale, shift, distribution)`` stands for ``shift + scale * X``.
+        See :mod:`spn.core.distributions.leaves`.
         """
         return None
 
     def describe(self) -> str:
-        """The distribution as the model language writes it in base units, for instance
-        ``lognormal(mean=0.18, cv=0.08)``; six digits.
-        """
+        """Format in base units with six digits, as in ``lognormal(mean=0.18, cv=0.08)``."""
         return self.spelling(Style())
 
     def literal(self, unit: str = "") -> str:
-        """The distribution as text that the model language reads back to the last digit; ``unit``
-        is "s", "B" or "" for ``units none``.
-        """
+        """Format as model source at full precision; ``unit`` is "s", "B" or "" for none."""
         return self.spelling(Style(unit=unit, digits=FULL))
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
-        """Kind (:mod:`spn.core.distributions.kinds`) and parameters by which a kernel draws from a
-        leaf distribution; a distribution made of others has none.
-        """
+        """Return the kind code and parameters for the sampling kernel (leaves only)."""
         raise NotImplementedError(
             f"{self.family} is made of other distributions; encode its leaves"
         )
 
     @abstractmethod
     def spelling(self, style: Style) -> str:
-        """The distribution as the model language writes it, in the given style."""
+        """Format as model source in the given style."""
 
     def cv(self) -> float:
-        """Coefficient of variation, standard deviation over mean; 0 for a constant, nan where
-        undefined.
-        """
+        """Return the coefficient of variation: 0 for a constant, NaN if undefined."""
         mean, variance = self.mean(), self.variance()
         if variance == 0:
             return 0.0

@@ -10,28 +10,28 @@ import numpy as np
 from spn.core.distributions import kinds
 from spn.core.distributions.base import ZERO, Distribution, Floats, Style
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     assign,
     finite,
+    format_call,
     not_negative,
     positive,
     scalar,
-    spell,
 )
 from spn.core.distributions.random import Source
 
-LEAST = 0.02  # shapes below it put all but rounding on the two ends
+LEAST = 0.02  # smaller shapes put nearly all mass within rounding of the end points
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Beta(Distribution):
-    """low + (high - low) * B, B on [0, 1] with density proportional to x^(alpha-1) (1-x)^(beta-1).
-    Draw: g = standard_gamma(alpha), h = standard_gamma(beta), B = g / (g + h); both again should
-    both be 0.
+    """Beta distribution with shapes ``alpha`` and ``beta``, rescaled to [low, high].
+
+    Sampled as g / (g + h) from two gamma variates, which are resampled if both are 0.
     """
 
     alpha: float
@@ -87,7 +87,7 @@ class Beta(Distribution):
 
     def spelling(self, style: Style) -> str:
         bounds = tuple((n, getattr(self, n), Role.WORK) for n in ("low", "high"))
-        return spell(
+        return format_call(
             "beta",
             style,
             ("alpha", self.alpha, Role.NUMBER),
@@ -96,16 +96,16 @@ class Beta(Distribution):
         )
 
 
-def _build(given: Given) -> Beta:
-    low = scalar(given, "low") if "low" in given else ZERO
-    shapes = {n: positive(n, scalar(given, n)) for n in ("alpha", "beta")}
-    return Beta(**shapes, low=finite("low", low), high=finite("high", scalar(given, "high")))
+def _build(arguments: Arguments) -> Beta:
+    low = scalar(arguments, "low") if "low" in arguments else ZERO
+    shapes = {n: positive(n, scalar(arguments, n)) for n in ("alpha", "beta")}
+    return Beta(**shapes, low=finite("low", low), high=finite("high", scalar(arguments, "high")))
 
 
 FAMILY = Family(
     name="beta",
     distribution=Beta,
-    summary="beta between low (0 unless said) and high",
+    summary="beta between low (default 0) and high",
     forms=(
         Form(
             parameters=(

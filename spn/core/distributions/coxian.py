@@ -1,4 +1,4 @@
-"""The Coxian distribution: stages in a row, each of which may be the last."""
+"""The Coxian distribution."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from typing import ClassVar
 from spn.core.distributions import kinds
 from spn.core.distributions.base import PhaseType, Style
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     Shape,
     assign,
+    format_call,
     not_negative,
-    spell,
     vector,
 )
 from spn.core.distributions.hyperexponential import positive_rates
@@ -26,10 +26,11 @@ from spn.core.distributions.random import Source
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Coxian(Markovian):
-    """Stage i takes an exponential time of ``rates[i]`` and is the last with probability
-    ``completion[i]``; the last entry of ``completion`` is 1 and may be left out. Draw: per stage
-    standard_exponential() / rate, then, except after the last stage, random() < completion[i] ends
-    it.
+    """Exponential stages in series, with possible completion after each stage.
+
+    Stage i has rate ``rates[i]`` and is the last with probability ``completion[i]``. The final
+    probability is 1 and may be omitted. Sampling uses one exponential variate per stage and one
+    uniform variate after each stage but the final one.
     """
 
     rates: tuple[float, ...]
@@ -70,7 +71,7 @@ class Coxian(Markovian):
         return kinds.COXIAN, self.rates + self.completion
 
     def spelling(self, style: Style) -> str:
-        return spell(
+        return format_call(
             "coxian",
             style,
             ("rates", self.rates, Role.RATE),
@@ -78,11 +79,11 @@ class Coxian(Markovian):
         )
 
 
-def _build(given: Given) -> Coxian:
+def _build(arguments: Arguments) -> Coxian:
     return Coxian(
-        rates=positive_rates(vector(given, "rates")),
+        rates=positive_rates(vector(arguments, "rates")),
         completion=tuple(
-            not_negative("a completion probability", c) for c in vector(given, "completion")
+            not_negative("a completion probability", c) for c in vector(arguments, "completion")
         ),
     )
 

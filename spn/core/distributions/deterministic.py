@@ -1,4 +1,4 @@
-"""The constant."""
+"""The deterministic distribution."""
 
 from __future__ import annotations
 
@@ -9,15 +9,24 @@ import numpy as np
 
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, Style
-from spn.core.distributions.family import Family, Form, Parameter, Role, not_negative, scalar, spell
+from spn.core.distributions.family import (
+    Family,
+    Form,
+    Parameter,
+    Role,
+    format_call,
+    not_negative,
+    scalar,
+)
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deterministic(Distribution):
-    """Always ``value`` >= 0, kept exact, so that delays add up to equal sums. A draw takes nothing
-    from the generator.
+    """A non-negative constant, stored exactly so that sums of delays can tie.
+
+    Sampling consumes no random numbers.
     """
 
     value: Exact
@@ -51,7 +60,7 @@ class Deterministic(Distribution):
         return kinds.DETERMINISTIC, (float(self.value),)
 
     def spelling(self, style: Style) -> str:
-        return spell("det", style, ("", self.value, Role.WORK))
+        return format_call("det", style, ("", self.value, Role.WORK))
 
 
 FAMILY = Family(

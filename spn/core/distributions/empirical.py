@@ -14,30 +14,31 @@ import numpy as np
 from spn.core.distributions import kinds
 from spn.core.distributions.base import FULL, Distribution, Floats, Style
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     Shape,
     assign,
     finite,
+    format_argument,
+    format_call,
     not_negative,
-    spell,
     vector,
-    written,
 )
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
 
-SHOWN = 6  # values that a short description lists
+MAX_LISTED = 6  # values that a short description lists
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Empirical(Distribution):
-    """One of ``values`` (kept exact, sorted, equal ones merged) with probability in proportion to
-    ``weights`` (all 1 if none are given; they are kept as probabilities). Draw: random() picks by
-    the running sums of the weights.
+    """Discrete distribution on ``values`` with optional ``weights``.
+
+    Values are stored exactly, sorted and without duplicates. Weights are equal by default and are
+    normalised to probabilities. Sampling is by inversion.
     """
 
     values: tuple[Exact, ...]
@@ -46,16 +47,16 @@ class Empirical(Distribution):
     family: ClassVar[str] = "empirical"
 
     def __post_init__(self) -> None:
-        merged = _merged(self.values, self.weights)
+        merged = _merge_duplicates(self.values, self.weights)
         total = math.fsum(merged.values())
         if total <= 0:
             raise ValueError("the weights of empirical sum to 0")
-        kept = {v: w for v, w in merged.items() if w > 0}
-        sums = [s / total for s in accumulate(kept.values())]
+        support = {v: w for v, w in merged.items() if w > 0}
+        sums = [s / total for s in accumulate(support.values())]
         assign(
             self,
-            values=tuple(kept),
-            weights=tuple(w / total for w in kept.values()),
+            values=tuple(support),
+            weights=tuple(w / total for w in support.values()),
             sums=(*sums[:-1], 1.0),
         )
 
@@ -95,18 +96,20 @@ class Empirical(Distribution):
         return kinds.EMPIRICAL, self.sums + tuple(float(v) for v in self.values)
 
     def spelling(self, style: Style) -> str:
-        if style.digits < FULL and len(self.values) > SHOWN:
-            low, high = (written(v, Role.WORK, style) for v in (self.values[0], self.values[-1]))
+        if style.digits < FULL and len(self.values) > MAX_LISTED:
+            low, high = (
+                format_argument(v, Role.WORK, style) for v in (self.values[0], self.values[-1])
+            )
             return f"empirical({len(self.values)} values from {low} to {high})"
         weights = () if len(set(self.weights)) == 1 else (("weights", self.weights, Role.NUMBER),)
-        return spell("empirical", style, ("", self.values, Role.WORK), *weights)
+        return format_call("empirical", style, ("", self.values, Role.WORK), *weights)
 
     def _floats(self) -> Floats:
         return np.array(self.values, dtype=float)
 
 
-def _merged(values: Sequence[Exact], weights: Sequence[float]) -> dict[Exact, float]:
-    """Weight of each distinct value, in order of the values."""
+def _merge_duplicates(values: Sequence[Exact], weights: Sequence[float]) -> dict[Exact, float]:
+    """Return the total weight of each distinct value, in ascending order of value."""
     if not values:
         raise ValueError("empirical needs at least one value")
     if weights and len(weights) != len(values):
@@ -120,11 +123,13 @@ def _merged(values: Sequence[Exact], weights: Sequence[float]) -> dict[Exact, fl
     return merged
 
 
-def _build(given: Given) -> Empirical:
+def _build(arguments: Arguments) -> Empirical:
     weights = (
-        tuple(finite("a weight", w) for w in vector(given, "weights")) if "weights" in given else ()
+        tuple(finite("a weight", w) for w in vector(arguments, "weights"))
+        if "weights" in arguments
+        else ()
     )
-    return Empirical(values=vector(given, "values"), weights=weights)
+    return Empirical(values=vector(arguments, "values"), weights=weights)
 
 
 FAMILY = Family(

@@ -1,4 +1,4 @@
-"""The Erlang distribution: an integer of exponential stages."""
+"""The Erlang distribution."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ import numpy as np
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     assign,
+    format_call,
     positive,
     scalar,
-    spell,
 )
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
@@ -28,9 +28,7 @@ MAX_PHASES = 2000  # a dense generator beyond this many phases serves no solver
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Erlang(Distribution):
-    """The sum of ``k`` exponentials of one ``rate``; mean k / rate. Draw: standard_gamma(k) /
-    rate.
-    """
+    """Sum of ``k`` exponential stages of equal ``rate``, sampled as a gamma variate."""
 
     k: int
     rate: float
@@ -72,7 +70,9 @@ class Erlang(Distribution):
         return kinds.ERLANG, (float(self.k), self.rate)
 
     def spelling(self, style: Style) -> str:
-        return spell("erlang", style, ("", self.k, Role.NUMBER), ("mean", self.mean(), Role.WORK))
+        return format_call(
+            "erlang", style, ("", self.k, Role.NUMBER), ("mean", self.mean(), Role.WORK)
+        )
 
 
 def stage_count(k: Exact | int) -> int:
@@ -82,16 +82,16 @@ def stage_count(k: Exact | int) -> int:
 
 
 def stages(k: int, rate: float) -> PhaseType:
-    """The chain of k phases, each left at ``rate``."""
+    """Return the phase-type representation of k stages of equal rate in series."""
     rows = (
         tuple(-rate if j == i else rate if j == i + 1 else 0.0 for j in range(k)) for i in range(k)
     )
     return PhaseType(alpha=(1.0,) + (0.0,) * (k - 1), generator=tuple(rows))
 
 
-def _by_mean(given: Given) -> Erlang:
-    k = stage_count(scalar(given, "k"))
-    return Erlang(k=k, rate=k / positive("mean", scalar(given, "mean")))
+def _by_mean(arguments: Arguments) -> Erlang:
+    k = stage_count(scalar(arguments, "k"))
+    return Erlang(k=k, rate=k / positive("mean", scalar(arguments, "mean")))
 
 
 _K = Parameter(name="k", positional=True, whole=True)

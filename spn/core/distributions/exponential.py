@@ -15,9 +15,9 @@ from spn.core.distributions.family import (
     Parameter,
     Role,
     assign,
+    format_call,
     positive,
     scalar,
-    spell,
 )
 from spn.core.distributions.random import Source
 
@@ -58,7 +58,7 @@ class Exponential(Distribution):
         return kinds.EXPONENTIAL, (self.rate,)
 
     def spelling(self, style: Style) -> str:
-        return spell("exp", style, ("rate", self.rate, Role.RATE))
+        return format_call("exp", style, ("rate", self.rate, Role.RATE))
 
 
 FAMILY = Family(

@@ -1,6 +1,4 @@
-"""Distributions by name, for Python users: the same families and parameters as in the model
-language.
-"""
+"""Construction of distributions by the names used in the model language."""
 
 from __future__ import annotations
 
@@ -16,36 +14,59 @@ from spn.core.expr.nodes import exact
 
 
 def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
-    """A distribution of a family of the language, in base units: ``distribution("erlang", 4,
-    mean=0.012)``, ``distribution("lognormal", mean=0.18, cv=0.08)``, ``distribution("hyperexp",
-    probs=[0.3, 0.7], rates=[1, 5])``. A :class:`ModelError` says what is wrong and lists the
-    parameters.
+    """Create a distribution from a family name and parameters.
+
+    Parameters
+    ----------
+    family : str
+        Name in the model language, such as "exp", "det", "erlang" or "lognormal".
+    *positional, **named : number or sequence of numbers
+        Parameters as in the model language, in base units (seconds or bytes).
+
+    Returns
+    -------
+    Distribution
+        Degenerate parameters, such as ``cv=0``, give a deterministic distribution.
+
+    Raises
+    ------
+    ModelError
+        If the family is unknown or the parameters are invalid.
+
+    Examples
+    --------
+    >>> spn.distribution("erlang", 4, mean=2).variance()
+    1.0
+    >>> spn.distribution("hyperexp", probs=[0.5, 0.5], rates=[1, 2]).mean()
+    0.75
     """
     if not isinstance(family, str):
         raise TypeError(
             "the family of a distribution is given by its name, as in distribution('exp', "
             f"mean=1), not by {family!r}"
         )
-    known = FAMILIES.get(family)
-    if known is None:
+    definition = FAMILIES.get(family)
+    if definition is None:
         near = closest_match(family, FAMILIES)
         hint = f"did you mean {near}?" if near else f"there are {', '.join(sorted(FAMILIES))}"
         raise make_error(
             ModelError, "E0203", f"no family of distributions is called {family}", help=hint
         )
     try:
-        given = {name: _argument(v) for name, v in _named(known, positional, named).items()}
-        return known.build(given)
+        arguments = {
+            name: _argument(v) for name, v in _bind_arguments(definition, positional, named).items()
+        }
+        return definition.build(arguments)
     except (TypeError, ValueError) as error:
         raise make_error(
-            ModelError, "E0401", f"{family}: {error}", help=f"write {known.signatures()}"
+            ModelError, "E0401", f"{family}: {error}", help=f"write {definition.signatures()}"
         ) from None
 
 
-def _named(family: Family, positional: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any]:
-    """All arguments by name: the positional ones take the names of the first form that has them and
-    the named ones.
-    """
+def _bind_arguments(
+    family: Family, positional: tuple[Any, ...], named: dict[str, Any]
+) -> dict[str, Any]:
+    """Name the positional arguments after the first parametrisation that matches."""
     for form in family.forms:
         names = [p.name for p in form.parameters if p.positional][: len(positional)]
         if (
@@ -54,8 +75,8 @@ def _named(family: Family, positional: tuple[Any, ...], named: dict[str, Any]) -
             and form.takes(frozenset([*names, *named]))
         ):
             return {**dict(zip(names, positional, strict=True)), **named}
-    given = [*(repr(v) for v in positional), *(f"{k}=" for k in named)]
-    raise ValueError(f"none of its forms takes ({', '.join(given)})")
+    arguments = [*(repr(v) for v in positional), *(f"{k}=" for k in named)]
+    raise ValueError(f"none of its forms takes ({', '.join(arguments)})")
 
 
 def _argument(value: Any) -> Argument:

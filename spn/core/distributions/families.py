@@ -1,9 +1,8 @@
-"""The table of families: every distribution by the name that the language gives it.
+"""Registry of distribution families by their names in the model language.
 
-``FAMILIES`` holds the families with parameters. The distributions made of other distributions have
-a grammar of their own in the language (``mix(0.9: a, 0.1: b)``, ``shift(d, by)``, ``scale(d, by)``)
-and are built by their constructors: :class:`Mixture`, :class:`Shifted`, :class:`Scaled`. All
-constructors check their values and raise ValueError with a text for people.
+``FAMILIES`` holds the parametric families. The composite distributions ``mix``, ``shift`` and
+``scale`` have their own syntax and are built with :class:`Mixture`, :class:`Shifted` and
+:class:`Scaled`. All constructors raise ValueError for invalid parameters.
 """
 
 from __future__ import annotations

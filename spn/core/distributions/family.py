@@ -1,9 +1,7 @@
-"""What the model language must know of a family: its name, its alternative parameter lists, and how
-to build the distribution.
+"""Parametrisations of distribution families, with validation and formatting helpers.
 
-A :class:`Family` has one or more :class:`Form`; the parameter names given decide which one is
-meant. Parameters are checked twice: here for their names, and in the distribution's constructor for
-their values. Both raise :class:`ValueError` with a text for people.
+A :class:`Family` has one or more forms, and the argument names select one. Names are validated here
+and values in the distribution's constructor. Both raise ValueError with a message for the user.
 """
 
 from __future__ import annotations
@@ -22,13 +20,11 @@ MAX_MAGNITUDE = 1e100  # third moments and ratios of such numbers still fit into
 SUPPORTED_RANGE = "between 1e-100 and 1e100 in magnitude"
 
 Argument = Exact | tuple[Exact, ...] | tuple[tuple[Exact, ...], ...]
-Given = Mapping[str, Argument]
+Arguments = Mapping[str, Argument]
 
 
 class Role(StrEnum):
-    """What a parameter measures, relative to the unit of the work (time, or bytes for a
-    transfer).
-    """
+    """Dimension of a parameter relative to the unit of work (seconds or bytes)."""
 
     WORK = "work"  # a time or a size
     RATE = "rate"  # 1 / work
@@ -44,9 +40,7 @@ class Shape(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parameter:
-    """One parameter of a form. ``positional``: may be given without its name, in the order of the
-    form; ``whole``: an integer.
-    """
+    """A parameter of a form; ``whole`` means that it must be an integer."""
 
     name: str
     role: Role = Role.NUMBER
@@ -58,27 +52,26 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Form:
-    """One parametrisation. ``build`` takes the parameters by name, in base units, and raises
-    ValueError for values out of range.
+    """One parametrisation of a family.
+
+    ``build`` takes arguments by name, in base units, and raises ValueError for invalid values.
     """
 
     parameters: tuple[Parameter, ...]
-    build: Callable[[Given], Distribution]
+    build: Callable[[Arguments], Distribution]
 
     def signature(self) -> str:
-        """The parameters as a user would list them: ``k, mean=``."""
+        """Format the parameter list, as in ``k, mean=``."""
         return ", ".join(p.name if p.positional else f"{p.name}=" for p in self.parameters)
 
     def takes(self, names: frozenset[str]) -> bool:
-        known = {p.name for p in self.parameters}
-        return names <= known and {p.name for p in self.parameters if p.required} <= names
+        accepted = {p.name for p in self.parameters}
+        return names <= accepted and {p.name for p in self.parameters if p.required} <= names
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Family:
-    """A family of distributions under the name that the language gives it; ``summary`` is one line
-    for documentation.
-    """
+    """A named family of distributions, with a one-line summary for the documentation."""
 
     name: str
     distribution: type[Distribution]
@@ -89,19 +82,19 @@ class Family:
         return " or ".join(f"{self.name}({form.signature()})" for form in self.forms)
 
     def parameter(self, name: str) -> Parameter | None:
-        """The parameter of that name in any form, or None."""
+        """Look up a parameter by name in all forms."""
         return next((p for form in self.forms for p in form.parameters if p.name == name), None)
 
     def form(self, names: Sequence[str]) -> Form:
-        """The form that takes exactly these names; ValueError says which there are."""
-        given = frozenset(names)
+        """Return the form that accepts these argument names, or raise ValueError."""
+        arguments = frozenset(names)
         for form in self.forms:
-            if form.takes(given):
+            if form.takes(arguments):
                 return form
-        listed = ", ".join(sorted(given)) or "nothing"
+        listed = ", ".join(sorted(arguments)) or "nothing"
         raise ValueError(f"{self.name} takes {self.signatures()}; given {listed}")
 
-    def build(self, parameters: Given) -> Distribution:
+    def build(self, parameters: Arguments) -> Distribution:
         """Build the distribution from parameters in base units; a degenerate one is a constant."""
         from spn.core.distributions.deterministic import Deterministic  # which is itself a family
 
@@ -116,7 +109,7 @@ class Family:
 def is_extreme(value: Exact) -> bool:
     """Whether a finite, non-zero number is outside the supported range of magnitudes."""
     size = max(value, -value)
-    # with room for rounding
+    # Allow for rounding.
     return 0 < size < 0.999 / MAX_MAGNITUDE or 1.001 * MAX_MAGNITUDE < size < math.inf
 
 
@@ -128,41 +121,44 @@ def _check_magnitude(name: str, value: Argument) -> None:
         raise ValueError(f"{name} must be {SUPPORTED_RANGE}, got {finite(name, value):g}")
 
 
-def _constant_limit(form: Form, given: Given) -> Exact | None:
+def _constant_limit(form: Form, arguments: Arguments) -> Exact | None:
     """Return the constant that a distribution without spread or with mean 0 is, else None."""
-    if given.get("cv") == 0 or given.get("sd") == 0:
-        not_negative("mean", scalar(given, "mean"))
-        return scalar(given, "mean")
+    if arguments.get("cv") == 0 or arguments.get("sd") == 0:
+        not_negative("mean", scalar(arguments, "mean"))
+        return scalar(arguments, "mean")
     # In the other cases, building a regular neighbour validates the remaining parameters.
-    if given.get("sigma") == 0:
-        form.build({**given, "sigma": Fraction(1)})
-        return exact(math.exp(scalar(given, "mu")))
-    if "high" in given and given["high"] == given.get("low", 0) == given.get("mode", given["high"]):
-        form.build({**given, "high": 2 * scalar(given, "high") + 1})
-        return scalar(given, "high")
+    if arguments.get("sigma") == 0:
+        form.build({**arguments, "sigma": Fraction(1)})
+        return exact(math.exp(scalar(arguments, "mu")))
+    if "high" in arguments and arguments["high"] == arguments.get("low", 0) == arguments.get(
+        "mode", arguments["high"]
+    ):
+        form.build({**arguments, "high": 2 * scalar(arguments, "high") + 1})
+        return scalar(arguments, "high")
     for name in ("mean", "scale"):
-        if given.get(name) == 0 and "sd" not in given:  # a truncated normal at 0 is half-normal
-            form.build({**given, name: Fraction(1)})
+        # a truncated normal at 0 is half-normal
+        if arguments.get(name) == 0 and "sd" not in arguments:
+            form.build({**arguments, name: Fraction(1)})
             return Fraction(0)
     return None
 
 
-def scalar(given: Given, name: str) -> Exact:
-    value = given[name]
+def scalar(arguments: Arguments, name: str) -> Exact:
+    value = arguments[name]
     if isinstance(value, tuple):
         raise ValueError(f"{name} is one number, not a list")
     return value
 
 
-def vector(given: Given, name: str) -> tuple[Exact, ...]:
-    value = given[name]
+def vector(arguments: Arguments, name: str) -> tuple[Exact, ...]:
+    value = arguments[name]
     if not isinstance(value, tuple) or any(isinstance(v, tuple) for v in value):
         raise ValueError(f"{name} is a list of numbers")
     return tuple(v for v in value if not isinstance(v, tuple))
 
 
-def matrix(given: Given, name: str) -> tuple[tuple[Exact, ...], ...]:
-    value = given[name]
+def matrix(arguments: Arguments, name: str) -> tuple[tuple[Exact, ...], ...]:
+    value = arguments[name]
     if not isinstance(value, tuple) or not all(isinstance(row, tuple) for row in value):
         raise ValueError(f"{name} is a list of rows, each a list of numbers")
     return tuple(row for row in value if isinstance(row, tuple))
@@ -193,16 +189,14 @@ def not_negative(name: str, value: Exact) -> float:
 
 
 def spread(name: str, value: Exact) -> float:
-    """A coefficient of variation or standard deviation: positive, for without spread the
-    distribution is a constant.
-    """
+    """Validate a coefficient of variation or standard deviation, which must be positive."""
     if value == 0:
         raise ValueError(f"{name} is 0: a constant is det(value)")
     return positive(name, value)
 
 
 def probabilities(name: str, values: Sequence[Exact]) -> tuple[float, ...]:
-    """Probabilities that sum to 1 (to rounding: 1e-9), scaled to sum to 1 exactly as floats do."""
+    """Check that probabilities sum to 1 within 1e-9, and normalise them."""
     if not values:
         raise ValueError(f"{name} is empty")
     for value in values:
@@ -214,7 +208,7 @@ def probabilities(name: str, values: Sequence[Exact]) -> tuple[float, ...]:
 
 
 def cumulative(probs: Sequence[float]) -> tuple[float, ...]:
-    """Running sums, the last one exactly 1, for a choice by ``random() < sum``."""
+    """Return cumulative probabilities, with the last set to exactly 1."""
     total, sums = 0.0, []
     for p in probs:
         total += p
@@ -224,30 +218,31 @@ def cumulative(probs: Sequence[float]) -> tuple[float, ...]:
 
 
 def assign(distribution: Distribution, **values: object) -> None:
-    """Set checked fields of a frozen distribution; for constructors alone."""
+    """Set fields of a frozen distribution during construction."""
     for name, value in values.items():
         object.__setattr__(distribution, name, value)
 
 
-def spell(family: str, style: Style, *terms: tuple[str, object, Role]) -> str:
-    """``family(name=value, …)``; a term with an empty name is positional."""
-    texts = (written(value, role, style) for _, value, role in terms)
-    return f"{family}({', '.join(f'{name}={text}' if name else text for (name, _, _), text in zip(terms, texts, strict=True))})"
+def format_call(family: str, style: Style, *terms: tuple[str, object, Role]) -> str:
+    """Format ``family(name=value, ...)``; terms with an empty name are positional."""
+    texts = (
+        (f"{name}=" if name else "") + format_argument(value, role, style)
+        for name, value, role in terms
+    )
+    return f"{family}({', '.join(texts)})"
 
 
-def written(value: object, role: Role, style: Style) -> str:
-    """A number, list or matrix as the language writes it, with the unit that its role asks for."""
+def format_argument(value: object, role: Role, style: Style) -> str:
+    """Format a number, list or matrix as model source, with the unit of its role."""
     if isinstance(value, tuple | list):
-        return "[" + ", ".join(written(v, role, style) for v in value) + "]"
+        return "[" + ", ".join(format_argument(v, role, style) for v in value) + "]"
     assert isinstance(value, int | float | Fraction)
     units = {Role.WORK: f" {style.unit}", Role.RATE: f"/{style.unit}"} if style.unit else {}
     return digits(value, style.digits) + units.get(role, "")
 
 
 def digits(value: Exact | int, count: int) -> str:
-    """The decimal text of a number; the shortest that reads back the same float where ``count`` is
-    ``FULL``.
-    """
+    """Format a number; ``count=FULL`` gives the shortest text that round-trips."""
     text = repr(float(value)) if count >= FULL else format(float(value), f".{count}g")
     text = re.sub(r"e\+?(-?)0*(\d)", r"e\1\2", text)
     return text[:-2] if text.endswith(".0") else text

@@ -11,15 +11,15 @@ from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.erlang import MAX_PHASES, stages
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     assign,
+    format_call,
     positive,
     scalar,
-    spell,
     spread,
 )
 from spn.core.distributions.random import Source
@@ -27,9 +27,7 @@ from spn.core.distributions.random import Source
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gamma(Distribution):
-    """Density proportional to x^(shape-1) exp(-x/scale); mean shape * scale. Draw:
-    standard_gamma(shape) * scale.
-    """
+    """Gamma distribution, with density proportional to x^(shape-1) exp(-x/scale)."""
 
     shape: float
     scale: float
@@ -67,7 +65,7 @@ class Gamma(Distribution):
         return rng.standard_gamma(self.shape) * self.scale
 
     def phase_type(self) -> PhaseType | None:
-        """Erlang's stages where the shape is an integer."""
+        """Return the Erlang representation if the shape is an integer, else None."""
         return (
             stages(int(self.shape), 1 / self.scale)
             if self.shape == int(self.shape) and self.shape <= MAX_PHASES
@@ -78,13 +76,13 @@ class Gamma(Distribution):
         return kinds.GAMMA, (self.shape, self.scale)
 
     def spelling(self, style: Style) -> str:
-        return spell(
+        return format_call(
             "gamma", style, ("mean", self.mean(), Role.WORK), ("cv", self.cv(), Role.NUMBER)
         )
 
 
-def by_moments(given: Given) -> Gamma:
-    mean, cv = positive("mean", scalar(given, "mean")), spread("cv", scalar(given, "cv"))
+def by_moments(arguments: Arguments) -> Gamma:
+    mean, cv = positive("mean", scalar(arguments, "mean")), spread("cv", scalar(arguments, "cv"))
     return Gamma(shape=1 / cv**2, scale=mean * cv**2)
 
 

@@ -12,31 +12,29 @@ import numpy as np
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     Shape,
     assign,
     cumulative,
+    format_call,
     positive,
     probabilities,
     scalar,
-    spell,
     spread,
     vector,
 )
-from spn.core.distributions.inversion import unbounded
+from spn.core.distributions.inversion import invert_unbounded
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HyperExponential(Distribution):
-    """Exponential of ``rates[i]`` with probability ``probs[i]``. Draw: random() picks the branch,
-    then standard_exponential() / rate.
-    """
+    """Mixture of exponentials that has rate ``rates[i]`` with probability ``probs[i]``."""
 
     probs: tuple[float, ...]
     rates: tuple[float, ...]
@@ -74,7 +72,7 @@ class HyperExponential(Distribution):
         )
 
     def quantile(self, p: Floats | float) -> Floats:
-        return unbounded(self.cdf, p)
+        return invert_unbounded(self.cdf, p)
 
     def draw(self, rng: Source) -> float:
         u = rng.random()
@@ -94,7 +92,7 @@ class HyperExponential(Distribution):
         return kinds.HYPEREXPONENTIAL, self.sums + self.rates
 
     def spelling(self, style: Style) -> str:
-        return spell(
+        return format_call(
             "hyperexp", style, ("probs", self.probs, Role.NUMBER), ("rates", self.rates, Role.RATE)
         )
 
@@ -106,7 +104,7 @@ def positive_rates(rates: Sequence[Exact]) -> tuple[float, ...]:
 
 
 def balanced(mean: float, cv: float) -> HyperExponential:
-    """Two branches of equal share of the mean (p1/r1 = p2/r2) with this mean and cv >= 1."""
+    """Match a mean and cv >= 1 with two branches of balanced means (p1/r1 = p2/r2)."""
     if cv < 1:
         raise ValueError(
             f"hyperexp needs cv of at least 1, not {cv:g}; below 1 use erlang, gamma or lognormal"
@@ -116,14 +114,16 @@ def balanced(mean: float, cv: float) -> HyperExponential:
     return HyperExponential(probs=(p, q), rates=(2 * p / mean, 2 * q / mean))
 
 
-def _by_moments(given: Given) -> HyperExponential:
-    return balanced(positive("mean", scalar(given, "mean")), spread("cv", scalar(given, "cv")))
+def _by_moments(arguments: Arguments) -> HyperExponential:
+    return balanced(
+        positive("mean", scalar(arguments, "mean")), spread("cv", scalar(arguments, "cv"))
+    )
 
 
-def _by_rates(given: Given) -> HyperExponential:
+def _by_rates(arguments: Arguments) -> HyperExponential:
     return HyperExponential(
-        probs=probabilities("probs", vector(given, "probs")),
-        rates=positive_rates(vector(given, "rates")),
+        probs=probabilities("probs", vector(arguments, "probs")),
+        rates=positive_rates(vector(arguments, "rates")),
     )
 
 

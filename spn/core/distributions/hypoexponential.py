@@ -1,4 +1,4 @@
-"""The hypoexponential distribution: exponential stages in a row."""
+"""The hypoexponential distribution."""
 
 from __future__ import annotations
 
@@ -10,28 +10,26 @@ from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     Shape,
     assign,
+    format_call,
     positive,
-    spell,
     vector,
 )
 from spn.core.distributions.hyperexponential import positive_rates
-from spn.core.distributions.inversion import unbounded
-from spn.core.distributions.markovian import absorbed, alive
+from spn.core.distributions.inversion import invert_unbounded
+from spn.core.distributions.markovian import phase_type_cdf, phase_type_survival
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HypoExponential(Distribution):
-    """The sum of independent exponentials of the given ``rates``. Draw: standard_exponential() /
-    rate for each in order, added up.
-    """
+    """Sum of independent exponential stages with the given ``rates``."""
 
     rates: tuple[float, ...]
     family: ClassVar[str] = "hypoexp"
@@ -46,13 +44,13 @@ class HypoExponential(Distribution):
         return math.fsum(1 / r / r for r in self.rates)
 
     def cdf(self, x: Floats | float) -> Floats:
-        return absorbed(self.phase_type(), x)
+        return phase_type_cdf(self.phase_type(), x)
 
     def survival(self, x: Floats | float) -> Floats:
-        return alive(self.phase_type(), x)
+        return phase_type_survival(self.phase_type(), x)
 
     def quantile(self, p: Floats | float) -> Floats:
-        return unbounded(self.cdf, p)
+        return invert_unbounded(self.cdf, p)
 
     def draw(self, rng: Source) -> float:
         total = 0.0
@@ -72,11 +70,11 @@ class HypoExponential(Distribution):
         return kinds.HYPOEXPONENTIAL, self.rates
 
     def spelling(self, style: Style) -> str:
-        return spell("hypoexp", style, ("rates", self.rates, Role.RATE))
+        return format_call("hypoexp", style, ("rates", self.rates, Role.RATE))
 
 
-def _by_means(given: Given) -> Distribution:
-    means = vector(given, "means")
+def _by_means(arguments: Arguments) -> Distribution:
+    means = vector(arguments, "means")
     if means and not any(means):
         return Deterministic(value=means[0])
     return HypoExponential(rates=tuple(1 / positive("a mean", m) for m in means if m != 0))

@@ -1,16 +1,13 @@
-"""Joint distributions: whole recorded rows drawn at once, one column a distribution.
+"""Joint empirical distributions that resample entire rows of a table.
 
-The works of the operations of one step are correlated (a step on a busy machine is slow
-throughout). A table of recorded steps has a row a step and a column an operation; drawing whole
-rows with replacement (a bootstrap of rows: Efron, Annals of Statistics 7, 1979,
-doi:10.1214/aos/1176344552) keeps their joint distribution, whatever it is.
+Operation times within a step are correlated: on a busy machine, all of them are slow. Given a table
+with one row per step and one column per operation, sampling rows with replacement preserves the
+joint distribution (Efron, Annals of Statistics 7, 1979, doi:10.1214/aos/1176344552).
 
-Who draws is a *row*, known by its name: each worker's own. It has a current row of the table, and
-the columns that it has given of it. A clock that draws from a column takes the current row's value;
-where that column was given already (and at the very first) a new row is drawn before, all rows of
-the table being equally likely. :mod:`spn.simulation` does so; :meth:`Column.draw` and all else that
-a distribution says are the column's own distribution, without the others: what is true of a single
-draw.
+A named *row*, typically one per worker, is a cursor into the table. Sampling a column returns its
+value at the cursor. The cursor moves to a uniformly chosen row on first use and whenever a column
+is requested again. :mod:`spn.simulation` implements this rule. The methods of :class:`Column`
+describe the marginal distribution only.
 """
 
 from __future__ import annotations
@@ -28,10 +25,10 @@ from spn.core.expr.nodes import Exact
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Column(Distribution):
-    """The column ``column`` of the current row of ``row``: ``values`` of all rows of the table, in
-    order (seconds; bytes over a link).
+    """One column of a joint distribution, read through the cursor named ``row``.
 
-    ``marginal`` is the column's own distribution. Every row has equal probability.
+    ``values`` holds one equally likely value per table row, in seconds or bytes. ``marginal`` is
+    their empirical distribution.
     """
 
     row: str
@@ -65,37 +62,56 @@ class Column(Distribution):
         return self.marginal.atoms()
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
-        """As the column's own distribution; a net that draws whole rows encodes columns itself
-        (:mod:`spn.core.compiled.net`).
-        """
+        """Encode the marginal; :mod:`spn.core.compiled.net` encodes joint sampling."""
         return self.marginal.encoded()
 
     def spelling(self, style: Style) -> str:
-        return f"{_written(self.row)}.{_written(self.column)}"
+        return f"{_quote(self.row)}.{_quote(self.column)}"
 
     def of(self, row: str) -> Column:
-        """The same column, drawn by another row."""
-        return self if row == self.row else _again(self, row)
+        """Return the same column bound to another cursor."""
+        return self if row == self.row else _rebind(self, row)
 
 
 def joint(row: str, columns: Mapping[str, Sequence[Exact]]) -> dict[str, Column]:
-    """The distributions of a table's columns, by their names, all drawn by one row.
+    """Create correlated distributions from the columns of a table.
 
-    ``joint("w1", {"forward": [0.010, 0.012], "backward": [0.021, 0.025]})["forward"]`` is a
-    distribution for one transition of worker w1. Values are in base units (seconds; bytes over a
-    link). ValueError where there are no columns or rows, columns differ in length, or a value is
-    negative or not finite.
+    In simulation, all columns are read from the same randomly chosen row until one of them is
+    needed again. A new row is then sampled.
+
+    Parameters
+    ----------
+    row : str
+        Name of the cursor into the table. Different names sample independently.
+    columns : mapping of str to sequence of numbers
+        Columns of equal length, in seconds (bytes for transfers).
+
+    Returns
+    -------
+    dict of str to Column
+        One distribution per column.
+
+    Raises
+    ------
+    ValueError
+        If the table is empty or ragged, or a value is negative or not finite.
+
+    Examples
+    --------
+    >>> step = spn.joint("w1", {"forward": [1, 2], "backward": [2, 4]})
+    >>> step["backward"].mean()
+    3.0
     """
     if not columns:
         raise ValueError("joint needs at least one column")
     lengths = {name: len(values) for name, values in columns.items()}
-    first, many = next(iter(lengths.items()))
-    if not many:
+    first, row_count = next(iter(lengths.items()))
+    if not row_count:
         raise ValueError("joint needs at least one row")
     for name, length in lengths.items():
-        if length != many:
+        if length != row_count:
             raise ValueError(
-                f"the columns of joint differ in length: {first} has {many} rows, {name} has "
+                f"the columns of joint differ in length: {first} has {row_count} rows, {name} has "
                 f"{length}"
             )
         for value in columns[name]:
@@ -105,8 +121,8 @@ def joint(row: str, columns: Mapping[str, Sequence[Exact]]) -> dict[str, Column]
     }
 
 
-def _again(column: Column, row: str) -> Column:
-    """A copy that shares the sorted values, which are long."""
+def _rebind(column: Column, row: str) -> Column:
+    """Copy a column for another cursor, sharing the large value arrays."""
     copy = object.__new__(Column)
     assign(
         copy,
@@ -119,7 +135,7 @@ def _again(column: Column, row: str) -> Column:
     return copy
 
 
-def _written(name: str) -> str:
+def _quote(name: str) -> str:
     return name if name.isidentifier() else f"`{name}`"
 
 
@@ -127,9 +143,7 @@ def _written(name: str) -> str:
 
 
 def columns_of(distribution: Distribution) -> tuple[Column, ...]:
-    """The columns that a distribution draws from, in the order written, those inside mixtures,
-    shifts and scalings too.
-    """
+    """Return the joint columns in a possibly composite distribution, in source order."""
     if isinstance(distribution, Column):
         return (distribution,)
     return tuple(c for _, _, _, inner in distribution.components() or () for c in columns_of(inner))

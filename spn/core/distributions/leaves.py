@@ -1,7 +1,7 @@
-"""Every distribution flattened to a mixture of affine leaf distributions.
+"""Flattening of nested mixtures, shifts and scalings.
 
-Mixtures, shifts and scalings, however nested, vanish: what is left is a choice between ``shift +
-scale * X``, X of a family of its own. A constant takes shift and scale into its (exact) value.
+The result is a single mixture of *leaves* ``shift + scale * X``, where X is not composite. For a
+constant, the shift and scale are folded into its exact value.
 """
 
 from __future__ import annotations
@@ -21,9 +21,7 @@ ONE, ZERO = Fraction(1), Fraction(0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Leaf:
-    """With probability ``prob`` the value is ``shift + scale * X``, X drawn from
-    ``distribution``.
-    """
+    """The mixture component ``shift + scale * X``, selected with probability ``prob``."""
 
     prob: float
     scale: Exact = ONE
@@ -32,16 +30,14 @@ class Leaf:
 
 
 def leaves(distribution: Distribution) -> tuple[Leaf, ...]:
-    """The leaves in the order written, their probabilities summing to 1; those of probability 0 are
-    left out.
-    """
+    """Return the leaves that have positive probability, in source order."""
     return tuple(_flatten(Leaf(prob=1.0, distribution=distribution)))
 
 
 def _flatten(leaf: Leaf) -> list[Leaf]:
     components = leaf.distribution.components()
     if components is None:
-        return [_folded(leaf)]
+        return [_fold_constant(leaf)]
     flat = []
     for prob, scale, shift, distribution in components:
         if prob > 0:
@@ -56,7 +52,7 @@ def _flatten(leaf: Leaf) -> list[Leaf]:
     return flat
 
 
-def _folded(leaf: Leaf) -> Leaf:
+def _fold_constant(leaf: Leaf) -> Leaf:
     if isinstance(leaf.distribution, Deterministic):
         return Leaf(
             prob=leaf.prob,
@@ -66,18 +62,13 @@ def _folded(leaf: Leaf) -> Leaf:
 
 
 def encode(leaf: Leaf) -> tuple[int, tuple[float, ...]]:
-    """Kind (:mod:`spn.core.distributions.kinds`) and parameters for
-    :func:`spn.core.distributions.kernels.draw`, which draws the whole leaf: the first two
-    parameters are its scale and shift.
-    """
+    """Return the kind code and ``(scale, shift, *parameters)`` for the sampling kernel."""
     kind, parameters = leaf.distribution.encoded()
     return kind, (float(leaf.scale), float(leaf.shift), *parameters)
 
 
 def draw(choice: Sequence[Leaf], rng: Source) -> float:
-    """One value: random() picks the leaf where there are several, then the leaf's own draw, times
-    scale, plus shift.
-    """
+    """Sample a mixture, using a uniform variate to select the leaf if there are several."""
     leaf = choice[0]
     if len(choice) > 1:
         u = rng.random()

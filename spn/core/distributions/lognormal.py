@@ -11,16 +11,16 @@ import numpy as np
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, Style
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     assign,
     finite,
+    format_call,
     positive,
     scalar,
-    spell,
     spread,
 )
 from spn.core.distributions.random import Source
@@ -30,8 +30,7 @@ MAX_SIGMA = 18.0  # beyond it the mean overflows
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lognormal(Distribution):
-    """exp(mu + sigma * Z), Z standard normal; ``mu`` is the logarithm of the median in base units.
-    Draw: exp(mu + sigma * standard_normal())."""
+    """Distribution of exp(mu + sigma * Z) in base units, where Z is standard normal."""
 
     mu: float
     sigma: float
@@ -81,10 +80,10 @@ class Lognormal(Distribution):
 
     def spelling(self, style: Style) -> str:
         if not math.isfinite(self.variance()):
-            return spell(
+            return format_call(
                 "lognormal", style, ("mu", self.mu, Role.LOG), ("sigma", self.sigma, Role.NUMBER)
             )
-        return spell(
+        return format_call(
             "lognormal",
             style,
             ("mean", self.mean(), Role.WORK),
@@ -96,8 +95,8 @@ def _exp(x: float) -> float:
     return math.exp(x) if x < 709 else math.inf
 
 
-def _by_moments(given: Given) -> Lognormal:
-    mean, cv = positive("mean", scalar(given, "mean")), spread("cv", scalar(given, "cv"))
+def _by_moments(arguments: Arguments) -> Lognormal:
+    mean, cv = positive("mean", scalar(arguments, "mean")), spread("cv", scalar(arguments, "cv"))
     square = math.log1p(cv * cv)
     return Lognormal(mu=math.log(mean) - square / 2, sigma=math.sqrt(square))
 

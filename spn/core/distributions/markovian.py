@@ -1,6 +1,4 @@
-"""Numbers of phase-type distributions: distribution function, moments, and the walk through the
-phases.
-"""
+"""Distribution functions, moments and sampling tables of phase-type distributions."""
 
 from __future__ import annotations
 
@@ -13,144 +11,147 @@ from functools import lru_cache
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats, PhaseType
-from spn.core.distributions.inversion import unbounded
+from spn.core.distributions.inversion import invert_unbounded
 
-BLOCK = 1 << 20  # numbers of a stack of matrices that are exponentiated at once
-# of uniformisation, which takes as many as the fastest phase may end by the time asked about;
-# matrices beyond
+BLOCK = 1 << 20  # matrix entries processed per batch
+# Times that need more uniformisation steps than this use the matrix exponential.
 MAX_STEPS = 4_096
-LONGEST = 8.0  # in mean times of the fastest phase: what is exponentiated without halving it
-# an exit rate below this share of the total is rounding of a row that sums to 0
+MAX_EXPONENT = 8.0  # largest rate * time that is exponentiated without scaling and squaring
+# An exit rate below this fraction of the total rate is treated as rounding error.
 EXIT_ROUNDING = 1e-12
 
 
-def absorbed(chain: PhaseType, x: Floats | float) -> Floats:
+def phase_type_cdf(chain: PhaseType, x: Floats | float) -> Floats:
     """P(absorbed by x), elementwise."""
-    return np.clip(_by_parts(chain, x, _absorbed_soon, _absorbed_late), 0.0, 1.0)
+    return np.clip(_evaluate_piecewise(chain, x, _cdf_uniformisation, _cdf_expm), 0.0, 1.0)
 
 
-def alive(chain: PhaseType, x: Floats | float) -> Floats:
-    """P(not absorbed by x), elementwise; all that is added is positive, so that the tail keeps its
-    digits.
-    """
-    found = np.clip(_by_parts(chain, x, _alive_soon, _alive_late), 0.0, 1.0)
-    return np.where(np.asarray(x) <= 0, 1.0, found)
+def phase_type_survival(chain: PhaseType, x: Floats | float) -> Floats:
+    """Return P(not absorbed by x), summing only positive terms for accuracy in the tail."""
+    probabilities = np.clip(
+        _evaluate_piecewise(chain, x, _survival_uniformisation, _survival_expm), 0.0, 1.0
+    )
+    return np.where(np.asarray(x) <= 0, 1.0, probabilities)
 
 
-Figure = Callable[[PhaseType, Floats], Floats]
+Evaluator = Callable[[PhaseType, Floats], Floats]
 
 
-def _by_parts(chain: PhaseType, x: Floats | float, soon: Figure, late: Figure) -> Floats:
-    """``soon`` for the times that uniformisation reaches in a few steps, ``late`` for the
-    others.
-    """
+def _evaluate_piecewise(
+    chain: PhaseType, x: Floats | float, soon: Evaluator, late: Evaluator
+) -> Floats:
+    """Apply ``soon`` to times within reach of uniformisation and ``late`` to the rest."""
     flat = np.maximum(np.ravel(np.asarray(x, dtype=float)), 0.0)
-    reached = _steps(_fastest(chain) * flat) <= MAX_STEPS
-    found = np.empty(flat.shape)
-    for part, figure in ((reached, soon), (~reached, late)):
+    reached = _steps(_max_rate(chain) * flat) <= MAX_STEPS
+    probabilities = np.empty(flat.shape)
+    for part, evaluate in ((reached, soon), (~reached, late)):
         if part.any():
-            found[part] = figure(chain, flat[part])
-    return found.reshape(np.shape(x))
+            probabilities[part] = evaluate(chain, flat[part])
+    return probabilities.reshape(np.shape(x))
 
 
 # --- one uniformisation for all times -------------------------------------------------------------
 
 
-def _fastest(chain: PhaseType) -> float:
+def _max_rate(chain: PhaseType) -> float:
     return max(-row[i] for i, row in enumerate(chain.generator))
 
 
 def _steps(mean: Floats) -> Floats:
-    """Of a Poisson process with so many events on average: more than this have a chance below
-    1e-16.
-    """
+    """Return a count that a Poisson variable exceeds with probability below 1e-16."""
     return np.asarray(mean + 10 * np.sqrt(mean) + 50)
 
 
 @lru_cache(maxsize=64)
-def _ended(chain: PhaseType, steps: int) -> tuple[Floats, float]:
-    """The chances of absorption at each of so many jumps of the chain that jumps at the rate of its
-    fastest phase, and of none by then.
-    """
+def _absorption_by_jump(chain: PhaseType, steps: int) -> tuple[Floats, float]:
+    """Return the absorption probability at each uniformised jump, and the remainder."""
     now = np.array(chain.alpha)
-    jumps = np.maximum(np.array(chain.generator) / _fastest(chain) + np.eye(len(now)), 0.0)
-    out = np.array(chain.exits()) / _fastest(chain)
-    ended = np.empty(steps)
+    jumps = np.maximum(np.array(chain.generator) / _max_rate(chain) + np.eye(len(now)), 0.0)
+    out = np.array(chain.exits()) / _max_rate(chain)
+    absorption = np.empty(steps)
     for k in range(steps):
-        ended[k] = now @ out
+        absorption[k] = now @ out
         now = now @ jumps
-    return ended, float(now.sum())
+    return absorption, float(now.sum())
 
 
 def _table(chain: PhaseType, x: Floats) -> tuple[Floats, float]:
-    """As many steps as the longest time needs, up to a power of 2, so that few tables serve all."""
-    return _ended(chain, 1 << math.ceil(math.log2(float(_steps(_fastest(chain) * x).max()))))
+    """Tabulate absorption up to the largest time, with a power-of-two size for caching."""
+    return _absorption_by_jump(
+        chain, 1 << math.ceil(math.log2(float(_steps(_max_rate(chain) * x).max())))
+    )
 
 
-def _weighted(ended: Floats, mean: Floats, weight: Callable[[Floats, Floats], Floats]) -> Floats:
-    """The sum over k of ``ended[k]`` times ``weight(k, mean)``, for every mean."""
-    k, found = np.arange(float(len(ended))), np.empty(len(mean))
-    step = max(1, BLOCK // len(ended))
+def _poisson_sum(
+    absorption: Floats, mean: Floats, weight: Callable[[Floats, Floats], Floats]
+) -> Floats:
+    """Sum ``absorption[k] * weight(k, mean)`` over k, for each mean."""
+    k, probabilities = np.arange(float(len(absorption))), np.empty(len(mean))
+    step = max(1, BLOCK // len(absorption))
     for start in range(0, len(mean), step):
-        found[start : start + step] = weight(k, mean[start : start + step, None]) @ ended
-    return found
+        probabilities[start : start + step] = (
+            weight(k, mean[start : start + step, None]) @ absorption
+        )
+    return probabilities
 
 
-def _absorbed_soon(chain: PhaseType, x: Floats) -> Floats:
+def _cdf_uniformisation(chain: PhaseType, x: Floats) -> Floats:
     from scipy.special import pdtrc
 
-    return _weighted(_table(chain, x)[0], _fastest(chain) * x, pdtrc)  # more than k jumps
+    return _poisson_sum(_table(chain, x)[0], _max_rate(chain) * x, pdtrc)  # more than k jumps
 
 
-def _alive_soon(chain: PhaseType, x: Floats) -> Floats:
+def _survival_uniformisation(chain: PhaseType, x: Floats) -> Floats:
     from scipy.special import pdtr
 
-    ended, left = _table(chain, x)
-    # at most k jumps; by the last, there are no more for sure
-    return _weighted(ended, _fastest(chain) * x, pdtr) + left
+    absorption, left = _table(chain, x)
+    # Survival means at most k jumps. More jumps than the table holds are negligible.
+    return _poisson_sum(absorption, _max_rate(chain) * x, pdtr) + left
 
 
 # --- by the matrix exponential --------------------------------------------------------------------
 
 
-def _absorbed_late(chain: PhaseType, x: Floats) -> Floats:
+def _cdf_expm(chain: PhaseType, x: Floats) -> Floats:
     """1 - alpha exp(T x) 1."""
     from scipy.linalg import expm
 
     alpha, generator = np.array(chain.alpha), np.array(chain.generator)
     # far beyond any time scale of the chain all is absorbed; this keeps T x finite
     times = np.minimum(x, 1e18 / np.abs(generator).max())
-    found = np.empty(len(x))
+    probabilities = np.empty(len(x))
     step = max(1, BLOCK // generator.size)
     for start in range(0, len(x), step):
-        found[start : start + step] = (
+        probabilities[start : start + step] = (
             1 - expm(generator * times[start : start + step, None, None]).sum(axis=2) @ alpha
         )
-    return found
+    return probabilities
 
 
-def _alive_late(chain: PhaseType, x: Floats) -> Floats:
-    """exp(T x) = (exp((T + q) x / 2^k) e^(-q x / 2^k))^(2^k) with q the largest rate, so that T + q
-    has no negative entry.
+def _survival_expm(chain: PhaseType, x: Floats) -> Floats:
+    """Compute the survival function by scaling and squaring.
+
+    With q the largest rate, T + q I is non-negative, and exp(T x) = (exp((T + q I) x / 2^k) exp(-q
+    x / 2^k))^(2^k).
     """
     from scipy.linalg import expm
 
     alpha, generator = np.array(chain.alpha), np.array(chain.generator)
-    fastest = _fastest(chain)
+    fastest = _max_rate(chain)
     jumps = np.maximum(generator + fastest * np.eye(len(alpha)), 0.0)
     flat = np.minimum(x, 1e18 / fastest)
-    found = np.empty(len(x))
+    probabilities = np.empty(len(x))
     step = max(1, BLOCK // generator.size)
     for start in range(0, len(flat), step):
         times = flat[start : start + step]
-        halvings = np.ceil(np.log2(np.maximum(1.0, fastest * times / LONGEST)))
+        halvings = np.ceil(np.log2(np.maximum(1.0, fastest * times / MAX_EXPONENT)))
         short = times / 2.0**halvings
         moved = expm(jumps * short[:, None, None]) * np.exp(-fastest * short)[:, None, None]
         for done in range(int(halvings.max(initial=0))):
             more = halvings > done
             moved[more] = moved[more] @ moved[more]
-        found[start : start + step] = moved.sum(axis=2) @ alpha
-    return found
+        probabilities[start : start + step] = moved.sum(axis=2) @ alpha
+    return probabilities
 
 
 def moments(chain: PhaseType) -> tuple[float, float]:
@@ -163,9 +164,7 @@ def moments(chain: PhaseType) -> tuple[float, float]:
 
 
 class Markovian(Distribution):
-    """A distribution without formulas of its own: all its figures are those of its phase-type
-    representation.
-    """
+    """Base class for distributions evaluated through their phase-type representation."""
 
     __slots__ = ()
 
@@ -179,19 +178,21 @@ class Markovian(Distribution):
         return moments(self.phase_type())[1]
 
     def cdf(self, x: Floats | float) -> Floats:
-        return absorbed(self.phase_type(), x)
+        return phase_type_cdf(self.phase_type(), x)
 
     def survival(self, x: Floats | float) -> Floats:
-        return alive(self.phase_type(), x)
+        return phase_type_survival(self.phase_type(), x)
 
     def quantile(self, p: Floats | float) -> Floats:
-        return unbounded(self.cdf, p)
+        return invert_unbounded(self.cdf, p)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Walk:
-    """Tables for drawing: running sums of ``alpha``, the total rate of each phase, and running sums
-    of the jump probabilities of each phase (row by row); what a row leaves up to 1 is absorption.
+    """Sampling tables of a phase-type distribution.
+
+    ``first`` holds cumulative initial probabilities, ``totals`` the total rate of each phase, and
+    ``jumps`` its cumulative jump probabilities. The remainder to 1 is absorption.
     """
 
     first: tuple[float, ...]

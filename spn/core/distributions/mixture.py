@@ -9,7 +9,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
-from spn.core.distributions.family import Role, assign, probabilities, written
+from spn.core.distributions.family import Role, assign, format_argument, probabilities
 from spn.core.distributions.inversion import invert
 from spn.core.distributions.leaves import ONE, ZERO, Leaf, draw, leaves
 from spn.core.distributions.random import Source
@@ -18,9 +18,7 @@ from spn.core.expr.nodes import Exact
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mixture(Distribution):
-    """Each distribution of ``parts`` with its probability. Draw: see
-    :func:`spn.core.distributions.leaves.draw`.
-    """
+    """Finite mixture of ``(probability, distribution)`` pairs."""
 
     parts: tuple[tuple[float, Distribution], ...]
     leaves: tuple[Leaf, ...] = field(init=False, repr=False, compare=False)
@@ -57,9 +55,7 @@ class Mixture(Distribution):
         return np.asarray(sum(p * distribution.survival(x) for p, distribution in self.parts))
 
     def quantile(self, p: Floats | float) -> Floats:
-        """Between the least and the greatest quantile of the parts, by bisection; an end that will
-        do is taken as it is.
-        """
+        """Find quantiles by bisection between the extreme quantiles of the components."""
         ends = np.array([distribution.quantile(p) for _, distribution in self.parts])
         low, high = ends.min(axis=0), ends.max(axis=0)
         enough = (self.cdf(low) >= p) | (low == high)
@@ -70,11 +66,13 @@ class Mixture(Distribution):
         return draw(self.leaves, rng)
 
     def phase_type(self) -> PhaseType | None:
-        """The chains of the parts side by side, where every part has one."""
+        """Return a block-diagonal representation if every component is phase-type."""
         chains = [distribution.phase_type() for _, distribution in self.parts]
-        known = [c for c in chains if c is not None]
+        representations = [c for c in chains if c is not None]
         return (
-            _side_by_side([p for p, _ in self.parts], known) if len(known) == len(chains) else None
+            _block_diagonal([p for p, _ in self.parts], representations)
+            if len(representations) == len(chains)
+            else None
         )
 
     def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
@@ -94,14 +92,14 @@ class Mixture(Distribution):
         return (
             "mix("
             + ", ".join(
-                f"{written(p, Role.NUMBER, style)}: {distribution.spelling(style)}"
+                f"{format_argument(p, Role.NUMBER, style)}: {distribution.spelling(style)}"
                 for p, distribution in self.parts
             )
             + ")"
         )
 
 
-def _side_by_side(probs: list[float], chains: list[PhaseType]) -> PhaseType:
+def _block_diagonal(probs: list[float], chains: list[PhaseType]) -> PhaseType:
     alpha = tuple(p * a for p, chain in zip(probs, chains, strict=True) for a in chain.alpha)
     rows, before = [], 0
     for chain in chains:

@@ -1,4 +1,4 @@
-"""The normal distribution cut at 0."""
+"""The normal distribution truncated at 0."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from spn.core.distributions.family import (
     Role,
     assign,
     finite,
+    format_call,
     scalar,
-    spell,
     spread,
 )
 from spn.core.distributions.random import Source
 
-# of draws that are not negative: below it resampling is hopeless, and so is the model
+# Smallest acceptance probability for which rejection sampling is practical.
 MIN_SHARE = 1e-3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TruncatedNormal(Distribution):
-    """A normal of mean ``mu`` and deviation ``sigma`` given that it is not negative: negative draws
-    are drawn again. The resulting :meth:`mean` is above ``mu``. Draw: mu + sigma *
-    standard_normal(), again while negative.
+    """Normal distribution conditioned on being non-negative, sampled by rejection.
+
+    ``mu`` and ``sigma`` apply before truncation, so :meth:`mean` exceeds ``mu``.
     """
 
     mu: float
@@ -87,10 +87,12 @@ class TruncatedNormal(Distribution):
         return kinds.NORMAL, (self.mu, self.sigma)
 
     def spelling(self, style: Style) -> str:
-        return spell("normal", style, ("mean", self.mu, Role.WORK), ("sd", self.sigma, Role.WORK))
+        return format_call(
+            "normal", style, ("mean", self.mu, Role.WORK), ("sd", self.sigma, Role.WORK)
+        )
 
     def _hazard(self) -> float:
-        """Density over tail probability of the standard normal at the cut."""
+        """Return the standard normal hazard rate at the truncation point."""
         z = -self.mu / self.sigma
         return math.exp(-z * z / 2) / math.sqrt(2 * math.pi) / (math.erfc(z / math.sqrt(2)) / 2)
 

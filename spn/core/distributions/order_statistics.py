@@ -1,11 +1,11 @@
-"""The mean of the largest of independent variables: how long a barrier waits.
+"""Expected maximum of independent variables, such as the time to reach a barrier.
 
-    E[max] = integral over t >= 0 of 1 - product over i of (1 - S_i(t))^(n_i),    S = 1 - F
+    E[max] = integral over t >= 0 of 1 - product over i of (1 - S_i(t))^(n_i)
 
-by composite Gauss-Legendre quadrature between the places where a distribution may have a jump or a
-kink, intervals halved until two rules agree. Past the last such place intervals double in length
-until what is beyond is negligible, or as far as numbers reach; there the survival function is taken
-to fall as a power. With S in place of F nothing is lost where many variables make a far tail count.
+The integral is computed by adaptive Gauss-Legendre quadrature between possible jumps and kinks.
+Beyond the last of these, intervals double until the remainder is negligible or the floating-point
+range ends, where a power-law tail is assumed. Using survival functions S keeps the far tail
+accurate when there are many variables.
 """
 
 from __future__ import annotations
@@ -44,28 +44,28 @@ LEVELS = np.array(
 NODES = 16
 HALVINGS = 30
 TOLERANCE = 1e-13
-ROUNDING = 2e-15  # relative: what functions of distributions and sums of them are off by
+ROUNDING = 2e-15  # relative error of distribution functions and their sums
 NEGLIGIBLE = 1e-17
-SURELY = 1e-25  # the same where it may be one of millions
-FARTHEST = 1e290
-LEVER = 16  # powers of two over which the fall of a tail is measured
+NEGLIGIBLE_PER_VARIABLE = 1e-25  # for one variable among possibly millions
+MAX_TIME = 1e290
+TAIL_OCTAVES = 16  # octaves over which the tail index is estimated
 
 
 def expected_maximum(distributions: Sequence[tuple[Distribution, int]]) -> tuple[float, float]:
-    """The mean of the largest of ``n`` independent variables of each distribution, and an estimate
-    of its absolute error; inf where a mean is.
+    """Return the expected maximum and an estimate of its absolute error.
 
-    ValueError without any variable.
+    Each pair ``(distribution, n)`` contributes n independent variables. The result is infinite if
+    any mean is. Raises ValueError if there are no variables.
     """
     if not distributions or any(n < 1 for _, n in distributions):
         raise ValueError("the largest of no variables")
-    least = max(distribution.mean() for distribution, _ in distributions)
-    if not math.isfinite(least):
+    lower_bound = max(distribution.mean() for distribution, _ in distributions)
+    if not math.isfinite(lower_bound):
         return math.inf, 0.0
     if (len(distributions) == 1 and distributions[0][1] == 1) or all(
         isinstance(distribution, Deterministic) for distribution, _ in distributions
     ):
-        return least, 0.0
+        return lower_bound, 0.0
     counts = np.array([n for _, n in distributions], dtype=float)[:, None]
 
     def beyond(t: Floats) -> Floats:
@@ -84,58 +84,65 @@ def expected_maximum(distributions: Sequence[tuple[Distribution, int]]) -> tuple
                 )
             )
 
-    return mean_of(beyond, breakpoints([distribution for distribution, _ in distributions]), least)
+    return mean_of(
+        beyond, breakpoints([distribution for distribution, _ in distributions]), lower_bound
+    )
 
 
 def mean_of(
     survival: Callable[[Floats], Floats], points: Floats, size: float
 ) -> tuple[float, float]:
-    """The mean of a time with a survival function that is smooth between ascending ``points``, the
-    first of them 0, and beyond; and an estimate of the absolute error. ``size`` is something that
-    the mean is not much smaller than. inf where the tail says so.
+    """Integrate a survival function; return the mean and its estimated absolute error.
+
+    The function must be smooth between and beyond the ascending ``points``, which start at 0.
+    ``size`` is a rough lower bound on the mean. A heavy tail can make the result infinite.
     """
     points = np.append(points, doublings(survival, float(points[-1]), size))
     total, error = integrate(lambda t: survival(t)[None, :], points)
-    rest, off = _power_tail(survival, float(points[-1]))
+    rest, deviation = _power_tail(survival, float(points[-1]))
     mean = float(total[0]) + rest
-    return mean, float(error[0]) + off + ROUNDING * mean if math.isfinite(mean) else 0.0
+    return mean, float(error[0]) + deviation + ROUNDING * mean if math.isfinite(mean) else 0.0
 
 
 def doublings(
     survival: Callable[[Floats], Floats], last: float, size: float, share: float = NEGLIGIBLE
 ) -> list[float]:
-    """Points beyond the ``last``, each twice the one before, up to where what is beyond is less
-    than a ``share`` of ``size``.
-    """
-    end, found = last or size, [] if last else [size]
-    while end < FARTHEST and end * float(survival(np.array([end]))[0]) > share * size:
+    """Return successive doublings of ``last`` until the tail is below ``share * size``."""
+    end, points = last or size, [] if last else [size]
+    while end < MAX_TIME and end * float(survival(np.array([end]))[0]) > share * size:
         end *= 2
-        found.append(end)
-    return found
+        points.append(end)
+    return points
 
 
 def _power_tail(survival: Callable[[Floats], Floats], end: float) -> tuple[float, float]:
-    """The integral from ``end`` on of a survival function that falls as t^-a from there, a from its
-    values at the end and before; and its error, from another estimate of a. Source: Karamata's
-    theorem, N. H. Bingham, C. M. Goldie and J. L. Teugels, Regular Variation (Cambridge, 1987),
-    section 1.5.
+    """Integrate a power-law tail from ``end`` to infinity and estimate the error.
+
+    The error comes from comparing two estimates of the tail index. See Karamata's theorem in N. H.
+    Bingham, C. M. Goldie and J. L. Teugels, Regular Variation (Cambridge, 1987), section 1.5.
     """
-    earlier, before, now = survival(end / np.array([2.0 ** (2 * LEVER), 2.0**LEVER, 1.0])).tolist()
+    earlier, before, now = survival(
+        end / np.array([2.0 ** (2 * TAIL_OCTAVES), 2.0**TAIL_OCTAVES, 1.0])
+    ).tolist()
     if now == 0:
         return 0.0, 0.0
-    index, other = math.log2(before / now) / LEVER, math.log2(earlier / before) / LEVER
+    index, other = (
+        math.log2(before / now) / TAIL_OCTAVES,
+        math.log2(earlier / before) / TAIL_OCTAVES,
+    )
     if index <= 1:
         return math.inf, 0.0
-    found = end * now / (index - 1)
-    return found, (abs(index - other) + ROUNDING) / (index - 1) * found
+    integral = end * now / (index - 1)
+    return integral, (abs(index - other) + ROUNDING) / (index - 1) * integral
 
 
 def breakpoints(distributions: Sequence[Distribution]) -> Floats:
-    """Places between which all distribution functions are smooth, as far as the distributions tell:
-    0, jumps, ends, some quantiles, and in each tail points that double the distance from where it
-    began, so that none is lost in a wide gap between two others.
+    """Return points between which all the distribution functions are smooth.
+
+    These are 0, atoms, ends of supports, selected quantiles and geometrically spaced tail points.
+    The tail points keep quadrature from missing a tail inside a wide interval.
     """
-    found: set[float] = {0.0}
+    points: set[float] = {0.0}
     for distribution in distributions:
         for leaf in leaves(distribution):
             scale, shift = float(leaf.scale), float(leaf.shift)
@@ -145,8 +152,8 @@ def breakpoints(distributions: Sequence[Distribution]) -> Floats:
                 if atoms is not None
                 else _levels(leaf.distribution)
             )
-            found.update((shift + scale * inner[np.isfinite(inner)]).tolist())
-    return np.array(sorted(t for t in found if 0 <= t < math.inf))
+            points.update((shift + scale * inner[np.isfinite(inner)]).tolist())
+    return np.array(sorted(t for t in points if 0 <= t < math.inf))
 
 
 def _levels(distribution: Distribution) -> Floats:
@@ -154,15 +161,19 @@ def _levels(distribution: Distribution) -> Floats:
     end = float(distribution.quantile(1.0))
     if math.isfinite(end):
         return np.append(low, end)
-    return np.append(low, doublings(distribution.survival, float(low[-1]), float(low[-1]), SURELY))
+    return np.append(
+        low,
+        doublings(distribution.survival, float(low[-1]), float(low[-1]), NEGLIGIBLE_PER_VARIABLE),
+    )
 
 
 def integrate(
     f: Callable[[Floats], Floats], points: Floats, tolerance: float = TOLERANCE, more: float = 0.0
 ) -> tuple[Floats, Floats]:
-    """Integrals of the rows of ``f`` from the first to the last of ``points``, and estimates of
-    their errors: about ``tolerance`` of the largest, and of what there is ``more``, to which they
-    will be added.
+    """Integrate each row of ``f`` over the range of ``points``, with error estimates.
+
+    ``tolerance`` is relative to the largest integral plus ``more``, the size of any term that the
+    caller will add.
     """
     low, high = points[:-1], points[1:]
     total = error = np.zeros(1)
@@ -172,12 +183,12 @@ def integrate(
         middle = (low + high) / 2
         whole = _gauss(f, low, high)
         halves = _gauss(f, low, middle) + _gauss(f, middle, high)
-        off = np.abs(whole - halves)
+        deviation = np.abs(whole - halves)
         size = more + float(np.max(np.abs(halves).sum(axis=1))) + float(np.max(np.abs(total)))
         enough = np.maximum(tolerance * size / len(points), ROUNDING * np.abs(halves))
-        open_ = (off > enough).any(axis=0) & (k < HALVINGS)
+        open_ = (deviation > enough).any(axis=0) & (k < HALVINGS)
         total = total + halves[:, ~open_].sum(axis=1)
-        error = error + off[:, ~open_].sum(axis=1)
+        error = error + deviation[:, ~open_].sum(axis=1)
         low, high = (
             np.concatenate([low[open_], middle[open_]]),
             np.concatenate([middle[open_], high[open_]]),

@@ -16,18 +16,18 @@ from spn.core.distributions.family import (
     Parameter,
     Role,
     assign,
+    format_call,
     positive,
     scalar,
-    spell,
 )
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pareto(Distribution):
-    """P(X > x) = (scale/x)^alpha for x >= scale (Pareto of the first kind: ``scale`` is the
-    smallest value). The mean is infinite for alpha <= 1, the variance for alpha <= 2. Draw: scale *
-    exp(standard_exponential() / alpha).
+    """Pareto type I distribution: P(X > x) = (scale/x)^alpha for x >= scale.
+
+    The mean is infinite for alpha <= 1 and the variance for alpha <= 2.
     """
 
     alpha: float
@@ -78,7 +78,7 @@ class Pareto(Distribution):
         return kinds.PARETO, (self.alpha, self.scale)
 
     def spelling(self, style: Style) -> str:
-        return spell(
+        return format_call(
             "pareto", style, ("alpha", self.alpha, Role.NUMBER), ("scale", self.scale, Role.WORK)
         )
 

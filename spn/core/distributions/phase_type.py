@@ -1,4 +1,4 @@
-"""Phase-type distributions in general."""
+"""General phase-type distributions."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from typing import ClassVar
 from spn.core.distributions import kinds
 from spn.core.distributions.base import PhaseType, Style
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     Shape,
     assign,
     finite,
+    format_call,
     matrix,
     probabilities,
-    spell,
     vector,
 )
 from spn.core.distributions.markovian import EXIT_ROUNDING, Markovian, Walk, reaches_end, walk
@@ -27,12 +27,10 @@ from spn.core.distributions.random import Source
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PhaseTypeDistribution(Markovian):
-    """The time to absorption of a chain that starts in phase i with probability ``alpha[i]`` and
-    moves by the rates ``generator`` (row sums at most 0; what is missing to 0 is the rate of
-    absorption).
+    """Time to absorption of a Markov chain, sampled by simulating the chain.
 
-    Draw: random() picks the first phase; in each phase standard_exponential() / total rate, then
-    random() picks the next phase or the end.
+    ``alpha`` (n,) is the initial distribution and ``generator`` (n, n) the sub-generator. The
+    negated row sums are the absorption rates.
     """
 
     alpha: tuple[float, ...]
@@ -72,13 +70,13 @@ class PhaseTypeDistribution(Markovian):
         )
 
     def spelling(self, style: Style) -> str:
-        return spell(
+        return format_call(
             "ph", style, ("alpha", self.alpha, Role.NUMBER), ("T", self.generator, Role.RATE)
         )
 
 
 def _pick(sums: tuple[float, ...], u: float) -> int:
-    """The first index with u < sums[i], or their number."""
+    """Return the first index i with ``u < sums[i]``, or ``len(sums)``."""
     return next((i for i, s in enumerate(sums) if u < s), len(sums))
 
 
@@ -99,10 +97,10 @@ def _check(n: int, generator: tuple[tuple[float, ...], ...]) -> None:
             )
 
 
-def _build(given: Given) -> PhaseTypeDistribution:
-    rows = tuple(tuple(finite("an entry of T", v) for v in row) for row in matrix(given, "T"))
+def _build(arguments: Arguments) -> PhaseTypeDistribution:
+    rows = tuple(tuple(finite("an entry of T", v) for v in row) for row in matrix(arguments, "T"))
     return PhaseTypeDistribution(
-        alpha=probabilities("alpha", vector(given, "alpha")), generator=rows
+        alpha=probabilities("alpha", vector(arguments, "alpha")), generator=rows
     )
 
 

@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
-from spn.core.distributions.family import Role, assign, positive, written
+from spn.core.distributions.family import Role, assign, format_argument, positive
 from spn.core.distributions.leaves import ZERO, Leaf, draw, leaves
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
@@ -16,9 +16,7 @@ from spn.core.expr.nodes import Exact
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scaled(Distribution):
-    """by * X, X drawn from ``distribution``, ``by`` a positive number. Draw: see
-    :func:`spn.core.distributions.leaves.draw`.
-    """
+    """Distribution of ``by * X`` for a positive constant ``by``."""
 
     distribution: Distribution
     by: Exact
@@ -65,4 +63,7 @@ class Scaled(Distribution):
         return ((1.0, self.by, ZERO, self.distribution),)
 
     def spelling(self, style: Style) -> str:
-        return f"scale({self.distribution.spelling(style)}, {written(self.by, Role.NUMBER, style)})"
+        return (
+            f"scale({self.distribution.spelling(style)}, "
+            f"{format_argument(self.by, Role.NUMBER, style)})"
+        )

@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
-from spn.core.distributions.family import Role, assign, finite, written
+from spn.core.distributions.family import Role, assign, finite, format_argument
 from spn.core.distributions.leaves import ONE, Leaf, draw, leaves
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
@@ -16,9 +16,7 @@ from spn.core.expr.nodes import Exact
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shifted(Distribution):
-    """by + X, X drawn from ``distribution``. ``by`` may be negative as long as no value becomes so.
-    Draw: see :func:`spn.core.distributions.leaves.draw`.
-    """
+    """Distribution of ``by + X``; ``by`` may be negative if the sum never is."""
 
     distribution: Distribution
     by: Exact
@@ -62,4 +60,7 @@ class Shifted(Distribution):
         return ((1.0, ONE, self.by, self.distribution),)
 
     def spelling(self, style: Style) -> str:
-        return f"shift({self.distribution.spelling(style)}, {written(self.by, Role.WORK, style)})"
+        return (
+            f"shift({self.distribution.spelling(style)}, "
+            f"{format_argument(self.by, Role.WORK, style)})"
+        )

@@ -17,18 +17,16 @@ from spn.core.distributions.family import (
     Role,
     assign,
     finite,
+    format_call,
     not_negative,
     scalar,
-    spell,
 )
 from spn.core.distributions.random import Source
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Triangular(Distribution):
-    """Density rising from ``low`` to ``mode`` and falling to ``high``, 0 <= low <= mode <= high,
-    low < high. Draw: the quantile at random().
-    """
+    """Triangular distribution with 0 <= low <= mode <= high and low < high."""
 
     low: float
     mode: float
@@ -93,7 +91,7 @@ class Triangular(Distribution):
         return kinds.TRIANGULAR, (self.low, self.mode, self.high)
 
     def spelling(self, style: Style) -> str:
-        return spell(
+        return format_call(
             "triangular",
             style,
             *((n, getattr(self, n), Role.WORK) for n in ("low", "mode", "high")),

@@ -16,9 +16,9 @@ from spn.core.distributions.family import (
     Role,
     assign,
     finite,
+    format_call,
     not_negative,
     scalar,
-    spell,
 )
 from spn.core.distributions.random import Source
 
@@ -59,7 +59,7 @@ class Uniform(Distribution):
         return kinds.UNIFORM, (self.low, self.high)
 
     def spelling(self, style: Style) -> str:
-        return spell("uniform", style, ("", self.low, Role.WORK), ("", self.high, Role.WORK))
+        return format_call("uniform", style, ("", self.low, Role.WORK), ("", self.high, Role.WORK))
 
 
 FAMILY = Family(

@@ -11,15 +11,15 @@ import numpy as np
 from spn.core.distributions import kinds
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
-    Given,
     Parameter,
     Role,
     assign,
+    format_call,
     positive,
     scalar,
-    spell,
     spread,
 )
 from spn.core.distributions.random import Source
@@ -65,14 +65,14 @@ class Weibull(Distribution):
         return float(self.scale * rng.standard_exponential() ** (1 / self.shape))
 
     def phase_type(self) -> PhaseType | None:
-        """The exponential distribution where the shape is 1."""
+        """Return the exponential representation if the shape is 1, else None."""
         return PhaseType(alpha=(1.0,), generator=((-1 / self.scale,),)) if self.shape == 1 else None
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
         return kinds.WEIBULL, (self.shape, self.scale)
 
     def spelling(self, style: Style) -> str:
-        return spell(
+        return format_call(
             "weibull", style, ("shape", self.shape, Role.NUMBER), ("scale", self.scale, Role.WORK)
         )
 
@@ -91,9 +91,7 @@ def _exp_minus_1(x: float) -> float:
 
 
 def _shape_of(cv: float) -> float:
-    """The shape with this coefficient of variation, by bisection of its logarithm (the ratio of
-    moments falls with the shape).
-    """
+    """Find the shape for a coefficient of variation by bisection on a log scale."""
     target = math.log1p(cv * cv)
     low, high = math.log(0.02), math.log(1e6)
     while True:
@@ -106,18 +104,18 @@ def _shape_of(cv: float) -> float:
             high = middle
 
 
-def _by_shape(given: Given) -> Weibull:
+def _by_shape(arguments: Arguments) -> Weibull:
     distribution = Weibull(
-        shape=positive("shape", scalar(given, "shape")),
-        scale=positive("scale", scalar(given, "scale")),
+        shape=positive("shape", scalar(arguments, "shape")),
+        scale=positive("scale", scalar(arguments, "scale")),
     )
     if math.isinf(distribution.mean()):
         raise ValueError(f"shape {distribution.shape:g} is too small: the mean overflows")
     return distribution
 
 
-def _by_moments(given: Given) -> Weibull:
-    mean, cv = positive("mean", scalar(given, "mean")), spread("cv", scalar(given, "cv"))
+def _by_moments(arguments: Arguments) -> Weibull:
+    mean, cv = positive("mean", scalar(arguments, "mean")), spread("cv", scalar(arguments, "cv"))
     if not LOW_CV <= cv <= HIGH_CV:
         raise ValueError(
             f"weibull(mean=, cv=) takes cv from {LOW_CV:g} to {HIGH_CV:g}, not {cv:g}; give "

@@ -1,1 +1,1 @@
-
+"""Marking expressions: syntax trees, evaluation, dimensions and formatting."""

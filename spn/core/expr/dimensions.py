@@ -44,5 +44,5 @@ _BASE_UNITS = {NUMBER: "", TIME: "s", DATA: "B", RATE: "1/s", BANDWIDTH: "B/s"}
 
 
 def base_unit(dimension: Dimension) -> str:
-    """The name of a dimension's base unit, empty for plain numbers."""
+    """Return the name of a dimension's base unit, or "" if it is dimensionless."""
     return _BASE_UNITS.get(dimension, str(dimension))

@@ -1,8 +1,7 @@
-"""The reference evaluator of expressions: exact where the numbers are exact.
+"""Reference evaluator for expressions.
 
-Rational arithmetic stays rational (so that three times 0.1 s meets 0.3 s); roots, logarithms and
-exponentials give floats. Undefined operations (division by zero, root of a negative number) raise
-:class:`UndefinedError`, whose text says what was undefined.
+Rational arithmetic is exact, so 3 * 0.1 s equals 0.3 s. Roots, logarithms and exponentials give
+floats. Operations such as division by zero raise :class:`UndefinedError`.
 """
 
 from __future__ import annotations
@@ -26,18 +25,20 @@ from spn.core.expr.nodes import (
     Tokens,
     Unary,
     UnaryOp,
+    children,
 )
 
-MAX_BITS = 4096  # of an exact power; beyond it the power is a float
+MAX_BITS = 4096  # larger powers are computed in floating point
 
 
 class UndefinedError(ArithmeticError):
-    """An expression has no value: what was undefined is the message."""
+    """An expression is undefined; the message names the operation."""
 
 
 def evaluate(node: Node, marking: Mapping[str, int]) -> Exact:
-    """The value of a marking expression; conditions give 1 or 0. A place that the marking lacks is
-    a KeyError.
+    """Evaluate an expression in a marking.
+
+    Conditions evaluate to 1 or 0. Raises KeyError if a place is missing from the marking.
     """
 
     def leaf(n: Node) -> Exact:
@@ -48,7 +49,7 @@ def evaluate(node: Node, marking: Mapping[str, int]) -> Exact:
 
 
 def arithmetic(node: Node, leaf: Callable[[Node], Exact]) -> Exact:
-    """The value of a tree whose leaves other than numbers are valued by ``leaf``."""
+    """Evaluate a tree, calling ``leaf`` for each non-constant leaf."""
     match node:
         case Number(value=v):
             return v
@@ -72,7 +73,7 @@ def arithmetic(node: Node, leaf: Callable[[Node], Exact]) -> Exact:
 
 
 def binary(op: BinaryOp, a: Exact, b: Exact) -> Exact:
-    """The value of ``a op b``; mixed exact and float arguments give a float."""
+    """Evaluate ``a op b``; mixing exact and float operands gives a float."""
     match op:
         case BinaryOp.ADD:
             return a + b
@@ -83,9 +84,9 @@ def binary(op: BinaryOp, a: Exact, b: Exact) -> Exact:
         case BinaryOp.DIV:
             return _divide(a, b)
         case BinaryOp.IDIV:
-            return _whole(_divide(a, b), math.floor)
+            return _round_finite(_divide(a, b), math.floor)
         case BinaryOp.MOD:
-            return a - b * _whole(_divide(a, b), math.floor)
+            return a - b * _round_finite(_divide(a, b), math.floor)
         case BinaryOp.POW:
             return _power(a, b)
         case BinaryOp.EQ:
@@ -111,9 +112,9 @@ def function(f: Function, args: Sequence[Exact]) -> Exact:
         case Function.ABS:
             return args[0] if args[0] >= 0 else -args[0]
         case Function.FLOOR:
-            return _whole(args[0], math.floor)
+            return _round_finite(args[0], math.floor)
         case Function.CEIL:
-            return _whole(args[0], math.ceil)
+            return _round_finite(args[0], math.ceil)
         case Function.MIN:
             return min(args)
         case Function.MAX:
@@ -132,7 +133,7 @@ P = ParamSpec("P")
 
 
 def _within_range(operation: Callable[P, Exact], *args: P.args, **kwargs: P.kwargs) -> Exact:
-    """An exact number beyond the range of floats meets a float: there is no value to give."""
+    """Apply an operation and convert OverflowError to UndefinedError."""
     try:
         return operation(*args, **kwargs)
     except OverflowError:
@@ -145,7 +146,7 @@ def _divide(a: Exact, b: Exact) -> Exact:
     return a / b
 
 
-def _whole(x: Exact, rounding: Callable[[Exact], int]) -> Exact:
+def _round_finite(x: Exact, rounding: Callable[[Exact], int]) -> Exact:
     return Fraction(rounding(x)) if x - x == 0 else x
 
 
@@ -178,9 +179,7 @@ def _overflow_is_infinite(f: Callable[[float], float], x: float) -> float:
 
 
 def fold(node: Node) -> Node:
-    """The same tree with every constant part reduced to a number. Undefined constant parts are left
-    as they are.
-    """
+    """Replace constant subexpressions with their values, except undefined ones."""
     match node:
         case Unary(operand=x):
             folded: Node = replace(node, operand=fold(x))
@@ -195,11 +194,10 @@ def fold(node: Node) -> Node:
             folded = replace(node, arguments=tuple(fold(a) for a in args))
         case _:
             return node
-    return _reduced(folded)
+    return _fold_node(folded)
 
 
-def _reduced(node: Node) -> Node:
-    from spn.core.expr.nodes import children
+def _fold_node(node: Node) -> Node:
 
     if not all(isinstance(c, Number) for c in children(node)):
         return node

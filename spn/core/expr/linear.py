@@ -10,9 +10,7 @@ Linear = tuple[dict[str, Fraction], Fraction]  # coefficients of places, constan
 
 
 def linear_form(node: Node) -> Linear | None:
-    """Coefficients of the places and the constant of an expression that is linear in the marking,
-    else None.
-    """
+    """Return the place coefficients and constant term, or None if not linear."""
     match node:
         case Number(value=v):
             return ({}, Fraction(v)) if v - v == 0 else None
@@ -42,6 +40,5 @@ def scale_form(x: Linear | None, factor: Fraction) -> Linear | None:
 def add_forms(x: Linear | None, y: Linear | None) -> Linear | None:
     if x is None or y is None:
         return None
-    return {p: x[0].get(p, Fraction(0)) + y[0].get(p, Fraction(0)) for p in {**x[0], **y[0]}}, x[
-        1
-    ] + y[1]
+    terms = {p: x[0].get(p, Fraction(0)) + y[0].get(p, Fraction(0)) for p in {**x[0], **y[0]}}
+    return terms, x[1] + y[1]

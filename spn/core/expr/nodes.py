@@ -1,9 +1,8 @@
-"""Typed trees of marking expressions.
+"""Immutable syntax trees of marking expressions.
 
-The nodes are plain frozen data. ``+ - * / < <= > >=`` and ``&``, ``|``, ``~`` on them build larger
-trees, so that Python users can write ``tokens("q") < 6``; equality is structural (``==`` compares
-trees), so an equation of markings is written :func:`equal`. True is 1 and false is 0. Constants are
-exact (:class:`fractions.Fraction`) wherever the text they come from is.
+The operators ``+ - * / < <= > >= & | ~`` build larger trees, as in ``tokens("q") < 6``. Since
+``==`` compares trees structurally, use :func:`equal` for an equality condition. True is 1 and false
+is 0. Constants are stored as fractions where possible.
 """
 
 from __future__ import annotations
@@ -59,7 +58,7 @@ LOGICAL = frozenset({BinaryOp.AND, BinaryOp.OR})
 
 
 class Operators:
-    """Python operators that build trees; the mixin of every node, of measures too."""
+    """Mixin that lets Python operators build expression trees."""
 
     __slots__ = ()
 
@@ -185,9 +184,7 @@ ONE = Number(Fraction(1))
 
 
 def as_node(value: Operand) -> Node:
-    """A tree from a tree or a Python number; a float becomes the decimal fraction that Python
-    prints for it.
-    """
+    """Convert a number to an exact constant node; return nodes unchanged."""
     if isinstance(value, Number | Tokens | Unary | Binary | Conditional | Call | Atom):
         return value
     if isinstance(value, bool | int | Fraction):
@@ -198,36 +195,96 @@ def as_node(value: Operand) -> Node:
 
 
 def exact(value: float | int | Fraction) -> Exact:
-    """The exact decimal that a float prints as (``0.1`` is 1/10); infinities and nan stay
-    floats.
-    """
+    """Convert a number to the decimal fraction it prints as; inf and NaN stay floats."""
     if isinstance(value, float):
         return Fraction(repr(value)) if value - value == 0 else value
     return Fraction(value)
 
 
 def tokens(place: str) -> Tokens:
-    """The marking of a place, for building expressions in Python: ``tokens("q") < 6``."""
+    """Return an expression for the number of tokens in a place.
+
+    Parameters
+    ----------
+    place : str
+        Name of the place.
+
+    Returns
+    -------
+    Tokens
+        An expression that supports arithmetic, ``< <= > >=`` and the logical operators ``& | ~``.
+
+    Examples
+    --------
+    >>> guard = (spn.tokens("queue") < 6) & (spn.tokens("up") > 0)
+    """
     return Tokens(place)
 
 
 def equal(left: Operand, right: Operand) -> Binary:
-    """The condition that two expressions are equal (``==`` on trees compares the trees
-    themselves).
+    """Return the condition that two expressions have the same value.
+
+    Parameters
+    ----------
+    left, right : expression or number
+        The operands.
+
+    Returns
+    -------
+    Binary
+        A condition on markings. In contrast, ``==`` compares the trees and returns a bool.
+
+    Examples
+    --------
+    >>> empty = spn.equal(spn.tokens("queue"), 0)
     """
     return Binary(BinaryOp.EQ, as_node(left), as_node(right))
 
 
 def conditional(test: Operand, then: Operand, otherwise: Operand) -> Conditional:
-    """``if(test, then, otherwise)``: only the branch taken is evaluated, so the other may be
-    undefined in that marking.
+    """Return the expression ``if(test, then, otherwise)``.
+
+    Parameters
+    ----------
+    test : expression or number
+        The condition; any non-zero value is true.
+    then, otherwise : expression or number
+        The branches. Only the selected one is evaluated, so the other may be undefined.
+
+    Returns
+    -------
+    Conditional
+
+    Examples
+    --------
+    >>> jobs = spn.tokens("queue")
+    >>> speed = spn.conditional(jobs > 0, 1 / jobs, 0)
     """
     return Conditional(as_node(test), as_node(then), as_node(otherwise))
 
 
 def call(function: Function | str, *arguments: Operand) -> Call:
-    """A function of the language by name: abs, floor, ceil, min, max, sqrt, ln or exp; ValueError
-    for any other.
+    """Return an expression that applies a built-in function.
+
+    Parameters
+    ----------
+    function : {"abs", "floor", "ceil", "min", "max", "sqrt", "ln", "exp"}
+        Name of the function.
+    *arguments : expression or number
+        Its arguments.
+
+    Returns
+    -------
+    Call
+
+    Raises
+    ------
+    ValueError
+        If the function is unknown.
+
+    Examples
+    --------
+    >>> busy = spn.call("min", spn.tokens("queue"), 4)
     """
     return Call(Function(function), tuple(as_node(a) for a in arguments))
 
@@ -247,7 +304,7 @@ def children(node: Node) -> tuple[Node, ...]:
 
 
 def walk(node: Node) -> Iterator[Node]:
-    """The node and all below it, parents first."""
+    """Yield a node and its descendants in pre-order."""
     stack = [node]
     while stack:
         top = stack.pop()
@@ -256,12 +313,10 @@ def walk(node: Node) -> Iterator[Node]:
 
 
 def places_of(node: Node) -> frozenset[str]:
-    """The places whose marking an expression reads."""
+    """Return the places that an expression reads."""
     return frozenset(n.place for n in walk(node) if isinstance(n, Tokens))
 
 
 def constant(node: Node) -> Exact | None:
-    """The value of a bare constant, else None (see :func:`spn.core.expr.evaluate.fold` to reduce a
-    tree first).
-    """
+    """Return the value of a Number node, or None. The tree is not folded first."""
     return node.value if isinstance(node, Number) else None

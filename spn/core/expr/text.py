@@ -1,9 +1,7 @@
-"""Marking expressions back to the text of the model language, with no parentheses that the grammar
-does not need.
+"""Formatting of marking expressions as model source, with minimal parentheses.
 
-Constants are in base units, as the nodes hold them. A constant that no finite decimal states (1/3)
-is written as a quotient, and a negative one with a minus sign, so these two read back as the
-operation on plain numbers: equal in value, not in shape.
+Constants are in base units. Negative constants and fractions such as 1/3 parse back as operations,
+which preserves the value but not the tree.
 """
 
 from __future__ import annotations
@@ -67,11 +65,10 @@ _RESERVED: Final = frozenset(
     | {"true", "false"}
 )
 
-# How tightly each form binds; a child that binds more loosely than its place asks for is put in
-# parentheses.
+# Precedence levels. An operand of lower precedence than required is parenthesised.
 _OR, _AND, _NOT, _COMPARE, _SUM, _PRODUCT, _NEGATE, _POWER, _ATOM = range(9)
 
-_BINDING: Final = {
+_PRECEDENCE: Final = {
     BinaryOp.OR: _OR,
     BinaryOp.AND: _AND,
     BinaryOp.EQ: _COMPARE,
@@ -93,25 +90,20 @@ Leaf = Callable[[Atom], str]
 
 
 def to_text(node: Node, leaf: Leaf | None = None) -> str:
-    """The expression as the language writes it, for instance ``2 * #queue + 1``.
+    """Format an expression as model source, such as ``2 * #queue + 1``.
 
-    ``leaf`` writes leaves that other layers add (the measures); without it such a leaf is a
-    TypeError.
+    ``leaf`` formats measure atoms. Without it, an atom raises TypeError.
     """
     return _write(node, leaf)[0]
 
 
 def name(text: str) -> str:
-    """A name as the language writes it: in backquotes unless it is a plain word, possibly indexed
-    or dotted.
-    """
+    """Put a name in backquotes unless it is a plain, indexed or dotted identifier."""
     return text if _IDENTIFIER.match(text) and text not in _RESERVED else f"`{text}`"
 
 
 def decimal(value: Exact) -> str:
-    """A constant: the shortest decimal that is exactly it, else a quotient of integers; floats as
-    Python prints them.
-    """
+    """Format a constant as its shortest exact decimal, or else as a quotient."""
     if isinstance(value, float):
         return repr(value).replace("e+", "e")
     if value.denominator == 1:
@@ -126,7 +118,7 @@ def _point(value: Fraction, places: int) -> str:
     digits = str(abs(value.numerator) * 10**places // value.denominator).rjust(places + 1, "0")
     sign = "-" if value < 0 else ""
     leading = len(digits) - places
-    if places > 6 and digits[:leading] == "0":  # 4.2e-9 reads better than a row of noughts
+    if places > 6 and digits[:leading] == "0":  # avoid long runs of leading zeros
         significant = digits.lstrip("0")
         mantissa = significant[0] + ("." + significant[1:] if len(significant) > 1 else "")
         return f"{sign}{mantissa}e-{places - len(significant) + 1}"
@@ -134,7 +126,7 @@ def _point(value: Fraction, places: int) -> str:
 
 
 def _decimal_places(denominator: int) -> int | None:
-    """How many decimals a fraction in lowest terms needs, or None where no number of them does."""
+    """Return the decimal places a reduced fraction needs, or None if it is recurring."""
     twos = fives = 0
     while denominator % 2 == 0:
         denominator //= 2
@@ -146,18 +138,18 @@ def _decimal_places(denominator: int) -> int | None:
 
 
 def _write(node: Node, leaf: Leaf | None) -> tuple[str, int]:
-    """The text of a node and how tightly its outermost form binds."""
+    """Return the text of a node and the precedence of its outermost operator."""
     match node:
         case Number(value=value):
             return _constant(value)
         case Tokens(place=place):
             return f"#{name(place)}", _ATOM
         case Unary(op=UnaryOp.NEGATE, operand=x):
-            return f"-{_at_least(x, _NEGATE, leaf)}", _NEGATE
+            return f"-{_format_operand(x, _NEGATE, leaf)}", _NEGATE
         case Unary(operand=x):
-            return f"not {_at_least(x, _NOT, leaf)}", _NOT
+            return f"not {_format_operand(x, _NOT, leaf)}", _NOT
         case Binary(op=op, left=a, right=b):
-            return _binary(op, a, b, leaf), _BINDING[op]
+            return _binary(op, a, b, leaf), _PRECEDENCE[op]
         case Conditional(test=c, then=a, otherwise=b):
             return f"if({', '.join(_write(x, leaf)[0] for x in (c, a, b))})", _ATOM
         case Call(function=f, arguments=arguments):
@@ -175,13 +167,13 @@ def _constant(value: Exact) -> tuple[str, int]:
 
 
 def _binary(op: BinaryOp, a: Node, b: Node, leaf: Leaf | None) -> str:
-    """Sums and products group to the left, powers to the right, comparisons not at all."""
-    level = _BINDING[op]
+    """Format a binary operation; powers associate to the right, comparisons not at all."""
+    level = _PRECEDENCE[op]
     left = level + 1 if op is BinaryOp.POW or level == _COMPARE else level
     right = _NEGATE if op is BinaryOp.POW else level + 1
-    return f"{_at_least(a, left, leaf)} {op.value} {_at_least(b, right, leaf)}"
+    return f"{_format_operand(a, left, leaf)} {op.value} {_format_operand(b, right, leaf)}"
 
 
-def _at_least(node: Node, binding: int, leaf: Leaf | None) -> str:
+def _format_operand(node: Node, binding: int, leaf: Leaf | None) -> str:
     text, own = _write(node, leaf)
     return text if own >= binding else f"({text})"

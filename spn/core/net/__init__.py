@@ -1,1 +1,1 @@
-
+"""Nets: data structures, construction, reference semantics and transformations."""

@@ -1,4 +1,4 @@
-"""A net that comes to rest where a condition holds: for first passage."""
+"""Absorbing nets for first-passage analysis."""
 
 from __future__ import annotations
 
@@ -9,16 +9,18 @@ from spn.core.net.model import Net, Timed, Transition
 
 
 def make_absorbing(net: Net, condition: Node) -> Net:
-    """The same net, but in a tangible marking that meets the condition nothing happens any more.
+    """Make every tangible marking that satisfies ``condition`` absorbing.
 
-    Only timed transitions are guarded, so that vanishing markings are passed through. Until the
-    condition holds for the first time the net does what it did, draw for draw.
+    Only timed transitions are guarded, so vanishing markings are still left. Sample paths are
+    unchanged until the condition first holds.
     """
-    going = Unary(UnaryOp.NOT, condition)
+    not_reached = Unary(UnaryOp.NOT, condition)
 
-    def guarded(t: Transition) -> Transition:
+    def add_guard(t: Transition) -> Transition:
         if not isinstance(t, Timed):
             return t
-        return replace(t, guard=going if t.guard is None else Binary(BinaryOp.AND, going, t.guard))
+        return replace(
+            t, guard=not_reached if t.guard is None else Binary(BinaryOp.AND, not_reached, t.guard)
+        )
 
-    return replace(net, transitions=tuple(guarded(t) for t in net.transitions))
+    return replace(net, transitions=tuple(add_guard(t) for t in net.transitions))

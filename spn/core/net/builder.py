@@ -1,6 +1,4 @@
-"""Building nets in Python; the only mutable thing about nets. It makes the very same nets as the
-language does.
-"""
+"""Construction of nets in Python."""
 
 from __future__ import annotations
 
@@ -34,17 +32,26 @@ Arcs = str | Iterable[str] | Mapping[str, Operand]
 
 
 class NetBuilder:
-    """Collects places, links and transitions; :meth:`build` checks them and returns the frozen net.
+    """Incremental builder of a :class:`Net`.
 
-    Arcs are given as one place name, several, or a mapping from place to multiplicity (a number or
-    a marking expression): ``inputs={"queue": 2, "gpu": 1}``. Quantities are in base units, seconds
-    and bytes.
+    Quantities are in base units (seconds and bytes). Arcs are specified as a place name, a sequence
+    of names, or a mapping from name to multiplicity such as ``{"queue": 2, "gpu": 1}``. A
+    multiplicity may be a marking expression.
 
-    >>> b = NetBuilder("machine repairman")
-    >>> b.place("up", 3); b.place("down")
-    >>> b.timed("fail", "up", "down", rate=0.1, servers="inf")
-    >>> b.timed("repair", "down", "up", rate=1)
-    >>> net = b.build()
+    Parameters
+    ----------
+    name : str, optional
+        Name of the net.
+
+    Examples
+    --------
+    >>> builder = spn.NetBuilder("machine repairman")
+    >>> builder.place("up", 3)
+    >>> builder.place("down")
+    >>> builder.timed("fail", "up", "down", rate=0.1, servers="inf")
+    >>> builder.timed("repair", "down", "up", rate=1)
+    >>> [t.name for t in builder.build().transitions]
+    ['fail', 'repair']
     """
 
     def __init__(self, name: str = "") -> None:
@@ -56,20 +63,42 @@ class NetBuilder:
     def place(
         self, name: str, tokens: int = 0, *, capacity: int | None = None, doc: str = ""
     ) -> None:
-        """A place with its initial tokens; a capacity disables what would exceed it."""
+        """Add a place.
+
+        Parameters
+        ----------
+        name : str
+            Name, unique among places.
+        tokens : int, default 0
+            Initial token count.
+        capacity : int, optional
+            Maximum token count. Transitions that would exceed it are disabled.
+        doc : str, optional
+            Description.
+        """
         what = f"place {_name('place', name)}"
-        room = None if capacity is None else _count(f"the capacity of {what}", capacity)
+        limit = None if capacity is None else _count(f"the capacity of {what}", capacity)
         self._places.append(
             Place(
                 name=name,
                 initial=_count(f"the initial marking of {what}", tokens),
-                capacity=room,
+                capacity=limit,
                 doc=doc,
             )
         )
 
     def link(self, name: str, capacity: float | Fraction, *, doc: str = "") -> None:
-        """A shared link; capacity in bytes/s."""
+        """Add a link whose bandwidth is shared by concurrent transfers.
+
+        Parameters
+        ----------
+        name : str
+            Name, unique among links.
+        capacity : number
+            Bandwidth in bytes per second.
+        doc : str, optional
+            Description.
+        """
         amount = _amount(f"the capacity of link {_name('link', name)}", capacity)
         self._links.append(Link(name=name, capacity=amount, doc=doc))
 
@@ -88,7 +117,29 @@ class NetBuilder:
         resets: Iterable[str] = (),
         doc: str = "",
     ) -> None:
-        """A transition that fires in zero time, before every timed one."""
+        """Add a transition that fires in zero time, before any timed transition.
+
+        Parameters
+        ----------
+        name : str
+            Name, unique among transitions.
+        inputs, outputs : str, iterable of str or mapping, optional
+            Tokens consumed and produced.
+        tests, inhibitors : str, iterable of str or mapping, optional
+            Places that must hold at least (tests) or fewer than (inhibitors) the multiplicity.
+        flushes : iterable of str, optional
+            Places emptied by a firing.
+        weight : number or expression, default 1
+            Relative probability among enabled transitions of equal priority.
+        priority : int, default 1
+            Higher priorities fire first.
+        when : expression, optional
+            Guard that must hold for the transition to be enabled.
+        resets : iterable of str, optional
+            Transitions whose clocks are discarded by a firing.
+        doc : str, optional
+            Description.
+        """
         self._transitions.append(
             Immediate(
                 name=_name("transition", name),
@@ -126,23 +177,53 @@ class NetBuilder:
         resets: Iterable[str] = (),
         doc: str = "",
     ) -> None:
-        """A transition with clocks.
+        """Add a timed transition.
 
-        Give ``distribution`` (a bare number is a constant: seconds, or bytes ``over`` links) or
-        ``rate`` for the exponential one, which may be a marking expression: the rate of one clock.
-        ``servers`` defaults to 1, over links to ``"inf"``.
+        Parameters
+        ----------
+        name, inputs, outputs, tests, inhibitors, flushes, when, resets, doc
+            See :meth:`immediate`.
+        distribution : Distribution or number, optional
+            Work per firing in seconds, or in bytes for a transfer. A number is a constant.
+        rate : number or expression, optional
+            Exponential rate of one server, as an alternative to ``distribution``.
+        over : str or iterable of str, optional
+            Links to use. This makes the transition a transfer.
+        share : number or expression, default 1
+            Weight of one transfer in max-min fair bandwidth sharing.
+        cap : number, optional
+            Maximum rate of one transfer, in bytes per second.
+        latency : number, default 0
+            Fixed additional delay of a transfer, in seconds.
+        servers : int or "inf", optional
+            Maximum number of running clocks. Defaults to 1, or to "inf" for a transfer.
+        memory : {"restart", "resume", "repeat"}, default "restart"
+            Whether preempted work is resampled, continued, or repeated with the same sample.
+        speed : number or expression, default 1
+            Rate at which a running clock completes its work.
+        scale : number or expression, default 1
+            Factor on the work, evaluated when the work is sampled.
+        priority, weight : default 1
+            Break ties between clocks that expire simultaneously.
+
+        Raises
+        ------
+        TypeError
+            Unless exactly one of ``distribution`` and ``rate`` is given.
+        ModelError
+            If an argument is invalid. References to other nodes are checked by :meth:`build`.
         """
         transfer = _transfer(_name("transition", name), over, share, cap, latency)
-        drawn, pace = _distribution_and_speed(name, distribution, rate, speed)
+        work, speed_node = _distribution_and_speed(name, distribution, rate, speed)
         self._transitions.append(
             Timed(
                 name=name,
-                distribution=drawn,
+                distribution=work,
                 arcs=_all_arcs(inputs, tests, inhibitors, flushes, outputs),
                 guard=_optional(when),
                 servers=_servers(name, servers, "inf" if transfer else 1),
                 memory=_memory(name, memory),
-                speed=pace,
+                speed=speed_node,
                 scale=_quantity(scale),
                 transfer=transfer,
                 priority=_count(f"the priority of {name}", priority),
@@ -153,7 +234,18 @@ class NetBuilder:
         )
 
     def build(self) -> Net:
-        """The frozen net, or a :class:`ModelError` with all that is wrong with it."""
+        """Validate and return the net.
+
+        Returns
+        -------
+        Net
+            An immutable net, unaffected by later changes to the builder.
+
+        Raises
+        ------
+        ModelError
+            With one diagnostic for each problem.
+        """
         net = Net(
             name=self._name,
             places=tuple(self._places),
@@ -166,42 +258,42 @@ class NetBuilder:
         return net
 
 
-def _wrong(message: str, help: str = "") -> SpnError:
+def _value_error(message: str, help: str = "") -> SpnError:
     return make_error(ModelError, "E0401", message, help=help)
 
 
 def _name(kind: str, name: object) -> str:
     if not isinstance(name, str) or not name or "`" in name or "\n" in name:
-        raise _wrong(
+        raise _value_error(
             f"the name of a {kind} is {name!r}; it is a text that is not empty, on one line, "
             "without a backquote"
         )
     return name
 
 
-def _names(what: str, given: object) -> tuple[str, ...]:
-    """One name or several."""
+def _names(what: str, value: object) -> tuple[str, ...]:
+    """Convert a name or an iterable of names to a tuple."""
     names = (
-        (given,)
-        if isinstance(given, str)
-        else tuple(given)
-        if isinstance(given, Iterable)
+        (value,)
+        if isinstance(value, str)
+        else tuple(value)
+        if isinstance(value, Iterable)
         else None
     )
     if names is None or not all(isinstance(n, str) for n in names):
-        raise _wrong(f"{what}: {given!r} is neither a name nor a list of names")
+        raise _value_error(f"{what}: {value!r} is neither a name nor a list of names")
     return names
 
 
 def _count(what: str, value: object) -> int:
     if isinstance(value, bool) or not isinstance(value, Integral):
-        raise _wrong(f"{what} is {value!r}; it is an integer")
+        raise _value_error(f"{what} is {value!r}; it is an integer")
     return int(value)
 
 
 def _amount(what: str, value: object) -> Exact:
     if isinstance(value, bool) or not isinstance(value, Real):
-        raise _wrong(f"{what} is {value!r}; it is a number in base units, seconds or bytes")
+        raise _value_error(f"{what} is {value!r}; it is a number in base units, seconds or bytes")
     return exact(
         value
         if isinstance(value, Fraction)
@@ -217,13 +309,15 @@ def _servers(name: str, servers: object, default: Servers) -> Servers:
     if servers in (INFINITE, math.inf):
         return INFINITE
     if isinstance(servers, bool) or not isinstance(servers, Integral):
-        raise _wrong(f"{name} has {servers!r} servers", 'give an integer or "inf"')
+        raise _value_error(f"{name} has {servers!r} servers", 'give an integer or "inf"')
     return int(servers)
 
 
 def _memory(name: str, memory: str) -> Memory:
     if memory not in tuple(Memory):
-        raise _wrong(f"the memory of {name} is {memory!r}", f"it is one of {', '.join(Memory)}")
+        raise _value_error(
+            f"the memory of {name} is {memory!r}", f"it is one of {', '.join(Memory)}"
+        )
     return Memory(memory)
 
 
@@ -243,24 +337,24 @@ def _distribution_and_speed(
 ) -> tuple[Distribution, Node]:
     if (distribution is None) == (rate is None):
         raise TypeError(f"transition {name}: give either a distribution or a rate")
-    pace = _quantity(speed)
+    speed_node = _quantity(speed)
     if distribution is not None:
         return (
             distribution
             if isinstance(distribution, Distribution)
             else _deterministic(name, distribution)
-        ), pace
+        ), speed_node
     assert rate is not None
     node = _quantity(rate)
     if isinstance(node, Number) and 0 < node.value < math.inf:
-        return Exponential(rate=float(node.value)), pace
-    return Exponential(rate=1.0), node if pace == ONE else fold(node * pace)
+        return Exponential(rate=float(node.value)), speed_node
+    return Exponential(rate=1.0), node if speed_node == ONE else fold(node * speed_node)
 
 
 def _deterministic(name: str, value: object) -> Distribution:
     work = _amount(f"the distribution of {name}", value)
     if not 0 <= work < math.inf:
-        raise _wrong(
+        raise _value_error(
             f"the distribution of {name} is {float(work):g}; a constant is finite and not negative"
         )
     return Deterministic(value=work)
@@ -297,8 +391,8 @@ def _all_arcs(
     )
 
 
-def _arcs(kind: ArcKind, given: Arcs) -> Iterable[Arc]:
-    if isinstance(given, Mapping):
-        places = _names(f"the {kind} arcs", tuple(given))
-        return tuple(Arc(kind=kind, place=p, multiplicity=_quantity(given[p])) for p in places)
-    return tuple(Arc(kind=kind, place=p) for p in _names(f"the {kind} arcs", given))
+def _arcs(kind: ArcKind, value: Arcs) -> Iterable[Arc]:
+    if isinstance(value, Mapping):
+        places = _names(f"the {kind} arcs", tuple(value))
+        return tuple(Arc(kind=kind, place=p, multiplicity=_quantity(value[p])) for p in places)
+    return tuple(Arc(kind=kind, place=p) for p in _names(f"the {kind} arcs", value))

@@ -1,4 +1,4 @@
-"""What must hold of every net, whoever made it: names, counts and constant quantities."""
+"""Static validation of the names, counts and constants of a net."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from spn.core.distributions.family import SUPPORTED_RANGE, is_extreme
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.nodes import Exact, Node, Number, places_of
-from spn.core.net.joint import drawn
+from spn.core.net.joint import column_uses
 from spn.core.net.model import INFINITE, Arc, Link, Net, Place, Timed, Transition, timed_transitions
 from spn.core.source import Span
 
@@ -17,38 +17,38 @@ MAX_COUNT = 2**63 - 1
 
 
 def check(net: Net) -> list[Diagnostic]:
-    """All that is wrong with a net and can be seen without visiting a marking; empty for a good
-    one.
+    """Return all errors that can be detected without exploring markings.
 
-    Names are unique per kind (a place and a transition may share one); every name used is declared;
-    initial markings are whole, not negative and within capacity; no constant multiplicity, rate or
-    speed is 0, negative, infinite or nan. A weight may be 0. Counts and magnitudes are within the
-    range that the solvers support.
+    Names must be declared and unique per kind; a place and a transition may share one. Initial
+    markings must be non-negative and within capacity. Constant multiplicities, rates and speeds
+    must be positive and finite, while a weight may be 0. Counts and magnitudes must be in the range
+    that solvers support.
     """
     places = {p.name for p in net.places}
     links = {link.name for link in net.links}
     transitions = {t.name for t in net.transitions}
-    found = [
+    problems = [
         *_duplicates("place", net.places),
         *_duplicates("link", net.links),
         *_duplicates("transition", net.transitions),
     ]
     for place in net.places:
-        found.extend(_place(place))
+        problems.extend(_check_place(place))
     for link in net.links:
         if not 0 < link.capacity < math.inf:
-            found.append(
+            problems.append(
                 _error(
                     "E0404",
-                    f"the capacity of link {link.name} is {_shown(link.capacity)}; it must be "
+                    f"the capacity of link {link.name} is {_format_number(link.capacity)}; it "
+                    "must be "
                     "positive",
                     link.span,
                 )
             )
     for t in net.transitions:
-        found.extend(_transition(t, places, links, transitions))
-    found.extend(_rows(net))
-    return found or list(_check_ranges(net))
+        problems.extend(_check_transition(t, places, links, transitions))
+    problems.extend(_check_joint_rows(net))
+    return problems or list(_check_ranges(net))
 
 
 def _check_ranges(net: Net) -> Iterator[Diagnostic]:
@@ -87,7 +87,7 @@ def _check_ranges(net: Net) -> Iterator[Diagnostic]:
         if count > MAX_COUNT:
             yield _error(
                 "E0401",
-                f"the {what} of {owner.name} must be at most 2^63 - 1, got {_shown(count)}",
+                f"the {what} of {owner.name} must be at most 2^63 - 1, got {_format_number(count)}",
                 owner.span,
                 "count in larger units",
             )
@@ -95,17 +95,17 @@ def _check_ranges(net: Net) -> Iterator[Diagnostic]:
         if is_extreme(value):
             yield _error(
                 "E0401",
-                f"the {what} of {item.name} must be {SUPPORTED_RANGE}, got {_shown(value)}",
+                f"the {what} of {item.name} must be {SUPPORTED_RANGE}, got {_format_number(value)}",
                 item.span,
                 "rescale the model",
             )
 
 
-def _rows(net: Net) -> Iterator[Diagnostic]:
-    """Columns of one row come from one table."""
+def _check_joint_rows(net: Net) -> Iterator[Diagnostic]:
+    """Check that all columns of a joint row come from the same table."""
     lengths: dict[str, int] = {}
     columns: dict[tuple[str, str], tuple[Exact, ...]] = {}
-    for t, c in drawn(net):
+    for t, c in column_uses(net):
         if (
             lengths.setdefault(c.row, len(c.values)) != len(c.values)
             or columns.setdefault((c.row, c.column), c.values) != c.values
@@ -125,7 +125,7 @@ def _error(code: str, message: str, span: Span | None, help: str = "") -> Diagno
     return Diagnostic(code=code, message=message, span=span, help=help)
 
 
-def _shown(value: Exact | int) -> str:
+def _format_number(value: Exact | int) -> str:
     try:
         return f"{float(value):g}"
     except OverflowError:
@@ -145,7 +145,7 @@ def _duplicates(kind: str, items: Iterable[Place | Link | Transition]) -> Iterat
         seen.add(item.name)
 
 
-def _place(place: Place) -> Iterator[Diagnostic]:
+def _check_place(place: Place) -> Iterator[Diagnostic]:
     if place.initial < 0:
         yield _error(
             "E0402",
@@ -161,8 +161,10 @@ def _place(place: Place) -> Iterator[Diagnostic]:
         )
 
 
-def _unknown(kind: str, name: str, user: str, known: set[str], span: Span | None) -> Diagnostic:
-    near = closest_match(name, known)
+def _undeclared_error(
+    kind: str, name: str, user: str, declared: set[str], span: Span | None
+) -> Diagnostic:
+    near = closest_match(name, declared)
     return _error(
         "E0201",
         f"{user} uses the {kind} {name}, which is not declared",
@@ -171,19 +173,23 @@ def _unknown(kind: str, name: str, user: str, known: set[str], span: Span | None
     )
 
 
-def _transition(
+def _check_transition(
     t: Transition, places: set[str], links: set[str], transitions: set[str]
 ) -> Iterator[Diagnostic]:
     for arc in t.arcs:
         if arc.place not in places:
-            yield _unknown("place", arc.place, f"an arc of {t.name}", places, arc.span or t.span)
-        yield from _arc(t, arc)
+            yield _undeclared_error(
+                "place", arc.place, f"an arc of {t.name}", places, arc.span or t.span
+            )
+        yield from _check_arc(t, arc)
     for name in t.resets:
         if name not in transitions:
-            yield _unknown("transition", name, f"`resets` of {t.name}", transitions, t.span)
+            yield _undeclared_error(
+                "transition", name, f"`resets` of {t.name}", transitions, t.span
+            )
     for what, node, test in _quantities(t):
         for place in sorted(places_of(node) - places):
-            yield _unknown(
+            yield _undeclared_error(
                 "place",
                 place,
                 f"the {what} of {t.name}",
@@ -194,23 +200,24 @@ def _transition(
             sign = "non-negative" if test(0.0) else "positive"
             yield _error(
                 "E0404",
-                f"the {what} of {t.name} is {_shown(node.value)}; it must be {sign} and finite",
+                f"the {what} of {t.name} is {_format_number(node.value)}; it must be {sign} and "
+                "finite",
                 node.span or t.span,
             )
     if t.priority < 1:
         yield _error("E0405", f"the priority of {t.name} is {t.priority}; the lowest is 1", t.span)
     if isinstance(t, Timed):
-        yield from _timed(t, links)
+        yield from _check_timed(t, links)
 
 
-def _arc(t: Transition, arc: Arc) -> Iterator[Diagnostic]:
+def _check_arc(t: Transition, arc: Arc) -> Iterator[Diagnostic]:
     node = arc.multiplicity
     if isinstance(node, Number) and not (
         0 < node.value < math.inf and node.value == int(node.value)
     ):
         message = (
             f"the multiplicity of the {arc.kind} arc between {arc.place} and {t.name} is "
-            f"{_shown(node.value)}"
+            f"{_format_number(node.value)}"
         )
         yield _error(
             "E0404",
@@ -242,7 +249,7 @@ def _quantities(t: Transition) -> Iterator[tuple[str, Node, Callable[[Exact], bo
             yield "share", t.transfer.share, _positive
 
 
-def _timed(t: Timed, links: set[str]) -> Iterator[Diagnostic]:
+def _check_timed(t: Timed, links: set[str]) -> Iterator[Diagnostic]:
     if t.servers != INFINITE and t.servers < 1:
         yield _error("E0406", f"{t.name} has {t.servers} servers; it needs at least 1", t.span)
     if t.transfer is None:
@@ -251,7 +258,7 @@ def _timed(t: Timed, links: set[str]) -> Iterator[Diagnostic]:
         yield _error("E0407", f"the transfer of {t.name} names no link", t.transfer.span or t.span)
     for name in t.transfer.links:
         if name not in links:
-            yield _unknown(
+            yield _undeclared_error(
                 "link", name, f"the transfer of {t.name}", links, t.transfer.span or t.span
             )
     if len(set(t.transfer.links)) < len(t.transfer.links):
@@ -261,12 +268,13 @@ def _timed(t: Timed, links: set[str]) -> Iterator[Diagnostic]:
     if t.transfer.cap is not None and not _positive(t.transfer.cap):
         yield _error(
             "E0404",
-            f"the cap of {t.name} is {_shown(t.transfer.cap)}; it must be positive",
+            f"the cap of {t.name} is {_format_number(t.transfer.cap)}; it must be positive",
             t.transfer.span or t.span,
         )
     if not 0 <= t.transfer.latency < math.inf:
         yield _error(
             "E0404",
-            f"the latency of {t.name} is {_shown(t.transfer.latency)}; it must not be negative",
+            f"the latency of {t.name} is {_format_number(t.transfer.latency)}; it must not be "
+            "negative",
             t.transfer.span or t.span,
         )

@@ -1,6 +1,4 @@
-"""Independent parts of a net: what shares no place, link, condition, reset or row of works runs as
-if the rest were not there.
-"""
+"""Decomposition of a net into stochastically independent subnets."""
 
 from __future__ import annotations
 
@@ -11,35 +9,34 @@ from spn.core.expr.nodes import Node, places_of
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Immediate, Net, Transition
 
-Name = tuple[str, str]  # what it is, and its name: a place and a transition may have one name
+Name = tuple[str, str]  # (kind, name), since a place and a transition may share a name
 
 
 def independent_components(net: Net) -> tuple[Net, ...]:
-    """The connected parts of a net, in the order of their first places, links and transitions; the
-    net itself where it is one piece.
+    """Return the connected components of a net, in declaration order.
 
-    A transition belongs to all that its arcs, expressions, links and resets name. Priorities and
-    weights bind nobody: they settle who of several transitions fires first at one moment, which is
-    the same for each part whoever of another one comes between.
+    Arcs, expressions, links, resets and joint distributions connect nodes. Priorities and constant
+    weights do not: interleaving simultaneous firings of other components leaves the choices within
+    a component unchanged.
     """
     names = [
         *(("place", p.name) for p in net.places),
         *(("link", link.name) for link in net.links),
         *(("transition", t.name) for t in net.transitions),
     ]
-    root = _joined(names, _ties(net))
-    found = dict.fromkeys(root[n] for n in names)
+    root = _component_roots(names, _edges(net))
+    roots = dict.fromkeys(root[n] for n in names)
     return (
         (net,)
-        if len(found) < 2
-        else tuple(_part(net, {n for n in names if root[n] == r}) for r in found)
+        if len(roots) < 2
+        else tuple(_subnet(net, {n for n in names if root[n] == r}) for r in roots)
     )
 
 
-def _ties(net: Net) -> Iterator[tuple[Name, Name]]:
-    """Pairs of names that belong to one part."""
+def _edges(net: Net) -> Iterator[tuple[Name, Name]]:
+    """Yield pairs of directly connected nodes."""
     for t in net.transitions:
-        yield from ((("transition", t.name), other) for other in _named(t))
+        yield from ((("transition", t.name), other) for other in _neighbours(t))
     for row in correlated_rows(net):
         first, *others = row.transitions
         yield from ((("transition", first.name), ("transition", t.name)) for t in others)
@@ -53,8 +50,8 @@ def expressions(t: Transition) -> list[Node]:
     return nodes
 
 
-def _named(t: Transition) -> Iterator[Name]:
-    """All that a transition touches or reads."""
+def _neighbours(t: Transition) -> Iterator[Name]:
+    """Yield the nodes that a transition changes or reads."""
     yield from (("place", a.place) for a in t.arcs)
     yield from (("transition", r) for r in t.resets)
     if not isinstance(t, Immediate) and t.transfer is not None:
@@ -62,21 +59,21 @@ def _named(t: Transition) -> Iterator[Name]:
     yield from (("place", p) for e in expressions(t) for p in sorted(places_of(e)))
 
 
-def _joined(names: list[Name], ties: Iterator[tuple[Name, Name]]) -> dict[Name, Name]:
-    """One name of its part for each name."""
-    above = {n: n for n in names}
+def _component_roots(names: list[Name], edges: Iterator[tuple[Name, Name]]) -> dict[Name, Name]:
+    """Map each node to a representative of its component, by union-find."""
+    parent = {n: n for n in names}
 
-    def top(n: Name) -> Name:
-        while above[n] != n:
-            above[n] = n = above[above[n]]
+    def find_root(n: Name) -> Name:
+        while parent[n] != n:
+            parent[n] = n = parent[parent[n]]
         return n
 
-    for a, b in ties:
-        above[top(a)] = top(b)
-    return {n: top(n) for n in names}
+    for a, b in edges:
+        parent[find_root(a)] = find_root(b)
+    return {n: find_root(n) for n in names}
 
 
-def _part(net: Net, names: set[Name]) -> Net:
+def _subnet(net: Net, names: set[Name]) -> Net:
     return replace(
         net,
         places=tuple(p for p in net.places if ("place", p.name) in names),

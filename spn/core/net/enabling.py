@@ -1,7 +1,7 @@
-"""Enabling of a transition, and how many of its clocks run, as expressions over markings.
+"""Enabling conditions and clock counts as marking expressions.
 
-For methods that work on expressions: distances to a condition, rewards. What decides whether a
-transition fires is :mod:`spn.core.net.semantics`, which the tests hold these against.
+These are used for rewards and distance functions, and are tested against
+:mod:`spn.core.net.semantics`.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from spn.core.expr.nodes import (
 )
 from spn.core.net.model import INFINITE, Arc, ArcKind, Net, Timed, Transition
 
-MANY = 2**31  # more clocks than any marking has: what stands for infinitely many servers
+MAX_CLOCKS = 2**31  # stands for infinitely many servers
 
 
 def enabling_condition(t: Transition, net: Net) -> Node:
-    """The condition that a transition is enabled, as an expression over markings."""
+    """Return the marking expression that is true when a transition is enabled."""
     takes = _inputs(t)
     parts: list[Node] = [] if t.guard is None else [t.guard]
     parts += [Tokens(p) >= a for p, a in takes.items()]
@@ -33,10 +33,10 @@ def enabling_condition(t: Transition, net: Net) -> Node:
         if arc.kind is ArcKind.TEST:
             parts.append(Tokens(arc.place) >= arc.multiplicity)
         elif arc.kind is ArcKind.INHIBITOR:
-            parts.append(_below(arc))
+            parts.append(_inhibitor_condition(arc))
     capacities = {p.name: p.capacity for p in net.places if p.capacity is not None}
     flushed = {arc.place for arc in t.arcs if arc.kind is ArcKind.FLUSH}
-    for p, b in _summed(t, ArcKind.OUTPUT).items():
+    for p, b in _total_multiplicities(t, ArcKind.OUTPUT).items():
         if p in capacities:
             left: Node = as_node(0) if p in flushed else Tokens(p) - takes.get(p, as_node(0))
             parts.append(left + b <= capacities[p])
@@ -44,17 +44,17 @@ def enabling_condition(t: Transition, net: Net) -> Node:
 
 
 def clock_count_expression(t: Timed, net: Net) -> Node:
-    """The number of running clocks of a transition, as an expression over markings."""
-    most = MANY if t.servers == INFINITE else t.servers
+    """Return a marking expression for the number of running clocks of a transition."""
+    servers = MAX_CLOCKS if t.servers == INFINITE else t.servers
     limits = [
-        conditional(a > 0, Tokens(p) // call("max", a, 1), most) for p, a in _inputs(t).items()
+        conditional(a > 0, Tokens(p) // call("max", a, 1), servers) for p, a in _inputs(t).items()
     ]
-    degree = call("min", most, *limits) if limits else ONE
+    degree = call("min", servers, *limits) if limits else ONE
     return conditional(enabling_condition(t, net), degree, 0)
 
 
-def _below(arc: Arc) -> Node:
-    """Fewer tokens than an inhibitor arc's multiplicity, which below 1 inhibits nothing."""
+def _inhibitor_condition(arc: Arc) -> Node:
+    """Return the condition of an inhibitor arc; multiplicity 0 never inhibits."""
     below = Tokens(arc.place) < arc.multiplicity
     if isinstance(arc.multiplicity, Number) and arc.multiplicity.value > 0:
         return below
@@ -62,15 +62,15 @@ def _below(arc: Arc) -> Node:
 
 
 def _inputs(t: Transition) -> dict[str, Node]:
-    return _summed(t, ArcKind.INPUT)
+    return _total_multiplicities(t, ArcKind.INPUT)
 
 
-def _summed(t: Transition, kind: ArcKind) -> dict[str, Node]:
-    """The multiplicities of a transition's arcs of one kind by place; several add."""
-    found: dict[str, Node] = {}
+def _total_multiplicities(t: Transition, kind: ArcKind) -> dict[str, Node]:
+    """Return the total multiplicity per place of a transition's arcs of one kind."""
+    totals: dict[str, Node] = {}
     for arc in t.arcs:
         if arc.kind is kind:
-            found[arc.place] = (
-                found[arc.place] + arc.multiplicity if arc.place in found else arc.multiplicity
+            totals[arc.place] = (
+                totals[arc.place] + arc.multiplicity if arc.place in totals else arc.multiplicity
             )
-    return found
+    return totals

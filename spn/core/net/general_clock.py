@@ -1,12 +1,11 @@
-"""Nets with one clock that is neither exponential nor phase-type, or repeats its work, made fit for
-the exploration of their markings.
+"""Preparation of nets with general transitions for state-space exploration.
 
-Phase-type distributions are expanded exactly (:mod:`spn.core.net.phase_expansion`). A clock of any
-other distribution, or one that repeats its work, becomes an exponential one at rate 1, so that the
-weight of its firing in a marking is the speed of the clock there. Whether a clock is alive shows in
-the marking, except where it may be suspended (`resume`, `repeat`) or is reset by other firings:
-then a place of its own holds 2 tokens in the marking in which it was drawn, and 1 as soon as a
-transition has fired since.
+Phase-type distributions are expanded exactly (:mod:`spn.core.net.phase_expansion`). Any other
+transition, or one that repeats its work, becomes exponential with rate 1, so that its edge weight
+in a marking equals the clock speed.
+
+The marking normally determines whether a clock exists. A clock that can be suspended or reset gets
+an extra place, which holds 2 tokens just after sampling and 1 after any later timed firing.
 """
 
 from __future__ import annotations
@@ -32,9 +31,10 @@ from spn.core.net.phase_expansion import Expansion, expand, running_clocks
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GeneralClockNet:
-    """``net`` has exponential distributions only; ``expansion`` says what became of the phase-type
-    distributions. ``general`` are the transitions with another distribution, in the order of the
-    net; ``place`` names the place of the clock of those that have one.
+    """An exponential net that represents a net with general transitions.
+
+    ``expansion`` describes the phase-type transitions. ``general`` lists the others in net order,
+    and ``place`` maps their names to their clock places, if any.
     """
 
     net: Net
@@ -44,37 +44,33 @@ class GeneralClockNet:
 
 
 def general_transitions(net: Net) -> tuple[Timed, ...]:
-    """The timed transitions whose distribution is not phase-type, or whose work is repeated."""
+    """Return the timed transitions that are not phase-type or that repeat their work."""
     return tuple(
         t for t in timed_transitions(net) if t.distribution.phase_type() is None or repeats(t)
     )
 
 
 def repeats(t: Timed) -> bool:
-    """Whether a clock that was stopped begins its drawn work again. To repeat a constant work is to
-    draw it anew.
-    """
+    """Return whether preempted work is repeated; for a constant this is just a restart."""
     atoms = t.distribution.atoms()
     return t.memory is Memory.REPEAT and (atoms is None or len(atoms) > 1)
 
 
 def extract_general_clocks(net: Net) -> GeneralClockNet:
-    """The net made ready. Raises ValueError where :func:`spn.core.net.phase_expansion.expand`
-    does.
-    """
-    chosen = general_transitions(net)
-    names = {t.name for t in chosen}
+    """Build the exponential representation; raise ValueError if phase expansion fails."""
+    general = general_transitions(net)
+    names = {t.name for t in general}
     plain = tuple(
         _exponential(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
     )
     expansion = expand(replace(net, transitions=plain))
     reset = {name for t in net.transitions for name in t.resets}
-    kept = [t for t in chosen if t.memory is Memory.RESUME or repeats(t) or t.name in reset]
-    place = {t.name: _free(f"{t.name} clock", expansion.net) for t in kept}
+    tracked = [t for t in general if t.memory is Memory.RESUME or repeats(t) or t.name in reset]
+    place = {t.name: _unique_name(f"{t.name} clock", expansion.net) for t in tracked}
     return GeneralClockNet(
-        net=_with_places(net, expansion, kept, place),
+        net=_add_clock_places(net, expansion, tracked, place),
         expansion=expansion,
-        general=chosen,
+        general=general,
         place=place,
     )
 
@@ -83,36 +79,40 @@ def _exponential(t: Timed) -> Timed:
     return replace(t, distribution=Exponential(rate=1.0), scale=as_node(1), memory=Memory.RESTART)
 
 
-def _free(name: str, net: Net) -> str:
+def _unique_name(name: str, net: Net) -> str:
     taken = {x.name for x in (*net.places, *net.transitions, *net.links)}
     while name in taken:
         name += "'"
     return name
 
 
-def _with_places(
-    net: Net, expansion: Expansion, kept: list[Timed], place: Mapping[str, str]
+def _add_clock_places(
+    net: Net, expansion: Expansion, tracked: list[Timed], place: Mapping[str, str]
 ) -> Net:
-    if not kept:
+    if not tracked:
         return expansion.net
     origin = {u: t for t, parts in expansion.completions.items() for u in parts}
     resets = {t.name: t.resets for t in net.transitions}
     changed = [
-        _ageing(t, origin.get(t.name, t.name), resets, place) for t in expansion.net.transitions
+        _add_clock_arcs(t, origin.get(t.name, t.name), resets, place)
+        for t in expansion.net.transitions
     ]
-    adjusting = [a for t in kept for a in _adjustments(t, net, place[t.name])]
+    adjusting = [a for t in tracked for a in _adjustments(t, net, place[t.name])]
     return replace(
         expansion.net,
-        places=expansion.net.places + tuple(Place(name=place[t.name], span=t.span) for t in kept),
+        places=expansion.net.places
+        + tuple(Place(name=place[t.name], span=t.span) for t in tracked),
         transitions=(*changed, *adjusting),
     )
 
 
-def _ageing(
+def _add_clock_arcs(
     t: Transition, origin: str, resets: Mapping[str, tuple[str, ...]], place: Mapping[str, str]
 ) -> Transition:
-    """A timed firing makes every clock an old one; the firing of the clock itself, and one that
-    resets it, ends it. The immediates of the model come before the adjustments.
+    """Add the arcs that update the clock places when ``t`` fires.
+
+    A timed firing marks every clock as old. Firing or resetting a clock removes it. The model's
+    immediates take priority over clock adjustments.
     """
     arcs: list[Arc] = []
     for owner, p in place.items():
@@ -133,14 +133,14 @@ def _ageing(
 
 
 def _adjustments(t: Timed, net: Net, place: str) -> list[Immediate]:
-    """What draws a clock where one is missing, and drops one that is stopped and has no memory."""
-    wanted = running_clocks(t, net) > 0
+    """Build immediates that start a missing clock and drop a disabled restart clock."""
+    enabled = running_clocks(t, net) > 0
     none, start = (
         Arc(kind=ArcKind.INHIBITOR, place=place),
         Arc(kind=ArcKind.OUTPUT, place=place, multiplicity=as_node(2)),
     )
-    found = [Immediate(name=f"{place} starts", arcs=(none, start), guard=wanted, span=t.span)]
+    immediates = [Immediate(name=f"{place} starts", arcs=(none, start), guard=enabled, span=t.span)]
     if t.memory is not Memory.RESUME and not repeats(t):
         stop = (Arc(kind=ArcKind.TEST, place=place), Arc(kind=ArcKind.FLUSH, place=place))
-        found.append(Immediate(name=f"{place} stops", arcs=stop, guard=~wanted, span=t.span))
-    return found
+        immediates.append(Immediate(name=f"{place} stops", arcs=stop, guard=~enabled, span=t.span))
+    return immediates

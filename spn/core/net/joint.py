@@ -1,6 +1,4 @@
-"""The rows that a net draws (see :mod:`spn.core.distributions.joint`): which there are, their
-columns, and which transitions draw from them.
-"""
+"""The joint distributions used by a net; see :mod:`spn.core.distributions.joint`."""
 
 from __future__ import annotations
 
@@ -13,9 +11,7 @@ from spn.core.net.model import Net, Timed
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JointDraw:
-    """A row by its name: the columns in use, in the order of the net, and the transitions whose
-    distributions draw from them.
-    """
+    """A named row with the columns in use and the transitions that sample them."""
 
     name: str
     columns: tuple[Column, ...]
@@ -23,33 +19,30 @@ class JointDraw:
 
     @property
     def correlated(self) -> bool:
-        """Whether draws depend on one another. They do not where one column alone is in use: every
-        draw then begins a new row, so the draws are independent and have the column's own
-        distribution.
-        """
+        """Whether samples are dependent; with one column, each sample uses a new row."""
         return len(self.columns) > 1
 
 
 def rows(net: Net) -> tuple[JointDraw, ...]:
-    """The rows of a net, in the order in which its transitions name them."""
+    """Return the joint rows of a net, in order of first use."""
     columns: dict[str, dict[str, Column]] = {}
     drawing: dict[str, dict[str, Timed]] = {}
-    for t, c in drawn(net):
+    for t, c in column_uses(net):
         columns.setdefault(c.row, {}).setdefault(c.column, c)
         drawing.setdefault(c.row, {}).setdefault(t.name, t)
     return tuple(
-        JointDraw(name=r, columns=tuple(found.values()), transitions=tuple(drawing[r].values()))
-        for r, found in columns.items()
+        JointDraw(name=r, columns=tuple(by_name.values()), transitions=tuple(drawing[r].values()))
+        for r, by_name in columns.items()
     )
 
 
 def correlated_rows(net: Net) -> tuple[JointDraw, ...]:
-    """The rows of which more than one column is in use."""
+    """Return the joint rows with more than one column in use."""
     return tuple(row for row in rows(net) if row.correlated)
 
 
-def drawn(net: Net) -> Iterator[tuple[Timed, Column]]:
-    """Every transition with every column that its distribution draws from."""
+def column_uses(net: Net) -> Iterator[tuple[Timed, Column]]:
+    """Yield (transition, column) for each use of a joint column."""
     for t in net.transitions:
         if isinstance(t, Timed):
             for c in columns_of(t.distribution):

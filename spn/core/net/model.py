@@ -1,8 +1,7 @@
-"""The net: places, links, transitions and arcs, frozen. It computes nothing;
-:mod:`spn.core.net.semantics` says what it means.
+"""Immutable data structures for places, links, transitions and arcs.
 
-All quantities are in base units (seconds, bytes). ``span`` rides along so that any later refusal
-still points at the source text; it takes no part in equality.
+Their behaviour is defined in :mod:`spn.core.net.semantics`. Quantities are in base units (seconds,
+bytes). Each ``span`` is a source location for error messages and is ignored in comparisons.
 """
 
 from __future__ import annotations
@@ -29,9 +28,7 @@ class ArcKind(StrEnum):
 
 
 class Memory(StrEnum):
-    """What becomes of a clock that is stopped before it expires (restart: prd, resume: prs, repeat:
-    pri).
-    """
+    """Preemption policy of a clock: restart (prd), resume (prs) or repeat (pri)."""
 
     RESTART = "restart"
     RESUME = "resume"
@@ -40,6 +37,8 @@ class Memory(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
+    """A place with its initial token count and optional capacity."""
+
     name: str
     initial: int = 0
     capacity: int | None = None
@@ -59,9 +58,10 @@ class Link:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Arc:
-    """An arc between the transition that holds it and ``place``. Several of one kind to one place
-    are allowed and mean what SEMANTICS says (inputs and outputs add, tests take the largest,
-    inhibitors the smallest). A flush arc's multiplicity is 1 and unused.
+    """An arc between ``place`` and the transition that owns the arc.
+
+    Parallel arcs combine: inputs and outputs add, tests take the maximum and inhibitors the
+    minimum. The multiplicity of a flush arc is unused.
     """
 
     kind: ArcKind
@@ -72,7 +72,7 @@ class Arc:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transfer:
-    """Work that goes over links: the distribution of the transition is a size in bytes."""
+    """Link usage of a transition whose distribution is a size in bytes."""
 
     links: tuple[str, ...]
     share: Node = ONE
@@ -83,6 +83,8 @@ class Transfer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Immediate:
+    """A transition that fires in zero time, selected by priority and then by weight."""
+
     name: str
     arcs: tuple[Arc, ...] = ()
     guard: Node | None = None
@@ -95,10 +97,12 @@ class Immediate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Timed:
-    """A transition with clocks. Work drawn from ``distribution`` times ``scale`` (at the draw) runs
-    down at ``speed`` times, for a transfer, the rate that its links give. A marking-dependent rate
-    ``exp(rate = f)`` is the distribution Exp(1) at speed ``f``. ``priority`` and ``weight`` settle
-    simultaneous expiry only.
+    """A transition that fires when one of its clocks expires.
+
+    A clock samples its work from ``distribution`` and multiplies it by the current ``scale``. It
+    completes the work at ``speed``, multiplied for a transfer by the allocated bandwidth. A
+    marking-dependent ``exp(rate = f)`` is Exp(1) at speed ``f``. ``priority`` and ``weight`` only
+    break ties.
     """
 
     name: str
@@ -123,7 +127,7 @@ Transition = Immediate | Timed
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
-    """One replica: its index, and the names of all that belongs to it."""
+    """The index of one replica and the names of its nodes."""
 
     index: tuple[int, ...]
     places: tuple[str, ...] = ()
@@ -133,14 +137,12 @@ class Member:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Replicas:
-    """What a model replicates over an index: instances ``w[i]``, or an array of places, links or
-    transitions.
+    """An indexed array of instances, places, links or transitions.
 
-    A *candidate* for symmetry, which nothing here promises: member k of one may have another rate,
-    or a neighbour of its own, so who uses it verifies that a permutation of the members (with those
-    of other arrays of the same indices) maps the net to itself. Members list their names in one
-    order. ``shifted``: the text reaches other indices than its own (``i mod n + 1``), so that
-    rotations are the most to hope for.
+    This is only a candidate symmetry, since members may differ in rates or neighbours. Callers must
+    verify that permuting the members, along with other arrays over the same indices, preserves the
+    net. All members list their names in the same order. ``shifted`` means that members refer to
+    other indices (``i mod n + 1``), so at most rotations apply.
     """
 
     name: str
@@ -150,9 +152,7 @@ class Replicas:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Instance:
-    """An instance of a component that stands in the file itself, with all that belongs to it,
-    instances inside it included. Names of its parts begin with ``NAME.``.
-    """
+    """A top-level component instance; its nodes, nested or not, are named ``NAME.*``."""
 
     name: str
     component: str
@@ -162,8 +162,25 @@ class Instance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Net:
-    """A stochastic Petri net. The order of places fixes the order of a marking's components.
-    ``replicas`` and ``instances`` tell where it came from and take no part in equality.
+    """An immutable stochastic Petri net, usually created with :class:`NetBuilder`.
+
+    Attributes
+    ----------
+    name : str
+        Name of the net.
+    places : tuple of Place
+        Their order defines the order of entries in a marking.
+    links : tuple of Link
+        Shared communication links.
+    transitions : tuple of Immediate or Timed
+        Each transition holds its own arcs.
+    replicas, instances : tuple
+        The arrays and component instances of the source model. Ignored in comparisons.
+
+    Examples
+    --------
+    >>> spn.parse("place idle = 3").net.places[0].initial
+    3
     """
 
     name: str = ""

@@ -1,26 +1,28 @@
-"""Exact phase-type expansion: a net whose distributions are phase-type becomes one whose
-distributions are exponential.
+"""Exact expansion of phase-type transitions into exponential ones.
 
-The clocks of a transition t with n > 1 phases become tokens; exponential transitions move them from
-phase to phase or complete them, and a completion has the arcs, guard and resets of t. After each
-firing, once no immediate of the model is enabled, immediates of lower priority put the number of
-clocks right: while more run than n(m) = min(servers, degree), one chosen uniformly stops; while
-fewer run, a suspended one chosen uniformly goes on, or a new one begins in a phase drawn from
-alpha. Each expanded transition has a priority level of its own, so that these adjustments do not
-interleave. A reset empties the places of the clocks. The places of the model come first and keep
-their names and order, so that a marking of the expanded net begins with the marking of the model.
+The clocks of a transition t with several phases become tokens. Exponential transitions move them
+between phases or complete them. A completion has the arcs, guard and resets of t, and a reset
+empties the clock places. The original places come first, so an expanded marking starts with the
+original marking.
 
-Clocks that nothing but their own end can end, as only their transition takes from its places, need
-no immediate that stops them, and none that starts them either where they all begin in one phase:
-then whoever puts tokens into the place puts as many as find a server into that phase too.
+After the model's own immediates have fired, lower-priority immediates adjust the clock count to
+min(servers, enabling degree). Surplus clocks are stopped uniformly at random. Missing clocks are
+resumed uniformly at random or started in a phase sampled from alpha. Each expanded transition has
+its own priority level, so adjustments do not interleave.
 
-With a single server there is one clock at most: the number of its phase is the number of tokens in
-one place, and equal steps of a chain of phases are one transition, so that a distribution of 1,000
-stages adds a handful of nodes. With several servers one place per phase counts the clocks in it.
+A transition that cannot be preempted needs no immediates to stop clocks. If it also has a single
+initial phase, the transitions that feed it start its clocks directly.
 
-Source: M. F. Neuts, Matrix-Geometric Solutions in Stochastic Models (1981), ch. 2, for the
-distributions; memory policies as in Ajmone Marsan, Balbo, Bobbio, Chiola, Conte and Cumani, IEEE
-Trans. Softw. Eng. 15 (1989) 832.
+With one server, a single place stores the phase number and consecutive identical steps share a
+transition, so 1,000 stages add only a few nodes. With several servers, one place per phase counts
+the clocks.
+
+References
+----------
+M. F. Neuts, Matrix-Geometric Solutions in Stochastic Models (1981), ch. 2.
+
+Ajmone Marsan, Balbo, Bobbio, Chiola, Conte and Cumani, IEEE Trans. Softw. Eng. 15 (1989) 832, for
+the memory policies.
 """
 
 from __future__ import annotations
@@ -64,19 +66,26 @@ from spn.core.net.model import (
 T = TypeVar("T")
 AnyTransition = TypeVar("AnyTransition", Timed, Immediate)
 
-Along = Mapping[str, tuple[str, float]]
+DirectStarts = Mapping[str, tuple[str, float]]
 
-NEVER = 1e-12  # of a phase's total rate: an exit rate below it is rounding of a row that sums to 0
+EXIT_ROUNDING = 1e-12  # an exit rate below this fraction of the total is rounding error
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expansion:
-    """``net`` has exponential distributions only. ``completions`` names, for each expanded
-    transition, the transitions whose firings are its firings; ``phases`` counts the phases of each
-    expanded transition; ``owner`` says of every place and transition that was added which
-    transition it belongs to; ``steps`` from which phase to which an added transition leads, counted
-    from 0: from -1 where a clock begins, to the number of phases where it ends. Transitions that
-    stop clocks or let them go on are not among them.
+    """An exponential net and its relation to the original phase-type net.
+
+    Attributes
+    ----------
+    completions : mapping
+        For each expanded transition, the transitions that represent its firing.
+    phases : mapping
+        Number of phases of each expanded transition.
+    owner : mapping
+        The original transition of each added node.
+    steps : mapping
+        Zero-based (source, target) phase of each added transition, except stops and resumptions.
+        Source -1 is a start, and a target equal to the number of phases is a completion.
     """
 
     net: Net
@@ -87,64 +96,67 @@ class Expansion:
 
 
 def expand(net: Net) -> Expansion:
-    """Expand every transition whose distribution has more than one phase; a distribution of one
-    phase becomes a plain exponential.
+    """Expand multi-phase transitions and make single-phase ones exponential.
 
-    Raises ValueError where a distribution is not phase-type, a scale is not a positive constant or
-    the memory is `repeat`: the caller asks first (:func:`spn.solvers.ctmc.solver.may` gives all
-    refusals with their places in the text).
+    Raises ValueError if a distribution is not phase-type, a scale is not a positive constant, or
+    the policy is ``repeat``. Solvers check this beforehand to report source locations.
     """
     distributions = {t.name: phases_of(t) for t in net.transitions if isinstance(t, Timed)}
-    chosen = [
+    multiphase = [
         t for t in net.transitions if isinstance(t, Timed) and len(distributions[t.name].alpha) > 1
     ]
     name = _namer(net)
     parts = {
-        t.name: _part(t, distributions[t.name], level, net, name)
-        for level, t in enumerate(reversed(chosen), start=1)
+        t.name: _make_expander(t, distributions[t.name], level, net, name)
+        for level, t in enumerate(reversed(multiphase), start=1)
     }
-    along = {p: first for t in chosen for p, first in parts[t.name].along().items()}
+    direct_starts = {
+        p: first for t in multiphase for p, first in parts[t.name].direct_starts().items()
+    }
     transitions: list[Transition] = []
-    owner: dict[str, str] = {p: t.name for t in chosen for p in parts[t.name].places()}
+    owner: dict[str, str] = {p: t.name for t in multiphase for p in parts[t.name].places()}
     for t in net.transitions:
         flushes = tuple(
             _arc(ArcKind.FLUSH, p) for u in t.resets if u in parts for p in parts[u].places()
         )
         if t.name in parts:
-            made = parts[t.name].transitions(flushes)
-            owner.update((u.name, t.name) for u in made)
-            transitions.extend(made)
+            replacements = parts[t.name].transitions(flushes)
+            owner.update((u.name, t.name) for u in replacements)
+            transitions.extend(replacements)
         else:
-            transitions.append(_plain(t, distributions, flushes, len(chosen)))
-    if along:
-        transitions = [replace(t, arcs=(*t.arcs, *_started(t.arcs, along))) for t in transitions]
-    for t in chosen:
+            transitions.append(_adapt_transition(t, distributions, flushes, len(multiphase)))
+    if direct_starts:
+        transitions = [
+            replace(t, arcs=(*t.arcs, *_start_arcs(t.arcs, direct_starts))) for t in transitions
+        ]
+    for t in multiphase:
         adjusting = parts[t.name].adjustments()
         owner.update((u.name, t.name) for u in adjusting)
         transitions.extend(adjusting)
-    begun = {
-        first: int(min(p.initial, most))
+    initial_clocks = {
+        first: int(min(p.initial, max_clocks))
         for p in net.places
-        if p.name in along
-        for first, most in [along[p.name]]
+        if p.name in direct_starts
+        for first, max_clocks in [direct_starts[p.name]]
     }
     added = tuple(
-        Place(name=p, initial=begun.get(p, 0), span=t.span)
-        for t in chosen
+        Place(name=p, initial=initial_clocks.get(p, 0), span=t.span)
+        for t in multiphase
         for p in parts[t.name].places()
     )
     return Expansion(
         net=replace(net, places=net.places + added, transitions=tuple(transitions)),
-        completions={t.name: parts[t.name].completions() for t in chosen},
-        phases={t.name: parts[t.name].n for t in chosen},
+        completions={t.name: parts[t.name].completions() for t in multiphase},
+        phases={t.name: parts[t.name].n for t in multiphase},
         owner=owner,
-        steps={name: step for t in chosen for name, step in parts[t.name].steps.items()},
+        steps={name: step for t in multiphase for name, step in parts[t.name].steps.items()},
     )
 
 
 def skeleton(net: Net) -> Net:
-    """The same net with exponential distributions of the same means: it reaches the same markings,
-    because a phase-type clock, like an exponential one, may expire at any time.
+    """Replace each distribution with an exponential of the same mean.
+
+    This preserves the reachable markings, since a phase-type clock can also expire at any time.
     """
 
     def exponential(t: Transition) -> Transition:
@@ -162,51 +174,47 @@ def skeleton(net: Net) -> Net:
 
 
 def phases_of(t: Timed) -> PhaseType:
-    """The phase-type representation of a transition's work, its constant scale included; ValueError
-    where there is none.
-    """
-    found, scale = t.distribution.phase_type(), constant(t.scale)
-    if found is None or scale is None or not 0 < scale < float("inf") or t.memory is Memory.REPEAT:
+    """Return the phase-type representation of the scaled work, or raise ValueError."""
+    chain, scale = t.distribution.phase_type(), constant(t.scale)
+    if chain is None or scale is None or not 0 < scale < float("inf") or t.memory is Memory.REPEAT:
         raise ValueError(f"{t.name} has no phase-type expansion")
     if scale == 1:
-        return found
+        return chain
     return PhaseType(
-        alpha=found.alpha,
-        generator=tuple(tuple(x / float(scale) for x in row) for row in found.generator),
+        alpha=chain.alpha,
+        generator=tuple(tuple(x / float(scale) for x in row) for row in chain.generator),
     )
 
 
-def _plain(
+def _adapt_transition(
     t: Transition, distributions: Mapping[str, PhaseType], flushes: tuple[Arc, ...], levels: int
 ) -> Transition:
-    """A transition that is not expanded: resets become flushes, immediates come before all
-    adjustments.
-    """
+    """Adapt an unexpanded transition: turn resets into flushes and raise priorities."""
     if isinstance(t, Immediate):
-        return replace(t, arcs=_with(t.arcs, flushes), priority=t.priority + levels, resets=())
+        return replace(
+            t, arcs=_append_arcs(t.arcs, flushes), priority=t.priority + levels, resets=()
+        )
     rate = -distributions[t.name].generator[0][0]
     return replace(
         t,
         distribution=Exponential(rate=rate),
         scale=as_node(1),
         memory=Memory.RESTART,
-        arcs=_with(t.arcs, flushes),
+        arcs=_append_arcs(t.arcs, flushes),
         resets=(),
     )
 
 
-def _started(arcs: tuple[Arc, ...], along: Along) -> Iterator[Arc]:
-    """The clocks that a firing starts, as tokens for their first phase: min(servers, tokens) run
-    before it and after it.
-    """
-    for place, (first, most) in along.items():
+def _start_arcs(arcs: tuple[Arc, ...], direct_starts: DirectStarts) -> Iterator[Arc]:
+    """Yield arcs that start clocks directly, keeping min(servers, tokens) running."""
+    for place, (first, max_clocks) in direct_starts.items():
         put = [a for a in arcs if a.kind is ArcKind.OUTPUT and a.place == place]
-        if most == math.inf:
+        if max_clocks == math.inf:
             yield from (replace(a, place=first) for a in put)
             continue
         ended = any(a.kind is ArcKind.INPUT and a.place == place for a in arcs)
         if put or ended:
-            before, servers = Tokens(place), as_node(int(most))
+            before, servers = Tokens(place), as_node(int(max_clocks))
             after = _sum(
                 [before, *(a.multiplicity for a in put), *([as_node(-1)] if ended else [])]
             )
@@ -217,9 +225,10 @@ def _started(arcs: tuple[Arc, ...], along: Along) -> Iterator[Arc]:
             )
 
 
-def lasting(t: Timed, net: Net) -> bool:
-    """Whether nothing but its end or a reset ends a clock of a transition: it has no conditions,
-    and only it takes from its places.
+def is_persistent(t: Timed, net: Net) -> bool:
+    """Return whether a clock can end only by expiry or reset.
+
+    This holds if the transition has no side conditions and is the only consumer of its inputs.
     """
     capped = {p.name for p in net.places if p.capacity is not None}
     own = {a.place for a in t.arcs if a.kind is ArcKind.INPUT}
@@ -234,7 +243,7 @@ def lasting(t: Timed, net: Net) -> bool:
     return not any(a.kind in (ArcKind.INPUT, ArcKind.FLUSH) and a.place in own for a in others)
 
 
-def _with(arcs: tuple[Arc, ...], more: Iterable[Arc]) -> tuple[Arc, ...]:
+def _append_arcs(arcs: tuple[Arc, ...], more: Iterable[Arc]) -> tuple[Arc, ...]:
     return arcs + tuple(dict.fromkeys(more))
 
 
@@ -243,37 +252,37 @@ def _arc(kind: ArcKind, place: str, multiplicity: int = 1) -> Arc:
 
 
 def _namer(net: Net) -> Callable[[str], str]:
-    """Names for what is added, none of them taken."""
+    """Return a function that generates unused node names."""
     taken = {x.name for x in (*net.places, *net.transitions, *net.links)}
 
-    def name(wanted: str) -> str:
-        while wanted in taken:
-            wanted += "'"
-        taken.add(wanted)
-        return wanted
+    def name(candidate: str) -> str:
+        while candidate in taken:
+            candidate += "'"
+        taken.add(candidate)
+        return candidate
 
     return name
 
 
-def _part(
+def _make_expander(
     t: Timed, distribution: PhaseType, level: int, net: Net, name: Callable[[str], str]
-) -> _Part:
-    return (_OneClock if t.servers == 1 else _Clocks)(t, distribution, level, net, name)
+) -> _Expander:
+    return (_SingleServer if t.servers == 1 else _MultiServer)(t, distribution, level, net, name)
 
 
-class _Part(ABC):
-    """The pieces that replace one transition."""
+class _Expander(ABC):
+    """Builder of the subnet that replaces one transition."""
 
     def __init__(
         self, t: Timed, distribution: PhaseType, level: int, net: Net, name: Callable[[str], str]
     ) -> None:
         self.t, self.distribution, self.level, self.name = t, distribution, level, name
         self.n = len(distribution.alpha)
-        self.lasting = lasting(t, net)
-        self.resumes = t.memory is Memory.RESUME and not self.lasting
+        self.persistent = is_persistent(t, net)
+        self.resumes = t.memory is Memory.RESUME and not self.persistent
         self.reset = any(t.name in u.resets for u in net.transitions)
         self.clocks = running_clocks(t, net)
-        self.done: list[str] = []
+        self.completion_names: list[str] = []
         self.steps: dict[str, tuple[int, int]] = {}
         self.prepare()
 
@@ -283,62 +292,65 @@ class _Part(ABC):
 
     @abstractmethod
     def places(self) -> tuple[str, ...]:
-        """The places added."""
+        """Return the names of the added places."""
 
     @abstractmethod
     def transitions(self, flushes: tuple[Arc, ...]) -> list[Transition]:
-        """Completions (with the flushes of the resets) and moves between phases: exponential."""
+        """Build the exponential phase changes and completions; the latter get ``flushes``."""
 
     @abstractmethod
     def adjustments(self) -> list[Transition]:
-        """Immediates that stop surplus clocks and start missing ones."""
+        """Build the immediates that stop surplus clocks and start missing ones."""
 
-    def along(self) -> Along:
-        """The place whose tokens have clocks, with the place of the first phase and the servers;
-        empty where immediates start clocks.
-        """
+    def direct_starts(self) -> DirectStarts:
+        """Map the input place to (first phase, servers), unless immediates start the clocks."""
         return {}
 
     def completions(self) -> tuple[str, ...]:
-        return tuple(self.done)
+        return tuple(self.completion_names)
 
     def exit(self, i: int) -> float:
         row = self.distribution.generator[i]
         rate = -sum(row)
-        return rate if rate > NEVER * -row[i] else 0.0
+        return rate if rate > EXIT_ROUNDING * -row[i] else 0.0
 
     def moves(self, i: int) -> dict[int, float]:
         return {
             j: rate for j, rate in enumerate(self.distribution.generator[i]) if j != i and rate > 0
         }
 
-    def ways(self, i: int) -> int:
-        """How many transitions compete for a clock in a phase."""
+    def branch_count(self, i: int) -> int:
+        """Return the number of transitions that leave phase i."""
         return len(self.moves(i)) + (self.exit(i) > 0)
 
     def completion(
-        self, text: str, rate: float, ways: int, servers: Servers, arcs: tuple[Arc, ...]
+        self, text: str, rate: float, branches: int, servers: Servers, arcs: tuple[Arc, ...]
     ) -> Timed:
         name = self.name(f"{self.t.name} {text}")
-        self.done.append(name)
-        return self.clocked(name, rate, ways, servers, arcs)
+        self.completion_names.append(name)
+        return self.branch(name, rate, branches, servers, arcs)
 
     def move(
-        self, text: str, rate: float, ways: int, servers: Servers, arcs: tuple[Arc, ...]
+        self, text: str, rate: float, branches: int, servers: Servers, arcs: tuple[Arc, ...]
     ) -> Timed:
         return replace(
-            self.clocked(self.name(f"{self.t.name} {text}"), rate, ways, servers, arcs), guard=None
+            self.branch(self.name(f"{self.t.name} {text}"), rate, branches, servers, arcs),
+            guard=None,
         )
 
-    def clocked(
-        self, name: str, rate: float, ways: int, servers: Servers, arcs: tuple[Arc, ...]
+    def branch(
+        self, name: str, rate: float, branches: int, servers: Servers, arcs: tuple[Arc, ...]
     ) -> Timed:
-        """One of the ``ways`` out of a phase. On a link, the ways of one clock together are one
-        transfer: each takes its part of share and cap.
+        """Build one of the competing branches out of a phase.
+
+        The branches of a clock form a single transfer, so they divide its share and cap.
         """
         distribution, transfer = Exponential(rate=rate), self.t.transfer
-        if transfer is not None and ways > 1:
-            distribution, transfer = Exponential(rate=rate * ways), _part_of(transfer, ways)
+        if transfer is not None and branches > 1:
+            distribution, transfer = (
+                Exponential(rate=rate * branches),
+                _split_transfer(transfer, branches),
+            )
         return replace(
             self.t,
             name=name,
@@ -351,10 +363,10 @@ class _Part(ABC):
             resets=(),
         )
 
-    def stepped(self, made: AnyTransition, step: tuple[int, int]) -> AnyTransition:
-        """The transition, its step noted; of a run of equal steps the first."""
-        self.steps[made.name] = step
-        return made
+    def record_step(self, added_transition: AnyTransition, step: tuple[int, int]) -> AnyTransition:
+        """Record a transition's phase change (the first, for a run) and return it."""
+        self.steps[added_transition.name] = step
+        return added_transition
 
     def adjustment(
         self, text: str, arcs: Iterable[Arc], guard: Node, weight: Node = ONE
@@ -370,10 +382,8 @@ class _Part(ABC):
         )
 
 
-class _OneClock(_Part):
-    """At most one clock: ``stage`` tokens are the number of its phase, counted from 1, none where
-    no clock runs; likewise ``suspended``.
-    """
+class _SingleServer(_Expander):
+    """Single-server expansion; ``stage`` and ``suspended`` hold the 1-based phase or 0."""
 
     def prepare(self) -> None:
         self.stage = self.name(f"{self.t.name} phase")
@@ -384,67 +394,69 @@ class _OneClock(_Part):
 
     def transitions(self, flushes: tuple[Arc, ...]) -> list[Transition]:
         ends = self._runs(
-            (i, (self.exit(i), self.ways(i))) for i in range(self.n) if self.exit(i) > 0
+            (i, (self.exit(i), self.branch_count(i))) for i in range(self.n) if self.exit(i) > 0
         )
         steps = self._runs(
-            (i, (j - i, rate, self.ways(i)))
+            (i, (j - i, rate, self.branch_count(i)))
             for i in range(self.n)
             for j, rate in self.moves(i).items()
         )
-        found: list[Transition] = []
-        for first, last, (rate, ways) in ends:
-            arcs = _with(
+        transitions: list[Transition] = []
+        for first, last, (rate, branches) in ends:
+            arcs = _append_arcs(
                 (*self._between(first, last), *self.t.arcs),
                 (_arc(ArcKind.FLUSH, self.stage), *flushes),
             )
-            found.append(
-                self.stepped(
-                    self.completion(f"ends in phase {first + 1}", rate, ways, 1, arcs),
+            transitions.append(
+                self.record_step(
+                    self.completion(f"ends in phase {first + 1}", rate, branches, 1, arcs),
                     (first, self.n),
                 )
             )
-        for first, last, (by, rate, ways) in steps:
+        for first, last, (by, rate, branches) in steps:
             change = _arc(ArcKind.OUTPUT if by > 0 else ArcKind.INPUT, self.stage, abs(by))
-            made = self.move(
+            added_transition = self.move(
                 f"moves by {by} from phase {first + 1}",
                 rate,
-                ways,
+                branches,
                 1,
                 (*self._between(first, last), change),
             )
-            found.append(self.stepped(made, (first, first + by)))
-        return found
+            transitions.append(self.record_step(added_transition, (first, first + by)))
+        return transitions
 
     def _runs(self, items: Iterable[tuple[int, T]]) -> list[tuple[int, int, T]]:
-        """Phases that follow one another and do the same: first, last, what."""
-        found: dict[T, list[tuple[int, int]]] = {}
-        for i, what in items:
-            runs = found.setdefault(what, [])
+        """Group consecutive phases with identical steps as (first, last, step)."""
+        runs_by_step: dict[T, list[tuple[int, int]]] = {}
+        for i, step in items:
+            runs = runs_by_step.setdefault(step, [])
             if runs and runs[-1][1] == i - 1:
                 runs[-1] = (runs[-1][0], i)
             else:
                 runs.append((i, i))
-        return [(first, last, what) for what, runs in found.items() for first, last in runs]
+        return [(first, last, step) for step, runs in runs_by_step.items() for first, last in runs]
 
     def _between(self, first: int, last: int) -> tuple[Arc, ...]:
-        """The clock is in one of the phases ``first`` to ``last``."""
+        """Return arcs that require a phase from ``first`` to ``last``."""
         return _arc(ArcKind.TEST, self.stage, first + 1), _arc(
             ArcKind.INHIBITOR, self.stage, last + 2
         )
 
     def adjustments(self) -> list[Transition]:
-        wanted, idle = self.clocks > 0, _arc(ArcKind.INHIBITOR, self.stage)
-        kept = [
+        enabled, idle = self.clocks > 0, _arc(ArcKind.INHIBITOR, self.stage)
+        save_phase = [
             Arc(kind=ArcKind.OUTPUT, place=p, multiplicity=Tokens(self.stage))
             for p in self.suspended
         ]
-        stop = [_arc(ArcKind.TEST, self.stage), _arc(ArcKind.FLUSH, self.stage), *kept]
-        found: list[Transition] = [] if self.lasting else [self.adjustment("stops", stop, ~wanted)]
+        stop = [_arc(ArcKind.TEST, self.stage), _arc(ArcKind.FLUSH, self.stage), *save_phase]
+        transitions: list[Transition] = (
+            [] if self.persistent else [self.adjustment("stops", stop, ~enabled)]
+        )
         for p in self.suspended:
             back = Arc(kind=ArcKind.OUTPUT, place=self.stage, multiplicity=Tokens(p))
-            found.append(
+            transitions.append(
                 self.adjustment(
-                    "goes on", [_arc(ArcKind.TEST, p), _arc(ArcKind.FLUSH, p), idle, back], wanted
+                    "goes on", [_arc(ArcKind.TEST, p), _arc(ArcKind.FLUSH, p), idle, back], enabled
                 )
             )
         for i, alpha in enumerate(self.distribution.alpha):
@@ -454,24 +466,25 @@ class _OneClock(_Part):
                     *(_arc(ArcKind.INHIBITOR, p) for p in self.suspended),
                     _arc(ArcKind.OUTPUT, self.stage, i + 1),
                 ]
-                found.append(
-                    self.stepped(
-                        self.adjustment(f"starts in phase {i + 1}", arcs, wanted, as_node(alpha)),
+                transitions.append(
+                    self.record_step(
+                        self.adjustment(f"starts in phase {i + 1}", arcs, enabled, as_node(alpha)),
                         (-1, i),
                     )
                 )
-        return found
+        return transitions
 
 
-class _Clocks(_Part):
-    """Several clocks: how many are in each ``phase``, and how many in all (``running``); likewise
-    the suspended ones (``held`` in all).
+class _MultiServer(_Expander):
+    """Multi-server expansion that counts running and suspended clocks per phase.
+
+    The places ``running`` and ``held`` store the respective totals.
     """
 
     def prepare(self) -> None:
         t = self.t.name
         self.phase = [self.name(f"{t} in phase {i + 1}") for i in range(self.n)]
-        self.running = [] if self.along() else [self.name(f"{t} running")]
+        self.running = [] if self.direct_starts() else [self.name(f"{t} running")]
         self.suspended = (
             [self.name(f"{t} suspended in phase {i + 1}") for i in range(self.n)]
             if self.resumes
@@ -482,11 +495,11 @@ class _Clocks(_Part):
     def places(self) -> tuple[str, ...]:
         return (*self.phase, *self.running, *self.suspended, *self.held)
 
-    def along(self) -> Along:
+    def direct_starts(self) -> DirectStarts:
         inputs = [a for a in self.t.arcs if a.kind is ArcKind.INPUT]
         first = [i for i, alpha in enumerate(self.distribution.alpha) if alpha > 0]
         single = len(inputs) == 1 and constant(inputs[0].multiplicity) == 1 and len(first) == 1
-        if not single or not self.lasting or self.reset:
+        if not single or not self.persistent or self.reset:
             return {}
         return {
             inputs[0].place: (
@@ -496,50 +509,53 @@ class _Clocks(_Part):
         }
 
     def transitions(self, flushes: tuple[Arc, ...]) -> list[Transition]:
-        found: list[Transition] = []
+        transitions: list[Transition] = []
         for i, place in enumerate(self.phase):
             leave = _arc(ArcKind.INPUT, place)
             if self.exit(i) > 0:
-                arcs = _with(
+                arcs = _append_arcs(
                     (leave, *(_arc(ArcKind.INPUT, p) for p in self.running), *self.t.arcs), flushes
                 )
-                made = self.completion(
-                    f"ends in phase {i + 1}", self.exit(i), self.ways(i), INFINITE, arcs
+                added_transition = self.completion(
+                    f"ends in phase {i + 1}", self.exit(i), self.branch_count(i), INFINITE, arcs
                 )
-                found.append(self.stepped(made, (i, self.n)))
+                transitions.append(self.record_step(added_transition, (i, self.n)))
             for j, rate in self.moves(i).items():
                 enter = _arc(ArcKind.OUTPUT, self.phase[j])
                 moved = self.move(
                     f"moves from phase {i + 1} to {j + 1}",
                     rate,
-                    self.ways(i),
+                    self.branch_count(i),
                     INFINITE,
                     (leave, enter),
                 )
-                found.append(self.stepped(moved, (i, j)))
-        return found
+                transitions.append(self.record_step(moved, (i, j)))
+        return transitions
 
     def adjustments(self) -> list[Transition]:
-        found: list[Transition] = []
+        transitions: list[Transition] = []
         if not self.running:
-            return found
+            return transitions
         fewer, more = Tokens(self.running[0]) < self.clocks, Tokens(self.running[0]) > self.clocks
         for i, alpha in enumerate(self.distribution.alpha):
             runs = [self.phase[i], *self.running]
-            parks = [*self.suspended[i : i + 1], *self.held]
-            if not self.lasting:
-                found.append(
+            suspended = [*self.suspended[i : i + 1], *self.held]
+            if not self.persistent:
+                transitions.append(
                     self.adjustment(
                         f"stops in phase {i + 1}",
-                        _between(runs, parks),
+                        _between(runs, suspended),
                         more,
                         Tokens(self.phase[i]),
                     )
                 )
-            if parks:
-                found.append(
+            if suspended:
+                transitions.append(
                     self.adjustment(
-                        f"goes on in phase {i + 1}", _between(parks, runs), fewer, Tokens(parks[0])
+                        f"goes on in phase {i + 1}",
+                        _between(suspended, runs),
+                        fewer,
+                        Tokens(suspended[0]),
                     )
                 )
             if alpha > 0:
@@ -550,26 +566,24 @@ class _Clocks(_Part):
                     fewer,
                     as_node(alpha),
                 )
-                found.append(self.stepped(begun, (-1, i)))
-        return found
+                transitions.append(self.record_step(begun, (-1, i)))
+        return transitions
 
 
 def _between(sources: list[str], targets: list[str]) -> list[Arc]:
     return [*(_arc(ArcKind.INPUT, p) for p in sources), *(_arc(ArcKind.OUTPUT, p) for p in targets)]
 
 
-def _part_of(transfer: Transfer, ways: int) -> Transfer:
-    cap = None if transfer.cap is None else transfer.cap / ways
-    return replace(transfer, share=Binary(BinaryOp.DIV, transfer.share, as_node(ways)), cap=cap)
+def _split_transfer(transfer: Transfer, branches: int) -> Transfer:
+    cap = None if transfer.cap is None else transfer.cap / branches
+    return replace(transfer, share=Binary(BinaryOp.DIV, transfer.share, as_node(branches)), cap=cap)
 
 
 # --- n(m) as an expression ------------------------------------------------------------------------
 
 
 def running_clocks(t: Timed, net: Net) -> Node:
-    """min(servers, enabling degree) as a marking expression, by the same reading of arcs as
-    :mod:`spn.core.net.semantics`.
-    """
+    """Return min(servers, enabling degree) as a marking expression."""
     degree = _input_degree(t)
     if t.servers != INFINITE:
         degree = Call(Function.MIN, (degree, as_node(t.servers)))
@@ -579,12 +593,12 @@ def running_clocks(t: Timed, net: Net) -> Node:
     return degree if t.guard is None else Conditional(t.guard, degree, as_node(0))
 
 
-def _combined(t: Timed, kind: ArcKind) -> dict[str, list[Node]]:
-    found: dict[str, list[Node]] = {}
+def _multiplicities(t: Timed, kind: ArcKind) -> dict[str, list[Node]]:
+    by_place: dict[str, list[Node]] = {}
     for arc in t.arcs:
         if arc.kind is kind:
-            found.setdefault(arc.place, []).append(arc.multiplicity)
-    return found
+            by_place.setdefault(arc.place, []).append(arc.multiplicity)
+    return by_place
 
 
 def _sum(nodes: list[Node]) -> Node:
@@ -595,10 +609,10 @@ def _sum(nodes: list[Node]) -> Node:
 
 
 def _input_degree(t: Timed) -> Node:
-    """The least quotient over the input arcs that are present; 1 where none is."""
+    """Return the minimum of tokens // multiplicity over non-zero inputs, or 1 if none."""
     quotients: list[Node] = []
     absent: list[Node] = []
-    for place, multiplicities in _combined(t, ArcKind.INPUT).items():
+    for place, multiplicities in _multiplicities(t, ArcKind.INPUT).items():
         a = _sum(multiplicities)
         quotient: Node = Binary(BinaryOp.IDIV, Tokens(place), a)
         if not isinstance(a, Number):
@@ -614,20 +628,20 @@ def _input_degree(t: Timed) -> Node:
 
 
 def _test_conditions(t: Timed) -> Iterable[Node]:
-    for place, multiplicities in _combined(t, ArcKind.TEST).items():
+    for place, multiplicities in _multiplicities(t, ArcKind.TEST).items():
         for a in multiplicities:
             yield Tokens(place) >= a
-    for place, multiplicities in _combined(t, ArcKind.INHIBITOR).items():
+    for place, multiplicities in _multiplicities(t, ArcKind.INHIBITOR).items():
         for h in multiplicities:
             below: Node = Tokens(place) < h
             yield below if isinstance(h, Number) else below | Binary(BinaryOp.EQ, h, as_node(0))
 
 
 def _capacity_conditions(t: Timed, net: Net) -> Iterable[Node]:
-    """Firing leaves at most the capacity in every place it puts tokens into."""
+    """Yield the conditions that no output place exceeds its capacity after firing."""
     capacity = {p.name: p.capacity for p in net.places if p.capacity is not None}
-    taken, flushed = _combined(t, ArcKind.INPUT), _combined(t, ArcKind.FLUSH)
-    for place, multiplicities in _combined(t, ArcKind.OUTPUT).items():
+    taken, flushed = _multiplicities(t, ArcKind.INPUT), _multiplicities(t, ArcKind.FLUSH)
+    for place, multiplicities in _multiplicities(t, ArcKind.OUTPUT).items():
         if place in capacity:
             left: Node = as_node(0) if place in flushed else Tokens(place)
             if place in taken and place not in flushed:

@@ -1,12 +1,11 @@
-"""What a net means: enabling, firing, choice and speed, in plain Python.
+"""Reference semantics of enabling, firing, conflict resolution and clock speeds.
 
-This is the one executable definition. The compiled kernels, the state space and the simulator are
-compared with it; every message about a marking that means nothing (a negative rate, weights that
-sum to 0) is written here.
+The kernels, the state-space explorers and the simulator are tested against this module. It also
+produces the errors for undefined behaviour, such as a negative rate.
 
-The order of evaluation is part of the definition, because an expression may be undefined where an
-earlier condition is false: guard, inputs, tests, inhibitors, then outputs into places of finite
-capacity; the first that fails disables the transition and the rest is not read.
+Evaluation order is part of the semantics, because an expression may be undefined when an earlier
+condition is false. The order is guard, inputs, tests, inhibitors and output capacities. Evaluation
+stops at the first condition that fails.
 """
 
 from __future__ import annotations
@@ -38,9 +37,7 @@ NEARLY_FULL = 1e-12  # relative slack at which a link counts as full while rates
 
 @dataclass(frozen=True, slots=True)
 class PlaceArcs:
-    """All arcs of one kind between a transition and one place; ``constant`` is their combined
-    multiplicity if it is one.
-    """
+    """Parallel arcs of one kind, with their combined multiplicity if it is constant."""
 
     place: int
     arcs: tuple[Arc, ...]
@@ -49,6 +46,8 @@ class PlaceArcs:
 
 @dataclass(frozen=True, slots=True)
 class TransitionRules:
+    """The arcs of a transition, grouped by kind and place."""
+
     transition: Transition
     inputs: tuple[PlaceArcs, ...]
     tests: tuple[PlaceArcs, ...]
@@ -60,9 +59,7 @@ class TransitionRules:
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """A net with names resolved to indices: ``transitions[i]`` belongs to
-    ``net.transitions[i]``.
-    """
+    """A net with names resolved to indices, in the order of the net."""
 
     net: Net
     places: Mapping[str, int]
@@ -74,9 +71,7 @@ class Rules:
 
 
 def rules(net: Net) -> Rules:
-    """Prepare a net. Names are taken as checked (by the language or the builder); an unknown one is
-    a KeyError.
-    """
+    """Resolve the names of a validated net; an unknown name raises KeyError."""
     budget.check()
     places = place_index(net)
     capacities = tuple(p.capacity for p in net.places)
@@ -96,7 +91,7 @@ def rules(net: Net) -> Rules:
 def _prepare(
     t: Transition, places: Mapping[str, int], capacities: tuple[int | None, ...]
 ) -> TransitionRules:
-    groups = {kind: _grouped(t.arcs, kind, places) for kind in ArcKind}
+    groups = {kind: _group_arcs(t.arcs, kind, places) for kind in ArcKind}
     outputs = groups[ArcKind.OUTPUT]
     return TransitionRules(
         transition=t,
@@ -109,7 +104,7 @@ def _prepare(
     )
 
 
-def _grouped(
+def _group_arcs(
     arcs: tuple[Arc, ...], kind: ArcKind, places: Mapping[str, int]
 ) -> tuple[PlaceArcs, ...]:
     by_place: dict[int, list[Arc]] = {}
@@ -124,14 +119,12 @@ def _grouped(
 def _constant(kind: ArcKind, group: list[Arc]) -> int | None:
     values = [a.multiplicity.value for a in group if isinstance(a.multiplicity, Number)]
     if len(values) < len(group) or not all(0 <= v < math.inf and v == int(v) for v in values):
-        return None  # read in each marking, where a wrong one is reported
+        return None  # evaluated per marking, which also reports invalid values
     return _combine(kind, [int(v) for v in values])
 
 
 def _combine(kind: ArcKind, multiplicities: Iterable[int]) -> int:
-    """Several arcs of one kind at one place: inputs and outputs add, tests take the largest,
-    inhibitors the smallest present.
-    """
+    """Combine parallel arcs: maximum of tests, minimum non-zero inhibitor, else the sum."""
     present = [k for k in multiplicities if k > 0]
     match kind:
         case ArcKind.TEST:
@@ -146,14 +139,12 @@ def _combine(kind: ArcKind, multiplicities: Iterable[int]) -> int:
 
 
 def marking_text(net: Net, m: Marking) -> str:
-    """The non-empty places of a marking, ``idle=3, busy=1``; ``(empty)`` where there are none."""
+    """Format the non-empty places as ``idle=3, busy=1``, or return ``(empty)``."""
     return ", ".join(f"{p.name}={k}" for p, k in zip(net.places, m, strict=True) if k) or "(empty)"
 
 
 def value(r: Rules, node: Node, m: Marking) -> Exact:
-    """A marking expression in a marking; :class:`spn.core.expr.evaluate.UndefinedError` where it
-    has no value.
-    """
+    """Evaluate an expression in a marking; raise UndefinedError if it has no value."""
     if isinstance(node, Number):
         return node.value
 
@@ -166,7 +157,7 @@ def value(r: Rules, node: Node, m: Marking) -> Exact:
     return arithmetic(node, leaf)
 
 
-def _wrong(
+def _marking_error(
     r: Rules, t: Transition, m: Marking, what: str, problem: str, span: Span | None
 ) -> SpnError:
     return make_error(
@@ -178,17 +169,17 @@ def _wrong(
     )
 
 
-def _checked(r: Rules, t: Transition, node: Node, m: Marking, what: str) -> Exact:
-    """A quantity that must be finite and not negative."""
+def _evaluate_nonnegative(r: Rules, t: Transition, node: Node, m: Marking, what: str) -> Exact:
+    """Evaluate a quantity and check that it is finite and non-negative."""
     if isinstance(node, Number) and isinstance(node.value, Fraction) and node.value >= 0:
         return node.value
     span = getattr(node, "span", None)
     try:
         v = value(r, node, m)
     except UndefinedError as error:
-        raise _wrong(r, t, m, what, f"undefined ({error})", span) from None
+        raise _marking_error(r, t, m, what, f"undefined ({error})", span) from None
     if not v >= 0 or v == math.inf:
-        raise _wrong(r, t, m, what, f"{float(v):g}", span)
+        raise _marking_error(r, t, m, what, f"{float(v):g}", span)
     return v
 
 
@@ -196,49 +187,50 @@ def _checked(r: Rules, t: Transition, node: Node, m: Marking, what: str) -> Exac
 
 
 def _multiplicity(r: Rules, t: Transition, kind: ArcKind, group: PlaceArcs, m: Marking) -> int:
-    """The combined multiplicity of a group of arcs, read in ``m``; 0 means no arc."""
+    """Return the combined multiplicity of parallel arcs in ``m``; 0 means no arc."""
     if group.constant is not None:
         return group.constant
-    return _combine(kind, [_whole(r, t, arc, m) for arc in group.arcs])
+    return _combine(kind, [_evaluate_count(r, t, arc, m) for arc in group.arcs])
 
 
-def _whole(r: Rules, t: Transition, arc: Arc, m: Marking) -> int:
+def _evaluate_count(r: Rules, t: Transition, arc: Arc, m: Marking) -> int:
     what = f"multiplicity of the {arc.kind} arc between {arc.place} and transition"
-    v = _checked(r, t, arc.multiplicity, m, what)
+    v = _evaluate_nonnegative(r, t, arc.multiplicity, m, what)
     if v != int(v):
-        raise _wrong(r, t, m, what, f"{float(v):g}, not an integer,", arc.span)
+        raise _marking_error(r, t, m, what, f"{float(v):g}, not an integer,", arc.span)
     return int(v)
 
 
-def _guarded(r: Rules, t: Transition, m: Marking) -> bool:
+def _guard_holds(r: Rules, t: Transition, m: Marking) -> bool:
     if t.guard is None:
         return True
     try:
         return value(r, t.guard, m) != 0
     except UndefinedError as error:
-        raise _wrong(
+        raise _marking_error(
             r, t, m, "guard", f"undefined ({error})", getattr(t.guard, "span", None)
         ) from None
 
 
 def enabling_degree(r: Rules, t: int, m: Marking) -> int:
-    """How often a transition is enabled: 0 where disabled, else the largest k with k times every
-    input multiplicity present, 1 where no input limits it.
+    """Return the number of concurrent firings that the input tokens allow.
+
+    The degree is 0 if the transition is disabled, and 1 if it is enabled without input arcs.
     """
     tr = r.transitions[t]
     transition = tr.transition
-    if not _guarded(r, transition, m):
+    if not _guard_holds(r, transition, m):
         return 0
     degree = _input_degree(r, tr, m)
-    if degree == 0 or not _tests_hold(r, tr, m) or _inhibited(r, tr, m):
+    if degree == 0 or not _tests_hold(r, tr, m) or _is_inhibited(r, tr, m):
         return 0
-    if tr.bounded and not _fits(r, t, m):
+    if tr.bounded and not _within_capacity(r, t, m):
         return 0
     return 1 if degree is None else degree
 
 
 def _input_degree(r: Rules, tr: TransitionRules, m: Marking) -> int | None:
-    """The largest k that the inputs allow, None where no input arc is present."""
+    """Return the degree allowed by the input arcs, or None if there are none."""
     degree: int | None = None
     for group in tr.inputs:
         a = _multiplicity(r, tr.transition, ArcKind.INPUT, group, m)
@@ -254,7 +246,7 @@ def _tests_hold(r: Rules, tr: TransitionRules, m: Marking) -> bool:
     return all(m[g.place] >= _multiplicity(r, tr.transition, ArcKind.TEST, g, m) for g in tr.tests)
 
 
-def _inhibited(r: Rules, tr: TransitionRules, m: Marking) -> bool:
+def _is_inhibited(r: Rules, tr: TransitionRules, m: Marking) -> bool:
     for g in tr.inhibitors:
         h = _multiplicity(r, tr.transition, ArcKind.INHIBITOR, g, m)
         if h > 0 and m[g.place] >= h:
@@ -262,7 +254,7 @@ def _inhibited(r: Rules, tr: TransitionRules, m: Marking) -> bool:
     return False
 
 
-def _fits(r: Rules, t: int, m: Marking) -> bool:
+def _within_capacity(r: Rules, t: int, m: Marking) -> bool:
     after = fire(r, t, m)
     for g in r.transitions[t].outputs:
         capacity = r.capacities[g.place]
@@ -272,8 +264,9 @@ def _fits(r: Rules, t: int, m: Marking) -> bool:
 
 
 def fire(r: Rules, t: int, m: Marking) -> Marking:
-    """The marking after one firing of an enabled transition. All multiplicities are read in ``m``;
-    all removals come first.
+    """Return the marking after firing an enabled transition.
+
+    All multiplicities are evaluated in ``m``. Tokens are removed before any are added.
     """
     tr = r.transitions[t]
     new = list(m)
@@ -287,22 +280,17 @@ def fire(r: Rules, t: int, m: Marking) -> Marking:
 
 
 def moved(r: Rules, t: int, m: Marking) -> tuple[dict[int, int], dict[int, int]]:
-    """What one firing of an enabled transition takes from each place and what it brings there, so
-    that :func:`fire` is the marking less the one plus the other. A flush arc takes all that there
-    is.
-    """
+    """Return the tokens that a firing consumes (or flushes) and produces, by place."""
     tr = r.transitions[t]
-    taken = {g.place: _multiplicity(r, tr.transition, ArcKind.INPUT, g, m) for g in tr.inputs} | {
-        p: m[p] for p in tr.flushes
-    }
-    brought = {g.place: _multiplicity(r, tr.transition, ArcKind.OUTPUT, g, m) for g in tr.outputs}
-    return {p: n for p, n in taken.items() if n}, {p: n for p, n in brought.items() if n}
+    consumed = {
+        g.place: _multiplicity(r, tr.transition, ArcKind.INPUT, g, m) for g in tr.inputs
+    } | {p: m[p] for p in tr.flushes}
+    produced = {g.place: _multiplicity(r, tr.transition, ArcKind.OUTPUT, g, m) for g in tr.outputs}
+    return {p: n for p, n in consumed.items() if n}, {p: n for p, n in produced.items() if n}
 
 
 def running_clocks(r: Rules, t: int, m: Marking) -> int:
-    """Clocks of a timed transition that run in a tangible marking: min(servers, enabling
-    degree).
-    """
+    """Return min(servers, enabling degree) of a timed transition in a tangible marking."""
     degree = enabling_degree(r, t, m)
     transition = r.transitions[t].transition
     assert isinstance(transition, Timed)
@@ -317,9 +305,10 @@ def is_vanishing(r: Rules, m: Marking) -> bool:
 
 
 def enabled_immediates(r: Rules, m: Marking) -> list[tuple[int, Exact]]:
-    """The immediate transitions that may fire, ``(index, weight)`` in the order of the net: those
-    of the highest priority enabled whose weight is positive. Empty in a tangible marking; an error
-    where all weights are 0.
+    """Return (index, weight) of the immediate transitions that may fire, in net order.
+
+    These have the highest enabled priority and positive weight. The list is empty in a tangible
+    marking. Raises SemanticsError if all weights are 0.
     """
     priority: int | None = None
     enabled: list[int] = []
@@ -334,9 +323,7 @@ def enabled_immediates(r: Rules, m: Marking) -> list[tuple[int, Exact]]:
 
 
 def positive_weights(r: Rules, candidates: list[int], m: Marking) -> list[tuple[int, Exact]]:
-    """Candidates of one choice with their positive weights; an error where there are candidates and
-    all weigh 0.
-    """
+    """Return the candidates with positive weight; raise SemanticsError if all are 0."""
     weighted = [(t, tie_weight(r, t, m)) for t in candidates]
     chosen = [(t, w) for t, w in weighted if w > 0]
     if candidates and not chosen:
@@ -354,49 +341,52 @@ def positive_weights(r: Rules, candidates: list[int], m: Marking) -> list[tuple[
 
 def tie_weight(r: Rules, t: int, m: Marking) -> Exact:
     transition = r.transitions[t].transition
-    return _checked(r, transition, transition.weight, m, "weight")
+    return _evaluate_nonnegative(r, transition, transition.weight, m, "weight")
 
 
 # --- time -----------------------------------------------------------------------------------------
 
 
-def _timed(r: Rules, t: int) -> Timed:
+def _timed_transition(r: Rules, t: int) -> Timed:
     transition = r.transitions[t].transition
     assert isinstance(transition, Timed)
     return transition
 
 
 def speed(r: Rules, t: int, m: Marking) -> Exact:
-    """The speed of each running clock of a timed transition, without the links' share."""
-    transition = _timed(r, t)
-    return _checked(r, transition, transition.speed, m, "speed (or rate)")
+    """Return the speed of each clock of a timed transition, before link sharing."""
+    transition = _timed_transition(r, t)
+    return _evaluate_nonnegative(r, transition, transition.speed, m, "speed (or rate)")
 
 
 def scale(r: Rules, t: int, m: Marking) -> Exact:
-    """The factor on work drawn in this marking."""
-    transition = _timed(r, t)
-    return _checked(r, transition, transition.scale, m, "scale")
+    """Return the factor applied to work sampled in this marking."""
+    transition = _timed_transition(r, t)
+    return _evaluate_nonnegative(r, transition, transition.scale, m, "scale")
 
 
 def clock_rates(r: Rules, m: Marking) -> dict[int, float]:
-    """For every timed transition enabled in a tangible marking, the rate at which each of its
-    running clocks works: speed, times for a transfer the rate its links give when all running
-    clocks of all transitions are on their links. Frozen clocks (speed 0) are listed with 0 and take
-    no share.
+    """Return the work rate per clock of each enabled transition in a tangible marking.
+
+    The rate is the speed, multiplied for a transfer by its bandwidth when all running transfers are
+    on their links. Clocks with speed 0 have rate 0 and use no bandwidth.
     """
     running = {t: n for t in r.timed if (n := running_clocks(r, t, m)) > 0}
     speeds = {t: float(speed(r, t, m)) for t in running}
     moving = {
-        t: running[t] for t, v in speeds.items() if v > 0 and _timed(r, t).transfer is not None
+        t: running[t]
+        for t, v in speeds.items()
+        if v > 0 and _timed_transition(r, t).transfer is not None
     }
     shares = link_rates(r, m, moving) if moving else {}
     return {t: v * shares.get(t, 1.0) for t, v in speeds.items()}
 
 
 def may_fire(r: Rules, m: Marking) -> list[int]:
-    """The transitions of which one fires next, in the order of the net: the immediates to choose
-    among, or in a tangible marking the timed ones whose clocks run down. Empty in a dead marking
-    and in a stuck one.
+    """Return the transitions that can fire next, in net order.
+
+    These are the eligible immediates or, in a tangible marking, the timed transitions with positive
+    rate. The list is empty in a dead or stuck marking.
     """
     chosen = enabled_immediates(r, m)
     return (
@@ -407,17 +397,16 @@ def may_fire(r: Rules, m: Marking) -> list[int]:
 
 
 def is_dead(r: Rules, m: Marking) -> bool:
-    """No transition at all is enabled."""
+    """Return whether no transition is enabled."""
     return all(enabling_degree(r, t, m) == 0 for t in range(len(r.transitions)))
 
 
 def link_rates(r: Rules, m: Marking, transfers: Mapping[int, int]) -> dict[int, float]:
-    """Weighted max-min fair rates, bytes/s of ONE transfer of each transition; ``transfers`` counts
-    those on the links.
+    """Return the weighted max-min fair rate of one transfer per transition, in bytes/s.
 
-    All rates rise in proportion to their shares; a transfer stops at its cap or where one of its
-    links is full (progressive filling: Bertsekas and Gallager, Data Networks, 2nd ed., section
-    6.5.2).
+    ``transfers`` counts the active transfers of each transition. Rates rise in proportion to their
+    shares until they reach a cap or saturate a link (progressive filling: Bertsekas and Gallager,
+    Data Networks, 2nd ed., section 6.5.2).
     """
     weight = {t: float(share(r, t, m)) for t, n in transfers.items() if n > 0}
     rate = {t: 0.0 for t in weight if weight[t] == 0}
@@ -433,14 +422,14 @@ def link_rates(r: Rules, m: Marking, transfers: Mapping[int, int]) -> dict[int, 
 
 
 def share(r: Rules, t: int, m: Marking) -> Exact:
-    """The weight of one transfer of a transition on its links."""
-    transfer = _timed(r, t).transfer
+    """Return the weight of one transfer in bandwidth sharing."""
+    transfer = _timed_transition(r, t).transfer
     assert transfer is not None
-    return _checked(r, _timed(r, t), transfer.share, m, "share")
+    return _evaluate_nonnegative(r, _timed_transition(r, t), transfer.share, m, "share")
 
 
 def _cap(r: Rules, t: int) -> float:
-    transfer = _timed(r, t).transfer
+    transfer = _timed_transition(r, t).transfer
     return math.inf if transfer is None or transfer.cap is None else float(transfer.cap)
 
 
@@ -451,16 +440,14 @@ def _limits(
     rate: Mapping[int, float],
     rising: list[int],
 ) -> dict[int, float]:
-    """The common level (rate per share) at which each rising transfer must stop, if all still
-    rising go on to it.
-    """
-    level = {name: _full_at(r, name, transfers, weight, rate, rising) for name in r.links}
+    """Return the rate per share at which each rising transfer hits a cap or full link."""
+    level = {name: _saturation_level(r, name, transfers, weight, rate, rising) for name in r.links}
     return {
         t: min([_cap(r, t) / weight[t], *(level[name] for name in _links(r, t))]) for t in rising
     }
 
 
-def _full_at(
+def _saturation_level(
     r: Rules,
     link: str,
     transfers: Mapping[int, int],
@@ -474,6 +461,6 @@ def _full_at(
 
 
 def _links(r: Rules, t: int) -> tuple[str, ...]:
-    transfer = _timed(r, t).transfer
+    transfer = _timed_transition(r, t).transfer
     assert transfer is not None
     return transfer.links

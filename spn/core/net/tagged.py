@@ -1,6 +1,4 @@
-"""A net in which one token is followed from the firing that brings it to the firing that takes it
-away.
-"""
+"""Tagged-token construction for the delay between two transitions."""
 
 from __future__ import annotations
 
@@ -12,8 +10,10 @@ from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, Transition
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaggedNet:
-    """``free`` holds a token until one of the net is followed; ``ahead`` then counts the tokens on
-    the way up to and with it, those behind not; ``over`` is the condition that it has left.
+    """A net that can track one token.
+
+    The place ``free`` is marked until a token is tagged. ``ahead`` then counts the tagged token and
+    those in front of it. ``over`` is the condition that it has left.
     """
 
     net: Net
@@ -23,20 +23,20 @@ class TaggedNet:
 
 
 def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
-    """The net that may begin, after any firing of ``first``, to follow the token brought: an
-    immediate of the highest priority decides with probability 1/2, once for all. ``held`` is the
-    number of tokens on the way, which keep their order, so that each firing of ``second`` takes the
-    foremost. Nothing of what happened before is changed, in markings or in clocks: a passing
-    vanishing marking disturbs none, and the new arc of ``second`` is there only while a token is
-    followed.
+    """Extend a net to tag at most one token produced by ``first``.
+
+    After each firing of ``first``, a top-priority immediate tags the token with probability 1/2.
+    ``held`` counts the tokens in transit, which ``second`` removes in FIFO order. The original
+    behaviour is preserved: vanishing markings do not affect clocks, and the new arc of ``second``
+    has multiplicity 0 unless a token is tagged.
     """
     taken = {x.name for x in (*net.places, *net.transitions, *net.links)}
     brought, free, ahead, follow, skip = (
-        _fresh(name, taken) for name in ("brought", "free", "ahead", "follow", "skip")
+        _unique_name(name, taken) for name in ("brought", "free", "ahead", "follow", "skip")
     )
     priority = 1 + max((t.priority for t in net.transitions if isinstance(t, Immediate)), default=0)
 
-    def joined(t: Transition) -> Transition:
+    def add_tag_arcs(t: Transition) -> Transition:
         if t.name == first:
             return replace(t, arcs=(*t.arcs, Arc(kind=ArcKind.OUTPUT, place=brought)))
         if t.name == second:
@@ -67,7 +67,7 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
                 Place(name=ahead),
             ),
             transitions=(
-                *map(joined, net.transitions),
+                *map(add_tag_arcs, net.transitions),
                 Immediate(name=follow, arcs=begins, priority=priority),
                 Immediate(name=skip, arcs=(taking,), priority=priority),
             ),
@@ -79,7 +79,7 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
     )
 
 
-def _fresh(name: str, taken: set[str]) -> str:
+def _unique_name(name: str, taken: set[str]) -> str:
     while name in taken:
         name += "_"
     taken.add(name)
