@@ -10,12 +10,11 @@ from spn.cli.codes import Code
 from spn.cli.output import loaded, print_json
 from spn.cli.terminal import Progress, note, prose, say, show
 from spn.core.files import writable, write
+from spn.statespace.states import states_headline, states_notes
 from spn.statespace.summary_format import (
     bounds_grid,
     markings_grid,
     never_left_grid,
-    states_headline,
-    states_notes,
 )
 from spn.viz.diagram.draw import chosen_format, draw
 

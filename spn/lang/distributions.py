@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from spn.core.distributions.base import ZERO, Distribution
+from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import (
     FAMILIES,
     Deterministic,
@@ -434,8 +435,8 @@ class Distributions:
         if not isinstance(node, ast.Call) or node.function.text not in DISTRIBUTIONS:
             return self._checked(
                 node,
-                lambda: FAMILIES["det"].build(
-                    {"value": constant(node, self.values, self.report, what)}
+                lambda: build_distribution(
+                    FAMILIES["det"], {"value": constant(node, self.values, self.report, what)}
                 ),
             )
         return self._call(node, what)
@@ -562,7 +563,7 @@ class Distributions:
         if given is None:
             raise Missing
         arguments = {p.name: self._argument(a.value, p, f"{p.name} of {what}") for p, a in given}
-        distribution = self._checked(node, lambda: family.build(arguments))
+        distribution = self._checked(node, lambda: build_distribution(family, arguments))
         self._note_mean(node, distribution, arguments.get("mean"))
         return distribution
 
@@ -624,7 +625,9 @@ class Distributions:
     def _sampled(self, node: ast.Call) -> Distribution:
         file, options = file_arguments(node)
         numbers = self._read(node, lambda: self.resolver.samples(file, options))
-        return self._checked(node, lambda: FAMILIES["empirical"].build({"values": numbers}))
+        return self._checked(
+            node, lambda: build_distribution(FAMILIES["empirical"], {"values": numbers})
+        )
 
     def _read(self, node: ast.Call, read: Callable[[], T]) -> T:
         try:

@@ -1,8 +1,7 @@
-"""The semantics applied to many markings at once.
+"""Vectorised net semantics over arrays of markings.
 
-Arcs of constant multiplicity are array arithmetic. Everything that depends on the marking (guards,
-multiplicities, weights, speeds) is asked of :mod:`spn.core.net.semantics`, once for each distinct
-sub-marking of the places it reads, so that there is no second definition.
+Constant multiplicities are handled by array arithmetic. Marking-dependent quantities are delegated
+to :mod:`spn.core.net.semantics`, once per distinct sub-marking of the places they read.
 """
 
 from __future__ import annotations
@@ -20,14 +19,15 @@ from spn.core.net.semantics import PlaceArcs, Rules, TransitionRules
 from spn.statespace.packing import Markings
 from spn.statespace.space import Floats, Ints
 
-WIDEST_KEY = 2**62
+MAX_KEY = 2**62
 
 
 @dataclass(frozen=True, slots=True)
 class Test:
-    """One condition for enabling, in the order in which the semantics reads them. ``rules`` hold
-    this condition alone; it depends on ``places`` only. ``limits`` says that it gives the degree
-    (the input arcs), not just yes or no.
+    """A single enabling condition that depends only on ``places``.
+
+    ``rules`` contains this condition alone. ``limits`` is true for the input arcs, which determine
+    the enabling degree.
     """
 
     rules: Rules
@@ -38,8 +38,9 @@ class Test:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A transition prepared for arrays: its tests, and what a firing reads and changes. ``delta``
-    is the change per place where it is the same in every marking, else None.
+    """A transition's enabling conditions, in evaluation order, and its effect.
+
+    ``delta`` is the token change per place, or None if it depends on the marking.
     """
 
     tests: tuple[Test, ...]
@@ -50,20 +51,22 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Batch:
+    """A net prepared for vectorised evaluation."""
+
     rules: Rules
     steps: tuple[Step, ...]
     transfers: tuple[int, ...]
 
 
 def batch(r: Rules) -> Batch:
-    """Prepare the transitions of a net for :func:`degrees`, :func:`fired`, :func:`weights` and
-    :func:`clock_rates`.
-    """
+    """Prepare a net for the functions of this module."""
     steps = tuple(_step(r, t) for t in range(len(r.transitions)))
-    return Batch(r, steps, tuple(t for t in r.timed if _timed(r, t).transfer is not None))
+    return Batch(
+        r, steps, tuple(t for t in r.timed if _timed_transition(r, t).transfer is not None)
+    )
 
 
-def _timed(r: Rules, t: int) -> Timed:
+def _timed_transition(r: Rules, t: int) -> Timed:
     transition = r.transitions[t].transition
     assert isinstance(transition, Timed)
     return transition
@@ -91,9 +94,7 @@ def _delta(r: Rules, tr: TransitionRules) -> Ints | None:
 
 
 def _tests(r: Rules, t: int) -> list[Test]:
-    """Guard, inputs, tests, inhibitors, capacities: each alone, none where there is nothing to
-    test.
-    """
+    """Split enabling into guard, input, test, inhibitor and capacity conditions."""
     tr = r.transitions[t]
     bare = replace(
         tr,
@@ -145,7 +146,7 @@ def _read_by(r: Rules, groups: Sequence[PlaceArcs]) -> set[int]:
 
 
 def distinct(rows: Ints) -> tuple[Ints, Ints]:
-    """Index of the first of each kind of row, and for every row which kind it is."""
+    """Return the first index of each unique row and the inverse map, as ``np.unique``."""
     if not len(rows):
         nothing = np.zeros(0, dtype=np.int64)
         return nothing, nothing
@@ -154,7 +155,7 @@ def distinct(rows: Ints) -> tuple[Ints, Ints]:
     total = 1
     for span in spans.tolist():
         total *= span
-    if total >= WIDEST_KEY:
+    if total >= MAX_KEY:
         _, first, inverse = np.unique(rows, axis=0, return_index=True, return_inverse=True)
         return first, inverse.reshape(-1)
     key = np.zeros(len(rows), dtype=np.int64)
@@ -167,9 +168,7 @@ def distinct(rows: Ints) -> tuple[Ints, Ints]:
 def tabulate(
     markings: Ints | Markings, places: Sequence[int], f: Callable[[Marking], float]
 ) -> Floats:
-    """f of every marking, where f depends on the given places only: asked once for each distinct
-    sub-marking.
-    """
+    """Apply ``f`` to each marking, calling it once per distinct projection on ``places``."""
     if len(markings) == 0:
         return np.zeros(0)
     if not places:
@@ -177,28 +176,26 @@ def tabulate(
     first, inverse = distinct(
         markings.columns(places) if isinstance(markings, Markings) else markings[:, list(places)]
     )
-    known = np.array([f(tuple(row)) for row in markings[first].tolist()], dtype=np.float64)
-    return known[inverse]
+    values = np.array([f(tuple(row)) for row in markings[first].tolist()], dtype=np.float64)
+    return values[inverse]
 
 
 # --- the semantics --------------------------------------------------------------------------------
 
 
 def degrees(b: Batch, t: int, markings: Ints) -> Ints:
-    """Enabling degree of a transition in each marking, as
-    :func:`spn.core.net.semantics.enabling_degree`.
-    """
+    """Return the enabling degree of a transition in each marking."""
     budget.check()
     degree = np.ones(len(markings), dtype=np.int64)
-    alive = np.arange(len(markings))
+    candidates = np.arange(len(markings))
     for test in b.steps[t].tests:
-        k = _degree(test, t, markings[alive])
+        k = _degree(test, t, markings[candidates])
         if test.limits:
-            degree[alive] = k
-        alive = alive[k > 0]
-    off = np.ones(len(markings), dtype=bool)
-    off[alive] = False
-    degree[off] = 0
+            degree[candidates] = k
+        candidates = candidates[k > 0]
+    disabled = np.ones(len(markings), dtype=bool)
+    disabled[candidates] = False
+    degree[disabled] = 0
     return degree
 
 
@@ -223,14 +220,14 @@ def _constant_degree(part: TransitionRules, markings: Ints) -> Ints:
 
 
 def running(b: Batch, t: int, markings: Ints) -> Ints:
-    """Running clocks of a timed transition in each tangible marking."""
-    servers = _timed(b.rules, t).servers
+    """Return the number of running clocks of a transition in each tangible marking."""
+    servers = _timed_transition(b.rules, t).servers
     degree = degrees(b, t, markings)
     return degree if servers == INFINITE else np.minimum(degree, servers)
 
 
-def fired(b: Batch, t: int, markings: Ints) -> Ints:
-    """The markings after one firing of a transition that is enabled in all of them."""
+def fire(b: Batch, t: int, markings: Ints) -> Ints:
+    """Fire a transition that is enabled in all markings and return the successors."""
     step = b.steps[t]
     if step.delta is not None:
         return markings + step.delta
@@ -247,22 +244,23 @@ def fired(b: Batch, t: int, markings: Ints) -> Ints:
 
 
 def weights(b: Batch, t: int, markings: Ints) -> Floats:
-    """Weight of a transition in each marking."""
+    """Return the weight of a transition in each marking."""
     places = sorted(_indices(b.rules, b.rules.transitions[t].transition.weight))
     return tabulate(markings, places, lambda m: float(semantics.tie_weight(b.rules, t, m)))
 
 
 def speeds(b: Batch, t: int, markings: Ints) -> Floats:
-    """Speed of each running clock of a timed transition, without the links' share."""
-    places = sorted(_indices(b.rules, _timed(b.rules, t).speed))
+    """Return the clock speed of a timed transition in each marking, before link sharing."""
+    places = sorted(_indices(b.rules, _timed_transition(b.rules, t).speed))
     return tabulate(markings, places, lambda m: float(semantics.speed(b.rules, t, m)))
 
 
 @dataclass(frozen=True, slots=True)
 class Clocks:
-    """For each timed transition in each marking (columns in the order of ``Rules.timed``): how many
-    clocks ``run``, the ``rate`` at which each works, and the ``share`` of its links that each gets
-    (0 for one that moves nothing).
+    """Clock data of shape (markings, timed transitions), ordered as ``Rules.timed``.
+
+    ``run`` counts running clocks, ``rate`` is the work rate of each, and ``share`` is its bandwidth
+    (0 if it transfers nothing).
     """
 
     run: Ints
@@ -271,7 +269,7 @@ class Clocks:
 
 
 def clocks(b: Batch, markings: Ints) -> Clocks:
-    """The clocks of tangible markings, as :func:`spn.core.net.semantics.clock_rates`."""
+    """Compute the clock counts and rates of tangible markings."""
     r = b.rules
     run = np.zeros((len(markings), len(r.timed)), dtype=np.int64)
     rate = np.zeros(run.shape)
@@ -288,14 +286,14 @@ def clocks(b: Batch, markings: Ints) -> Clocks:
 
 
 def _shares(b: Batch, markings: Ints, moving: Ints) -> Floats:
-    """Link rate of one transfer of each transition, given how many of each move."""
+    """Return the bandwidth per transfer, given the number of active transfers."""
     r = b.rules
     read = sorted(
         set().union(
             *(
                 _indices(r, transfer.share)
                 for t in b.transfers
-                if (transfer := _timed(r, t).transfer) is not None
+                if (transfer := _timed_transition(r, t).transfer) is not None
             )
         )
     )
@@ -311,9 +309,7 @@ def _shares(b: Batch, markings: Ints, moving: Ints) -> Floats:
 def choices(
     b: Batch, markings: Ints
 ) -> tuple[Ints, Ints, Floats, np.ndarray[tuple[int], np.dtype[np.bool_]]]:
-    """The immediates that may fire: row, transition, weight (> 0), sorted; and which rows are
-    vanishing.
-    """
+    """Return sorted (row, transition, weight) of eligible immediates, and a vanishing mask."""
     r = b.rules
     vanishing = np.zeros(len(markings), dtype=bool)
     rows, names, values = (
@@ -331,7 +327,7 @@ def choices(
             names.append(np.full(int((w > 0).sum()), t))
             values.append(w[w > 0])
     row, name, weight = np.concatenate(rows), np.concatenate(names), np.concatenate(values)
-    _weighted(r, markings, vanishing, row)
+    _check_weights(r, markings, vanishing, row)
     order = np.lexsort((name, row))
     return row[order], name[order], weight[order], vanishing
 
@@ -342,11 +338,11 @@ def _priority(r: Rules, t: int) -> int:
     return transition.priority
 
 
-def _weighted(
+def _check_weights(
     r: Rules, markings: Ints, vanishing: np.ndarray[tuple[int], np.dtype[np.bool_]], rows: Ints
 ) -> None:
-    """Where a vanishing marking has no immediate of positive weight, let the semantics say so."""
-    lost = vanishing.copy()
-    lost[rows] = False
-    for i in np.flatnonzero(lost).tolist():
+    """Raise SemanticsError if all weights in some vanishing marking are 0."""
+    unweighted = vanishing.copy()
+    unweighted[rows] = False
+    for i in np.flatnonzero(unweighted).tolist():
         semantics.enabled_immediates(r, tuple(markings[i].tolist()))

@@ -1,6 +1,4 @@
-"""The markings that are met first: what shows in a few of them need not wait for the whole state
-space.
-"""
+"""Partial exploration, for checks that need only a sample of the reachable markings."""
 
 from __future__ import annotations
 
@@ -12,67 +10,66 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, initial_marking, transition_index
 from spn.core.net.semantics import Rules
 
-MOST = 150
-FIRED = 100  # immediates, one after another
+MAX_MARKINGS = 150
+MAX_IMMEDIATE_FIRINGS = 100
 
-# whether it is vanishing; the transitions that may fire, and the markings after
-Met = tuple[Marking, bool, list[tuple[int, Marking]]]
+# A marking, whether it is vanishing, and its (transition, successor) pairs.
+Visit = tuple[Marking, bool, list[tuple[int, Marking]]]
 
 
-def early(net: Net) -> Iterator[Met]:
-    """Markings from the initial one on, breadth first, up to some :data:`MOST` of them; then as
-    many on one way from there, beyond the many orders in which immediates may fire.
+def early(net: Net) -> Iterator[Visit]:
+    """Yield about ``MAX_MARKINGS`` markings breadth first, then up to as many along one path.
+
+    The path gets past the many interleavings of initial immediate firings.
     """
     r = semantics.rules(net)
     start = initial_marking(net)
-    queue, seen, told = deque([start]), {start}, set[Marking]()
-    while queue and len(seen) < MOST:
-        met = _met(r, queue.popleft())
-        yield met
-        told.add(met[0])
-        new = dict.fromkeys(after for _, after in met[2] if after not in seen)
+    queue, seen, yielded = deque([start]), {start}, set[Marking]()
+    while queue and len(seen) < MAX_MARKINGS:
+        visit = _visit(r, queue.popleft())
+        yield visit
+        yielded.add(visit[0])
+        new = dict.fromkeys(after for _, after in visit[2] if after not in seen)
         seen.update(new)
         queue.extend(new)
-    way = [start] if queue else []
-    for _ in range(MOST):
-        if not way:
+    frontier = [start] if queue else []
+    for _ in range(MAX_MARKINGS):
+        if not frontier:
             return
-        met = _met(r, way[0])
-        if met[0] not in told:
-            yield met
-            told.add(met[0])
-        way = [after for _, after in met[2][:1]]
+        visit = _visit(r, frontier[0])
+        if visit[0] not in yielded:
+            yield visit
+            yielded.add(visit[0])
+        frontier = [after for _, after in visit[2][:1]]
 
 
-def _met(r: Rules, m: Marking) -> Met:
+def _visit(r: Rules, m: Marking) -> Visit:
     budget.check()
-    ways = [t for t, _ in semantics.enabled_immediates(r, m)]
-    vanishing = bool(ways)
+    enabled = [t for t, _ in semantics.enabled_immediates(r, m)]
+    vanishing = bool(enabled)
     if not vanishing:
-        ways = [
+        enabled = [
             t
             for t in r.timed
             if semantics.enabling_degree(r, t, m) > 0 and semantics.speed(r, t, m) > 0
         ]
-    return m, vanishing, [(t, semantics.fire(r, t, m)) for t in ways]
+    return m, vanishing, [(t, semantics.fire(r, t, m)) for t in enabled]
 
 
 def max_concurrent_clocks(net: Net, chosen: Sequence[Timed]) -> tuple[int, ...]:
-    """Of each transition chosen how many clocks run, in the one of the first markings in which most
-    of them do.
-    """
+    """Return the clock counts of ``chosen`` in the sampled marking with the largest total."""
     r, index = semantics.rules(net), transition_index(net)
-    places = [index[t.name] for t in chosen]
+    indices = [index[t.name] for t in chosen]
     tangible = (m for m, vanishing, _ in early(net) if not vanishing)
-    counts = (tuple(semantics.running_clocks(r, t, m) for t in places) for m in tangible)
-    return max(counts, key=sum, default=(0,) * len(places))
+    counts = (tuple(semantics.running_clocks(r, t, m) for t in indices) for m in tangible)
+    return max(counts, key=sum, default=(0,) * len(indices))
 
 
 def settled(r: Rules, m: Marking) -> Marking | None:
-    """A tangible marking that a marking may lead to at once; None where there is none soon."""
-    for _ in range(FIRED):
-        ways = semantics.enabled_immediates(r, m)
-        if not ways:
+    """Fire immediates until the marking is tangible; return None if it takes too many."""
+    for _ in range(MAX_IMMEDIATE_FIRINGS):
+        enabled = semantics.enabled_immediates(r, m)
+        if not enabled:
             return m
-        m = semantics.fire(r, ways[0][0], m)
+        m = semantics.fire(r, enabled[0][0], m)
     return None

@@ -8,12 +8,12 @@ import numpy as np
 
 from spn.statespace.space import Ints, Whole
 
-SMALL = 2_000  # arcs; below, plain Python answers before scipy is even imported
-LARGE = 200_000  # arcs; above, a kernel is worth its loading
+SMALL = 2_000  # below this many arcs, plain Python is faster than importing SciPy
+LARGE = 200_000  # above this many arcs, loading the kernel pays off
 
 
 def strong_components(indptr: Whole, columns: Whole) -> tuple[int, Ints]:
-    """How many components there are, and the component (0, 1, …) of each vertex."""
+    """Return the number of strongly connected components and the label of each vertex."""
     if len(columns) + len(indptr) <= SMALL:
         return _tarjan(indptr.tolist(), columns.tolist())
     if len(columns) > LARGE and len(columns) < 2**31:
@@ -22,8 +22,8 @@ def strong_components(indptr: Whole, columns: Whole) -> tuple[int, Ints]:
         starts, ends = indptr.astype(np.int32, copy=False), columns.astype(np.int32, copy=False)
         if kernels.is_one_component(starts, ends, np.zeros(len(starts) - 1, dtype=np.uint8)):
             return 1, np.zeros(len(starts) - 1, dtype=np.int64)
-        found: Ints = np.full(len(starts) - 1, -1, dtype=np.int64)
-        return kernels.components(starts, ends, found), found
+        labels: Ints = np.full(len(starts) - 1, -1, dtype=np.int64)
+        return kernels.components(starts, ends, labels), labels
     from scipy.sparse import csr_array
     from scipy.sparse.csgraph import connected_components
 
@@ -68,14 +68,14 @@ def _tarjan(indptr: list[int], columns: list[int]) -> tuple[int, Ints]:
 
 
 def members(count: int, label: Ints) -> list[Ints]:
-    """The vertices of each component, ascending."""
+    """Return the sorted vertices of each component."""
     order = np.argsort(label, kind="stable")
     ends = np.searchsorted(label[order], np.arange(count + 1))
     return [order[a:b] for a, b in pairwise(ends.tolist())]
 
 
 def closed(count: int, label: Ints, sources: Whole, targets: Whole) -> list[bool]:
-    """Whether each component has no arc leaving it."""
+    """Return, for each component, whether it is terminal (has no outgoing arc)."""
     leaving = label[sources] != label[targets]
     escapes = np.bincount(label[sources[leaving]], minlength=count) > 0
     return [not e for e in escapes.tolist()]

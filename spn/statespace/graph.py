@@ -1,9 +1,8 @@
-"""Breadth-first exploration of the reachability graph, vanishing markings included.
+"""Breadth-first construction of the reachability graph, including vanishing markings.
 
-Each level of the search is expanded as a whole: wide levels by array arithmetic
-(:mod:`spn.statespace.batch`), narrow ones marking by marking straight from the semantics. A large
-state space is searched by a kernel on the compiled net (:mod:`spn.statespace.compiled`). All give
-the same states and arcs in the same order.
+Narrow levels use the reference semantics, wide levels use :mod:`spn.statespace.batch`, and large
+state spaces use :mod:`spn.statespace.compiled`. All three produce the same states and arcs in the
+same order.
 """
 
 from __future__ import annotations
@@ -26,25 +25,23 @@ from spn.statespace import batch as many
 from spn.statespace.limits import Watch
 from spn.statespace.packing import pack_markings
 from spn.statespace.space import Bools, Floats, Graph, Ints, Limits
-from spn.statespace.unboundedness import Unconnected, fullest, path_to
+from spn.statespace.unboundedness import DisconnectedPathError, fullest, path_to
 
 NARROW = 12  # states of a level up to which the plain semantics is faster than array arithmetic
 BLOCK = 50_000  # states expanded at a time
 # bounds states x transitions x places of a block, so that limits are checked in time
 BLOCK_CELLS = 500_000_000
-# states from which the kernel is worth its use, its loading, its compilation
+# State counts at which the kernel pays off if it is in memory, cached on disk, or uncompiled.
 WARM, LOADED, UNCOMPILED = 300, 3_000, 30_000
-# at the peak of a search without the kernel, beside the marking itself, as measured
+# Measured peak memory without the kernel, excluding the markings themselves.
 BYTES_PER_STATE = 400
 BYTES_PER_ARC = 190
 MASK = 2**64 - 1
 MAX_TOKENS = 2**63 - 1
 
 
-class Expansion(NamedTuple):
-    """The arcs out of a level, sorted by source and transition, with the markings they lead to; and
-    which sources vanish.
-    """
+class _Level(NamedTuple):
+    """The arcs and successors of one search level, sorted by source and transition."""
 
     source: Ints
     transition: Ints
@@ -54,11 +51,9 @@ class Expansion(NamedTuple):
 
 
 def distribution_rates(net: Net) -> dict[int, float]:
-    """Rate of the exponential distribution of each timed transition per unit of its clock's rate,
-    constant scale included.
+    """Return each timed transition's exponential rate at unit speed, including its scale.
 
-    Raises ValueError for a distribution that is not exponential:
-    :mod:`spn.core.net.phase_expansion` comes first.
+    Raises ValueError for other distributions. Apply :mod:`spn.core.net.phase_expansion` first.
     """
     rates = {}
     for i, t in enumerate(net.transitions):
@@ -75,9 +70,7 @@ Canonical = Callable[[Ints], Ints]
 
 
 class Covered(Exception):
-    """A net is unbounded, but its markings were replaced by canonical ones, so that the firings
-    found are none of the net.
-    """
+    """Growth was detected among canonical markings, which give no valid firing sequence."""
 
 
 def explore_graph(
@@ -88,17 +81,36 @@ def explore_graph(
     compiled: int | None = None,
     canonical: Canonical | None = None,
 ) -> Graph:
-    """The reachability graph of a net with exponential distributions. With ``canonical`` every
-    marking reached (a row) is replaced by one that stands for it and its like, and an unbounded net
-    raises :class:`Covered`.
+    """Build the reachability graph of an exponential net.
 
-    Levels of at most ``narrow`` states are expanded marking by marking; a net with more than
-    ``compiled`` states is left to a kernel (not where work goes over links, or with ``canonical``).
-    Errors: an unbounded net (shown, with the places and the sequence), the limits reached, and
-    whatever a marking makes meaningless.
+    Parameters
+    ----------
+    net : Net
+        A net whose distributions are all exponential.
+    limits : Limits
+        Maximum number of states and memory.
+    narrow : int, optional
+        Levels with at most this many states are expanded one marking at a time.
+    compiled : int, optional
+        State count above which the kernel is used, except with links or ``canonical``.
+    canonical : callable, optional
+        Maps an array of markings (rows) to representatives of their symmetry classes.
+
+    Returns
+    -------
+    Graph
+
+    Raises
+    ------
+    AnalysisError
+        If the net is unbounded or exceeds the limits.
+    SemanticsError
+        If behaviour is undefined in a reachable marking.
+    Covered
+        If growth is detected among canonical markings.
     """
-    found = small_graph(net, limits, narrow=narrow, compiled=compiled, canonical=canonical)
-    return large_graph(net, limits) if found is None else found
+    graph = small_graph(net, limits, narrow=narrow, compiled=compiled, canonical=canonical)
+    return large_graph(net, limits) if graph is None else graph
 
 
 def small_graph(
@@ -109,55 +121,53 @@ def small_graph(
     compiled: int | None = None,
     canonical: Canonical | None = None,
 ) -> Graph | None:
-    """The same without the kernel; None for a net that is better left to it."""
+    """Build the graph without the kernel, or return None if the kernel should be used."""
     return _Search(
         net, limits, narrow, kernel_from() if compiled is None else compiled, canonical
     ).run()
 
 
 def kernel_from() -> int:
-    """The number of states from which the kernel is faster, loading and compilation included."""
+    """Return the state count at which the kernel pays off, including its start-up time."""
     if "spn.statespace.kernels" in sys.modules:
         return WARM
     return LOADED if exploration_is_compiled() else UNCOMPILED
 
 
 def large_graph(net: Net, limits: Limits) -> Graph:
-    """The graph by the kernel, whatever its size. No transition's work may go over a link."""
+    """Build the graph with the kernel. The net must have no transfers."""
     from spn.statespace.large import search
 
     r = semantics.rules(net)
-    found = search(r, distribution_array(net), limits, chain=False).run()
-    assert found is not None
-    arcs = np.diff(found.indptr)
+    explored = search(r, distribution_array(net), limits, chain=False).run()
+    assert explored is not None
+    arcs = np.diff(explored.indptr)
     immediate = np.zeros(len(net.transitions), dtype=bool)
     immediate[list(r.immediates)] = True
     vanishing = np.zeros(len(arcs), dtype=bool)
-    some = arcs > 0
-    vanishing[some] = immediate[found.transition[found.indptr[:-1][some]]]
+    has_arcs = arcs > 0
+    vanishing[has_arcs] = immediate[explored.transition[explored.indptr[:-1][has_arcs]]]
     source = np.repeat(np.arange(len(arcs), dtype=np.int32), arcs)
     return Graph(
-        markings=found.markings,
+        markings=explored.markings,
         vanishing=vanishing,
-        parent=found.parent,
-        via=found.via,
+        parent=explored.parent,
+        via=explored.via,
         source=source,
-        target=found.columns,
-        transition=found.transition,
-        weight=found.values,
+        target=explored.columns,
+        transition=explored.transition,
+        weight=explored.values,
     )
 
 
 def distribution_array(net: Net) -> Floats:
-    """The same as :func:`distribution_rates`, one number a transition, 0 for immediate ones."""
+    """Return :func:`distribution_rates` as an array, with 0 for immediate transitions."""
     rates = distribution_rates(net)
     return np.array([rates.get(t, 0.0) for t in range(len(net.transitions))])
 
 
 class _Table:
-    """Markings numbered in the order of their discovery: rows in an array, found by a 64-bit hash
-    whose hits are always compared.
-    """
+    """Markings indexed in discovery order, with a 64-bit hash checked for collisions."""
 
     def __init__(self, first: Marking) -> None:
         self.places = len(first)
@@ -195,10 +205,10 @@ class _Table:
     def add_one(self, marking: Marking) -> int:
         row = marking or (0,)
         key = sum(a * b for a, b in zip(row, self.plain, strict=True)) & MASK
-        known = self.index.get(key)
-        if known is not None:
-            if tuple(self.rows[known].tolist()) == row:
-                return known
+        state = self.index.get(key)
+        if state is not None:
+            if tuple(self.rows[state].tolist()) == row:
+                return state
             self._rehash()
             return self.add_one(marking)
         self._reserve(self.count + 1)
@@ -208,7 +218,7 @@ class _Table:
         return self.count - 1
 
     def add(self, rows: Ints) -> Ints:
-        """The number of each row; unknown ones are added in the order of their first appearance."""
+        """Return the index of each row, adding new ones in order of first appearance."""
         unique, first, inverse = np.unique(self._keys(rows), return_index=True, return_inverse=True)
         keys = unique.tolist()
         ids = np.array([self.index.get(k, -1) for k in keys], dtype=np.int64)
@@ -256,16 +266,16 @@ class _Search:
         block = min(BLOCK, max(1, int(successors) // max(1, len(self.net.transitions))))
         while start < self.table.count:
             budget.check()
-            if self.table.count > self.compiled and self._is_for_the_kernel():
+            if self.table.count > self.compiled and self._kernel_applies():
                 return None
             end = min(self.table.count, start + block)
-            self._level(start, end)
+            self._expand_level(start, end)
             if self.watch.due(self.table.count, self._bytes()):
                 self._look()
             start = end
         return self._graph()
 
-    def _is_for_the_kernel(self) -> bool:
+    def _kernel_applies(self) -> bool:
         return self.canonical is None and not self.batch.transfers and self.table.places > 0
 
     def _look(self) -> None:
@@ -273,7 +283,7 @@ class _Search:
             return self.watch.look(self, self._bytes(), self.arcs)
         try:
             self.watch.look(self, self._bytes(), self.arcs)
-        except Unconnected:
+        except DisconnectedPathError:
             raise Covered from None
         except SpnError as error:
             if error.diagnostics[0].code == "E0600":
@@ -286,7 +296,7 @@ class _Search:
             + self.arcs * BYTES_PER_ARC
         )
 
-    # --- what a watch and a search for growth ask
+    # --- the History protocol
 
     @property
     def count(self) -> int:
@@ -310,9 +320,11 @@ class _Search:
             )
         )
 
-    def way(self, state: int, longest: int) -> list[Marking]:
+    def path(self, state: int, max_length: int) -> list[Marking]:
         self.parent = [np.concatenate(self.parent)]
-        return [tuple(m) for m in self._rows()[path_to(state, self.parent[0])[-longest:]].tolist()]
+        return [
+            tuple(m) for m in self._rows()[path_to(state, self.parent[0])[-max_length:]].tolist()
+        ]
 
     def _graph(self) -> Graph:
         source, target, transition, weight = (
@@ -329,12 +341,12 @@ class _Search:
             weight=weight,
         )
 
-    def _level(self, start: int, end: int) -> None:
+    def _expand_level(self, start: int, end: int) -> None:
         wide = end - start > self.narrow
         rows = self.table.rows[start:end, : self.table.places]
-        found = self._wide(rows) if wide else self._narrow(rows)
+        level = self._expand_batch(rows) if wide else self._expand_each(rows)
         before = self.table.count
-        after = found.after if self.canonical is None else self.canonical(found.after)
+        after = level.after if self.canonical is None else self.canonical(level.after)
         if wide and self.table.places:
             target = self.table.add(after)
         else:
@@ -343,13 +355,13 @@ class _Search:
             )
         new = np.flatnonzero(target >= before)
         _, first = np.unique(target[new], return_index=True)
-        self.parent.append(found.source[new[first]] + start)
-        self.via.append(found.transition[new[first]])
-        self.levels.append((found.source + start, target, found.transition, found.weight))
-        self.vanishing.append(found.vanishing)
+        self.parent.append(level.source[new[first]] + start)
+        self.via.append(level.transition[new[first]])
+        self.levels.append((level.source + start, target, level.transition, level.weight))
+        self.vanishing.append(level.vanishing)
         self.arcs += len(target)
 
-    def _narrow(self, rows: Ints) -> Expansion:
+    def _expand_each(self, rows: Ints) -> _Level:
         arcs: list[tuple[int, int, float]] = []
         after: list[Marking] = []
         vanishing = np.zeros(len(rows), dtype=bool)
@@ -357,11 +369,11 @@ class _Search:
             m = tuple(row)
             firings = [(t, float(w)) for t, w in semantics.enabled_immediates(self.rules, m)]
             vanishing[i] = bool(firings)
-            for t, w in firings or self._timed(m):
+            for t, w in firings or self._timed_rates(m):
                 arcs.append((i, t, w))
                 after.append(semantics.fire(self.rules, t, m))
         source, transition, weight = zip(*arcs, strict=True) if arcs else ((), (), ())
-        return Expansion(
+        return _Level(
             _ints(source),
             _ints(transition),
             np.array(weight, dtype=np.float64),
@@ -369,7 +381,7 @@ class _Search:
             vanishing,
         )
 
-    def _timed(self, m: Marking) -> list[tuple[int, float]]:
+    def _timed_rates(self, m: Marking) -> list[tuple[int, float]]:
         rates = semantics.clock_rates(self.rules, m)
         total = [
             (t, self.distribution[t] * x * semantics.running_clocks(self.rules, t, m))
@@ -385,7 +397,7 @@ class _Search:
             place = next(p for m in markings for p, k in enumerate(m) if k > MAX_TOKENS)
             raise _overflow(self.net, place) from None
 
-    def _wide(self, rows: Ints) -> Expansion:
+    def _expand_batch(self, rows: Ints) -> _Level:
         row, transition, weight, vanishing = many.choices(self.batch, rows)
         tangible = np.flatnonzero(~vanishing)
         clocks = many.clocks(self.batch, rows[tangible])
@@ -400,9 +412,7 @@ class _Search:
             _finite(self.net, int(transition[k]), float(weight[k]))
         order = np.lexsort((transition, source))
         source, transition, weight = source[order], transition[order], weight[order]
-        return Expansion(
-            source, transition, weight, self._fire(rows, source, transition), vanishing
-        )
+        return _Level(source, transition, weight, self._fire(rows, source, transition), vanishing)
 
     def _fire(self, rows: Ints, source: Ints, transition: Ints) -> Ints:
         after = np.empty((len(source), rows.shape[1]), dtype=np.int64)
@@ -410,13 +420,13 @@ class _Search:
             at = np.flatnonzero(transition == t)
             before = rows[source[at]]
             try:
-                after[at] = many.fired(self.batch, t, before)
-            # a multiplicity that depends on the marking, in Python's integers
+                after[at] = many.fire(self.batch, t, before)
+            # A marking-dependent multiplicity can exceed int64.
             except OverflowError:
                 return self._array(
                     [semantics.fire(self.rules, t, tuple(m)) for m in before.tolist()]
                 )
-        # an enabled transition leaves no debt: the sum went past the largest int64
+        # A negative count can only come from int64 overflow.
         if len(after) and after.min() < 0:
             raise _overflow(self.net, int(np.argmin(after.min(axis=0))))
         return after

@@ -1,6 +1,4 @@
-"""Large state spaces: what the kernels are given, and the chain on tangible markings without a
-graph in between.
-"""
+"""Direct construction of large Markov chains, without storing the reachability graph."""
 
 from __future__ import annotations
 
@@ -14,7 +12,6 @@ from spn.core.measure import Primitive
 from spn.core.net.semantics import Rules
 from spn.statespace import batch as many
 from spn.statespace.compiled import Explored, Search
-from spn.statespace.graph import distribution_array
 from spn.statespace.limits import Watch
 from spn.statespace.rewards import Rewards
 from spn.statespace.space import Floats, Ints, Limits, Rates, StateSpace
@@ -24,47 +21,45 @@ from spn.structural.bounds import bounds
 def search(
     r: Rules, distribution: Floats, limits: Limits, *, chain: bool, expressions: Sequence[Node] = ()
 ) -> Search:
-    """An exploration of a net with exponential distributions, prepared: places packed by the bounds
-    that the net's structure gives.
-    """
-    known = bounds(r.net).most
-    most = [known.get(p.name, max(1, p.initial)) for p in r.net.places]
-    watch = Watch(r, limits, known)
+    """Prepare a kernel search, with field widths taken from structural bounds."""
+    token_bounds = bounds(r.net).most
+    most = [token_bounds.get(p.name, max(1, p.initial)) for p in r.net.places]
+    watch = Watch(r, limits, token_bounds)
     return Search(r, compile_net(r.net, expressions), distribution, watch, most, chain=chain)
 
 
-def chain(r: Rules, rewards: Sequence[Primitive], limits: Limits) -> StateSpace | None:
-    """The state space with vanishing markings passed over as they are met: they are not stored.
+def chain(
+    r: Rules, distribution: Floats, rewards: Sequence[Primitive], limits: Limits
+) -> StateSpace | None:
+    """Build the chain, eliminating vanishing markings on the fly.
 
-    None where that is not possible: immediates lead round in circles, or one firing leads through
-    very many vanishing markings.
+    Returns None if immediates form a loop or one firing leads through too many vanishing markings.
     """
-    distribution = distribution_array(r.net)
-    found = search(r, distribution, limits, chain=True).run()
-    if found is None:
+    explored = search(r, distribution, limits, chain=True).run()
+    if explored is None:
         return None
-    dead, stuck = absorbing(r, found)
-    initial = np.zeros(len(found.markings))
-    initial[found.starts] = found.chances
+    dead, stuck = absorbing(r, explored)
+    initial = np.zeros(len(explored.markings))
+    initial[explored.starts] = explored.probabilities
     return StateSpace(
         net=r.net,
-        markings=found.markings,
+        markings=explored.markings,
         initial=initial,
-        rates=Rates(indptr=found.indptr, columns=found.columns, values=found.values),
-        rewards=Rewards(r, found.markings, rewards, distribution),
+        rates=Rates(indptr=explored.indptr, columns=explored.columns, values=explored.values),
+        rewards=Rewards(r, explored.markings, rewards, distribution),
         dead=dead,
         stuck=stuck,
-        arcs=found.firings,
+        arcs=explored.firings,
         vanishing=None if r.immediates else 0,
     )
 
 
-def absorbing(r: Rules, found: Explored) -> tuple[Ints, Ints]:
-    """The states where nothing is enabled, and those where something is, at speed 0."""
-    still = np.flatnonzero(np.diff(found.indptr) == 0)
-    if not len(still):
-        return still, still
-    clocks = many.clocks(many.batch(r), found.markings[still])
+def absorbing(r: Rules, explored: Explored) -> tuple[Ints, Ints]:
+    """Return the indices of dead states and of stuck states (enabled at speed 0)."""
+    terminal = np.flatnonzero(np.diff(explored.indptr) == 0)
+    if not len(terminal):
+        return terminal, terminal
+    clocks = many.clocks(many.batch(r), explored.markings[terminal])
     enabled = clocks.run.sum(axis=1) > 0
     moving = ((clocks.run > 0) & (clocks.rate > 0)).any(axis=1)
-    return still[~enabled], still[enabled & ~moving]
+    return terminal[~enabled], terminal[enabled & ~moving]

@@ -1,6 +1,4 @@
-"""Keeping an exploration within its limits, and looking from time to time whether it can end at
-all.
-"""
+"""Resource limits and periodic unboundedness checks during exploration."""
 
 from __future__ import annotations
 
@@ -12,31 +10,32 @@ from spn.statespace.space import Limits
 from spn.statespace.unboundedness import History, find_growth
 from spn.structural.bounds import bounds
 
-# states before the first search for unbounded growth; the next one at twice as many
+# State count at the first unboundedness check. Checks repeat whenever the count doubles.
 FIRST_CHECK = 200
 
 
 class Watch:
-    """Limits of an exploration. :meth:`due` is cheap and asked often, :meth:`look` may raise.
-    ``known``: the most tokens of places that the structure of the net shows, found at the first
-    look if not given; where it bounds all, growth need not be sought.
+    """Monitor of an exploration: poll :meth:`due` often, and then call :meth:`look`.
+
+    ``token_bounds`` holds structural bounds and is computed on demand if omitted. If it covers all
+    places, unboundedness checks are skipped.
     """
 
     def __init__(
-        self, rules: Rules, limits: Limits, known: Mapping[str, int] | None = None
+        self, rules: Rules, limits: Limits, token_bounds: Mapping[str, int] | None = None
     ) -> None:
-        self.rules, self.limits, self._known = rules, limits, known
+        self.rules, self.limits, self._token_bounds = rules, limits, token_bounds
         self.next_check = FIRST_CHECK
 
     @property
     def bounds(self) -> Mapping[str, int]:
-        if self._known is None:
-            self._known = bounds(self.rules.net).most
-        return self._known
+        if self._token_bounds is None:
+            self._token_bounds = bounds(self.rules.net).most
+        return self._token_bounds
 
     @property
     def next_count(self) -> int:
-        """The number of states at which to look again at the latest."""
+        """The state count at which the next check is required."""
         return min(self.next_check, self.limits.states + 1)
 
     def due(self, states: int, memory: float) -> bool:
@@ -46,7 +45,7 @@ class Watch:
         return states > self.limits.states or memory > self.limits.memory
 
     def look(self, history: History, memory: float, arcs: int) -> None:
-        """Raise if the states found show that the net is unbounded, or if there are too many."""
+        """Raise an error if the net is provably unbounded or a limit is exceeded."""
         self.next_check = 2 * history.count
         if not self.limits.bounded and len(self.bounds) < len(self.rules.net.places):
             find_growth(self.rules, history)

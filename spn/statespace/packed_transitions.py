@@ -1,8 +1,8 @@
-"""Transitions that a kernel decides and fires on packed words, all places at once.
+"""Word-parallel enabling tests and firings on packed markings.
 
-The tokens needed are taken from a word whose guard bits are set: a field with too few borrows its
-guard bit, which is then missing. Inhibitors and capacities are the same the other way round. (L.
-Lamport, Commun. ACM 18 (1975) 471: multiple byte processing with full-word instructions.)
+The required tokens are subtracted from a word whose guard bits are set. A field with too few tokens
+borrows from its guard bit and clears it. Inhibitors and capacities use the reverse subtraction. See
+L. Lamport, Commun. ACM 18 (1975) 471.
 """
 
 from __future__ import annotations
@@ -22,31 +22,30 @@ from spn.statespace import layout as at
 from spn.statespace.packing import Fields, Ints
 from spn.statespace.space import Floats
 
-LARGEST = 1e300  # of a rate, so that it stays finite when counted
+MAX_RATE = 1e300  # keeps the rate finite when multiplied by a clock count
 
 
 def plain_records(
-    r: Rules, net: CompiledNet, distribution: Floats, found: Fields, *, chain: bool
+    r: Rules, net: CompiledNet, distribution: Floats, packing: Fields, *, chain: bool
 ) -> Ints:
-    """The records (:mod:`spn.statespace.layout`) of all transitions, flat. Plain are timed
-    transitions of constant speed without guard, flush or multiplicities that depend on the marking,
-    with one server, or clocks as many as the tokens of their one input place.
+    """Return the flattened transition records of :mod:`spn.statespace.layout`.
+
+    A *plain* transition is timed, has constant speed and multiplicities, and has no guard or flush
+    arc. It has one server, or a single input place whose tokens determine its clock count.
     """
-    size = at.P_SIZE + 2 * found.width
+    size = at.P_SIZE + 2 * packing.width
     records = np.zeros((max(1, len(r.transitions)), size), dtype=np.int64)
     for t in r.timed:
-        record = _record(r, r.transitions[t], float(distribution[t]), found)
+        record = _record(r, r.transitions[t], float(distribution[t]), packing)
         if record is not None:
             wakes = chain and any(_may_enable(r, t, u) for u in net.dependencies.immediates[t])
-            stays = not wakes and _is_seen(r.transitions[t], found)
+            stays = not wakes and _overflow_is_detectable(r.transitions[t], packing)
             records[t] = [*record[: at.P_FIRES], int(stays), *record[at.P_FIRES :]]
     return records.reshape(-1)
 
 
 def _may_enable(r: Rules, fired: int, t: int) -> bool:
-    """Whether a firing of constant effect may enable an immediate that was not: what it adds meets
-    an arc that asks for tokens, what it takes one that asks for few, or either an expression.
-    """
+    """Return whether a firing with constant effect may newly enable the immediate ``t``."""
     tr, by = r.transitions[t], r.transitions[fired]
     change: dict[int, int] = {}
     for sign, groups in ((-1, by.inputs), (1, by.outputs)):
@@ -59,29 +58,31 @@ def _may_enable(r: Rules, fired: int, t: int) -> bool:
     )
     if any(places_of(e) & moved for e in read):
         return True
-    asking = {g.place for g in (*tr.inputs, *tr.tests)}
+    required = {g.place for g in (*tr.inputs, *tr.tests)}
     limiting = {
         g.place
         for g in (*tr.inhibitors, *(g for g in tr.outputs if r.capacities[g.place] is not None))
     }
-    return any((k > 0 and p in asking) or (k < 0 and p in limiting) for p, k in change.items())
+    return any((k > 0 and p in required) or (k < 0 and p in limiting) for p, k in change.items())
 
 
-def guards(found: Fields) -> Ints:
-    """The guard bits of each word."""
-    words = [0] * found.width
-    for w, shift, mask in found.table.tolist():
+def guards(packing: Fields) -> Ints:
+    """Return the mask of guard bits for each word."""
+    words = [0] * packing.width
+    for w, shift, mask in packing.table.tolist():
         words[w] |= (mask + 1) << shift
-    return signed(words)
+    return to_int64(words)
 
 
-def signed(words: Sequence[int]) -> Ints:
-    """Integers modulo 2^64, as the kernel's words."""
+def to_int64(words: Sequence[int]) -> Ints:
+    """Convert integers to int64 modulo 2^64."""
     return np.array([w % 2**64 for w in words], dtype=np.uint64).view(np.int64)
 
 
-def _record(r: Rules, tr: TransitionRules, distribution: float, found: Fields) -> list[int] | None:
-    """A record without the word P_FIRES, or None for a transition that is not plain."""
+def _record(
+    r: Rules, tr: TransitionRules, distribution: float, packing: Fields
+) -> list[int] | None:
+    """Build a record without its P_FIRES word; return None if the transition is not plain."""
     t = tr.transition
     assert isinstance(t, Timed)
     groups = (*tr.inputs, *tr.tests, *tr.inhibitors, *tr.outputs)
@@ -97,18 +98,18 @@ def _record(r: Rules, tr: TransitionRules, distribution: float, found: Fields) -
     rate = distribution * float(speed)
     present = [g for g in tr.inputs if g.constant]
     counted = t.servers != 1 and bool(present)
-    if not 0 < rate < LARGEST or (counted and (len(present) > 1 or present[0].constant != 1)):
+    if not 0 < rate < MAX_RATE or (counted and (len(present) > 1 or present[0].constant != 1)):
         return None
     needs: dict[int, int] = {}
     for g in chained(tr.inputs, tr.tests):
         needs[g.place] = max(needs.get(g.place, 0), g.constant or 0)
     limits = _limits(r, tr)
-    most = found.most.tolist()
-    if any(k > most[p] for p, k in needs.items()) or any(k < 0 for k in limits.values()):
+    max_tokens = packing.most.tolist()
+    if any(k > max_tokens[p] for p, k in needs.items()) or any(k < 0 for k in limits.values()):
         return None
-    place = found.table[present[0].place].tolist() if counted else [0, 0, 0]
+    place = packing.table[present[0].place].tolist() if counted else [0, 0, 0]
     servers = -1 if t.servers == INFINITE else int(t.servers)
-    upper = {p: min(k, limits.get(p, k)) for p, k in enumerate(most)}
+    upper = {p: min(k, limits.get(p, k)) for p, k in enumerate(max_tokens)}
     kind = 2 if counted else 1
     return [
         kind,
@@ -116,25 +117,23 @@ def _record(r: Rules, tr: TransitionRules, distribution: float, found: Fields) -
         *place,
         servers,
         int(bool(limits)),
-        *_words(needs, found),
-        *_words(upper, found),
+        *_words(needs, packing),
+        *_words(upper, packing),
     ]
 
 
-def _is_seen(tr: TransitionRules, found: Fields) -> bool:
-    """Whether a field that a firing makes run over sets its guard bit, and does not run over that
-    too.
-    """
-    return all((g.constant or 0) <= found.table[g.place, 2] for g in tr.outputs)
+def _overflow_is_detectable(tr: TransitionRules, packing: Fields) -> bool:
+    """Return whether any field overflow caused by a firing stops at the guard bit."""
+    return all((g.constant or 0) <= packing.table[g.place, 2] for g in tr.outputs)
 
 
 def _limits(r: Rules, tr: TransitionRules) -> dict[int, int]:
-    """The most tokens of places with which inhibitors and capacities let a transition fire."""
+    """Return the maximum token count per place that inhibitors and capacities allow."""
     limits: dict[int, int] = {}
     for g in tr.inhibitors:
         if g.constant:
-            most = g.constant - 1
-            limits[g.place] = min(limits.get(g.place, most), most)
+            max_tokens = g.constant - 1
+            limits[g.place] = min(limits.get(g.place, max_tokens), max_tokens)
     for g in tr.outputs:
         capacity = r.capacities[g.place]
         if capacity is not None:
@@ -144,10 +143,10 @@ def _limits(r: Rules, tr: TransitionRules) -> dict[int, int]:
     return limits
 
 
-def _words(tokens: Mapping[int, int], found: Fields) -> list[int]:
-    words = [0] * found.width
+def _words(tokens: Mapping[int, int], packing: Fields) -> list[int]:
+    words = [0] * packing.width
     for p, k in tokens.items():
-        w, shift, _ = found.table[p].tolist()
+        w, shift, _ = packing.table[p].tolist()
         words[w] |= k << shift
-    numbers: list[int] = signed(words).tolist()
+    numbers: list[int] = to_int64(words).tolist()
     return numbers

@@ -1,4 +1,4 @@
-"""Markings packed into 64-bit words: each place has a field of as many bits as its tokens need."""
+"""Markings packed into 64-bit words, with one bit field per place."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ Halves = NDArray[np.int32]
 Whole = Ints | Halves
 
 WORD = 64
-WIDEST = 63  # bits of a field: the largest int64
+MAX_FIELD_BITS = 63  # bits of a field: the largest int64
 ROWS = 100_000  # unpacked at a time
 
 
 @dataclass(frozen=True, slots=True)
 class Fields:
-    """Where each place lies: ``table`` (places, 3) holds the number of its word, the shift, and the
-    mask, which is also the most tokens that fit; ``width`` is the number of words a marking.
-    ``guarded``: above each field is a bit that no marking sets, so that all fields of a word can be
-    compared, or added to, at once.
+    """Bit layout of a packed marking of ``width`` words.
+
+    ``table`` has shape (places, 3) and holds the word index, shift and mask. If ``guarded``, a
+    spare bit above each field allows word-parallel comparison and addition.
     """
 
     table: Ints
@@ -32,27 +32,25 @@ class Fields:
 
     @property
     def most(self) -> Ints:
-        """The most tokens that each place can hold in its field."""
+        """The largest token count that fits in each field."""
         most: Ints = self.table[:, 2]
         return most
 
 
 def fields(most: Sequence[int]) -> Fields:
-    """Fields for places that hold up to ``most`` tokens (each below 2^63), guarded where that takes
-    no more words.
-    """
-    bits = [min(WIDEST, max(1, int(k).bit_length())) for k in most]
-    plain, guarded = _laid(bits, 0), _laid(bits, 1)
+    """Lay out fields for token bounds below 2^63, with guard bits if they cost no word."""
+    bits = [min(MAX_FIELD_BITS, max(1, int(k).bit_length())) for k in most]
+    plain, guarded = _lay_out(bits, 0), _lay_out(bits, 1)
     return guarded if guarded.width <= plain.width else plain
 
 
-def _laid(bits: Sequence[int], guard: int) -> Fields:
-    """The widest first, each into the first word with room."""
+def _lay_out(bits: Sequence[int], guard: int) -> Fields:
+    """Assign fields to words by first-fit decreasing."""
     table = np.zeros((len(bits), 3), dtype=np.int64)
     free: list[int] = []
     for p in sorted(range(len(bits)), key=lambda p: -bits[p]):
         size = bits[p] + guard
-        word = next((w for w, room in enumerate(free) if room >= size), len(free))
+        word = next((w for w, available in enumerate(free) if available >= size), len(free))
         if word == len(free):
             free.append(WORD)
         table[p] = word, WORD - free[word], (1 << bits[p]) - 1
@@ -62,9 +60,10 @@ def _laid(bits: Sequence[int], guard: int) -> Fields:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Markings:
-    """Markings of ``places`` places, packed: ``words`` (markings, width). Reading gives plain int64
-    arrays, ``m[i]`` one marking (places), ``m[rows]`` several (rows, places); only what is asked
-    for is unpacked.
+    """Packed markings, stored in ``words`` of shape (markings, width).
+
+    Indexing unpacks only the selected rows. ``m[i]`` is an int64 array of shape (places,), and
+    ``m[rows]`` has shape (rows, places).
     """
 
     words: Ints
@@ -86,35 +85,35 @@ class Markings:
         return len(self.words) * self.places
 
     def column(self, place: int) -> Ints:
-        """The tokens of one place in every marking."""
+        """Return the token count of one place in every marking."""
         word, shift, mask = self.fields.table[place].tolist()
-        found: Ints = (self.words[:, word] >> shift) & mask
-        return found
+        tokens: Ints = (self.words[:, word] >> shift) & mask
+        return tokens
 
     def columns(self, places: Sequence[int]) -> Ints:
-        """The tokens of some places in every marking (markings, places)."""
-        found = np.empty((len(self), len(places)), dtype=np.int64)
+        """Return the token counts of selected places, shape (markings, places)."""
+        tokens = np.empty((len(self), len(places)), dtype=np.int64)
         for k, p in enumerate(places):
-            found[:, k] = self.column(p)
-        return found
+            tokens[:, k] = self.column(p)
+        return tokens
 
     def rows(self, at: Any) -> Markings:
-        """Some of the markings, still packed."""
+        """Select markings without unpacking them."""
         return Markings(self.words[at], self.fields)
 
     def first(self, places: int) -> Markings:
-        """The same markings over the first places alone."""
+        """Project the markings onto the first ``places`` places."""
         return Markings(
             self.words, Fields(self.fields.table[:places], self.fields.width, self.fields.guarded)
         )
 
     def blocks(self) -> Iterator[tuple[int, Ints]]:
-        """All markings, some at a time, with the number of the first of them."""
+        """Yield (start index, unpacked markings) in blocks."""
         for begin in range(0, len(self), ROWS):
             yield begin, self[begin : begin + ROWS]
 
     def most(self) -> Ints:
-        """The most tokens in each place."""
+        """Return the maximum token count of each place."""
         return np.array([int(self.column(p).max()) for p in range(self.places)], dtype=np.int64)
 
     def __getitem__(self, at: Any) -> Ints:
@@ -123,23 +122,21 @@ class Markings:
             return self[rows][..., places]
         words = self.words[at]
         word, shift, mask = self.fields.table.T
-        found: Ints = (words[..., word] >> shift) & mask
-        return found
+        tokens: Ints = (words[..., word] >> shift) & mask
+        return tokens
 
     def __array__(self, dtype: Any = None, copy: bool | None = None) -> NDArray[Any]:
         return np.asarray(self[:], dtype=dtype)
 
     def tolist(self) -> list[list[int]]:
-        found: list[list[int]] = self[:].tolist()
-        return found
+        tokens: list[list[int]] = self[:].tolist()
+        return tokens
 
 
 def pack_markings(rows: Ints) -> Markings:
-    """The rows (markings, places) of an array, each number from 0 to 2^63 - 1, packed as tightly as
-    they allow.
-    """
-    found = fields(rows.max(axis=0).tolist() if len(rows) else [1] * rows.shape[1])
-    words = np.zeros((len(rows), found.width), dtype=np.int64)
-    for p, (word, shift, _) in enumerate(found.table.tolist()):
+    """Pack a non-negative array of shape (markings, places) into minimal fields."""
+    packing = fields(rows.max(axis=0).tolist() if len(rows) else [1] * rows.shape[1])
+    words = np.zeros((len(rows), packing.width), dtype=np.int64)
+    for p, (word, shift, _) in enumerate(packing.table.tolist()):
         words[:, word] |= rows[:, p] << shift
-    return Markings(words, found)
+    return Markings(words, packing)

@@ -55,12 +55,12 @@ from spn.structural.siphons import minimal_siphons
 SUMS = "the sums of tokens that are kept leave no {} marking"
 SAFETY = ("always", "invariant", "bounded", "deadlock_free")
 UNBOUNDED = ("E0600", "E0601")
-LARGE = 200_000  # arcs from which a kernel is worth its loading
-# states times transitions up to which the nearest marking that shows a net not to be live is sought
+LARGE = 200_000  # arc count at which loading the kernel pays off
+# Largest states * transitions for which a shortest liveness counterexample is computed.
 MARKS = 200_000_000
-SEARCHED = 5_000  # markings looked at for a counterexample where the graph cannot be built
+SEARCHED = 5_000  # markings searched for a counterexample when the graph cannot be built
 SEARCH = SearchLimits(most=200, seconds=1.0)  # for siphons
-ENDLESS = frozenset(
+FULL_SUPPORT = frozenset(
     {
         "exp",
         "erlang",
@@ -162,8 +162,9 @@ def _carry_over(p: Property, verdict: Verdict, restricting: str) -> Verdict:
 
 
 def untimed_net(net: Net) -> Net:
-    """The same net with exponential clocks: every enabled transition whose clocks run may fire
-    next. Links are left out where every transfer gets some of them in every marking.
+    """Make all clocks exponential, so that any running clock may expire next.
+
+    Transfers with a constant positive share always progress, so their links are dropped.
     """
 
     def exponential(t: Transition) -> Transition:
@@ -184,9 +185,9 @@ def untimed_net(net: Net) -> Net:
 
 
 def takes_any_time(distribution: Distribution) -> bool:
-    """Whether the distribution may be as short and as long as you like."""
+    """Return whether the distribution's support is all of (0, inf)."""
     return any(
-        x.distribution.family in ENDLESS and x.shift == 0 and x.scale > 0
+        x.distribution.family in FULL_SUPPORT and x.shift == 0 and x.scale > 0
         for x in leaves(distribution)
     )
 
@@ -345,9 +346,7 @@ class Monitor:
             return None
 
     def is_waiting(self, m: Marking, before: bool) -> bool:
-        """For ``leads(A, B)``: whether A has held without B since, given that for the last
-        marking.
-        """
+        """Update, for ``leads(A, B)``, whether A has held and B has not held since."""
         if self.property.claim != "leads":
             return False
         first, then = self.property.conditions
@@ -414,7 +413,12 @@ def _search_feasible(
                 del monitors[i]
                 yield (
                     i,
-                    Verdict(holds=False, reason=reason, firings=_way(net, parents, m), marking=m),
+                    Verdict(
+                        holds=False,
+                        reason=reason,
+                        firings=_firing_sequence(net, parents, m),
+                        marking=m,
+                    ),
                 )
         clocks = {t: semantics.running_clocks(r, t, m) for t, _ in successors if t in instant}
         if len(successors) > 1 and any(instant[t] for t in clocks):
@@ -425,9 +429,11 @@ def _search_feasible(
                 queue.append((after, waiting))
 
 
-def _way(net: Net, found: dict[Marking, tuple[Marking, int] | None], m: Marking) -> tuple[str, ...]:
+def _firing_sequence(
+    net: Net, parents: dict[Marking, tuple[Marking, int] | None], m: Marking
+) -> tuple[str, ...]:
     names: list[str] = []
-    while (step := found[m]) is not None:
+    while (step := parents[m]) is not None:
         m, t = step
         names.append(net.transitions[t].name)
     return tuple(reversed(names))
@@ -441,12 +447,10 @@ def _condition(p: Property) -> Node:
 
 
 def _by_structure(net: Net, p: Property) -> Verdict | None:
-    """What the structure proves, so that no state space is needed (nor finite); None where it
-    proves nothing.
-    """
+    """Decide a property by structural analysis, or return None. The net may be unbounded."""
     match p.claim:
         case "invariant":
-            return _kept(net, p) or _always_by_structure(net, _condition(p))
+            return _refute_invariant(net, p) or _always_by_structure(net, _condition(p))
         case "always":
             return _always_by_structure(net, p.conditions[0])
         case "bounded":
@@ -461,8 +465,8 @@ def _always_by_structure(net: Net, condition: Node) -> Verdict | None:
     return None if why is None else Verdict(holds=True, reason=f"by the structure: {why}")
 
 
-def _kept(net: Net, p: Property) -> Verdict | None:
-    """An invariant that is wrong from the start, and that no firing changes."""
+def _refute_invariant(net: Net, p: Property) -> Verdict | None:
+    """Refute an invariant that is initially false and that no firing changes."""
     left, right = p.conditions
     gap = add_forms(linear_form(fold(left)), scale_form(linear_form(fold(right)), Fraction(-1)))
     if gap is None or not unchanged(incidence(net), gap[0]):
@@ -479,24 +483,22 @@ def _kept(net: Net, p: Property) -> Verdict | None:
 
 def _bounded_by_structure(net: Net) -> Verdict | None:
     bounds = place_bounds(net, best=False)
-    known = [b for b in bounds if b is not None]
-    if len(known) < len(bounds):
+    finite = [b for b in bounds if b is not None]
+    if len(finite) < len(bounds):
         return None
-    most = max(known, default=0)
-    where = f": no place ever holds more than {most:,}" if known else ""
+    most = max(finite, default=0)
+    where = f": no place ever holds more than {most:,}" if finite else ""
     return Verdict(holds=True, reason=f"by the structure{where}")
 
 
 def _by_siphons(net: Net, claim: str) -> Verdict | None:
-    """Freedom from deadlock, by sums of tokens or by Commoner's condition, and by the latter
-    liveness for nets with a free choice.
-    """
+    """Prove deadlock freedom by invariants or siphons, or free-choice liveness by siphons."""
     if claim == "deadlock_free" and no_dead_marking(net):
         return Verdict(holds=True, reason=f"by the structure: {SUMS.format('dead')}")
     if inapplicable(net):
         return None
-    found = commoner(net, minimal_siphons(net, SEARCH))
-    holds = found.live if claim == "live" else found.deadlock_free
+    conclusion = commoner(net, minimal_siphons(net, SEARCH))
+    holds = conclusion.live if claim == "live" else conclusion.deadlock_free
     return (
         Verdict(holds=True, reason="by the structure: every siphon holds a marked trap")
         if holds
@@ -525,20 +527,20 @@ class GraphChecker:
     def verdict(self, p: Property) -> Verdict:
         match p.claim:
             case "always" | "invariant":
-                found = self._always(_condition(p))
+                outcome = self._check_always(_condition(p))
             case "bounded":
-                found = self._bounded()
+                outcome = self._check_bounded()
             case "deadlock_free":
-                found = self._deadlock_free()
+                outcome = self._check_deadlock_free()
             case "reversible":
-                found = self._reversible()
+                outcome = self._check_reversible()
             case "live":
-                found = self._live()
+                outcome = self._check_live()
             case "home":
-                found = self._home(p.conditions[0])
+                outcome = self._check_home(p.conditions[0])
             case _:
-                found = self._leads(*p.conditions)
-        if found.holds or p.claim not in SAFETY:
+                outcome = self._check_leads(*p.conditions)
+        if outcome.holds or p.claim not in SAFETY:
             for condition in p.conditions:
                 undefined = np.flatnonzero(
                     np.isnan(expression_values(self.rules, condition, self.graph.markings))
@@ -550,18 +552,18 @@ class GraphChecker:
                     return Verdict(
                         holds=None, reason=f"the condition is undefined in marking {where}"
                     )
-        return found
+        return outcome
 
     def traps(self, p: Property) -> Bools:
         """Return the states from which the goal of a liveness property cannot be reached."""
         if p.claim == "live":
-            _, label, never_left = self._components()
+            _, label, is_terminal = self._components()
             fired = firing_in(
-                np.flatnonzero(never_left), label, self.graph, len(self.net.transitions)
+                np.flatnonzero(is_terminal), label, self.graph, len(self.net.transitions)
             )
             trapped = np.zeros(self.n, dtype=bool)
             for t in np.flatnonzero(~fired.all(axis=0)):
-                trapped |= self._never(self.graph.transition == t)
+                trapped |= self._cannot_reach(self.graph.transition == t)
             return trapped
         goal = self._initial() if p.claim == "reversible" else self._where(p.conditions[-1])
         return ~self._reaching(goal, np.ones(self.n, dtype=bool))
@@ -576,7 +578,7 @@ class GraphChecker:
 
     # --- paths
 
-    def _to(self, state: int) -> tuple[str, ...]:
+    def _firings_to(self, state: int) -> tuple[str, ...]:
         path = path_to(state, self.graph.parent)
         return tuple(
             self.net.transitions[int(self.graph.via[s])].name
@@ -584,15 +586,15 @@ class GraphChecker:
             if self.graph.via[s] >= 0
         )
 
-    def _fails(self, state: int, reason: str) -> Verdict:
+    def _counterexample(self, state: int, reason: str) -> Verdict:
         marking: Marking = tuple(self.graph.markings[state].tolist())
-        return Verdict(holds=False, reason=reason, firings=self._to(state), marking=marking)
+        return Verdict(holds=False, reason=reason, firings=self._firings_to(state), marking=marking)
 
     def _where(self, condition: Node) -> Bools:
         return np.asarray(expression_values(self.rules, condition, self.graph.markings) != 0)
 
     def _components(self) -> tuple[int, Ints, list[bool]]:
-        """Strongly connected components: how many, of each state, and which are never left."""
+        """Return the number of strong components, the state labels and the terminal flags."""
         if self._parts is None:
             count, label = strong_components(self.indptr, self.graph.target)
             self._parts = count, label, closed(count, label, self.graph.source, self.graph.target)
@@ -600,47 +602,49 @@ class GraphChecker:
 
     # --- claims
 
-    def _always(self, condition: Node) -> Verdict:
+    def _check_always(self, condition: Node) -> Verdict:
         violated = np.flatnonzero(~self._where(condition))
         if len(violated):
-            return self._fails(int(violated[0]), "violated")
+            return self._counterexample(int(violated[0]), "violated")
         return Verdict(holds=True, reason=f"in all {self.n:,} {self.noun}")
 
-    def _bounded(self) -> Verdict:
+    def _check_bounded(self) -> Verdict:
         most = (
             self.graph.markings.most()
             if self.graph.markings.places
             else np.zeros(1, dtype=np.int64)
         )
         where = self.net.places[int(most.argmax())].name if self.net.places else ""
-        shown = f"; at most {int(most.max())} tokens in a place, {where}" if where else ""
-        return Verdict(holds=True, reason=f"{self.n:,} {self.noun}{shown}")
+        detail = f"; at most {int(most.max())} tokens in a place, {where}" if where else ""
+        return Verdict(holds=True, reason=f"{self.n:,} {self.noun}{detail}")
 
-    def _deadlock_free(self) -> Verdict:
+    def _check_deadlock_free(self) -> Verdict:
         ends = np.flatnonzero(np.diff(self.indptr) == 0).tolist()
         markings = self.graph.markings
         dead = next(
             (s for s in ends if semantics.is_dead(self.rules, tuple(markings[s].tolist()))), None
         )
         if dead is not None:
-            return self._fails(dead, "no transition is enabled")
+            return self._counterexample(dead, "no transition is enabled")
         stuck = f"; {len(ends)} of them stuck, where every speed is 0" if ends else ""
         return Verdict(
             holds=True, reason=f"in all {self.n:,} {self.noun} a transition is enabled{stuck}"
         )
 
-    def _reversible(self) -> Verdict:
+    def _check_reversible(self) -> Verdict:
         lost = np.flatnonzero(~self._reaching(self._initial(), np.ones(self.n, dtype=bool)))
         if not len(lost):
             return Verdict(
                 holds=True, reason=f"from all {self.n:,} {self.noun} there is a way back"
             )
-        return self._fails(int(lost[0]), "somewhere there is no way back to the initial marking")
+        return self._counterexample(
+            int(lost[0]), "somewhere there is no way back to the initial marking"
+        )
 
-    def _live(self) -> Verdict:
-        _, label, never_left = self._components()
+    def _check_live(self) -> Verdict:
+        _, label, is_terminal = self._components()
         transitions = len(self.net.transitions)
-        final = np.flatnonzero(never_left)
+        final = np.flatnonzero(is_terminal)
         missing = ~firing_in(final, label, self.graph, transitions)
         lost = np.flatnonzero(missing.any(axis=0))
         if not len(lost):
@@ -648,36 +652,36 @@ class GraphChecker:
                 holds=True, reason=f"all {transitions} transitions can always fire again"
             )
         if self.n * len(lost) <= MARKS:
-            never = {int(t): self._never(self.graph.transition == t) for t in lost}
+            never = {int(t): self._cannot_reach(self.graph.transition == t) for t in lost}
             state = min(int(np.argmax(states)) for states in never.values())
             names = [self.net.transitions[t].name for t, states in never.items() if states[state]]
         else:
-            row = np.full(len(never_left), -1)
+            row = np.full(len(is_terminal), -1)
             row[final] = np.arange(len(final))
-            # the last for components that are left again
+            # The extra entry, at index -1, stands for non-terminal components.
             failing = np.append(missing.any(axis=1), False)
             state = int(np.flatnonzero(failing[row[label]])[0])
             names = [
                 self.net.transitions[int(t)].name
                 for t in np.flatnonzero(missing[row[label[state]]])
             ]
-        shown = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
-        return self._fails(state, f"from some marking on {shown} can never fire again")
+        detail = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+        return self._counterexample(state, f"from some marking on {detail} can never fire again")
 
-    def _never(self, arcs: Bools) -> Bools:
-        """The states from which none of the arcs can be reached."""
+    def _cannot_reach(self, arcs: Bools) -> Bools:
+        """Return a mask of the states that cannot reach any of the arcs."""
         sources = np.zeros(self.n, dtype=bool)
         sources[self.graph.source[arcs]] = True
         return ~self._reaching(sources, np.ones(self.n, dtype=bool))
 
-    def _home(self, condition: Node) -> Verdict:
+    def _check_home(self, condition: Node) -> Verdict:
         never = np.flatnonzero(~self._reaching(self._where(condition), np.ones(self.n, dtype=bool)))
         if not len(never):
             return Verdict(holds=True, reason=f"it can be reached from all {self.n:,} {self.noun}")
-        return self._fails(int(never[0]), "from some marking it can never be reached")
+        return self._counterexample(int(never[0]), "from some marking it can never be reached")
 
-    def _leads(self, first: Node, then: Node) -> Verdict:
-        """Whenever ``first`` holds, ``then`` holds at once or later with probability 1."""
+    def _check_leads(self, first: Node, then: Node) -> Verdict:
+        """Check that ``then`` follows ``first``, immediately or later, with probability 1."""
         target = self._where(then)
         everywhere = np.ones(self.n, dtype=bool)
         hopeless = ~self._reaching(target, everywhere)
@@ -685,44 +689,42 @@ class GraphChecker:
         states = np.flatnonzero(self._where(first) & doubtful)
         if not len(states):
             return Verdict(holds=True, reason="always, then or later, with probability 1")
-        first_of_all = int(states[0])
-        way = self._forwards(first_of_all, hopeless, ~target)
-        if not way:
-            return self._fails(
-                first_of_all, "the first may hold, and the second never hold from then on"
+        state = int(states[0])
+        firings = self._shortest_path(state, hopeless, ~target)
+        if not firings:
+            return self._counterexample(
+                state, "the first may hold, and the second never hold from then on"
             )
-        shown = (
-            f"{', '.join(way[:SHOWN])}"
-            f"{f' and {len(way) - SHOWN} more firings' if len(way) > SHOWN else ''}"
+        detail = (
+            f"{', '.join(firings[:SHOWN])}"
+            f"{f' and {len(firings) - SHOWN} more firings' if len(firings) > SHOWN else ''}"
         )
-        return self._fails(
-            first_of_all,
-            f"the first may hold, and the second need never hold from then on: not after {shown}",
+        return self._counterexample(
+            state,
+            f"the first may hold, and the second need never hold from then on: not after {detail}",
         )
 
-    def _forwards(self, state: int, goal: Bools, through: Bools) -> list[str]:
-        """The firings of a shortest way from a state to a goal by states in ``through``."""
-        found: dict[int, tuple[int, int]] = {}
+    def _shortest_path(self, state: int, goal: Bools, through: Bools) -> list[str]:
+        """Return a shortest firing sequence to ``goal`` that stays within ``through``."""
+        parents: dict[int, tuple[int, int]] = {}
         waiting = deque([state])
         at = state
         while not goal[at]:
             at = waiting.popleft()
             for arc in range(int(self.indptr[at]), int(self.indptr[at + 1])):
                 new = int(self.graph.target[arc])
-                if new != state and new not in found and (through[new] or goal[new]):
-                    found[new] = at, arc
+                if new != state and new not in parents and (through[new] or goal[new]):
+                    parents[new] = at, arc
                     waiting.append(new)
         names: list[str] = []
         while at != state:
-            at, arc = found[at]
+            at, arc = parents[at]
             if self.graph.transition[arc] >= 0:
                 names.append(self.net.transitions[int(self.graph.transition[arc])].name)
         return names[::-1]
 
     def _reaching(self, goal: Bools, through: Bools) -> Bools:
-        """The states from which ``goal`` can be reached by states in ``through`` (the goal
-        included).
-        """
+        """Return a mask of the states in ``goal`` or with a path to it within ``through``."""
         budget.check()
         if len(self.graph.target) > LARGE:
             from spn.statespace import kernels
@@ -748,8 +750,9 @@ class GraphChecker:
 
 
 def firing_in(final: Ints, label: Ints, graph: Graph, transitions: int) -> Bools:
-    """Which transitions fire in each of some components that are never left (components,
-    transitions); ``label``: that of each state.
+    """Return which transitions fire in each terminal component.
+
+    The shape is (len(final), transitions). ``label`` holds the component of each state.
     """
     row = np.full(int(label.max(initial=0)) + 1, -1)
     row[final] = np.arange(len(final))

@@ -1,6 +1,4 @@
-"""Rewards of the states of a large space, computed from the packed markings when they are read, and
-not kept.
-"""
+"""Reward vectors of large state spaces, computed on access from packed markings."""
 
 from __future__ import annotations
 
@@ -18,40 +16,41 @@ from spn.statespace.space import Floats
 
 
 class Rewards(Mapping[Primitive, Floats]):
-    """The mean per second of each primitive in each state (n). ``distribution``: rate of each
-    transition's exponential distribution per unit of its clock's rate, which firing rates need.
-    Those of immediates are found together, and kept: every firing has to be followed for them. A
-    link's rate is none of these: TypeError.
+    """Lazy mapping from a reward to its rate per second in each state.
+
+    Firing rates require ``distribution``, each transition's exponential rate at unit speed. Those
+    of immediate transitions need a pass over all firings, so they are computed together and cached.
+    Link rates are unsupported and raise TypeError.
     """
 
     def __init__(
         self,
         r: Rules,
         markings: Markings,
-        wanted: Sequence[Primitive],
+        rewards: Sequence[Primitive],
         distribution: Floats | None = None,
     ) -> None:
         self.rules, self.markings, self.distribution = r, markings, distribution
-        self.wanted = tuple(dict.fromkeys(wanted))
+        self.rewards = tuple(dict.fromkeys(rewards))
         self.index = transition_index(r.net)
         if any(
             isinstance(p, LinkRate) or (isinstance(p, FiringRate) and distribution is None)
-            for p in self.wanted
+            for p in self.rewards
         ):
             raise TypeError("not a state reward")
         self._immediate: dict[FiringRate, Floats] = {}
-        nodes = list(dict.fromkeys(v for p in self.wanted if (v := _expression(p)) is not None))
+        nodes = list(dict.fromkeys(v for p in self.rewards if (v := _expression(p)) is not None))
         self._compiled = compile_net(r.net, nodes)
         self._program = dict(zip(nodes, self._compiled.expressions, strict=True))
 
     def __len__(self) -> int:
-        return len(self.wanted)
+        return len(self.rewards)
 
     def __iter__(self) -> Iterator[Primitive]:
-        return iter(self.wanted)
+        return iter(self.rewards)
 
     def __getitem__(self, p: Primitive) -> Floats:
-        if p not in self.wanted:
+        if p not in self.rewards:
             raise KeyError(p)
         match p:
             case TimeAverage(value=Tokens(place=name)):
@@ -62,68 +61,66 @@ class Rewards(Mapping[Primitive, Floats]):
                 self.rules.net.transitions[self.index[t]], Immediate
             ):
                 if p not in self._immediate:
-                    self._follow()
+                    self._compute_immediate_rates()
                 return self._immediate[p]
-        return self._each(p)
+        return self._evaluate(p)
 
-    def _each(self, p: Primitive) -> Floats:
+    def _evaluate(self, p: Primitive) -> Floats:
         from spn.statespace import kernels
 
-        bench = self._bench()
+        registers = self._registers()
         out = np.empty(len(self.markings))
         program = self._code(p)
         match p:
             case TimeAverage():
-                kernels.expression_rewards(bench, program, 0, len(out), out)
+                kernels.expression_rewards(registers, program, 0, len(out), out)
             case FiringRate(transition=t):
-                kernels.timed_rewards(bench, self.index[t], program, 0, 0, len(out), out)
+                kernels.timed_rewards(registers, self.index[t], program, 0, 0, len(out), out)
             case RunningClocks(transition=t):
-                kernels.timed_rewards(bench, self.index[t], 0, 1, 0, len(out), out)
+                kernels.timed_rewards(registers, self.index[t], 0, 1, 0, len(out), out)
         return out
 
     def _code(self, p: Primitive) -> int:
-        """The program of the expression that a primitive reads, 0 for none."""
+        """Return the program offset of a reward's expression, or 0 if it has none."""
         node = _expression(p)
         return 0 if node is None else self._program[node]
 
-    def _bench(self) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
+    def _registers(self) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
         from spn.statespace import layout as at
-        from spn.statespace.compiled import Bench
+        from spn.statespace.compiled import Workspace
 
         distribution = (
             self.distribution
             if self.distribution is not None
             else np.zeros(max(1, len(self.rules.transitions)))
         )
-        self._held = Bench(
+        self._workspace = Workspace(
             self.rules, self._compiled, distribution, self.markings.fields, chain=True
         )
-        self._held.hold(at.R_WORDS, self.markings.words)
-        self._held.set(at.R_COUNT, len(self.markings))
-        return self._held.registers
+        self._workspace.hold(at.R_WORDS, self.markings.words)
+        self._workspace.set(at.R_COUNT, len(self.markings))
+        return self._workspace.registers
 
-    def _follow(self) -> None:
-        """The firing rates of all immediates asked for, by following every timed firing through the
-        vanishing markings.
-        """
+    def _compute_immediate_rates(self) -> None:
+        """Compute the firing rates of immediates by following every timed firing."""
         from spn.statespace import kernels
 
-        asked = [
+        immediates = [
             p
-            for p in self.wanted
+            for p in self.rewards
             if isinstance(p, FiringRate) and self.index[p.transition] in self.rules.immediates
         ]
-        wanted = np.array(
-            [[self.index[p.transition], self._code(p)] for p in asked], dtype=np.int64
+        programs = np.array(
+            [[self.index[p.transition], self._code(p)] for p in immediates], dtype=np.int64
         )
-        out = np.zeros((len(self.markings), len(asked)))
-        status = kernels.immediate_rewards(self._bench(), wanted, out)
+        out = np.zeros((len(self.markings), len(immediates)))
+        status = kernels.immediate_rewards(self._registers(), programs, out)
         assert status == 0, "a state was expanded before, so that it can be expanded again"
-        self._immediate = {p: np.ascontiguousarray(out[:, k]) for k, p in enumerate(asked)}
+        self._immediate = {p: np.ascontiguousarray(out[:, k]) for k, p in enumerate(immediates)}
 
 
 class Sums(Mapping[Primitive, Floats]):
-    """Each primitive as the sum of others, found where they are found."""
+    """Lazy mapping in which each reward is a sum of entries from another mapping."""
 
     def __init__(
         self, parts: Mapping[Primitive, tuple[Mapping[Primitive, Floats], Sequence[Primitive]]]
@@ -137,15 +134,15 @@ class Sums(Mapping[Primitive, Floats]):
         return iter(self.parts)
 
     def __getitem__(self, p: Primitive) -> Floats:
-        known, others = self.parts[p]
-        total = known[others[0]]
+        rates, others = self.parts[p]
+        total = rates[others[0]]
         for other in others[1:]:
-            total = total + known[other]
+            total = total + rates[other]
         return total
 
 
 def _expression(p: Primitive) -> Node | None:
-    """The marking expression that a primitive reads; None where there is none, or it is 1."""
+    """Return a reward's marking expression, or None if it only counts firings or clocks."""
     match p:
         case TimeAverage(value=v):
             return v

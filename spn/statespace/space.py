@@ -1,6 +1,4 @@
-"""The data that state-space exploration produces: reachability graph, and the Markov chain on its
-tangible markings.
-"""
+"""Reachability graphs, Markov chains and the limits on their size."""
 
 from __future__ import annotations
 
@@ -46,11 +44,11 @@ CGROUP_FILES = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """When exploration stops: ``states`` counts the markings stored, vanishing ones included where
-    they are; ``memory`` is in bytes, by default most of what is available. ``bounded`` says that
-    the net is known to have finitely many markings, as the expansion of a net that was explored
-    has: then growth without bound, whose search takes most of the time of small spaces, is not
-    sought.
+    """Limits on an exploration.
+
+    ``states`` counts stored markings, including any vanishing ones. ``memory`` is in bytes and
+    defaults to 70 % of what is available. ``bounded`` asserts that the net is bounded and skips the
+    unboundedness checks, which dominate the time for small nets.
     """
 
     states: int = 20_000_000
@@ -60,10 +58,10 @@ class Limits:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rates:
-    """Rates q(i, j) > 0 between distinct states in compressed rows (row i = from i): targets
-    ``columns[indptr[i]:indptr[i + 1]]``, ascending, without duplicates. The diagonal is implied, so
-    that no method ever needs a subtraction to find it. Large chains come with ``indptr`` and
-    ``columns`` of 32 bits: 12 bytes a rate.
+    """Positive off-diagonal rates of a generator, in compressed sparse rows.
+
+    Columns within a row are sorted and unique. The diagonal is implicit, so that it is never
+    computed by subtraction. Large chains use 32-bit indices, or 12 bytes per rate.
     """
 
     indptr: Whole
@@ -76,29 +74,26 @@ class Rates:
 
     @property
     def starts(self) -> Ints:
-        """``indptr`` as 64-bit numbers, the only ones that the solvers' kernels are compiled
-        for.
-        """
+        """``indptr`` as int64, which the solver kernels require."""
         return self.indptr.astype(np.int64, copy=False)
 
     def sources(self) -> Ints:
-        """The row of every entry."""
+        """Return the row index of each entry."""
         return np.repeat(np.arange(self.n), np.diff(self.indptr))
 
     def exits(self) -> Floats:
-        """Total rate out of each state."""
+        """Return the total rate out of each state."""
         return np.bincount(self.sources(), self.values, self.n).astype(np.float64)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Graph:
-    """The reachability graph over tangible and vanishing markings, in breadth-first order; state 0
-    is the initial marking.
+    """Reachability graph in breadth-first order, with the initial marking as state 0.
 
-    Arc k is the firing of ``transition[k]`` in state ``source[k]`` leading to ``target[k]``, with
-    ``weight[k]`` > 0: the total rate of a timed, the weight of an immediate transition. Sorted by
-    source, then transition. ``parent`` and ``via`` are the state and transition that found a state
-    first (-1 for the initial one).
+    Arc k fires ``transition[k]`` from ``source[k]`` to ``target[k]``. Its positive ``weight[k]`` is
+    the total rate of a timed transition or the weight of an immediate one. Arcs are sorted by
+    source and transition. ``parent`` and ``via`` are the state and transition that discovered each
+    state (-1 for state 0).
     """
 
     markings: Markings
@@ -113,15 +108,25 @@ class Graph:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateSpace:
-    """The Markov chain on the tangible markings of a net with exponential distributions.
+    """The Markov chain on the tangible markings of an exponential net.
 
-    ``markings`` (n, places), packed, in breadth-first order; ``initial`` (n) the distribution over
-    them at time 0; ``rates`` the generator without self-loops; ``rewards`` maps each primitive
-    asked for to its mean per second in each state (n), in a large space found anew whenever it is
-    read: for a firing rate the firings of immediates that a timed firing starts are counted with
-    it. ``dead`` and ``stuck`` are the absorbing markings: no transition enabled, or enabled but
-    every speed 0. ``arcs`` counts the timed firings; ``vanishing`` the vanishing markings, None
-    where they were passed over and not counted.
+    Attributes
+    ----------
+    markings : Markings, shape (n, places)
+        Tangible markings in breadth-first order.
+    initial : ndarray, shape (n,)
+        Distribution at time 0.
+    rates : Rates
+        Off-diagonal entries of the generator.
+    rewards : mapping of Primitive to ndarray, shape (n,)
+        Reward per second, recomputed on each access in a large space. Immediate firings are
+        attributed to the timed firing that triggers them.
+    dead, stuck : ndarray of int
+        Absorbing states in which nothing is enabled, or in which every speed is 0.
+    arcs : int
+        Number of timed firings.
+    vanishing : int or None
+        Number of vanishing markings, or None if they were eliminated on the fly.
     """
 
     net: Net
@@ -141,7 +146,7 @@ class StateSpace:
 
 
 def compressed(n: int, rows: Whole, columns: Whole, values: Floats) -> Rates:
-    """Rates from triplets: duplicates are added, entries on the diagonal and zeros are dropped."""
+    """Build rates from triplets, summing duplicates and dropping zeros and the diagonal."""
     keep = (rows != columns) & (values > 0)
     if len(rows) > LARGE:
         return _compressed_large(n, rows[keep], columns[keep], values[keep])
@@ -155,7 +160,7 @@ def compressed(n: int, rows: Whole, columns: Whole, values: Floats) -> Rates:
 
 
 def _compressed_large(n: int, rows: Whole, columns: Whole, values: Floats) -> Rates:
-    """The same in linear time; scipy is worth its import."""
+    """Build rates in linear time with SciPy."""
     from scipy.sparse import coo_array
 
     matrix = coo_array((values, (rows, columns)), shape=(n, n)).tocsr()
@@ -203,9 +208,7 @@ def cgroup_memory(
 
 
 def _machine_memory() -> float:
-    """Bytes of memory that can be had without swapping, or half of what the machine has where that
-    is not known.
-    """
+    """Return the bytes available without swapping, or else half of physical memory."""
     try:
         with open("/proc/meminfo", encoding="ascii") as lines:
             return next(

@@ -1,16 +1,15 @@
-"""The state space as a user asks about it: how many markings and firings, which are dead, where the
-net ends up, how full places get.
-"""
+"""Summary of a state space: size, dead markings, recurrent classes and place bounds."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
 
 from spn.core.display import NotebookDisplay
+from spn.core.formatting import count
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
 from spn.core.net import semantics
@@ -21,19 +20,20 @@ from spn.statespace.components import closed, strong_components
 from spn.statespace.graph import explore_graph
 from spn.statespace.properties import firing_in, qualify_growth, time_limited, untimed_net
 from spn.statespace.space import Bools, Graph, Ints, Limits
-from spn.statespace.summary_format import states_headline, states_notes
 from spn.statespace.unboundedness import path_to
 
 LISTED = 20  # recurrent classes and dead markings that are named
-ROWS = 50_000  # states without firings looked at together
+MAX_NAMES = 12  # longer lists of names are abbreviated
+ROWS = 50_000  # absorbing states classified per batch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recurrent:
-    """A set of markings that, once entered, is never left, and within which there is a way from
-    each to each. ``kind`` is "recurrent", "dead" (one marking where no transition is enabled) or
-    "stuck" (enabled, but every speed is 0); ``marking`` is the first of it that the search meets,
-    ``firings`` the shortest sequence to it, and ``lost`` the transitions that never fire again.
+    """A terminal strongly connected component of the reachability graph.
+
+    ``kind`` is "recurrent", "dead" (nothing is enabled) or "stuck" (every speed is 0). ``marking``
+    is its first marking in search order, ``firings`` a shortest sequence to that marking, and
+    ``lost`` the transitions that never fire in the component.
     """
 
     kind: str
@@ -45,19 +45,37 @@ class Recurrent:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class States(NotebookDisplay):
-    """All reachable markings of a net, counted.
+    """Summary of the reachability graph, as returned by :func:`states`.
 
-    ``tangible`` and ``vanishing`` count markings, ``timed_firings`` and ``immediate_firings`` the
-    firings out of each. ``dead`` and ``stuck`` count the markings where no transition is enabled,
-    and where some are but every speed is 0. ``recurrent`` counts the sets of markings that are
-    never left, the first ``classes`` of which are described, dead and stuck markings included.
-    ``home`` counts the markings that can be reached from every marking, ``reversible`` says whether
-    the initial one is among them, ``live`` whether every transition can always fire again;
-    ``never`` are transitions that fire in no marking. ``bounds`` maps each place to the least and
-    the most tokens it holds; ``most_tokens`` is the most in all places together. ``components``
-    counts the strongly connected components of the graph. ``approximate`` names transitions because
-    of whose times some of the markings may never be met; it is empty where all are. If it is not
-    empty, all fields describe the untimed net.
+    Attributes
+    ----------
+    tangible, vanishing : int
+        Numbers of markings. Their sum is ``len(self)``.
+    timed_firings, immediate_firings : int
+        Numbers of arcs.
+    dead, stuck : int
+        Numbers of markings in which nothing is enabled, or in which every speed is 0.
+    recurrent : int
+        Number of terminal components, including dead and stuck markings.
+    classes : tuple of Recurrent
+        The first 20 terminal components.
+    home : int
+        Number of markings that are reachable from every marking.
+    reversible : bool
+        Whether the initial marking is a home marking.
+    live : bool
+        Whether every transition can always fire again.
+    never : tuple of str
+        Transitions that cannot fire in any marking.
+    bounds : mapping of str to (int, int)
+        Minimum and maximum token count of each place.
+    most_tokens : int
+        Maximum total token count of a marking.
+    components : int
+        Number of strongly connected components.
+    approximate : str
+        Transitions whose delays may make some markings unreachable. If not empty, all other
+        attributes describe the untimed net.
     """
 
     name: str
@@ -81,7 +99,7 @@ class States(NotebookDisplay):
     graph: Graph = field(repr=False, compare=False)
 
     def markings(self) -> Iterator[dict[str, int]]:
-        """The markings, breadth-first from the initial one: their places that hold tokens."""
+        """Yield the non-empty places of each marking, in breadth-first order."""
         names = [p.name for p in self.net.places]
         for _, rows in self.graph.markings.blocks():
             for row in rows.tolist():
@@ -94,7 +112,7 @@ class States(NotebookDisplay):
         return "\n".join([states_headline(self), *states_notes(self)])
 
     def to_dict(self) -> dict[str, Any]:
-        """What JSON takes: all but the markings themselves."""
+        """Convert the summary, without the markings, to JSON-compatible data."""
         return {
             "model": self.name,
             "markings": len(self),
@@ -136,18 +154,44 @@ class States(NotebookDisplay):
 def states(
     model: Model | Net, *, max_states: int | None = None, max_memory: float | None = None
 ) -> States:
-    """All reachable markings of a model or a net, whatever the distributions of its clocks: every
-    clock that runs may expire next.
+    """Explore and summarise the reachable markings of a net.
 
-    At most ``max_states`` markings (20 million) in ``max_memory`` bytes (most of what is free).
-    Raises AnalysisError where there are more, with what was found, or where the net is unbounded,
-    with firings that can be repeated for ever; SemanticsError for a marking that means nothing.
+    Distributions are ignored: any running clock may expire next.
+
+    Parameters
+    ----------
+    model : Model or Net
+        The net to explore.
+    max_states : int, optional
+        Maximum number of markings. Defaults to 20 million.
+    max_memory : float, optional
+        Maximum memory in bytes. Defaults to 70 % of what is available.
+
+    Returns
+    -------
+    States
+
+    Raises
+    ------
+    AnalysisError
+        If a limit is exceeded, or the net is unbounded (with a repeatable firing sequence).
+    SemanticsError
+        If behaviour is undefined in a reachable marking.
+
+    Examples
+    --------
+    >>> builder = spn.NetBuilder()
+    >>> builder.place("jobs", 2)
+    >>> builder.timed("serve", "jobs", rate=1)
+    >>> summary = spn.states(builder.build())
+    >>> len(summary), summary.dead, summary.live
+    (3, 1, False)
     """
     net, name = (model.net, model.name) if isinstance(model, Model) else (model, model.name)
-    usual = Limits()
+    defaults = Limits()
     limits = Limits(
-        states=usual.states if max_states is None else max_states,
-        memory=usual.memory if max_memory is None else max_memory,
+        states=defaults.states if max_states is None else max_states,
+        memory=defaults.memory if max_memory is None else max_memory,
     )
     r = semantics.rules(untimed_net(net))
     with qualify_growth(net):
@@ -158,11 +202,11 @@ def states(
 def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
     n = len(graph.markings)
     indptr = np.concatenate([[0], np.cumsum(np.bincount(graph.source, minlength=n))])
-    dead, stuck = _ends(r, graph, np.diff(indptr))
-    count, label = strong_components(indptr, graph.target)
-    final = np.flatnonzero(closed(count, label, graph.source, graph.target))
+    dead, stuck = _absorbing_masks(r, graph, np.diff(indptr))
+    components, label = strong_components(indptr, graph.target)
+    final = np.flatnonzero(closed(components, label, graph.source, graph.target))
     fired = firing_in(final, label, graph, len(net.transitions))
-    sizes = np.bincount(label, minlength=count)
+    sizes = np.bincount(label, minlength=components)
     immediate = int(graph.vanishing[graph.source].sum())
     once = np.bincount(graph.transition, minlength=len(net.transitions)) > 0
     return States(
@@ -176,7 +220,7 @@ def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
         recurrent=len(final),
         classes=tuple(_classes(net, graph, label, final, sizes, fired, dead, stuck)),
         home=int(sizes[final[0]]) if len(final) == 1 else 0,
-        reversible=count == 1,
+        reversible=components == 1,
         live=bool(fired.all()),
         never=tuple(
             t.name for t, some in zip(net.transitions, once.tolist(), strict=True) if not some
@@ -185,22 +229,22 @@ def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
         most_tokens=max(
             (int(rows.sum(axis=1).max()) for _, rows in graph.markings.blocks()), default=0
         ),
-        components=count,
+        components=components,
         approximate=time_limited(net, r, graph),
         net=net,
         graph=graph,
     )
 
 
-def _ends(r: Rules, graph: Graph, firings: Ints) -> tuple[Bools, Bools]:
-    """Which states are dead, and which stuck."""
+def _absorbing_masks(r: Rules, graph: Graph, firings: Ints) -> tuple[Bools, Bools]:
+    """Return masks of the dead states and the stuck states."""
     dead, stuck = np.zeros(len(firings), dtype=bool), np.zeros(len(firings), dtype=bool)
-    still = np.flatnonzero(firings == 0)
-    if not len(still):
+    terminal = np.flatnonzero(firings == 0)
+    if not len(terminal):
         return dead, stuck
     b = many.batch(r)
-    for begin in range(0, len(still), ROWS):
-        part = still[begin : begin + ROWS]
+    for begin in range(0, len(terminal), ROWS):
+        part = terminal[begin : begin + ROWS]
         rows = graph.markings[part]
         enabled = np.zeros(len(part), dtype=bool)
         for t in r.timed:
@@ -219,7 +263,7 @@ def _classes(
     dead: Bools,
     stuck: Bools,
 ) -> Iterator[Recurrent]:
-    """The first few, in the order in which the search meets them."""
+    """Yield the first terminal components, in search order."""
     number = np.full(len(sizes), -1)
     number[final] = np.arange(len(final))
     inside = np.flatnonzero(number[label] >= 0)
@@ -240,8 +284,87 @@ def _classes(
 
 
 def _bounds(net: Net, graph: Graph) -> dict[str, tuple[int, int]]:
-    found = {}
+    ranges = {}
     for p, place in enumerate(net.places):
         column = graph.markings.column(p)
-        found[place.name] = int(column.min()), int(column.max())
-    return found
+        ranges[place.name] = int(column.min()), int(column.max())
+    return ranges
+
+
+def states_headline(summary: States) -> str:
+    """Format the numbers of markings and firings."""
+    kinds = (
+        f" ({summary.tangible:,} tangible, {summary.vanishing:,} vanishing)"
+        if summary.vanishing
+        else ""
+    )
+    firings = f"{count(summary.timed_firings, 'timed firing')}"
+    if summary.immediate_firings:
+        firings += f", {count(summary.immediate_firings, 'immediate one')}"
+    return (
+        f"{summary.name}{' (untimed net)' if summary.approximate else ''}: "
+        f"{count(len(summary), 'marking')}{kinds}, {firings}"
+    )
+
+
+def format_names(names: Sequence[str]) -> str:
+    if len(names) <= MAX_NAMES:
+        return ", ".join(names)
+    return (
+        f"{', '.join(names[: MAX_NAMES // 2])}, … ({len(names) - MAX_NAMES} more) …, "
+        f"{', '.join(names[-MAX_NAMES // 2 :])}"
+    )
+
+
+def states_notes(summary: States, listed: int | None = None) -> list[str]:
+    """Describe reversibility, dead markings and liveness, one line each."""
+    lines = [_reversibility_note(summary)]
+    if summary.recurrent > len(summary.classes):
+        lines.append(
+            f"of {summary.recurrent:,} sets that are never left the {len(summary.classes)} met "
+            "first "
+            "are listed"
+        )
+    if summary.dead:
+        lines.append(f"{count(summary.dead, 'dead marking')}: no transition is enabled")
+    if summary.stuck:
+        lines.append(
+            f"{count(summary.stuck, 'stuck marking')}: transitions are enabled, but every speed "
+            "is 0"
+        )
+    if summary.never:
+        lines.append(f"never fired: {format_names(summary.never)}")
+    if summary.net.transitions:
+        lines.append(
+            "live: every transition can always fire again"
+            if summary.live
+            else f"not live{_liveness_detail(summary)}"
+        )
+    if summary.approximate:
+        lines = [f"untimed net: {line}" for line in lines]
+        lines.append(
+            f"because of the delays of {summary.approximate}, some of these markings and firings "
+            "may never be met in the timed net"
+        )
+    if listed is not None and listed < len(summary):
+        lines.append(f"{count(listed, 'marking')} of {len(summary):,} listed")
+    return lines
+
+
+def _reversibility_note(summary: States) -> str:
+    if summary.reversible:
+        return "from every marking there is a way back to the initial one"
+    if summary.home:
+        return (
+            f"{count(summary.home, 'home marking')}: reached from everywhere; the initial one is "
+            "none of them"
+        )
+    return (
+        f"{summary.recurrent:,} sets of markings that are never left, so that no marking can be "
+        "reached from everywhere"
+    )
+
+
+def _liveness_detail(summary: States) -> str:
+    lost = next((c.lost for c in summary.classes if c.lost), ())
+    return f": {format_names(lost)} can cease to fire" if lost else ""

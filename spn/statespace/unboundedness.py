@@ -1,13 +1,11 @@
-"""Showing that a net is unbounded: a marking that covers an earlier one on its own path, by firings
-that can be repeated for ever.
+"""Detection of unboundedness through a marking that covers one of its ancestors.
 
-The argument of Karp and Miller (J. Comput. Syst. Sci. 3 (1969) 147) needs firings that stay
-possible, with the same effect, when the places that grew hold yet more tokens. With priorities,
-guards, inhibitors, flushes and marking-dependent quantities that is no matter of course, so it is
-checked for every firing of the sequence: nothing that decides it may read a place that grew other
-than by an ordinary input or test arc, and the same transitions must be enabled with those places as
-they are and with very many tokens in them. A pair that does not pass shows nothing, and the search
-goes on.
+The argument of Karp and Miller (J. Comput. Syst. Sci. 3 (1969) 147) requires monotonicity: each
+firing must remain possible, with the same effect, when the growing places hold more tokens.
+Priorities, guards, inhibitors, flushes and marking-dependent quantities can break this, so each
+firing is checked. It may depend on growing places only through ordinary input and test arcs, and
+adding tokens to them must not change which transitions compete. A pair that fails the check proves
+nothing, and the search continues.
 """
 
 from __future__ import annotations
@@ -29,46 +27,43 @@ from spn.core.net.semantics import Rules
 from spn.statespace.packing import Ints, Whole
 
 PLENTY = 10**12  # tokens that no ordinary input arc of a real net exhausts
-LONGEST = 2_000  # markings at the end of a path in which growth is sought
-FULLEST = 50  # places that are looked at
+LONGEST = 2_000  # length of the path suffix that is searched for growth
+FULLEST = 50  # number of places examined
 SHOWN = 12  # firings of a sequence that a message lists
 
 
 class History(Protocol):
-    """What an exploration knows of the states found so far."""
+    """The states discovered so far by an exploration."""
 
     @property
     def count(self) -> int: ...
 
     def most(self) -> Ints:
-        """The most tokens seen in each place."""
+        """Return the maximum token count seen in each place."""
 
     def ends(self) -> Sequence[int]:
-        """The newest state, and the richest of every :func:`fullest` place."""
+        """Return the newest state and a maximising state for each :func:`fullest` place."""
 
-    def way(self, state: int, longest: int) -> list[Marking]:
-        """The markings on the shortest path from the initial one to a state, both included; the
-        last ``longest`` of them. Between two of them vanishing markings may have been passed.
+    def path(self, state: int, max_length: int) -> list[Marking]:
+        """Return the last ``max_length`` markings of the shortest path to a state.
+
+        Intermediate vanishing markings may be omitted.
         """
 
 
 def fullest(most: Ints) -> list[int]:
-    """The places, by the most tokens seen in each, of which growth is sought: one that grows for
-    ever is among them in the end.
-    """
+    """Return the places with the most tokens, which eventually include an unbounded one."""
     places: list[int] = np.argsort(-most, kind="stable")[:FULLEST].tolist()
     return places
 
 
-class Unconnected(Exception):
-    """No firing leads from a marking of a way to the next: they were replaced by others that stand
-    for them.
-    """
+class DisconnectedPathError(Exception):
+    """Consecutive markings are not linked by a firing, because they were canonicalised."""
 
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """Markings one firing after the other, and the firings between."""
+    """A sequence of markings and the firings between them."""
 
     markings: tuple[Marking, ...]
     firings: tuple[int, ...]
@@ -79,8 +74,9 @@ class Path:
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """Repeating ``cycle`` from the marking at ``start`` of a path adds tokens to ``places`` for
-    ever; ``timeless``: in no time.
+    """A firing ``cycle`` from path position ``start`` that pumps tokens into ``places``.
+
+    ``timeless`` is true if all its transitions are immediate.
     """
 
     start: int
@@ -90,50 +86,46 @@ class Growth:
 
 
 def find_growth(r: Rules, history: History) -> None:
-    """Raise an error if the states found so far show that the net is unbounded; return if they do
-    not.
+    """Raise an error if the states discovered so far prove the net unbounded.
 
-    Looked at: the paths to the newest state and to the richest state of every place (of long ones
-    the end), each marking against all before it on its path.
+    Only suffixes of the paths to ``history.ends()`` are examined.
     """
     for end in history.ends():
-        way = history.way(end, LONGEST)
-        if not _covered(way):
+        waypoints = history.path(end, LONGEST)
+        if not _covered_positions(waypoints):
             continue
-        path = detailed(r, way)
+        path = complete_path(r, waypoints)
         if _growth_at(r, path) is not None:
-            whole = detailed(r, history.way(end, history.count))
-            before = len(whole.markings) - len(path.markings)
-            raise _unbounded(r, _earliest(r, path), path, whole.firings[:before])
+            full_path = complete_path(r, history.path(end, history.count))
+            before = len(full_path.markings) - len(path.markings)
+            raise _unbounded(r, _earliest(r, path), path, full_path.firings[:before])
 
 
 def _growth_at(r: Rules, path: Path) -> Growth | None:
-    """Growth shown by the last marking of a path and an earlier one, the nearest first."""
+    """Find growth between a path's last marking and its nearest suitable ancestor."""
     budget.check()
-    shown = (_repeatable(r, path, at) for at in _covered(path.markings))
-    return next((g for g in shown if g is not None), None)
+    candidates = (_repeatable(r, path, at) for at in _covered_positions(path.markings))
+    return next((g for g in candidates if g is not None), None)
 
 
 def _earliest(r: Rules, path: Path) -> Growth:
-    """Of a path that shows growth, the growth that shows first: the shortest message."""
-    shown = (_growth_at(r, path.upto(k)) for k in range(1, len(path.markings)))
-    return next(g for g in shown if g is not None)
+    """Return the first growth on a path, which gives the shortest message."""
+    candidates = (_growth_at(r, path.upto(k)) for k in range(1, len(path.markings)))
+    return next(g for g in candidates if g is not None)
 
 
 def path_to(state: int, parent: Whole) -> list[int]:
-    """The states on the shortest path from the initial one, both ends included."""
+    """Return the states on the shortest path from the initial state, inclusive."""
     path = [state]
     while parent[path[-1]] >= 0:
         path.append(int(parent[path[-1]]))
     return path[::-1]
 
 
-def detailed(r: Rules, way: Sequence[Marking]) -> Path:
-    """The path with all firings, and the vanishing markings passed, between the markings of a
-    way.
-    """
-    markings, firings = [way[0]], list[int]()
-    for before, after in pairwise(way):
+def complete_path(r: Rules, waypoints: Sequence[Marking]) -> Path:
+    """Fill in the firings and vanishing markings between consecutive markings."""
+    markings, firings = [waypoints[0]], list[int]()
+    for before, after in pairwise(waypoints):
         for t, m in _between(r, before, after):
             firings.append(t)
             markings.append(m)
@@ -141,42 +133,40 @@ def detailed(r: Rules, way: Sequence[Marking]) -> Path:
 
 
 def _between(r: Rules, before: Marking, after: Marking) -> list[tuple[int, Marking]]:
-    """The shortest way from a marking to one that a firing leads to, at once or by immediate
-    firings that follow.
-    """
-    found: dict[Marking, tuple[Marking, int]] = {}
+    """Find a shortest path that consists of one firing and then immediate firings."""
+    parents: dict[Marking, tuple[Marking, int]] = {}
     waiting = deque([before])
     while waiting:
         m = waiting.popleft()
         chosen = [t for t, _ in semantics.enabled_immediates(r, m)]
-        able = chosen or (
+        enabled = chosen or (
             [t for t, x in semantics.clock_rates(r, m).items() if x > 0] if m == before else []
         )
-        for t in able:
+        for t in enabled:
             new = semantics.fire(r, t, m)
-            if new not in found:
-                found[new] = m, t
+            if new not in parents:
+                parents[new] = m, t
                 waiting.append(new)
             if new == after:
-                return _backwards(found, before, after)
-    raise Unconnected
+                return _trace_back(parents, before, after)
+    raise DisconnectedPathError
 
 
-def _backwards(
-    found: dict[Marking, tuple[Marking, int]], before: Marking, after: Marking
+def _trace_back(
+    parents: dict[Marking, tuple[Marking, int]], before: Marking, after: Marking
 ) -> list[tuple[int, Marking]]:
     steps: list[tuple[int, Marking]] = []
     at = after
     while not steps or at != before:
-        m, t = found[at]
+        m, t = parents[at]
         steps.append((t, at))
         at = m
     return steps[::-1]
 
 
-def _covered(way: Sequence[Marking]) -> list[int]:
-    """Positions on a path, latest first, of the markings which the last one covers."""
-    chain = np.array(way, dtype=np.int64).reshape(len(way), -1)
+def _covered_positions(waypoints: Sequence[Marking]) -> list[int]:
+    """Return the positions of the markings covered by the last one, latest first."""
+    chain = np.array(waypoints, dtype=np.int64).reshape(len(waypoints), -1)
     covered: list[int] = np.flatnonzero((chain[:-1] <= chain[-1]).all(axis=1)).tolist()
     return covered[::-1]
 
@@ -185,7 +175,7 @@ def _repeatable(r: Rules, path: Path, at: int) -> Growth | None:
     cycle, firings = path.markings[at:], path.firings[at:]
     grown = frozenset(p for p, (a, b) in enumerate(zip(cycle[0], cycle[-1], strict=True)) if b > a)
     if not grown or not all(
-        _indifferent(r, t, m, grown) for m, t in zip(cycle, firings, strict=False)
+        _is_monotone(r, t, m, grown) for m, t in zip(cycle, firings, strict=False)
     ):
         return None
     timeless = all(isinstance(_transition(r, t), Immediate) for t in firings)
@@ -196,12 +186,10 @@ def _transition(r: Rules, t: int) -> Transition:
     return r.transitions[t].transition
 
 
-def _indifferent(r: Rules, t: int, now: Marking, grown: frozenset[int]) -> bool:
-    """Whether t fires from a marking in the same way however many tokens the grown places hold
-    beyond those they have.
-    """
+def _is_monotone(r: Rules, t: int, now: Marking, grown: frozenset[int]) -> bool:
+    """Return whether extra tokens in ``grown`` leave the firing of ``t`` unaffected."""
     deciding = [t, *r.immediates]
-    if any(_reads(r, u, grown) for u in deciding) or _changes_oddly(r, t, grown):
+    if any(_reads(r, u, grown) for u in deciding) or _flushes_any(r, t, grown):
         return False
     then = tuple(max(k, PLENTY) if p in grown else k for p, k in enumerate(now))
     return all(
@@ -211,9 +199,7 @@ def _indifferent(r: Rules, t: int, now: Marking, grown: frozenset[int]) -> bool:
 
 
 def _reads(r: Rules, t: int, grown: frozenset[int]) -> bool:
-    """Whether a transition depends on a grown place in any way but by input and test arcs of
-    constant multiplicity.
-    """
+    """Return whether ``t`` depends on ``grown`` other than by constant input or test arcs."""
     tr = r.transitions[t]
     names = {r.net.places[p].name for p in grown}
     if any(g.place in grown for g in tr.inhibitors):
@@ -234,12 +220,12 @@ def _expressions(t: Transition) -> Iterable[Node]:
             yield t.transfer.share
 
 
-def _changes_oddly(r: Rules, t: int, grown: frozenset[int]) -> bool:
+def _flushes_any(r: Rules, t: int, grown: frozenset[int]) -> bool:
     return any(p in grown for p in r.transitions[t].flushes)
 
 
 def _unbounded(r: Rules, growth: Growth, path: Path, before: Sequence[int]) -> SpnError:
-    """The error; ``before`` are the firings that lead to the path's first marking."""
+    """Build the error; ``before`` holds the firings that lead to the start of the path."""
     places = [r.net.places[p] for p in growth.places]
     named = ", ".join(p.name for p in places)
     source = next(
@@ -280,7 +266,7 @@ def _unbounded(r: Rules, growth: Growth, path: Path, before: Sequence[int]) -> S
 
 
 def sequence(r: Rules, firings: Sequence[int]) -> str:
-    """A firing sequence as text, its middle left out where it is long."""
+    """Format a firing sequence, eliding the middle of a long one."""
     names = [_transition(r, t).name for t in firings]
     if len(names) > SHOWN:
         half = SHOWN // 2

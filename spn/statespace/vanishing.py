@@ -1,11 +1,10 @@
 """Exact elimination of vanishing markings.
 
-A vanishing marking passes on at once, by weights. Its *passage* is the distribution over the
-tangible markings where the chain of immediate firings ends, together with the mean reward collected
-on the way. Passages are found component by component of the vanishing part of the graph, each from
-those it leads to; within a loop that can be left, by state reduction without subtraction
-(Grassmann, Taksar and Heyman, Oper. Res. 33 (1985) 1107), which is exact to rounding however seldom
-the loop is left. One that cannot be left is a timeless trap.
+The *passage* of a vanishing marking is the distribution of the next tangible marking, together with
+the expected reward collected until then. Passages are computed per strongly connected component, in
+reverse topological order. Loops are solved by subtraction-free state reduction (Grassmann, Taksar
+and Heyman, Oper. Res. 33 (1985) 1107), which is accurate however small the exit probability. A loop
+without exit is a timeless trap.
 """
 
 from __future__ import annotations
@@ -23,15 +22,16 @@ from spn.statespace.components import strong_components
 from spn.statespace.space import Bools, Floats, Graph, Ints, Whole, compressed
 from spn.statespace.unboundedness import path_to, sequence
 
-ENTRY = 32  # bytes of an entry of a passage, with room to grow
+ENTRY = 32  # bytes per passage entry, including spare capacity
 LARGEST_LOOP = 4_000  # vanishing markings of one loop; it is solved as a dense system
 
 
 @dataclass(frozen=True, slots=True)
 class Passages:
-    """For each vanishing state: the tangible states ``targets[first[v] : first[v] + count[v]]`` it
-    ends in, with their ``probabilities``, and its mean ``rewards`` (states, rewards). Tangible
-    states have none.
+    """Exit distributions and expected rewards of the vanishing states.
+
+    State v owns the slice ``first[v] : first[v] + count[v]`` of ``targets`` and ``probabilities``,
+    which is empty for a tangible state. ``rewards`` has shape (states, rewards).
     """
 
     first: Ints
@@ -41,16 +41,12 @@ class Passages:
     rewards: Floats
 
     def spread(self, states: Whole) -> tuple[Ints, Ints]:
-        """For vanishing states in a row: the position of each in the row and the place of an entry
-        of its passage, one pair per entry.
-        """
+        """Return (position in ``states``, entry index) for all their passage entries."""
         return ranges(self.first[states], self.count[states])
 
 
 def ranges(first: Whole, count: Whole) -> tuple[Ints, Ints]:
-    """The integers first[i] .. first[i] + count[i] - 1 of all i, one after the other: i and number
-    of each.
-    """
+    """Concatenate ``range(first[i], first[i] + count[i])``; return each i and value."""
     count = count.astype(np.int64, copy=False)
     position = np.repeat(np.arange(len(first)), count)
     offset = np.arange(len(position)) - np.repeat(np.cumsum(count) - count, count)
@@ -58,12 +54,12 @@ def ranges(first: Whole, count: Whole) -> tuple[Ints, Ints]:
 
 
 def passages(r: Rules, graph: Graph, values: Floats, memory: float = math.inf) -> Passages:
-    """Passages of all vanishing states. ``values`` (arcs, rewards) is what each firing collects.
+    """Compute all passages, given impulse rewards of shape (arcs, rewards).
 
-    A loop of vanishing markings that cannot be left raises SemanticsError with the loop and the
-    shortest way to it; AnalysisError where the passages together take more than ``memory`` bytes.
+    Raises SemanticsError for a timeless trap, and AnalysisError if the passages need more than
+    ``memory`` bytes.
     """
-    solver = _Passing(graph, values, memory)
+    solver = _PassageBuilder(graph, values, memory)
     for loops, singles in _leaves_first(graph):
         for loop in loops:
             solver.loop(r, loop)
@@ -72,9 +68,7 @@ def passages(r: Rules, graph: Graph, values: Floats, memory: float = math.inf) -
 
 
 def _leaves_first(graph: Graph) -> Iterator[tuple[list[Ints], Ints]]:
-    """Waves of components of the vanishing part of the graph, each wave after all that it leads to:
-    loops, and states that are none.
-    """
+    """Yield (loops, loop-free states) of the vanishing graph in reverse topological layers."""
     states = np.flatnonzero(graph.vanishing)
     number = np.cumsum(graph.vanishing) - 1
     inner = np.flatnonzero(graph.vanishing[graph.source] & graph.vanishing[graph.target])
@@ -98,8 +92,8 @@ def _leaves_first(graph: Graph) -> Iterator[tuple[list[Ints], Ints]]:
         wave = before[waiting[before] == 0]
 
 
-class _Passing:
-    """The passages found so far, in arrays that grow."""
+class _PassageBuilder:
+    """Incremental builder of :class:`Passages`."""
 
     def __init__(self, graph: Graph, values: Floats, memory: float) -> None:
         n = len(graph.markings)
@@ -111,17 +105,18 @@ class _Passing:
         self.targets, self.probabilities, self.used = np.zeros(64, dtype=np.int64), np.zeros(64), 0
 
     def singles(self, states: Ints) -> None:
-        """States that are no loop: a mixture of what their firings lead to."""
-        rows, targets, chances, gain = self._outside(
+        """Compute the passages of loop-free states by mixing those of their successors."""
+        rows, targets, probabilities, gain = self._outside(
             states, np.zeros(len(self.graph.markings), dtype=bool)
         )
         self.rewards[states] = gain
-        self._store(states, rows, targets, chances)
+        self._store(states, rows, targets, probabilities)
 
     def _outside(self, states: Ints, inside: Bools) -> tuple[Ints, Ints, Floats, Floats]:
-        """Where the firings of some states end in tangible states without passing ``inside``: row
-        (position in ``states``), target and probability, and for each state the mean reward of its
-        own firing and of those that follow outside.
+        """Follow firings from ``states`` to tangible states without entering ``inside``.
+
+        Returns (position in ``states``, target, probability) per exit, and each state's expected
+        reward from its own firing and those that follow outside.
         """
         row, arc = ranges(self.start[states], self.start[states + 1] - self.start[states])
         weight = self.graph.weight[arc]
@@ -132,16 +127,16 @@ class _Passing:
         )
         gain = np.zeros((len(states), self.values.shape[1]))
         np.add.at(gain, row, collected)
-        straight = ~self.graph.vanishing[target]
+        direct = ~self.graph.vanishing[target]
         onward = np.flatnonzero(self.graph.vanishing[target] & ~inside[target])
         via, at = ranges(self.first[target[onward]], self.count[target[onward]])
-        rows = np.concatenate([row[straight], row[onward[via]]])
-        targets = np.concatenate([target[straight], self.targets[at]])
-        chances = np.concatenate([share[straight], share[onward[via]] * self.probabilities[at]])
-        return rows, targets, chances, gain
+        rows = np.concatenate([row[direct], row[onward[via]]])
+        targets = np.concatenate([target[direct], self.targets[at]])
+        probabilities = np.concatenate([share[direct], share[onward[via]] * self.probabilities[at]])
+        return rows, targets, probabilities, gain
 
-    def _store(self, states: Ints, rows: Ints, targets: Ints, chances: Floats) -> None:
-        """Keep the passages of some states, entries with one target added up."""
+    def _store(self, states: Ints, rows: Ints, targets: Ints, probabilities: Floats) -> None:
+        """Store passages, summing entries with the same target."""
         n = len(self.graph.markings)
         unique, inverse = np.unique(rows * n + targets, return_inverse=True)
         row, size = unique // n, len(unique)
@@ -153,25 +148,23 @@ class _Passing:
                 [self.probabilities, np.zeros_like(self.probabilities)]
             )
         self.targets[self.used : self.used + size] = unique % n
-        self.probabilities[self.used : self.used + size] = np.bincount(inverse, chances, size)
+        self.probabilities[self.used : self.used + size] = np.bincount(inverse, probabilities, size)
         self.count[states] = np.bincount(row, minlength=len(states))
         self.first[states] = self.used + np.searchsorted(row, np.arange(len(states)))
         self.used += size
 
     def loop(self, r: Rules, states: Ints) -> None:
-        """Reduce a strongly connected component state by state; what remains of a state leads
-        outside.
-        """
+        """Compute the passages of a strongly connected component by state reduction."""
         if len(states) > LARGEST_LOOP:
             raise _too_large(r, self.graph, states)
         inside = np.zeros(len(self.graph.markings), dtype=bool)
         inside[states] = True
-        rows, targets, chances, gain = self._outside(states, inside)
+        rows, targets, probabilities, gain = self._outside(states, inside)
         if len(rows) == 0:
             raise _trap(r, self.graph, states)
         column, inverse = np.unique(targets, return_inverse=True)
         exits = np.zeros((len(states), len(column)))
-        np.add.at(exits, (rows, inverse), chances)
+        np.add.at(exits, (rows, inverse), probabilities)
         within = np.zeros((len(states), len(states)))
         row, arc = ranges(self.start[states], self.start[states + 1] - self.start[states])
         weight = self.graph.weight[arc]
@@ -197,11 +190,10 @@ class _Passing:
 
 
 def reduce_loop(inside: Floats, exits: Floats, gain: Floats) -> tuple[Floats, Floats]:
-    """Solve (I - inside) X = exits and (I - inside) G = gain, where the rows of [inside | exits]
-    are probabilities, without subtraction.
+    """Solve (I - inside) X = exits and (I - inside) G = gain without subtraction.
 
-    The diagonal of I - inside is taken as the sum of all that leaves the state, so that a loop left
-    with probability 1e-300 is as exact as any other.
+    The rows of [inside | exits] are probability vectors. Each pivot is the sum of outgoing
+    probabilities, so accuracy holds even for an exit probability of 1e-300.
     """
     a, x, g = inside.copy(), exits.copy(), gain.copy()
     n = len(a)
@@ -248,10 +240,10 @@ def _trap(r: Rules, graph: Graph, states: Ints) -> SpnError:
     names = list(dict.fromkeys(r.net.transitions[t].name for t in graph.transition[loop].tolist()))
     first = int(states.min())
     path = path_to(first, graph.parent)
-    way: Sequence[int] = [int(graph.via[s]) for s in path[1:]]
+    firings: Sequence[int] = [int(graph.via[s]) for s in path[1:]]
     entered = semantics.marking_text(r.net, tuple(graph.markings[first].tolist()))
     reached = f"entered in marking {entered}, " + (
-        f"reached by {sequence(r, way)}" if way else "the initial one"
+        f"reached by {sequence(r, firings)}" if firings else "the initial one"
     )
     return make_error(
         SemanticsError,

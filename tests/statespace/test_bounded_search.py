@@ -8,7 +8,7 @@ from spn.core.errors import AnalysisError
 from spn.core.net.model import timed_transitions
 from spn.io.loading import parse
 from spn.solvers.state_classes.semi_markov_space import drawn_anew
-from spn.statespace.bounded_search import MOST, early, max_concurrent_clocks
+from spn.statespace.bounded_search import MAX_MARKINGS, early, max_concurrent_clocks
 from spn.statespace.space import Limits
 
 MANY = """units none
@@ -23,7 +23,7 @@ immediate w : d -> c
 def test_markings_are_met_once_up_to_a_number():
     found = list(early(parse(MANY.format(n=1000, more="")).net))
     assert found[0][0] == (1000, 0, 2, 0, 0) and not found[0][1]
-    assert len({m for m, _, _ in found}) == len(found) <= 2 * MOST
+    assert len({m for m, _, _ in found}) == len(found) <= 2 * MAX_MARKINGS
     assert all(len(firings) == 1 for _, vanishing, firings in found if vanishing)
 
 

@@ -2,15 +2,29 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from fractions import Fraction
 from typing import Any
 
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.families import FAMILIES
-from spn.core.distributions.family import Argument, Family
+from spn.core.distributions.family import (
+    SUPPORTED_RANGE,
+    Argument,
+    Arguments,
+    Family,
+    Form,
+    Role,
+    Shape,
+    finite,
+    is_extreme,
+    not_negative,
+    scalar,
+)
 from spn.core.errors import ModelError, closest_match, make_error
-from spn.core.expr.nodes import exact
+from spn.core.expr.nodes import Exact, exact
 
 
 def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
@@ -56,11 +70,52 @@ def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
         arguments = {
             name: _argument(v) for name, v in _bind_arguments(definition, positional, named).items()
         }
-        return definition.build(arguments)
+        return build_distribution(definition, arguments)
     except (TypeError, ValueError) as error:
         raise make_error(
             ModelError, "E0401", f"{family}: {error}", help=f"write {definition.signatures()}"
         ) from None
+
+
+def build_distribution(family: Family, parameters: Arguments) -> Distribution:
+    """Build the distribution from parameters in base units; a degenerate one is a constant."""
+
+    form = family.form(tuple(parameters))
+    for p in form.parameters:
+        if p.name in parameters and (p.role is not Role.NUMBER or p.shape is Shape.SCALAR):
+            _check_magnitude(p.name, parameters[p.name])
+    value = _constant_limit(form, parameters)
+    return form.build(parameters) if value is None else Deterministic(value=value)
+
+
+def _check_magnitude(name: str, value: Argument) -> None:
+    if isinstance(value, tuple):
+        for item in value:
+            _check_magnitude(name, item)
+    elif is_extreme(value):
+        raise ValueError(f"{name} must be {SUPPORTED_RANGE}, got {finite(name, value):g}")
+
+
+def _constant_limit(form: Form, arguments: Arguments) -> Exact | None:
+    """Return the constant that a distribution without spread or with mean 0 is, else None."""
+    if arguments.get("cv") == 0 or arguments.get("sd") == 0:
+        not_negative("mean", scalar(arguments, "mean"))
+        return scalar(arguments, "mean")
+    # In the other cases, building a regular neighbour validates the remaining parameters.
+    if arguments.get("sigma") == 0:
+        form.build({**arguments, "sigma": Fraction(1)})
+        return exact(math.exp(scalar(arguments, "mu")))
+    if "high" in arguments and arguments["high"] == arguments.get("low", 0) == arguments.get(
+        "mode", arguments["high"]
+    ):
+        form.build({**arguments, "high": 2 * scalar(arguments, "high") + 1})
+        return scalar(arguments, "high")
+    for name in ("mean", "scale"):
+        # a truncated normal at 0 is half-normal
+        if arguments.get(name) == 0 and "sd" not in arguments:
+            form.build({**arguments, name: Fraction(1)})
+            return Fraction(0)
+    return None
 
 
 def _bind_arguments(

@@ -14,7 +14,7 @@ from enum import StrEnum
 from fractions import Fraction
 
 from spn.core.distributions.base import FULL, Distribution, Style
-from spn.core.expr.nodes import Exact, exact
+from spn.core.expr.nodes import Exact
 
 MAX_MAGNITUDE = 1e100  # third moments and ratios of such numbers still fit into a float
 SUPPORTED_RANGE = "between 1e-100 and 1e100 in magnitude"
@@ -94,53 +94,12 @@ class Family:
         listed = ", ".join(sorted(arguments)) or "nothing"
         raise ValueError(f"{self.name} takes {self.signatures()}; given {listed}")
 
-    def build(self, parameters: Arguments) -> Distribution:
-        """Build the distribution from parameters in base units; a degenerate one is a constant."""
-        from spn.core.distributions.deterministic import Deterministic  # which is itself a family
-
-        form = self.form(tuple(parameters))
-        for p in form.parameters:
-            if p.name in parameters and (p.role is not Role.NUMBER or p.shape is Shape.SCALAR):
-                _check_magnitude(p.name, parameters[p.name])
-        value = _constant_limit(form, parameters)
-        return form.build(parameters) if value is None else Deterministic(value=value)
-
 
 def is_extreme(value: Exact) -> bool:
     """Whether a finite, non-zero number is outside the supported range of magnitudes."""
     size = max(value, -value)
     # Allow for rounding.
     return 0 < size < 0.999 / MAX_MAGNITUDE or 1.001 * MAX_MAGNITUDE < size < math.inf
-
-
-def _check_magnitude(name: str, value: Argument) -> None:
-    if isinstance(value, tuple):
-        for item in value:
-            _check_magnitude(name, item)
-    elif is_extreme(value):
-        raise ValueError(f"{name} must be {SUPPORTED_RANGE}, got {finite(name, value):g}")
-
-
-def _constant_limit(form: Form, arguments: Arguments) -> Exact | None:
-    """Return the constant that a distribution without spread or with mean 0 is, else None."""
-    if arguments.get("cv") == 0 or arguments.get("sd") == 0:
-        not_negative("mean", scalar(arguments, "mean"))
-        return scalar(arguments, "mean")
-    # In the other cases, building a regular neighbour validates the remaining parameters.
-    if arguments.get("sigma") == 0:
-        form.build({**arguments, "sigma": Fraction(1)})
-        return exact(math.exp(scalar(arguments, "mu")))
-    if "high" in arguments and arguments["high"] == arguments.get("low", 0) == arguments.get(
-        "mode", arguments["high"]
-    ):
-        form.build({**arguments, "high": 2 * scalar(arguments, "high") + 1})
-        return scalar(arguments, "high")
-    for name in ("mean", "scale"):
-        # a truncated normal at 0 is half-normal
-        if arguments.get(name) == 0 and "sd" not in arguments:
-            form.build({**arguments, name: Fraction(1)})
-            return Fraction(0)
-    return None
 
 
 def scalar(arguments: Arguments, name: str) -> Exact:

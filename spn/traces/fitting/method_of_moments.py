@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.gamma import Gamma
 from spn.core.distributions.hypoexponential import HypoExponential
@@ -56,12 +57,14 @@ def by_moments(family: str, x: Floats) -> Distribution:
 
 def _two(family: str) -> Callable[[Sample], Distribution]:
     """A family that the language builds from mean and cv."""
-    return lambda s: FAMILIES[family].build({"mean": exact(s.mean), "cv": exact(s.cv)})
+    return lambda s: build_distribution(
+        FAMILIES[family], {"mean": exact(s.mean), "cv": exact(s.cv)}
+    )
 
 
 def _erlang(s: Sample) -> Distribution:
     k = max(1, round(1 / s.cv**2))
-    return FAMILIES["erlang"].build({"k": exact(k), "mean": exact(s.mean)})
+    return build_distribution(FAMILIES["erlang"], {"k": exact(k), "mean": exact(s.mean)})
 
 
 def _uniform(s: Sample) -> Distribution:

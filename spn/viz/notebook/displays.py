@@ -24,11 +24,10 @@ from spn.core.result_format import (
 )
 from spn.core.table import Align, Column, Table
 from spn.experiments.tables.sweep import sweep_grid, sweep_notes
+from spn.statespace.states import states_headline, states_notes
 from spn.statespace.summary_format import (
     bounds_grid,
     never_left_grid,
-    states_headline,
-    states_notes,
 )
 from spn.viz.chart import Chart
 from spn.viz.diagram.draw import Drawing, draw

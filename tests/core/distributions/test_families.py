@@ -17,6 +17,7 @@ import numpy as np
 import pytest
 
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import (
     FAMILIES,
     Deterministic,
@@ -36,7 +37,7 @@ F = Fraction
 
 
 def build(name: str, **parameters: Any) -> Distribution:
-    return FAMILIES[name].build(parameters)
+    return build_distribution(FAMILIES[name], parameters)
 
 
 RIGHT_MEANS = [
@@ -241,7 +242,8 @@ def read_back(text: str) -> Distribution:
     family = FAMILIES[call.func.id]
     given = {k.arg: exact(k.value) for k in call.keywords}
     positional = [p.name for p in family.forms[0].parameters if p.positional]
-    return family.build({**dict(zip(positional, map(exact, call.args), strict=False)), **given})  # type: ignore[dict-item]
+    leading = dict(zip(positional, map(exact, call.args), strict=False))
+    return build_distribution(family, {**leading, **given})  # type: ignore[dict-item]
 
 
 def exact(node: ast.expr) -> Any:
